@@ -9,15 +9,18 @@ use base64::engine::general_purpose::STANDARD;
 use http::HeaderMap;
 use http::header::AUTHORIZATION;
 
+use crate::access::TokenScope;
 use crate::credentials::{CredentialStore, SecretError, read_list};
 use crate::hot_reload::{HotReload, await_optional};
 use crate::jwt::{BadToken, Key};
 
 /// An authenticated client.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Principal {
     /// Name of the principal. Mesos: a token may have claims without one.
     pub value: Option<String>,
+    /// Groups and limits of its token, if it has any.
+    pub scope: Option<Arc<TokenScope>>,
 }
 
 /// Error: authentication failed; 401.
@@ -59,6 +62,11 @@ impl Authenticator {
         Ok(Authenticator { logins: logins.transpose()?.map(Arc::new), key: key.transpose()? })
     }
 
+    /// The same authenticator, with these logins in place of its own.
+    pub(crate) fn with_logins(self, logins: CredentialStore) -> Authenticator {
+        Authenticator { key: self.key, ..Authenticator::new(Some(logins), None) }
+    }
+
     /// Reloads changed files; never returns.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
         let (logins, key) =
@@ -76,6 +84,16 @@ impl Authenticator {
     /// Whether logins are configured.
     pub fn has_logins(&self) -> bool {
         self.logins.is_some()
+    }
+
+    /// The principals of all logins.
+    pub fn principals(&self) -> Vec<String> {
+        self.logins.as_ref().map(|logins| logins.now().principals()).unwrap_or_default()
+    }
+
+    /// The current key of tokens, if there is one.
+    pub fn token_key(&self) -> Option<Key> {
+        self.key.as_ref().map(|key| key.now())
     }
 
     /// Authenticates a request.
@@ -125,11 +143,9 @@ impl Authenticator {
     fn check(&self, header: &str) -> Result<Principal, Option<BadToken>> {
         match (scheme(header), &self.key) {
             (Some(("basic", login)), _) => {
-                self.check_login(login).map(|name| Principal { value: Some(name) }).ok_or(None)
+                self.check_login(login).map(|name| Principal { value: Some(name), scope: None }).ok_or(None)
             }
-            (Some((_, token)), Some(key)) => {
-                key.now().verify(token, now()).map(|value| Principal { value }).map_err(Some)
-            }
+            (Some((_, token)), Some(key)) => key.now().principal(token, now()).map_err(Some),
             _ => Err(None),
         }
     }

@@ -1,8 +1,12 @@
 //! The client of a request.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use model::client_name;
+
+use crate::access::{Subject, TokenScope};
+use crate::authenticator::Principal;
 
 /// The client of a request: who it is for permissions, and how logs name it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -11,13 +15,26 @@ pub struct Caller {
     pub principal: Option<String>,
     /// Principal and address, from [`model::client_name`].
     pub name: String,
+    /// Groups and limits of the client's token, if it has any.
+    pub scope: Option<Arc<TokenScope>>,
 }
 
 impl Caller {
     /// Creates the caller of a request that comes from this address.
     pub fn new(principal: Option<String>, address: IpAddr) -> Caller {
         let name = client_name(principal.as_deref(), address);
-        Caller { principal, name }
+        Caller { principal, name, scope: None }
+    }
+
+    /// Creates the caller of a request from the result of its authentication.
+    pub fn of(principal: Option<Principal>, address: IpAddr) -> Caller {
+        let Principal { value, scope } = principal.unwrap_or_default();
+        Caller { scope, ..Caller::new(value, address) }
+    }
+
+    /// The client, for decisions about permissions.
+    pub fn subject(&self) -> Subject {
+        Subject { name: self.principal.clone(), claimed: None, scope: self.scope.clone() }
     }
 }
 

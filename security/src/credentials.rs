@@ -185,6 +185,11 @@ impl CredentialStore {
         let same = tags.iter().fold(false, |same, tag| same | is_right(tag));
         same && known.is_some()
     }
+
+    /// The principals, in any order.
+    pub fn principals(&self) -> Vec<String> {
+        self.tags.keys().cloned().collect()
+    }
 }
 
 impl fmt::Debug for CredentialStore {

@@ -7,6 +7,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use serde_json::{Map, Value};
 
+use crate::access::TokenScope;
+use crate::authenticator::Principal;
 use crate::file::{BadFile, read_secret};
 
 /// Maximum length of a token in bytes.
@@ -55,12 +57,33 @@ impl Key {
     /// # Errors
     /// The token is invalid.
     pub fn verify(&self, token: &str, now: f64) -> Result<Option<String>, BadToken> {
+        Ok(self.principal(token, now)?.value)
+    }
+
+    /// Verifies a token as [`Key::verify`] does, and returns its principal with its groups and limits.
+    ///
+    /// # Errors
+    /// The token is invalid.
+    pub fn principal(&self, token: &str, now: f64) -> Result<Principal, BadToken> {
         let claims = self.current_claims(token, now)?;
-        match claims.get("sub") {
-            None => Ok(None),
-            Some(Value::String(principal)) if !principal.is_empty() => Ok(Some(principal.clone())),
-            Some(_) => Err(BadToken("'sub' is no principal")),
-        }
+        let value = match claims.get("sub") {
+            None => None,
+            Some(Value::String(principal)) if !principal.is_empty() => Some(principal.clone()),
+            Some(_) => return Err(BadToken("'sub' is no principal")),
+        };
+        let scope =
+            TokenScope::of_claims(&claims).map_err(|_| BadToken("'access' is no list of roles and paths"))?;
+        Ok(Principal { value, scope })
+    }
+
+    /// Creates a token for a principal that is valid until `end`, in seconds since the epoch.
+    pub fn issue(&self, name: &str, scope: &TokenScope, end: u64) -> String {
+        let mut claims = match serde_json::to_value(scope) {
+            Ok(Value::Object(claims)) => claims,
+            _ => unreachable!("a scope is a JSON object"),
+        };
+        claims.extend([("sub".to_owned(), name.into()), ("exp".to_owned(), end.into())]);
+        self.sign(&claims)
     }
 
     /// Verifies a token as [`Key::verify`] does, and returns its claims.

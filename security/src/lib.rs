@@ -15,6 +15,7 @@
 //!    authentication (401). The routing tables name the realm of each route, so a new route must name one, too.
 //! 4. **A scheduler's call** carries its principal into `master/src/logic`, which checks that the framework belongs to
 //!    it.
+//! 5. **Permissions** ([`access`]) are checked last, for the client's principal.
 //!
 //! # Files and secrets
 //!
@@ -24,6 +25,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod access;
 mod auth_header;
 pub mod authenticator;
 mod browser_sessions;

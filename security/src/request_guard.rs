@@ -4,9 +4,10 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
-use http::Request;
+use http::{HeaderMap, Request};
 use model::flags::{BadFlag, FlagValues, invalid_flag};
 
+use crate::access::Denied;
 use crate::authenticator::{Authenticator, Principal, Unauthorized};
 use crate::credentials::{Credential, CredentialStore, SecretError, parse_login};
 use crate::csrf::{self, LoopbackHostCheck};
@@ -89,8 +90,8 @@ impl GuardSettings {
         Ok(settings)
     }
 
-    /// Settings of a server at `ip` with one realm, which requires authentication if there are logins. The flag
-    /// `credentials` has a login itself, `user:password`, or the absolute path of a file with logins.
+    /// Settings of a server at `ip` with one realm, which requires authentication if there are logins or a key of
+    /// tokens. The flag `credentials` has a login itself, `user:password`, or the absolute path of a file with logins.
     pub fn of_one_realm(
         values: &FlagValues,
         credentials: &'static str,
@@ -107,10 +108,11 @@ impl GuardSettings {
             }
         };
         let hostname = values.text("hostname").map(str::to_owned);
+        let key = values.non_empty("jwt_secret_key").map(PathBuf::from);
         Ok(GuardSettings {
-            realms: source.iter().map(|_| realm).collect(),
+            realms: (source.is_some() || key.is_some()).then_some(realm).into_iter().collect(),
             credentials: source.map(|source| (credentials, source)),
-            key: None,
+            key,
             rules: None,
             local: ip.is_loopback().then_some(LoopbackHostCheck { hostname }),
         })
@@ -151,7 +153,7 @@ impl RequestGuard {
         let key = settings.key.clone().map(|path| ("jwt_secret_key", path));
         let authenticator = match settings.credentials.clone() {
             Some((_, CredentialSource::Given(login))) => {
-                Authenticator::new(Some(CredentialStore::new(vec![login])?), None)
+                Authenticator::load(None, key)?.with_logins(CredentialStore::new(vec![login])?)
             }
             Some((flag, CredentialSource::File(path))) => Authenticator::load(Some((flag, path)), key)?,
             None => Authenticator::load(None, key)?,
@@ -214,6 +216,21 @@ impl RequestGuard {
         let Some(realm) = realm else { return Ok(None) };
         let principal = self.authenticator.authenticate(realm, request.headers());
         principal.map(Some).map_err(AccessError::Unauthorized)
+    }
+
+    /// The refusal of a request that lacks a permission: 401 if a login might help, so that browsers and tools send one,
+    /// else 403 with the reason.
+    pub fn refusal(&self, denied: &Denied, realm: &str) -> AccessError {
+        let is_possible = denied.needs_login && !self.authenticator.has_no_credentials();
+        match self.authenticator.authenticate(realm, &HeaderMap::new()) {
+            Err(unauthorized) if is_possible => AccessError::Unauthorized(unauthorized),
+            _ => AccessError::Forbidden(denied.to_string()),
+        }
+    }
+
+    /// The principal of a request in a realm that requires no login, if it has a valid one nevertheless. Grants need it.
+    pub fn optional_principal(&self, headers: &HeaderMap) -> Option<Principal> {
+        self.authenticator.authenticate("", headers).ok()
     }
 
     /// Checks all but the client's login, for servers that have tokens and cookies of their own: whether the endpoint is
@@ -334,6 +351,6 @@ mod tests {
         let elsewhere = Request::get("/y").header("host", "evil.example").body(()).unwrap();
         assert!(matches!(guard.admit(&elsewhere, Some("b"), |_| false), Err(AccessError::Forbidden(_))));
         assert!(matches!(guard.admit(&elsewhere, Some("a"), |_| false), Err(AccessError::Unauthorized(_))));
-        assert!(Principal { value: None }.named().is_err());
+        assert!(Principal::default().named().is_err());
     }
 }

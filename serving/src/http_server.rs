@@ -15,6 +15,7 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use model::flags::{BadFlag, Flag, FlagType, FlagValues, invalid_flag, option, switch};
+use security::authenticator::Principal;
 use security::{
     AccessError, Caller, GuardError, GuardSettings, RequestGuard, ServerTls, TlsError, TlsSettings,
     await_optional,
@@ -211,7 +212,7 @@ async fn answer(
         Err(error) => ErrorResponse::from(error).into(),
         Ok(principal) => {
             // Handlers find it in the extensions of the request.
-            request.extensions_mut().insert(Caller::new(principal, connection.peer().ip()));
+            request.extensions_mut().insert(Caller::of(principal, connection.peer().ip()));
             request.extensions_mut().insert(app.bodies.clone());
             answer_by(&app.router, &app.guard, request, &connection).await
         }
@@ -240,14 +241,14 @@ pub async fn answer_by(
 
 impl App {
     /// Checks the request, and returns the principal of the client's login, if it has one.
-    fn admit(&self, request: &Request<RequestBody>) -> Result<Option<String>, AccessError> {
+    fn admit(&self, request: &Request<RequestBody>) -> Result<Option<Principal>, AccessError> {
         let path = request.uri().path();
         let is_public = self.public_paths.iter().any(|public| match public.strip_suffix('*') {
             Some(beginning) => path.starts_with(beginning),
             None => path == *public,
         });
         let realm = (!is_public).then_some(self.realm);
-        Ok(self.guard.admit(request, realm, |_| false)?.and_then(|principal| principal.value))
+        self.guard.admit(request, realm, |_| false)
     }
 }
 

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, VARY, WWW_AUTHENTICATE};
 use http::{Method, Response, StatusCode};
 use security::AccessError;
+use security::access::Denied;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::V1Message;
 use wire::media::{self, ContentType, NegotiationError};
@@ -74,6 +75,13 @@ impl From<AccessError> for ErrorResponse {
                 response.into()
             }
         }
+    }
+}
+
+/// 403 with the reason.
+impl From<Denied> for ErrorResponse {
+    fn from(denied: Denied) -> ErrorResponse {
+        ErrorResponse::new(StatusCode::FORBIDDEN, &denied.to_string())
     }
 }
 

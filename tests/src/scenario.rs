@@ -176,7 +176,7 @@ impl Scenario {
     /// A call of an operator.
     pub fn operator(&mut self, action: OperatorAction) {
         let call = CallId(self.next());
-        let caller = Caller { principal: None, name: "ops".to_owned() };
+        let caller = Caller { name: "ops".to_owned(), ..Caller::default() };
         self.step(Event::Operator { call, caller, action });
     }
 

@@ -108,7 +108,7 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
     let rights = ClientRights {
         authenticated: request.authenticated,
         may_write: request.may_write,
-        caller: Caller { principal, name: request.client },
+        caller: Caller { principal, name: request.client, scope: None },
     };
     let (pieces, outgoing) = mpsc::channel(1);
     // The channel has space for the first message.

@@ -98,7 +98,7 @@ mod tests {
     #[tokio::test]
     async fn a_tunnel_serves_only_requests_with_the_same_rights() {
         let (idle, agent) = (IdleTunnels::default(), AgentId::new("S0"));
-        let caller = |name: &str| Caller { principal: None, name: name.to_owned() };
+        let caller = |name: &str| Caller { name: name.to_owned(), ..Caller::default() };
         let rights = ClientRights { authenticated: true, may_write: true, caller: caller("ops") };
         let (near, _far) = tokio::io::duplex(64);
         let (sender, _connection) = http1::handshake(TokioIo::new(near)).await.unwrap();

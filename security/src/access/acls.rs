@@ -1,0 +1,90 @@
+//! The rules of Mesos' ACL file, and how they decide.
+
+use std::collections::BTreeMap;
+
+use super::{Action, ObjectKind, Reason};
+
+/// One half of a rule: its principals or its objects.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) enum Entity {
+    Some(Vec<String>),
+    Any,
+    /// Matches everything, and forbids it.
+    None,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Rule {
+    pub(super) principals: Entity,
+    pub(super) objects: Entity,
+}
+
+/// The content of an ACL file.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Acls {
+    /// The decision where no rule matches.
+    pub(super) permissive: bool,
+    /// The rules of each action, in the order of the file.
+    pub(super) rules: BTreeMap<Action, Vec<Rule>>,
+}
+
+impl Acls {
+    /// The reason why the file forbids an action, if it does. Mesos: the first rule that matches both the principal and
+    /// the object decides.
+    pub(super) fn forbids(
+        &self,
+        principal: Option<&str>,
+        action: Action,
+        object: Option<&str>,
+    ) -> Option<Reason> {
+        if !action.has_acl() {
+            return None;
+        }
+        let kind = action.row().kind;
+        let object = object.filter(|_| kind != ObjectKind::Whole);
+        match self.rules_for(principal, action).find(|(_, rule)| rule.objects.matches(object, kind)) {
+            Some((index, rule)) => rule.forbids().then_some(Reason::Rule(index)),
+            None => (!self.permissive).then_some(Reason::NotPermissive),
+        }
+    }
+
+    /// Whether the file allows an action for every object.
+    pub(super) fn allows_all(&self, principal: Option<&str>, action: Action) -> bool {
+        for (_, rule) in self.rules_for(principal, action) {
+            if rule.forbids() || rule.objects == Entity::Any {
+                return !rule.forbids();
+            }
+        }
+        self.permissive || !action.has_acl()
+    }
+
+    /// The rules that match a principal, with their numbers.
+    fn rules_for(&self, principal: Option<&str>, action: Action) -> impl Iterator<Item = (usize, &Rule)> {
+        let all = self.rules.get(&action).into_iter().flatten().enumerate();
+        all.filter(move |(_, rule)| rule.principals.matches(principal, ObjectKind::Names))
+    }
+}
+
+impl Rule {
+    fn forbids(&self) -> bool {
+        self.principals == Entity::None || self.objects == Entity::None
+    }
+}
+
+impl Entity {
+    fn matches(&self, name: Option<&str>, kind: ObjectKind) -> bool {
+        match (self, name) {
+            (Entity::Any | Entity::None, _) => true,
+            (Entity::Some(_), None) => false,
+            (Entity::Some(values), Some(name)) => values.iter().any(|value| covers(value, name, kind)),
+        }
+    }
+}
+
+/// Mesos: `eng/%` covers `eng/web` but not `eng`, and only in lists about roles.
+fn covers(value: &str, name: &str, kind: ObjectKind) -> bool {
+    match value.strip_suffix("/%").filter(|_| kind == ObjectKind::Roles) {
+        Some(parent) => name.strip_prefix(parent).is_some_and(|rest| rest.starts_with('/')),
+        None => value == name,
+    }
+}

@@ -1,0 +1,176 @@
+//! The function that makes all decisions: [`allows`].
+
+use std::fmt;
+use std::sync::Arc;
+
+use super::{Acls, Action, Check, Grants, Needs, Path, Role, Subject};
+
+/// The input of all decisions. Cheap to clone. The default allows everything.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Policy {
+    /// `--acls`. No grant allows what the file forbids.
+    pub acls: Option<Arc<Acls>>,
+    pub grants: Arc<Grants>,
+}
+
+/// The one thing that an action is about. A request about several things needs a decision for each.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Object {
+    /// For the ACL file: a user, role, principal or endpoint; none for all of them.
+    pub name: Option<String>,
+    /// For grants.
+    pub path: Path,
+}
+
+impl Object {
+    /// The cluster as a whole.
+    pub fn cluster() -> Object {
+        Object::at(Path::root())
+    }
+
+    /// An app, job, secret or grant.
+    pub fn at(path: Path) -> Object {
+        Object { name: None, path }
+    }
+
+    /// An object that the ACL file knows by a name, such as the user of a task.
+    pub fn named(name: &str, path: Path) -> Object {
+        Object { name: Some(name.to_owned()), path }
+    }
+
+    /// A task or container that runs as this user. All spellings of root, such as `0`, count as `root`.
+    pub fn user(user: &str, path: Path) -> Object {
+        Object::named(if model::user::names_root(user) { "root" } else { user }, path)
+    }
+
+    /// One of Mesos' roles.
+    pub fn role(role: &str) -> Object {
+        Object::named(role, Path::of_role(role, None))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Decision {
+    pub allowed: bool,
+    pub reason: Reason,
+}
+
+/// The rule that decided. It is small, since lists need a decision for each row.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Reason {
+    /// This rule of the action's list in the ACL file forbids, counted from 0.
+    Rule(usize),
+    /// No rule of the ACL file matches, and `permissive` is false.
+    NotPermissive,
+    /// This row of the grants allows.
+    Grant(usize),
+    /// No grant gives this role at the path.
+    NoGrant(Role),
+    /// The limits of the token don't include this role at the path.
+    Token(Role),
+    NoRoleNeeded,
+}
+
+/// Decides whether a client may do something. Both the ACL file and the grants must allow it.
+pub fn allows(policy: &Policy, subject: &Subject, action: Action, object: &Object) -> Decision {
+    let by_file = |acls: &Arc<Acls>| acls.forbids(subject.acl_principal(), action, object.name.as_deref());
+    if let Some(reason) = policy.acls.as_ref().and_then(by_file) {
+        return Decision { allowed: false, reason };
+    }
+    let needs = action.row().needs;
+    let (Needs::AtPath(role) | Needs::InCluster(role) | Needs::Anywhere(role)) = needs else {
+        return Decision { allowed: true, reason: Reason::NoRoleNeeded };
+    };
+    let fits = |has: Role, at: &Path| {
+        has >= role
+            && match needs {
+                Needs::AtPath(_) => at.covers(&object.path),
+                Needs::InCluster(_) => at.is_root(),
+                Needs::Anywhere(_) | Needs::Nothing => true,
+            }
+    };
+    if subject.limits().is_some_and(|limits| !limits.iter().any(|(has, at)| fits(*has, at))) {
+        return Decision { allowed: false, reason: Reason::Token(role) };
+    }
+    let grants = &policy.grants;
+    match grants.rows.iter().position(|row| fits(row.role, &row.path) && grants.includes(&row.who, subject)) {
+        Some(row) => Decision { allowed: true, reason: Reason::Grant(row) },
+        None => Decision { allowed: false, reason: Reason::NoGrant(role) },
+    }
+}
+
+/// Error: an action isn't allowed. The text names the client, the action and the rule that decided.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Denied {
+    pub reason: Reason,
+    /// Whether a login might help: a role is missing, and the client has no name.
+    pub needs_login: bool,
+    text: String,
+}
+
+impl Denied {
+    /// Whether the ACL file decided. Mesos' routes then answer with Mesos' text.
+    pub fn is_by_acls(&self) -> bool {
+        matches!(self.reason, Reason::Rule(_) | Reason::NotPermissive)
+    }
+}
+
+impl fmt::Display for Denied {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+impl std::error::Error for Denied {}
+
+impl Policy {
+    /// Whether every client without a limited token may do everything.
+    pub fn is_open(&self) -> bool {
+        self.acls.is_none() && self.grants.is_open()
+    }
+
+    pub fn may(&self, subject: &Subject, action: Action, object: &Object) -> bool {
+        allows(self, subject, action, object).allowed
+    }
+
+    /// Requires that an action is allowed.
+    pub fn require(&self, subject: &Subject, action: Action, object: &Object) -> Result<(), Denied> {
+        let Decision { allowed, reason } = allows(self, subject, action, object);
+        if allowed {
+            return Ok(());
+        }
+        let client = subject.name.as_deref().unwrap_or("A client without a login").escape_debug();
+        let (name, why) = (action.row().name, self.explain(reason, action, object));
+        let needs_login = subject.name.is_none() && matches!(reason, Reason::NoGrant(_));
+        Err(Denied { reason, needs_login, text: format!("{client} is not allowed to {name}: {why}") })
+    }
+
+    /// Requires what a route or call needs before its handler runs. `endpoint` is its name in `get_endpoints`, if any.
+    pub fn admit(&self, subject: &Subject, check: Check, endpoint: Option<&str>) -> Result<(), Denied> {
+        let object = Object { name: endpoint.map(str::to_owned), path: Path::root() };
+        check.before_handler().iter().try_for_each(|action| self.require(subject, *action, &object))
+    }
+
+    /// Describes the reason of a decision by this policy.
+    pub fn explain(&self, reason: Reason, action: Action, object: &Object) -> String {
+        let list = action.row().name;
+        let place = match action.row().needs {
+            Needs::AtPath(_) if !object.path.is_root() => format!("at {}", object.path),
+            Needs::Anywhere(_) => "at some path".to_owned(),
+            _ => "for the whole cluster".to_owned(),
+        };
+        match reason {
+            Reason::Rule(index) => format!("rule {list}[{index}] of the ACL file forbids it"),
+            Reason::NotPermissive => {
+                format!("no rule of {list} in the ACL file matches, and permissive is false")
+            }
+            Reason::Grant(row) => {
+                let grant = self.grants.rows.get(row).map(ToString::to_string).unwrap_or_default();
+                format!("the grant '{grant}' allows it")
+            }
+            Reason::NoGrant(role) => format!("this needs the role {role} {place}"),
+            Reason::Token(role) => format!("the token doesn't include the role {role} {place}"),
+            Reason::NoRoleNeeded => "this needs no role".to_owned(),
+        }
+    }
+}

@@ -1,0 +1,24 @@
+//! Permissions. One pure function, [`allows`], decides for all servers, and names the rule that decided.
+//!
+//! A [`Policy`] has two parts, and both must allow a request: Mesos' ACL file ([`Acls`]), and the [`Grants`] of
+//! `tepui access`, which give a [`Role`] at a [`Path`]. Each route of a server has a [`Check`].
+
+mod acl_file;
+mod acls;
+mod actions;
+mod decide;
+mod grants;
+mod path;
+mod rights;
+mod subject;
+#[cfg(test)]
+mod tests;
+
+pub use acl_file::{ENDPOINTS, Remark};
+pub use acls::Acls;
+pub use actions::{Action, ActionRow, Check, Needs, ObjectKind};
+pub use decide::{Decision, Denied, Object, Policy, Reason, allows};
+pub use grants::{Change, Grant, Grants, Role, Who};
+pub use path::{PATH_LABEL, Path};
+pub use rights::Rights;
+pub use subject::{Subject, TokenScope};

@@ -1,0 +1,78 @@
+//! The rights of one client, for lists and streams that need a decision for each row.
+
+use std::collections::BTreeMap;
+
+use super::{Action, Denied, Grant, Grants, Object, Path, Policy, Role, Subject, Who};
+
+/// A client with its part of a policy. It gets the same decisions as by the whole policy, and faster.
+#[derive(Clone, PartialEq, Eq, Default, Debug)]
+pub struct Rights {
+    policy: Policy,
+    subject: Subject,
+}
+
+impl Policy {
+    /// The rights of a client.
+    pub fn rights(&self, subject: Subject) -> Rights {
+        let own = self.grants.rows.iter().filter(|row| self.grants.includes(&row.who, &subject));
+        let rows = own.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
+        let grants = Grants { version: self.grants.version, rows, teams: BTreeMap::new() };
+        Rights { policy: Policy { acls: self.acls.clone(), grants: grants.into() }, subject }
+    }
+}
+
+impl Rights {
+    pub fn subject(&self) -> &Subject {
+        &self.subject
+    }
+
+    pub fn may(&self, action: Action, object: &Object) -> bool {
+        self.policy.may(&self.subject, action, object)
+    }
+
+    /// Requires that an action is allowed.
+    pub fn require(&self, action: Action, object: &Object) -> Result<(), Denied> {
+        self.policy.require(&self.subject, action, object)
+    }
+
+    /// Whether the ACL file allows an action, whatever the grants are.
+    pub fn acls_allow(&self, action: Action, name: Option<&str>) -> bool {
+        let principal = self.subject.acl_principal();
+        self.policy.acls.as_ref().is_none_or(|acls| acls.forbids(principal, action, name).is_none())
+    }
+
+    /// Whether these actions are allowed for every object, so that a list needs no filter.
+    pub fn may_all(&self, actions: &[Action]) -> bool {
+        let (acls, principal) = (self.policy.acls.as_ref(), self.subject.acl_principal());
+        actions.iter().all(|action| {
+            acls.is_none_or(|acls| acls.allows_all(principal, *action))
+                && self.may(*action, &Object::cluster())
+        })
+    }
+
+    /// Whether a group is shown: the client may view it, or something below it.
+    pub fn shows(&self, path: &Path) -> bool {
+        let granted = self.policy.grants.rows.iter().map(|row| &row.path);
+        let limits = self.subject.limits().into_iter().flatten().map(|(_, at)| at);
+        let mut below = granted.chain(limits).chain([path]).filter(|at| path.covers(at));
+        below.any(|at| self.may(Action::ViewApp, &Object::at(at.clone())))
+    }
+
+    /// The roles that the client has in effect: those of its grants, within the limits of its token.
+    pub fn roles(&self) -> Vec<(Role, Path)> {
+        let granted = self.policy.grants.rows.iter().map(|row| (row.role, row.path.clone()));
+        let Some(limits) = self.subject.limits() else { return granted.collect() };
+        let within = |(role, path): (Role, Path)| {
+            limits.iter().filter_map(move |(limit, at)| {
+                let lower = if at.covers(&path) { &path } else { Some(at).filter(|at| path.covers(at))? };
+                Some((role.min(*limit), lower.clone()))
+            })
+        };
+        granted.flat_map(within).collect()
+    }
+
+    /// Whether the two differ in nothing but the version of the grants.
+    pub fn is_same(&self, other: &Rights) -> bool {
+        self.policy.grants.rows == other.policy.grants.rows && self.subject == other.subject
+    }
+}

@@ -1,0 +1,4 @@
+//! Tests of decisions.
+
+mod acl_files;
+mod grants;
