@@ -125,6 +125,13 @@ pub fn message_text(message: &Body) -> String {
             let addresses: Vec<String> = m.addresses.iter().map(virtual_address_text).collect();
             format!("VirtualAddresses {kind} in {}: {}", m.range, addresses.join(", "))
         }
+        Body::ApplyOperation(m) => {
+            let operation = m.operation.as_ref().expect("an operation");
+            format!("ApplyOperation {}", operation.info.r#type().as_str_name())
+        }
+        Body::AcknowledgeOperation(_) => "AcknowledgeOperation".to_owned(),
+        Body::Drain(m) => if m.config.is_some() { "Drain" } else { "Drain is over" }.to_owned(),
+        Body::Grants(_) => "Grants".to_owned(),
         Body::TellHistory(_) => "TellHistory".to_owned(),
         Body::OpenTunnel(_) => "OpenTunnel".to_owned(),
     }

@@ -55,7 +55,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
         }
         Body::NetworkNeeds(m) => Event::NetworkNeeds { link, needs: m.into() },
         Body::Pong(m) => Event::Pong { link, problem: m.problem },
-        Body::Heartbeat(_) => Event::LinkSilence { link, since: None },
+        Body::Heartbeat(_) | Body::OperationDone(_) => Event::LinkSilence { link, since: None },
         Body::Unregister(_) => Event::AgentUnregisters { link },
     }
 }

@@ -100,11 +100,14 @@ impl State {
             }
             Body::ShutdownFramework(shutdown) => self.shut_down_framework(&shutdown.framework_id),
             Body::ReconcileTasks(reconcile) => self.reconcile(&reconcile),
-            Body::TellHistory(_) => self.send_history(),
-            Body::NetworkAssignments(assignments) => self.networks_assigned(assignments),
             Body::VirtualAddresses(message) => {
                 self.effects.push(Effect::SetVirtualAddresses(Box::new(message)));
             }
+            Body::ApplyOperation(_) | Body::AcknowledgeOperation(_) => {}
+            Body::TellHistory(_) => self.send_history(),
+            Body::Drain(_) => {}
+            Body::NetworkAssignments(assignments) => self.networks_assigned(assignments),
+            Body::Grants(_) => {}
             // `OpenTunnel` is handled by the link itself.
             Body::Registered(_)
             | Body::Refused(_)
@@ -230,6 +233,7 @@ impl State {
             executors: executors.filter_map(|executor| reported_executor(executor)).collect(),
             launch_ids: tasks().map(|task| task.launch.as_str().to_owned()).collect(),
             completed_launch_ids,
+            operations: Vec::new(),
         }
         .into()
     }

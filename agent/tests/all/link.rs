@@ -206,7 +206,7 @@ async fn a_master_can_end_an_agent() {
     let mut set = TestAgent::new().await;
     let mut agent = set.agent().await;
     set.master.register().await;
-    set.master.send(link::Shutdown { message: "the machine is down".to_owned() }).await;
+    set.master.send(link::Shutdown { message: "the machine is down".to_owned(), keeps_id: false }).await;
     agent.ended().await.unwrap();
 }
 

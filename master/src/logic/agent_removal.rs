@@ -152,7 +152,7 @@ pub(super) fn finish_gone(state: &mut State, agent: &AgentId, (at, call): (Times
     state.owners.remove(agent);
     state.effects.push(Effect::Answer { call, outcome: Ok(()) });
     let message = format!("Agent '{agent}' was marked gone by an operator");
-    state.send_to_agent(agent, link::Shutdown { message });
+    state.send_to_agent(agent, link::Shutdown { message, keeps_id: false });
     let end = "The agent was marked gone by an operator".to_owned();
     let end = (TaskState::GoneByOperator, Reason::AgentRemovedByOperator, end);
     end_unreachable_tasks(state, agent, end);

@@ -366,7 +366,7 @@ fn refuse(state: &mut State, link: LinkId, message: impl Into<String>) {
 
 fn shut_down(state: &mut State, link: LinkId, message: String) {
     tracing::warn!(link = link.0, "agent must shut down: {message}");
-    end_link(state, link, link::Shutdown { message }.into());
+    end_link(state, link, link::Shutdown { message, keeps_id: false }.into());
 }
 
 /// Sends the last message over a link and closes it.

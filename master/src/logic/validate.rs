@@ -6,7 +6,6 @@ mod executor;
 mod group;
 mod limits;
 mod networks;
-mod resource_text;
 
 use std::collections::BTreeSet;
 
@@ -19,8 +18,6 @@ use super::state::{AgentFacts, Framework, State};
 
 pub(super) use checks::implied_type;
 pub(super) use group::group;
-
-use resource_text::resource_text;
 
 /// An executor that a valid launch uses.
 #[derive(Debug)]
@@ -111,7 +108,7 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
         rest.subtract_up_to(part);
         // The same port can't be added twice.
         if !rest.contains(&before) {
-            let text = resource_text(part);
+            let text = part.mesos_text();
             return Err(format!(
                 "There are overlapping resources in the task resources and/or executor resources: {text}"
             ));
@@ -120,7 +117,7 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
     if offered.contains(&total) {
         return Ok(());
     }
-    let (total, offered) = (resource_text(&total), resource_text(offered));
+    let (total, offered) = (total.mesos_text(), offered.mesos_text());
     Err(format!("Total resources {total} {required_by} more than available {offered}"))
 }
 

@@ -37,6 +37,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> 
             check_needs(&needs).map_err(|why| format!("the agent's needs in networks: {why}"))?;
             Event::NetworkNeeds { link, needs: needs.into() }
         }
+        Some(Body::OperationDone(_)) => return Ok(None),
         Some(Body::Register(_) | Body::Reregister(_) | Body::Heartbeat(_)) => return Ok(None),
         None => return Err("a message of an unknown kind".to_owned()),
     }))

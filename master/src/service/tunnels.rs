@@ -150,6 +150,7 @@ impl Tunnels {
             client: caller.name,
             may_share_connection: true,
             principal: caller.principal.unwrap_or_default(),
+            token_scope: String::new(),
         };
         handle.open_tunnel(agent, request).await?;
         let Ok(Ok(stream)) = tokio::time::timeout(OPEN_TIMEOUT, opening).await else {

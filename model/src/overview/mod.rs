@@ -24,6 +24,7 @@ mod cluster;
 mod container_network;
 mod jobs;
 mod networks;
+mod reservations;
 mod virtual_addresses;
 
 pub use apps::*;
@@ -31,6 +32,7 @@ pub use cluster::*;
 pub use container_network::*;
 pub use jobs::*;
 pub use networks::*;
+pub use reservations::*;
 pub use virtual_addresses::*;
 
 /// Default and largest number of rows in an answer.

@@ -155,6 +155,16 @@ impl Resource {
         message
     }
 
+    /// Converts to a message in the format of Mesos' endpoints, which has the fields of both other formats unless the
+    /// reservation is refined.
+    pub fn to_wire_in_both_formats(&self) -> v1::Resource {
+        let mut message = self.to_wire();
+        if let Some(older) = self.to_wire_before_refinement() {
+            (message.role, message.reservation) = (older.role, older.reservation);
+        }
+        message
+    }
+
     /// Converts to a message in the format before RESERVATION_REFINEMENT: `role` and `reservation` instead of
     /// `reservations`. None when the reservation is refined, which that format doesn't support.
     pub fn to_wire_before_refinement(&self) -> Option<v1::Resource> {
@@ -223,7 +233,7 @@ fn reservations(message: &v1::Resource) -> Result<Vec<Reservation>, String> {
     let text = |bad: BadRole| bad.to_string();
     if !message.reservations.is_empty() {
         if message.reservation.is_some() || message.role.as_deref().is_some_and(|r| r != "*") {
-            return Err("both 'reservations' and the older 'role' or 'reservation' are set".to_owned());
+            super::rules::both_formats(message)?;
         }
         return parse_reservations(&message.reservations);
     }

@@ -3,22 +3,33 @@
 //! A [`Resource`] is a name, a value and a kind, which distinguishes it from others of the same name: reservations, disk,
 //! revocability, sharing, provider and the role it is allocated to. [`Resources`] holds at most one entry of each name and
 //! kind. Adding and subtracting never loses a thousandth (Mesos keeps three decimals) and never goes below zero.
+//!
+//! Persistent volumes and MOUNT disks are indivisible: each is an entry of its own, and is subtracted whole or not at
+//! all. A shared volume that is added several times is counted, so that it stays until each copy is subtracted. Sums,
+//! iteration and messages have it once, as in Mesos.
 
+mod conversion;
 mod convert;
+mod kind;
 mod parse;
 mod ranges;
+mod rules;
 mod scalar;
+mod text;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+pub use conversion::{Conversion, resources_of_operation};
 pub use convert::BadResource;
 #[allow(deprecated)]
 pub use parse::BadText;
 pub use parse::{ParseResourcesError, names, parse};
 pub use ranges::Ranges;
+pub use rules::validate_message;
 pub use scalar::Milli;
+pub use text::message_text;
 
 use crate::role::Role;
 
@@ -34,7 +45,7 @@ pub enum Amount {
 }
 
 /// A reservation. Refined reservations are stacked on a resource.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, Debug)]
 pub struct Reservation {
     /// Whether it is dynamic (made by a call) or static (by the agent's flags).
     pub dynamic: bool,
@@ -48,7 +59,7 @@ pub struct Reservation {
 
 /// Kind of a resource: its reservations, disk, sharing and the role it is allocated to. Only resources of the same name and
 /// kind add up.
-#[derive(Clone, PartialEq, Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct ResourceKind {
     /// Outermost first; empty means unreserved.
     pub reservations: Vec<Reservation>,
@@ -93,12 +104,16 @@ impl Resource {
         }
     }
 
-    /// Whether both are of the same name, type of value and kind, so that their amounts add up. Persistent volumes
-    /// and MOUNT disks never do.
-    fn adds_to(&self, other: &Resource) -> bool {
+    /// Whether both are of the same name, type of value and kind, so that their amounts can be compared.
+    fn is_like(&self, other: &Resource) -> bool {
         self.name == other.name
             && (Arc::ptr_eq(&self.kind, &other.kind) || self.kind == other.kind)
             && std::mem::discriminant(&self.amount) == std::mem::discriminant(&other.amount)
+    }
+
+    /// Whether `other` is subtracted from this entry.
+    fn is_source_of(&self, other: &Resource) -> bool {
+        self.is_like(other) && (!self.is_indivisible() || self.amount == other.amount)
     }
 
     /// Role of the innermost reservation, or `*`.
@@ -116,14 +131,21 @@ impl Resource {
     }
 }
 
-/// A collection of resources: at most one of each name and kind, none empty. The order doesn't matter for equality.
+/// A collection of resources: at most one of each name and kind, unless that is indivisible; none empty. The order
+/// doesn't matter for equality.
 #[derive(Clone, Debug, Default)]
-pub struct Resources(Vec<Resource>);
+pub struct Resources(
+    /// Further copies of shared volumes come last.
+    Vec<Resource>,
+);
 
 impl PartialEq for Resources {
     fn eq(&self, other: &Resources) -> bool {
-        // Each name and kind appears at most once, so equal lengths and containment mean equality.
-        self.0.len() == other.0.len() && self.0.iter().all(|one| other.0.contains(one))
+        // Divisible resources appear at most once, so equal lengths and containment mean equality.
+        let is_in_other = |one: &Resource| {
+            other.0.contains(one) && (!one.is_indivisible() || self.copies_of(one) == other.copies_of(one))
+        };
+        self.0.len() == other.0.len() && self.0.iter().all(is_in_other)
     }
 }
 
@@ -140,7 +162,29 @@ impl Resources {
 
     /// All resources, one by one.
     pub fn iter(&self) -> std::slice::Iter<'_, Resource> {
-        self.0.iter()
+        self.distinct().iter()
+    }
+
+    /// The entries without further copies of shared volumes.
+    fn distinct(&self) -> &[Resource] {
+        let mut entries = self.0.as_slice();
+        while let [before @ .., last] = entries
+            && last.kind.shared
+            && before.contains(last)
+        {
+            entries = before;
+        }
+        entries
+    }
+
+    fn copies_of(&self, resource: &Resource) -> usize {
+        self.0.iter().filter(|have| *have == resource).count()
+    }
+
+    /// The same resources with one copy of each shared volume.
+    #[must_use]
+    pub fn without_copies(&self) -> Resources {
+        Resources(self.distinct().to_vec())
     }
 
     /// Adds one resource.
@@ -148,15 +192,17 @@ impl Resources {
         if add.is_empty() {
             return;
         }
-        let Some(have) = self.0.iter_mut().find(|have| have.adds_to(add)) else {
-            self.0.push(add.clone());
+        let Some(have) = self.0.iter_mut().find(|have| have.is_like(add) && !add.is_indivisible()) else {
+            let is_copy = add.kind.shared && self.0.contains(add);
+            let at = if is_copy { self.0.len() } else { self.distinct().len() };
+            self.0.insert(at, add.clone());
             return;
         };
         match (&mut have.amount, &add.amount) {
             (Amount::Scalar(a), Amount::Scalar(b)) => *a = *a + *b,
             (Amount::Ranges(a), Amount::Ranges(b)) => a.add(b),
             (Amount::Set(a), Amount::Set(b)) => a.extend(b.iter().cloned()),
-            _ => unreachable!("adds_to compares the type of value"),
+            _ => unreachable!("is_like compares the type of value"),
         }
     }
 
@@ -187,12 +233,12 @@ impl Resources {
     }
 
     fn subtract_one(&mut self, take: &Resource) {
-        let Some(at) = self.0.iter().position(|have| have.adds_to(take)) else { return };
+        let Some(at) = self.0.iter().rposition(|have| have.is_source_of(take)) else { return };
         match (&mut self.0[at].amount, &take.amount) {
             (Amount::Scalar(a), Amount::Scalar(b)) => *a = (*a - *b).max(Milli::ZERO),
             (Amount::Ranges(a), Amount::Ranges(b)) => a.subtract(b),
             (Amount::Set(a), Amount::Set(b)) => a.retain(|item| !b.contains(item)),
-            _ => unreachable!("adds_to compares the type of value"),
+            _ => unreachable!("is_like compares the type of value"),
         }
         if self.0[at].is_empty() {
             self.0.remove(at);
@@ -202,7 +248,10 @@ impl Resources {
     /// Whether all of `other` is contained, kind by kind.
     pub fn contains(&self, other: &Resources) -> bool {
         other.0.iter().all(|want| {
-            self.0.iter().find(|have| have.adds_to(want)).is_some_and(|have| {
+            if want.is_indivisible() {
+                return self.copies_of(want) >= other.copies_of(want);
+            }
+            self.0.iter().find(|have| have.is_like(want)).is_some_and(|have| {
                 match (&have.amount, &want.amount) {
                     (Amount::Scalar(a), Amount::Scalar(b)) => a >= b,
                     (Amount::Ranges(a), Amount::Ranges(b)) => a.contains(b),
@@ -220,7 +269,8 @@ impl Resources {
         // Resources of one kind share the `Arc` of their kind.
         let mut last: Option<(&Arc<ResourceKind>, Arc<ResourceKind>)> = None;
         for resource in &self.0 {
-            let known = last.as_ref().filter(|(before, _)| **before == resource.kind);
+            let known =
+                last.as_ref().filter(|(before, _)| before.disk.is_none() && **before == resource.kind);
             let moved = match known {
                 Some((_, kind)) => Resource { kind: kind.clone(), ..resource.clone() },
                 None => resource.clone().allocated_to(role),
@@ -238,7 +288,7 @@ impl Resources {
 
     /// Sum of a scalar over all kinds; zero when absent.
     pub fn scalar(&self, name: &str) -> Milli {
-        let amounts = self.0.iter().filter(|r| &*r.name == name).filter_map(|r| match r.amount {
+        let amounts = self.iter().filter(|r| &*r.name == name).filter_map(|r| match r.amount {
             Amount::Scalar(amount) => Some(amount),
             _ => None,
         });
@@ -269,7 +319,7 @@ impl Resources {
     /// Scalar quantities by name, over all kinds.
     pub fn quantities(&self) -> BTreeMap<Arc<str>, Milli> {
         let mut sum = BTreeMap::new();
-        for resource in &self.0 {
+        for resource in self {
             if let Amount::Scalar(amount) = resource.amount {
                 let entry = sum.entry(resource.name.clone()).or_insert(Milli::ZERO);
                 *entry = *entry + amount;
@@ -316,7 +366,7 @@ impl<'a> IntoIterator for &'a Resources {
     type Item = &'a Resource;
     type IntoIter = std::slice::Iter<'a, Resource>;
     fn into_iter(self) -> Self::IntoIter {
-        self.0.iter()
+        self.iter()
     }
 }
 
@@ -332,7 +382,7 @@ impl fmt::Display for Amount {
 
 impl fmt::Display for Resources {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (i, resource) in self.0.iter().enumerate() {
+        for (i, resource) in self.iter().enumerate() {
             if i > 0 {
                 f.write_str("; ")?;
             }
@@ -340,6 +390,9 @@ impl fmt::Display for Resources {
             let owner = resource.reserved_for();
             if owner != Role::star() {
                 write!(f, "({owner})")?;
+            }
+            if let Some(id) = resource.volume_id() {
+                write!(f, "[{}]", id.escape_default())?;
             }
             write!(f, ":{}", resource.amount)?;
             if resource.kind.revocable {

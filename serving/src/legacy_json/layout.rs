@@ -43,15 +43,8 @@ impl Object<'_> {
 
     /// Writes complete resources in Mesos' endpoint format: `reservations`, and the older fields beside them.
     pub fn full_resources<'r>(&mut self, name: &str, resources: impl IntoIterator<Item = &'r Resource>) {
-        let message = |resource: &Resource| {
-            let mut message = resource.to_wire();
-            if let Some(older) = resource.to_wire_before_refinement() {
-                message.role = older.role;
-                message.reservation = older.reservation;
-            }
-            message
-        };
-        let messages: Vec<v1::Resource> = resources.into_iter().map(message).collect();
+        let messages: Vec<v1::Resource> =
+            resources.into_iter().map(Resource::to_wire_in_both_formats).collect();
         self.messages(name, &messages);
     }
 

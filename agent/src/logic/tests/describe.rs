@@ -62,6 +62,9 @@ pub(super) fn describe_message(body: &from_agent::Body) -> String {
             let names: Vec<&str> = needs.networks.iter().map(|need| need.network.as_str()).collect();
             format!("send needs {} in {names:?}", needs.sequence)
         }
+        from_agent::Body::OperationDone(done) => {
+            format!("send {}", done.status.clone().unwrap_or_default().state().as_str_name())
+        }
         from_agent::Body::Heartbeat(_) => "send heartbeat".to_owned(),
         from_agent::Body::Unregister(_) => "send unregister".to_owned(),
         from_agent::Body::ExecutorEnded(message) => {

@@ -197,7 +197,7 @@ fn an_agent_that_is_not_heard_leaves_all_the_same() {
 #[test]
 fn an_agent_that_can_t_end_its_tasks_leaves_all_the_same() {
     let mut world = World::running(true);
-    world.receive(link::Shutdown { message: "gone by operator".to_owned() });
+    world.receive(link::Shutdown { message: "gone by operator".to_owned(), keeps_id: false });
     world.pass(34.0);
     assert!(!world.take_log().contains("exit"));
     world.pass(2.0);
