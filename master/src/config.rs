@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{BadUrl, ZooKeeperUrl};
 use model::MasterId;
 use model::flags::{BadFlag, FlagValues, invalid_flag, refuse_all, unsupported};
 use model::networks::Subnet;
+use security::access::Acls;
 use security::{GuardSettings, TlsSettings};
 use serving::Pages;
 use serving::address::{hostname_flag, ip_flag, listen_ip};
@@ -32,7 +34,6 @@ const REALMS: &[(&str, &str)] = &[
 
 /// Flags that protect or change a Mesos cluster and are refused with any value.
 const REFUSED_SETTINGS: &[&str] = &[
-    "acls",
     "rate_limits",
     "whitelist",
     "roles",
@@ -76,6 +77,8 @@ pub struct Config {
     pub tls: Option<TlsSettings>,
     /// Authentication of requests.
     pub guard: GuardSettings,
+    /// `--acls`, if any.
+    pub acls: Option<Arc<Acls>>,
     /// Whether agents need a login.
     pub authenticate_agents: bool,
     /// File with logins that are valid for agents only, if any.
@@ -129,6 +132,7 @@ impl Config {
             hostname_lookup: values.bool("hostname_lookup")?,
             tls: TlsSettings::from_flags(values)?,
             guard: guard(values)?,
+            acls: Acls::from_flags(values)?,
             authenticate_agents: authenticate_agents(values)?,
             agent_credentials: values.non_empty("agent_credentials").map(PathBuf::from),
             registry: registry(values, zk.is_some())?,
@@ -404,9 +408,9 @@ mod tests {
     #[test]
     fn all_refused_flags_are_named_at_once() {
         let refused =
-            with(&[("acls", "{}"), ("hooks", "x"), ("modules_dir", "/m"), ("roles", "")]).unwrap_err();
+            with(&[("modules", "{}"), ("hooks", "x"), ("modules_dir", "/m"), ("roles", "")]).unwrap_err();
         let message = refused.to_string();
-        assert!(message.contains("--acls={}") && message.contains("--hooks=x"), "{message}");
+        assert!(message.contains("--modules={}") && message.contains("--hooks=x"), "{message}");
         assert_eq!(message.lines().count(), 3, "{message}");
     }
 
@@ -465,7 +469,7 @@ mod tests {
             ("authenticate_agents", "true"),
             ("authenticate_http_readonly", "true"),
             ("firewall_rules", "{\"x\":1}"),
-            ("acls", "{}"),
+            ("acls", r#"{"run_task": []}"#),
             ("domain", "{}"),
             ("virtual_addresses", "off"),
             ("virtual_addresses", "11.0.0.1/8"),

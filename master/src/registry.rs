@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use coordination::{Session, ZooKeeperUrl};
 use model::{AgentId, Timestamp};
+use security::access::Grants;
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 use wire::v1;
 
-use crate::logic::{Identity, LostAgent, RegistryState};
+use crate::logic::{Identity, LostAgent, RegistryOperation, RegistryState};
 use crate::service::registry_store::{FILE, RegistryError, RegistryStore};
 
 /// Version of the JSON. A newer one is refused.
@@ -50,7 +52,7 @@ pub enum RegistryTransferError {
     #[error("this is not the output of `tepui registry export`: {0}")]
     Text(String),
     /// Masters are running with this ensemble.
-    #[error("{1} masters are running with --zk={0}; stop them before the import")]
+    #[error("{1} masters are running with --zk={0}; stop them first")]
     Masters(ZooKeeperUrl, usize),
     /// The import would overwrite a registry.
     #[error(
@@ -91,16 +93,7 @@ pub async fn import(
     force: bool,
 ) -> Result<usize, RegistryTransferError> {
     let state = from_text(text).map_err(RegistryTransferError::Text)?;
-    let mut store = match into {
-        RegistryLocation::File(directory) => open(directory).await?,
-        RegistryLocation::Ensemble(url) => {
-            let session = Session::open(url, SESSION).await?;
-            match session.candidates().await?.len() {
-                0 => RegistryStore::zookeeper(session),
-                masters => return Err(RegistryTransferError::Masters(url.clone(), masters)),
-            }
-        }
-    };
+    let mut store = open_without_masters(into).await?;
     // With `force` the existing registry isn't read, because it may be damaged and the import may be meant to repair
     // it.
     if !force {
@@ -111,6 +104,34 @@ pub async fn import(
     }
     store.replace(&state).await?;
     Ok(agents(&state))
+}
+
+/// Restores the grant `everyone admin /`, and keeps the other grants. No master may be running there.
+pub async fn reset_access(at: &RegistryLocation) -> Result<(), RegistryTransferError> {
+    let location = match at {
+        RegistryLocation::File(directory) if !directory.join(FILE).exists() => {
+            return Err(RegistryTransferError::None(directory.display().to_string()));
+        }
+        RegistryLocation::File(directory) => directory.display().to_string(),
+        RegistryLocation::Ensemble(url) => url.to_string(),
+    };
+    let mut store = open_without_masters(at).await?;
+    store.read().await?.ok_or(RegistryTransferError::None(location))?;
+    let grants = store.lead(0).await?.grants.reopened();
+    Ok(store.apply(&[RegistryOperation::SetGrants(grants.into())]).await?)
+}
+
+async fn open_without_masters(at: &RegistryLocation) -> Result<RegistryStore, RegistryTransferError> {
+    match at {
+        RegistryLocation::File(directory) => open(directory).await,
+        RegistryLocation::Ensemble(url) => {
+            let session = Session::open(url, SESSION).await?;
+            match session.candidates().await?.len() {
+                0 => Ok(RegistryStore::zookeeper(session)),
+                masters => Err(RegistryTransferError::Masters(url.clone(), masters)),
+            }
+        }
+    }
 }
 
 async fn open(directory: &Path) -> Result<RegistryStore, RegistryTransferError> {
@@ -139,6 +160,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "unreachable": contents.unreachable.iter().map(lost).collect::<Vec<_>>(),
         "gone": times(&contents.gone),
         "owners": contents.owners.iter().map(owner).collect::<Vec<_>>(),
+        "access": *contents.grants,
         "networks": networks::to_json(&contents.networks),
         "virtual_addresses": virtual_addresses::to_json(&contents.virtual_addresses),
     });
@@ -197,6 +219,10 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         let owner =
             Identity { principal, names: names.ok_or_else(|| format!("{id} has a name that is no text"))? };
         contents.owners.insert(checked(id)?, Arc::new(owner));
+    }
+    // Exports of earlier versions have no grants.
+    if let Some(grants) = all.get("access") {
+        contents.grants = Arc::new(Grants::deserialize(grants).map_err(|why| format!("its grants: {why}"))?);
     }
     contents.networks = networks::from_json(&all["networks"])?;
     contents.virtual_addresses = virtual_addresses::from_json(&all["virtual_addresses"])?;
@@ -265,6 +291,7 @@ mod tests {
         };
         RegistryState {
             epoch: 17,
+            grants: Grants { version: 3, ..Grants::default() }.into(),
             admitted: [("a".into(), info("a")), ("b".into(), info("b"))].into(),
             unreachable: [("c".into(), Arc::new(lost))].into(),
             gone: [("d".into(), Timestamp::from_micros(-6))].into(),

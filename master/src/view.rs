@@ -1,5 +1,7 @@
 //! Snapshot of the master's tables, for readers on other threads.
 
+mod visible;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -7,7 +9,10 @@ use std::sync::Arc;
 use model::virtual_addresses::VirtualPort;
 use model::{AgentId, CowMap, FrameworkId, OfferId, Role, TaskId, Timestamp};
 use security::Caller;
+use security::access::{Action, Object, Rights};
 use wire::v1;
+
+pub use visible::Visibility;
 
 use crate::logic::{
     Agent, AgentNeeds, Executor, ExecutorKey, Framework, LostAgent, MasterCounters, NetworkTable, Offer,
@@ -15,8 +20,7 @@ use crate::logic::{
 };
 
 /// Snapshot of a leading master's tables, which [`State`] describes. Rows are shared with the state and other views.
-#[derive(Clone, Debug)]
-#[cfg_attr(test, derive(Default))]
+#[derive(Clone, Debug, Default)]
 pub struct View {
     pub elected: Timestamp,
     pub agents: CowMap<AgentId, Agent>,
@@ -92,16 +96,36 @@ impl View {
     }
 }
 
-/// A view, and the client that gets the answer which is made from it.
+/// The part of a view that a client may see, for the answer to that client.
 #[derive(Clone, Copy, Debug)]
 pub struct ClientView<'a> {
     view: &'a View,
+    /// The view with the hidden rows. Mesos: sums and counts include them.
+    pub whole: &'a View,
     pub caller: &'a Caller,
+    pub rights: &'a Rights,
 }
 
 impl<'a> ClientView<'a> {
-    pub fn new(view: &'a View, caller: &'a Caller) -> ClientView<'a> {
-        ClientView { view, caller }
+    /// Calls `work` with a client's part of a view.
+    pub fn with<T>(whole: &View, caller: &Caller, rights: &Rights, work: impl FnOnce(&ClientView<'_>) -> T) -> T {
+        let visible = whole.visible_to(rights);
+        work(&ClientView { view: visible.as_ref().unwrap_or(whole), whole, caller, rights })
+    }
+
+    /// Whether the client may see a role in the list of an action.
+    pub fn shows_role(&self, action: Action, role: &Role) -> bool {
+        Visibility(self.rights).role(action, role.as_str())
+    }
+
+    /// Whether the client may do something for the cluster as a whole.
+    pub fn may(&self, action: Action) -> bool {
+        self.rights.may(action, &Object::cluster())
+    }
+
+    /// An agent with the resources of hidden roles, for sums.
+    pub fn whole_agent(&self, agent: &'a Agent) -> &'a Agent {
+        self.whole.agents.get(&agent.facts.id).map_or(agent, |whole| whole)
     }
 }
 

@@ -72,6 +72,7 @@ pub mod legacy_json;
 pub mod logging;
 pub mod metrics;
 pub mod process_api;
+pub mod refusals;
 pub mod responses;
 pub mod routes;
 pub mod server;

@@ -72,6 +72,9 @@ pub const LEADER: &str = "tepui-leader";
 /// Metadata key of links from agents that support [`OpenTunnel`].
 pub const TUNNELS: &str = "tepui-tunnels";
 
+/// Metadata key of links from agents that check permissions, and get [`Grants`].
+pub const GRANTS: &str = "tepui-grants";
+
 /// Metadata key of links from agents that send [`Heartbeat`]s, and of responses from masters that want them.
 pub const HEARTBEATS: &str = "tepui-heartbeats";
 

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use model::{ContainerId, ExecutorId, FrameworkId};
 use security::Caller;
+use security::access::Action;
 use serving::files::{self, AttachedPaths};
 
 use super::{Api, ErrorResponse, containers};
@@ -17,6 +18,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
     api.need_recovered()?;
     let segments = files::segments(path);
     if segments.starts_with(&["slave", "log"]) {
+        api.check_action(caller, Action::AccessMesosLog)?;
         return Ok(log(api).into_iter().collect());
     }
     let paths = &api.context.paths;
@@ -26,6 +28,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
     if let Some([name, ..]) = segments.strip_prefix(of_clients.as_slice())
         && let Some(container) = decode(name).map(ContainerId::new)
     {
+        check_sandbox(api, caller, &container).await?;
         let sandbox = paths.sandbox(&RunId::of_client(container));
         return Ok(AttachedPaths::from([(path(of_clients.len() + 1), sandbox)]));
     }
@@ -33,6 +36,7 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
     for name in names {
         let run = api.context.reader.find_run(name).await.ok_or_else(containers::agent_ending)?;
         if let Some(run) = run {
+            check_sandbox(api, caller, &run.container).await?;
             let mut found = AttachedPaths::from([(path(length), paths.sandbox(&run))]);
             if let [TASKS, name, ..] = segments[length..] {
                 let container = container_of_task(&*api.view(caller).await?, &run, name);
@@ -47,6 +51,15 @@ pub(super) async fn find(api: &Api, path: &str, caller: &Caller) -> Result<Attac
         }
     }
     Ok(AttachedPaths::new())
+}
+
+/// Requires that a client may read the sandbox of a container.
+async fn check_sandbox(api: &Api, caller: &Caller, container: &ContainerId) -> Result<(), ErrorResponse> {
+    // Clients that follow a log send many requests, and most of them need no view.
+    if api.policy().now().rights(caller.subject()).may_all(&[Action::AccessSandbox]) {
+        return Ok(());
+    }
+    api.check_container(caller, container, &[Action::AccessSandbox], None).await.map(drop)
 }
 
 /// The container of a default executor's latest task with an id. The link to its sandbox has the encoded id as its

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use security::Caller;
+use security::access::Rights;
 use serving::files::AttachedPaths;
 use serving::metrics::{RateLimiter, Snapshot};
 use serving::process_api::MesosProcess;
@@ -17,11 +18,17 @@ use crate::logic::View;
 pub(super) struct ClientView {
     view: Arc<View>,
     pub(super) caller: Caller,
+    pub(super) rights: Rights,
 }
 
 impl ClientView {
-    pub(super) fn new(view: Arc<View>, caller: Caller) -> ClientView {
-        ClientView { view, caller }
+    pub(super) fn new(view: Arc<View>, caller: Caller, rights: Rights) -> ClientView {
+        ClientView { view, caller, rights }
+    }
+
+    /// The part of the view that the client may see, by one of the view's filters.
+    pub(super) fn visible(self, filter: fn(&View, &Rights) -> Option<View>) -> ClientView {
+        ClientView { view: filter(&self.view, &self.rights).map_or(self.view, Arc::new), ..self }
     }
 }
 

@@ -1,6 +1,7 @@
 //! The agent's HTTP API: routes requests, and does the checks that all routes share.
 
 mod attached;
+mod checks;
 mod client;
 mod containers;
 mod executor;
@@ -39,7 +40,8 @@ use wire::query::Query;
 
 use crate::config::READWRITE;
 use crate::containerizer::{Containerizer, ImagePull};
-use crate::service::{DiskUsage, ExecutorAccess, ExecutorStreams, Handle, Paths, Sessions};
+use crate::logic::View;
+use crate::service::{AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, Paths, Sessions};
 use client::{ClientPages, ClientView};
 use routes::{PROCESS, Page, ROUTES, Route};
 use usage::RecentUsage;
@@ -73,6 +75,7 @@ pub(crate) struct AgentContext {
     pub(crate) master: watch::Receiver<Option<HostPort>>,
     pub(crate) containers: Arc<dyn Containerizer>,
     pub(crate) disk: DiskUsage,
+    pub(crate) policy: AgentPolicy,
     pub(crate) sessions: Sessions,
     pub(crate) executors: ExecutorStreams,
     pub(crate) executor_access: ExecutorAccess,
@@ -135,6 +138,10 @@ impl Api {
         }
     }
 
+    pub(crate) fn policy(&self) -> &AgentPolicy {
+        &self.context.policy
+    }
+
     /// Handles a request. One that comes through the master has the rights that the master reports.
     pub(crate) async fn handle(
         &self,
@@ -161,6 +168,7 @@ impl Api {
     ) -> Result<Response<Body>, ErrorResponse> {
         let query = Query::parse(request.uri().query().unwrap_or_default());
         let found = found?;
+        self.check_route(found.route, request.uri(), &caller)?;
         match found.route {
             Route::Operator => operator::handle(self, request, &query, caller, connection).await,
             Route::Executor => executor::handle(self, request, connection).await,
@@ -196,8 +204,11 @@ impl Api {
         };
         let realm = found.and_then(Route::realm);
         let Some(client) = client else {
-            let principal = self.guard.admit(request, realm, same)?.and_then(|principal| principal.value);
-            return Ok(Caller::new(principal, connection.peer().ip()));
+            let principal = self.guard.admit(request, realm, same).map_err(serving::refusals::unauthenticated)?;
+            // Mesos ignores logins in a realm that requires none. Grants need them there, too.
+            let is_open = self.context.policy.now().grants.is_open();
+            let optional = || self.guard.optional_principal(request.headers()).filter(|_| !is_open);
+            return Ok(Caller::of(principal.or_else(optional), connection.peer().ip()));
         };
         self.guard.admit(request, None, same)?;
         let refused = |why: &str| Err(ErrorResponse::new(StatusCode::FORBIDDEN, why));
@@ -244,7 +255,7 @@ impl Api {
     }
 
     async fn state(&self, caller: &Caller) -> Result<Vec<u8>, ErrorResponse> {
-        let view = self.view(caller).await?;
+        let view = self.view(caller).await?.visible(View::visible_to);
         let (about, paths) = (self.about.clone(), self.context.paths.clone());
         let master = self.context.master.borrow().as_ref().map(|master| master.host.clone());
         blocking(move || state::json(&about, &view, &paths, master.as_deref())).await
@@ -259,11 +270,11 @@ impl Api {
         Ok(with_type(StatusCode::OK, PROMETHEUS, text.into()))
     }
 
-    /// The present state, for an answer to this client.
+    /// The whole present state, for an answer to this client. Lists are made from [`ClientView::visible`].
     async fn view(&self, caller: &Caller) -> Result<ClientView, ErrorResponse> {
         self.need_recovered()?;
         let view = self.context.reader.view().await.ok_or_else(containers::agent_ending)?;
-        let view = ClientView::new(view, caller.clone());
+        let view = ClientView::new(view, caller.clone(), self.context.policy.now().rights(caller.subject()));
         tracing::trace!("reading the state for {}", view.caller.name);
         Ok(view)
     }

@@ -26,6 +26,7 @@ use tokio::time::timeout;
 use wire::media;
 use wire::query::Query;
 
+use super::checks::network_actions;
 use super::{Api, Body, ErrorResponse, bad_request, blocking, containers, required, with_type};
 use crate::containerizer::{ConnectedInterface, Containerizer};
 use crate::joined::Joined;
@@ -56,6 +57,7 @@ pub(super) async fn handle(
         let why = "A 'name' is tested only by POST /api/network, which needs the right to run commands";
         return Err(bad_request(why));
     }
+    api.check_container(caller, &ContainerId::new(id), network_actions(takes_name), None).await?;
     let view = api.view(caller).await?;
     let container = view.resolve(&ContainerId::new(id));
     if !view.is_live(&container) {

@@ -17,6 +17,7 @@ use super::{
     Api, Body, ErrorResponse, bad_request, containers, empty, encoded, launch, need_post, process_io, show,
     usage,
 };
+use crate::logic::View;
 
 /// Handles a call.
 pub(super) async fn handle(
@@ -46,6 +47,7 @@ pub(super) async fn handle(
         return Err(ErrorResponse::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, why));
     }
     let kind = validate(&call)?;
+    let permit = api.check_call(&call, kind, &caller).await?;
     if is_change(kind) {
         let id = container_of(&call, kind).map(containers::id_of);
         let id = id.as_ref().map(ContainerId::as_str);
@@ -54,11 +56,11 @@ pub(super) async fn handle(
     match kind {
         Type::AttachContainerOutput => {
             let call = call.attach_container_output;
-            return process_io::attach_output(api, &caller, call, (&headers, query), connection).await;
+            return Ok(permit.guard(process_io::attach_output(api, &caller, call, (&headers, query), connection).await?));
         }
         Type::LaunchNestedContainerSession => {
             let call = call.launch_nested_container_session;
-            return process_io::launch_session(api, &caller, call, &headers, connection).await;
+            return Ok(permit.guard(process_io::launch_session(api, &caller, call, &headers, connection).await?));
         }
         _ => {}
     }
@@ -114,7 +116,7 @@ async fn respond(
             let large = [Type::GetState, Type::GetTasks, Type::GetFrameworks, Type::GetExecutors];
             let permit = if large.contains(&kind) { Some(api.encoders.permit().await) } else { None };
             let mut message = empty_response(kind);
-            show::fill_in(&mut message, kind, &api.view(&caller).await?)?;
+            show::fill_in(&mut message, kind, &api.view(&caller).await?.visible(View::visible_to))?;
             let response = encoded(media, &message);
             Ok(match permit {
                 Some(permit) => permit.held_by(response),

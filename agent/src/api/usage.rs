@@ -31,7 +31,7 @@ pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Res
             "Expecting 'container_id' alone, 'framework_id' alone, or 'framework_id' with 'executor_id'";
         return Err(ErrorResponse::new(StatusCode::BAD_REQUEST, message));
     }
-    let view = api.view(caller).await?;
+    let view = api.view(caller).await?.visible(View::containers_visible_to);
     let is_wanted = |run: &RunId| {
         ids.0.is_none_or(|id| run.container.as_str() == id)
             && ids.1.is_none_or(|id| run.framework.as_str() == id)
@@ -51,7 +51,7 @@ pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Res
 
 /// `/monitor/statistics`. Mesos: containers without statistics are left out.
 pub(super) async fn statistics(api: &Api, caller: &Caller) -> Result<Vec<u8>, ErrorResponse> {
-    let view = api.view(caller).await?;
+    let view = api.view(caller).await?.visible(View::containers_visible_to);
     let all = measure(api, &view, |_| true).await.into_iter();
     let known = all.filter_map(|measured| Some((usage_of(api, &view, &measured)?, measured.executor)));
     Ok(objects(known, |o, (usage, executor)| {
@@ -66,7 +66,7 @@ pub(super) async fn get_containers(
     wanted: call::GetContainers,
     caller: &Caller,
 ) -> Result<response::GetContainers, ErrorResponse> {
-    let view = api.view(caller).await?;
+    let view = api.view(caller).await?.visible(View::containers_visible_to);
     let measured = measure(api, &view, |_| true).await;
     let outer = measured.iter().map(|measured| {
         let executor = &measured.executor;

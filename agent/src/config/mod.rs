@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{MasterLocator, MasterLocatorError};
 use model::flags::{BadFlag, FlagValues, invalid_flag, refuse_all, unsupported};
 use model::size::parse_bytes;
+use security::access::Acls;
 use security::{GuardSettings, TlsSettings};
 use serving::address::{hostname_flag, listen_ip};
 use wire::v1;
@@ -71,6 +73,8 @@ pub struct Config {
     pub tls: Option<TlsSettings>,
     /// Authentication and other checks of HTTP requests.
     pub guard: GuardSettings,
+    /// `--acls`, if any.
+    pub acls: Option<Arc<Acls>>,
     /// File with the credential for authentication with the master.
     pub credential: Option<PathBuf>,
     /// `--master`, from which the caller creates the leader detector.
@@ -199,6 +203,7 @@ impl Config {
             host_ip: None,
             tls: TlsSettings::from_flags(values)?,
             guard: guard(values)?,
+            acls: Acls::from_flags(values)?,
             credential: values.non_empty("credential").map(PathBuf::from),
             master: master(values)?,
             zk_session_timeout: values.duration_or("zk_session_timeout", 10)?.max(Duration::from_secs(1)),

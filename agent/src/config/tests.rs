@@ -79,7 +79,7 @@ fn refusals_name_the_flag() {
         ("max_stdout_size", "1KB", "at least 4KB"),
         ("logrotate_stderr_options", "rotate all", "number up to"),
         ("container_disk_watch_interval", "0ns", "15secs"),
-        ("acls", "{}", "not supported yet"),
+        ("acls", r#"{"run_task": []}"#, "did you mean run_tasks"),
         (
             "modules",
             r#"{"libraries":[{"modules":[{"name":"org_apache_mesos_LogrotateContainerLogger"}]}]}"#,

@@ -6,7 +6,6 @@ pub(crate) const REFUSED_SWITCHES: &[&str] =
 
 /// Other flags of [`FLAGS`] that would be unsafe to ignore.
 pub(crate) const REFUSED_SETTINGS: &[&str] = &[
-    "acls",
     "seccomp_profile_name",
     "allowed_devices",
     "default_container_info",

@@ -20,6 +20,7 @@ mod kills;
 mod leftovers;
 mod limits;
 mod networks;
+mod permissions;
 mod problem;
 mod reconfiguration;
 mod recovery;
@@ -55,6 +56,7 @@ pub use event::{
 };
 pub use kills::DEFAULT_GRACE;
 pub use limits::disk_quota;
+pub use permissions::ContainerOwner;
 pub use reconfiguration::Reconfiguration;
 pub use state::{
     Executor, ExecutorKind, ExecutorStage, Framework, LaunchId, LaunchKey, Settings, Stage, State, Task,
@@ -72,6 +74,7 @@ impl State {
             now: Timestamp::ZERO,
             effects: Vec::new(),
             settings: Arc::new(settings),
+            acls: None,
             random: SeededRng::new(seed),
             agent: None,
             master: None,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::random::SeededRng;
 use model::{AgentId, ContainerId, ExecutorId, FrameworkId, Resources, TaskId, TaskState, Timestamp};
+use security::access::Acls;
 use wire::{link, v1};
 
 use super::containers::Container;
@@ -297,6 +298,7 @@ pub struct State {
     /// Effects of the current step, in order.
     pub(super) effects: Vec<Effect>,
     pub(super) settings: Arc<Settings>,
+    pub(super) acls: Option<Arc<Acls>>,
     pub(super) random: SeededRng,
     pub(super) agent: Option<AgentId>,
     pub(super) master: Option<String>,

@@ -140,12 +140,15 @@ impl State {
             let mut task = new_task(run, (info, launch), container, &framework);
             (task.group, task.epoch) = (group.clone(), self.epoch);
             if let Err(why) = validate(&mut task) {
-                invalid.get_or_insert(why);
+                invalid.get_or_insert((if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid }, why));
+            }
+            if let Err(why) = self.check_launch(&framework, &task) {
+                let reason = if is_group { Reason::TaskGroupUnauthorized } else { Reason::TaskUnauthorized };
+                invalid.get_or_insert((reason, why));
             }
             self.insert_task(key, task);
         }
-        if let Some(why) = invalid {
-            let reason = if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid };
+        if let Some((reason, why)) = invalid {
             for key in keys {
                 let draft = StatusDraft::agent(TaskState::Error, reason, why.as_str());
                 self.report_status_unsaved(&(run.framework.clone(), key), draft);

@@ -16,7 +16,7 @@ use tonic::Request;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use wire::link::agent_link_client::AgentLinkClient;
-use wire::link::{self, FromAgent, OpenTunnel, from_agent, from_master};
+use wire::link::{self, FromAgent, from_agent, from_master};
 
 use super::start::random;
 use super::tunnels::{TunnelConnection, Tunnels, WINDOW_SIZES};
@@ -214,15 +214,17 @@ impl MasterLink {
         let (tunnels, tls, master) =
             (self.options.tunnels.clone(), self.options.tls.clone(), address.clone());
         let mut connection = TunnelConnection::default();
-        let open_tunnel = move |request| {
-            if let Some(tunnels) = &tunnels {
+        let to_api = move |message| match (&tunnels, message) {
+            (Some(tunnels), from_master::Body::OpenTunnel(request)) => {
                 let connecting = connect(master.clone(), CONNECT_TIMEOUT, tls.clone(), Some(WINDOW_SIZES));
                 tunnels.open(request, &mut connection, connecting);
             }
+            (Some(tunnels), from_master::Body::Grants(grants)) => tunnels.set_grants(&grants.json),
+            _ => {}
         };
         let flags = (&has_received, &wants_heartbeats);
         let request = self.attach_request(outgoing);
-        let receiving = receive_messages(link, client, request, self.events.clone(), flags, open_tunnel);
+        let receiving = receive_messages(link, client, request, self.events.clone(), flags, to_api);
         tokio::pin!(receiving);
         // Without a detected leader the link is kept: the agent may only have lost its connection to ZooKeeper. A
         // master that loses its leadership closes its links itself.
@@ -306,6 +308,7 @@ impl MasterLink {
         request.metadata_mut().insert(link::HEARTBEATS, AsciiMetadataValue::from_static("1"));
         if self.options.tunnels.is_some() {
             request.metadata_mut().insert(link::TUNNELS, AsciiMetadataValue::from_static("1"));
+            request.metadata_mut().insert(link::GRANTS, AsciiMetadataValue::from_static("1"));
         }
         request
     }
@@ -347,7 +350,7 @@ async fn receive_messages(
     outgoing: Request<ReceiverStream<FromAgent>>,
     events: mpsc::Sender<Event>,
     (has_received, wants_heartbeats): (&AtomicBool, &AtomicBool),
-    mut open_tunnel: impl FnMut(OpenTunnel),
+    mut to_api: impl FnMut(from_master::Body),
 ) -> (String, Option<HostPort>) {
     let mut incoming = match client.attach(outgoing).await {
         Ok(response) => {
@@ -365,8 +368,8 @@ async fn receive_messages(
             Ok(Some(message)) => {
                 has_received.store(true, Ordering::Relaxed);
                 let Some(body) = message.body else { continue };
-                if let from_master::Body::OpenTunnel(request) = body {
-                    open_tunnel(request);
+                if matches!(body, from_master::Body::OpenTunnel(_) | from_master::Body::Grants(_)) {
+                    to_api(body);
                     continue;
                 }
                 let event = Event::MasterMessage { link, epoch: message.epoch, body: Box::new(body) };

@@ -64,6 +64,7 @@ pub(super) fn open_api(
     let mut helpers = watch_files(&guard, tls.as_ref(), &link_options);
     let (gateway, sockets) = (context.containers.gateway(), context.containers.executor_sockets());
     let access = context.executor_access.clone();
+    helpers.push(Background(tokio::spawn(context.policy.save_changes())));
     let api = Arc::new(Api::new(about, context, pace, guard));
     link_options.tunnels = Some(Tunnels::new(api.clone()));
     if config.ip.is_loopback() {

@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use wire::v1;
 
+use super::grants::AgentPolicy;
 use super::checkpoint::{self, CheckpointCommand, CheckpointStore, FileStore};
 use super::collector::Collector;
 use super::contain::{RuntimeContainerizer, close_earlier_sandboxes};
@@ -141,6 +142,7 @@ async fn begin(
         master: master.subscribe(),
         containers: parts.containers.clone(),
         disk: DiskUsage::default(),
+        policy: AgentPolicy::load(config.acls.clone(), &paths),
         executors: executors.clone(),
         executor_access: ExecutorAccess::new(tokens, parts.containers.clone()),
     };
@@ -176,7 +178,7 @@ async fn begin(
     let link_task =
         tokio::spawn(MasterLink::new(detector, link_options, link_commands, link_events, master).run());
     let driver = EventLoop {
-        state: State::new(settings, u64::from_le_bytes(random())),
+        state: State::new(settings, u64::from_le_bytes(random())).with_acls(config.acls),
         clock,
         link,
         link_task,

@@ -9,6 +9,7 @@ use bytes::BytesMut;
 use http::header::{HeaderValue, RETRY_AFTER};
 use http::{Response, StatusCode};
 use security::Caller;
+use security::access::TokenScope;
 use serving::body::Body;
 use serving::responses::text;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
@@ -68,6 +69,11 @@ impl Tunnels {
         Tunnels { api, free, refusals }
     }
 
+    /// Applies the grants that the master has sent, before any later tunnel is opened.
+    pub(crate) fn set_grants(&self, json: &[u8]) {
+        self.api.policy().set_grants(json);
+    }
+
     /// Opens a tunnel. `connecting` opens a connection to the master, if there is none yet.
     pub(crate) fn open(
         &self,
@@ -108,7 +114,7 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
     let rights = ClientRights {
         authenticated: request.authenticated,
         may_write: request.may_write,
-        caller: Caller { principal, name: request.client, scope: None },
+        caller: Caller { principal, name: request.client, scope: TokenScope::decode(&request.token_scope) },
     };
     let (pieces, outgoing) = mpsc::channel(1);
     // The channel has space for the first message.

@@ -1,5 +1,6 @@
 //! All commands, one file each with the arguments and the code that runs them.
 
+mod access;
 mod agent;
 mod agents;
 mod app;
@@ -53,6 +54,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "task", describe: task::describe, run: task::run },
     Entry { name: "agents", describe: agents::describe, run: agents::run },
     Entry { name: "network", describe: network::describe, run: network::run },
+    Entry { name: "access", describe: access::describe, run: access::run },
     Entry { name: "frameworks", describe: frameworks::describe, run: frameworks::run },
     Entry { name: "image", describe: image::describe, run: image::run },
     Entry { name: "registry", describe: registry::describe, run: registry::run },

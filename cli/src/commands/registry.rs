@@ -1,5 +1,5 @@
 //! `tepui registry export|import`: saves and restores the registry as JSON, for backups and for the change from one
-//! master to several.
+//! master to several. `reset-access` restores the first grant.
 
 use std::io::Read as _;
 use std::path::PathBuf;
@@ -34,6 +34,9 @@ pub fn describe(command: Command) -> Command {
         .arg_required_else_help(true)
         .subcommand(EXPORT.add_to(Command::new("export").about("Prints the registry as JSON")))
         .subcommand(IMPORT.add_to(Command::new("import").about("Reads a registry as JSON").arg(file)))
+        .subcommand(EXPORT.add_to(
+            Command::new("reset-access").about("Grants 'everyone admin /' again, when no admin can log in any more"),
+        ))
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -43,6 +46,12 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         let from = registry_location(&flags)?;
         let text = block_on(async { registry::export(&from).await.map_err(failed) })?;
         print::text(&text).map_err(failed)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    if verb == "reset-access" {
+        let at = registry_location(&invocation.flags(&EXPORT, matches, Level::Command)?)?;
+        block_on(async { registry::reset_access(&at).await.map_err(failed) })?;
+        print::line("granted: everyone admin /").map_err(failed)?;
         return Ok(ExitCode::SUCCESS);
     }
     let flags = invocation.flags(&IMPORT, matches, Level::Command)?;

@@ -119,9 +119,10 @@ pub struct HttpResponse {
 pub type Reply = HttpResponse;
 
 impl HttpResponse {
-    /// The body as text, shortened for an error message.
+    /// The reason of a refusal, or else the body as text, shortened for an error message.
     pub fn message(&self) -> String {
-        let text = String::from_utf8_lossy(&self.body);
+        let reason = self.headers.get(security::access::REASON_HEADER);
+        let text = String::from_utf8_lossy(reason.map_or(&self.body, HeaderValue::as_bytes));
         text.trim().chars().take(1000).collect()
     }
 }

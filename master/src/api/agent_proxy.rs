@@ -33,6 +33,7 @@ const RESPONSE_HEADERS: &[&str] = &[
     "message-content-type",
     "retry-after",
     "tepui-output-offsets",
+    "tepui-reason",
     "vary",
 ];
 /// `Host` header of forwarded requests. A name without a dot belongs to no website.
@@ -70,7 +71,7 @@ pub async fn handle(
     let agent = AgentId::new(id.as_str());
     // Read-only requests accept either login.
     let has_login = api.guard.protects(READWRITE) || !may_write && api.guard.protects(READONLY);
-    let authenticated = has_login || matches!(connection.tls_peer(), TlsPeer::Certified(_));
+    let authenticated = has_login || caller.principal.is_some() || matches!(connection.tls_peer(), TlsPeer::Certified(_));
     let rights = ClientRights { authenticated, may_write, caller };
     let (head, body) = request.into_parts();
     let mut request = Request::new(body);
@@ -98,6 +99,7 @@ fn tunnel_error(id: &str, why: TunnelError) -> ErrorResponse {
     let status = match why {
         TunnelError::Unknown => StatusCode::NOT_FOUND,
         TunnelError::Away | TunnelError::Stopped => StatusCode::SERVICE_UNAVAILABLE,
+        TunnelError::Unchecked => StatusCode::FORBIDDEN,
         TunnelError::Older => StatusCode::NOT_IMPLEMENTED,
         TunnelError::Late => StatusCode::GATEWAY_TIMEOUT,
         TunnelError::Broken => return ErrorResponse::new(StatusCode::BAD_GATEWAY, &why.to_string()),

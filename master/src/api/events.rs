@@ -11,9 +11,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::Stream;
 use security::Caller;
+use security::access::{Policy, Rights};
 use serving::large_body::{BudgetPermit, LargeBody, ResponseBudget};
 use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use wire::media::{self, ContentType};
 use wire::v1::master::Event;
@@ -22,12 +24,13 @@ use wire::v1::master::event::{
     TaskUpdated, Type,
 };
 
+use super::event_filter::EventFilter;
 use super::index::Index;
 use super::{Api, messages, operator};
 use crate::logic::{Framework, OperatorEvent};
 use crate::server_info::ServerInfo;
 use crate::service::{OperatorStreamItem, SharedView, StreamReceiver};
-use crate::view::{ClientView, View};
+use crate::view::{ClientView, View, Visibility};
 
 /// The event stream of one subscription.
 #[derive(Debug)]
@@ -40,7 +43,15 @@ pub struct OperatorEventStream {
     caller: Caller,
     connection: ConnectionHandle,
     first: InitialState,
+    policy: watch::Receiver<Policy>,
+    /// The client's rights when it subscribed.
+    rights: Arc<Rights>,
+    /// None if the client sees everything.
+    filter: Option<EventFilter>,
 }
+
+/// The encoded state, its share of the memory budget, and the filter for the events after it.
+type EncodedState = (Bytes, BudgetPermit, Option<EventFilter>);
 
 /// Progress of sending the initial state.
 #[derive(Debug)]
@@ -48,7 +59,7 @@ enum InitialState {
     /// The state was sent, or is not encoded yet.
     Idle,
     /// The state is being encoded.
-    Encoding(JoinHandle<Option<(Bytes, BudgetPermit)>>),
+    Encoding(JoinHandle<Option<EncodedState>>),
     /// The state is being sent.
     Sending(LargeBody),
 }
@@ -70,20 +81,36 @@ impl OperatorEventStream {
         (caller, connection): (Caller, ConnectionHandle),
     ) -> OperatorEventStream {
         let (about, encoders, states) = (api.about.clone(), api.encoders.clone(), api.states.clone());
-        let first = InitialState::Idle;
-        OperatorEventStream { items, media, about, encoders, states, caller, connection, first }
+        let (first, mut policy) = (InitialState::Idle, api.handle.policy().subscribe());
+        let rights = Arc::new(policy.borrow_and_update().rights(caller.subject()));
+        OperatorEventStream { items, media, about, encoders, states, caller, connection, first, policy, rights, filter: None }
     }
 
-    fn encode(&self, view: Arc<SharedView>) -> JoinHandle<Option<(Bytes, BudgetPermit)>> {
+    /// Whether the client would now see other rows than when it subscribed. Then it has to subscribe again.
+    fn is_outdated(&mut self) -> bool {
+        if !self.policy.has_changed().unwrap_or_default() {
+            return false;
+        }
+        let now = self.policy.borrow_and_update().rights(self.caller.subject());
+        !(now.is_same(&self.rights) || Visibility(&now).is_complete() && Visibility(&self.rights).is_complete())
+    }
+
+    fn encode(&self, view: Arc<SharedView>) -> JoinHandle<Option<EncodedState>> {
         let (encoders, states, media) = (self.encoders.clone(), self.states.clone(), self.media);
         let (interval, caller) = (self.about.config.settings.heartbeat_interval, self.caller.clone());
+        let rights = self.rights.clone();
         tokio::spawn(async move {
             let room = states.reserve(estimate_size(&view)).await;
             let _permit = encoders.permit().await;
-            let encode =
-                move || media::encode_record(media, &subscribed(&ClientView::new(&view, &caller), interval));
-            let record = tokio::task::spawn_blocking(encode).await.ok()?;
-            Some((record, room))
+            let encode = move || {
+                ClientView::with(&view, &caller, &rights, |view| {
+                    let is_complete = Visibility(&rights).is_complete();
+                    let filter = (!is_complete).then(|| EventFilter::new(rights.clone(), view.whole, view));
+                    (media::encode_record(media, &subscribed(view, interval)), filter)
+                })
+            };
+            let (record, filter) = tokio::task::spawn_blocking(encode).await.ok()?;
+            Some((record, room, filter))
         })
     }
 
@@ -108,17 +135,27 @@ impl Stream for OperatorEventStream {
                     None => this.first = InitialState::Idle,
                 },
                 InitialState::Encoding(encoding) => match ready!(Pin::new(encoding).poll(cx)) {
-                    Ok(Some((rest, room))) => this.first = InitialState::Sending(this.send(rest, room)),
+                    Ok(Some((rest, room, filter))) => {
+                        (this.first, this.filter) = (InitialState::Sending(this.send(rest, room)), filter);
+                    }
                     // The master is ending.
                     Ok(None) | Err(_) => return Poll::Ready(None),
                 },
                 InitialState::Idle => match ready!(Pin::new(&mut this.items).poll_next(cx)) {
                     None => return Poll::Ready(None),
+                    Some(_) if this.is_outdated() => return Poll::Ready(None),
                     Some(OperatorStreamItem::State(view)) => {
                         this.first = InitialState::Encoding(this.encode(view));
                     }
                     Some(OperatorStreamItem::Event(record)) => {
-                        return Poll::Ready(Some(record.encoded(this.media, message)));
+                        let Some(filter) = &mut this.filter else {
+                            return Poll::Ready(Some(record.encoded(this.media, message)));
+                        };
+                        let shown = filter.apply(record.event(), || record.message(message));
+                        if !shown.is_empty() {
+                            let records = shown.iter().flat_map(|event| media::encode_record(this.media, event));
+                            return Poll::Ready(Some(records.collect()));
+                        }
                     }
                     Some(OperatorStreamItem::Heartbeat) => {
                         return Poll::Ready(Some(media::encode_record(this.media, &of(Type::Heartbeat))));
@@ -150,7 +187,7 @@ fn subscribed(view: &ClientView<'_>, heartbeat_interval: Duration) -> Event {
 }
 
 /// Converts an event into its message. `view` is given if the message contains sums over the tables.
-fn message(event: &OperatorEvent, view: Option<&View>) -> Event {
+pub(super) fn message(event: &OperatorEvent, view: Option<&View>) -> Event {
     let framework = |row: &Framework| view.map(|view| messages::framework(row, view, &Index::of(view)));
     match event {
         OperatorEvent::Subscribed | OperatorEvent::Heartbeat => of(Type::Heartbeat),

@@ -1,8 +1,11 @@
 //! HTTP API of the master: finds the route of a request, authenticates the client, and dispatches the request to its
 //! handler.
 
+mod access;
 mod agent_proxy;
 mod calls;
+mod checks;
+mod event_filter;
 mod events;
 mod index;
 mod legacy;
@@ -26,16 +29,18 @@ use tokio::sync::watch;
 #[cfg(test)]
 pub use routes::ROUTES;
 
-use crate::config::{READONLY, READWRITE};
+use crate::config::{READONLY, READWRITE, SCHEDULER};
 use crate::server_info::ServerInfo;
-use crate::service::{Handle, Stopped, TunnelServer, Tunnels};
+use crate::service::{Handle, StandbyGrants, Stopped, TunnelServer, Tunnels};
 use crate::view::{ClientView, View};
+use access::AccessPage;
 use routes::Route;
+use security::authenticator::Principal;
 use security::{Caller, RequestGuard};
 use serving::body::{Body, BodyReader};
 use serving::large_body::ResponseBudget;
 use serving::metrics::RateLimiter;
-use serving::process_api;
+use serving::{process_api, refusals};
 use serving::responses::{
     EncodePermit, Encoders, ErrorResponse, bad_request, blocking, empty, finish, need_post, text, with_type,
 };
@@ -75,6 +80,7 @@ pub struct Api {
     /// Rate limit of `/metrics/snapshot`.
     metrics_rate: RateLimiter,
     guard: Arc<RequestGuard>,
+    standby_grants: StandbyGrants,
     tunnels: Tunnels,
 }
 
@@ -102,6 +108,7 @@ impl Api {
             bodies,
             metrics_rate,
             guard,
+            standby_grants: StandbyGrants::default(),
             tunnels,
         }
     }
@@ -121,7 +128,7 @@ impl Api {
         let found = routes::find(uri.path());
         let response = match self.admit(&request, found.ok()) {
             Ok(principal) => {
-                let caller = Caller::new(principal, connection.peer().ip());
+                let caller = Caller::of(principal, connection.peer().ip());
                 self.dispatch(found, request, caller, connection.clone()).await
             }
             Err(error) => Err(error),
@@ -139,7 +146,11 @@ impl Api {
         caller: Caller,
         connection: ConnectionHandle,
     ) -> Result<Response<Body>, ErrorResponse> {
+        if let Ok(route) = found {
+            self.check_route(route, (request.method(), request.uri()), &caller).await?;
+        }
         match found {
+            Ok(Route::Access(page)) => Box::pin(access::handle(self, page, request, caller, &connection)).await,
             Ok(Route::Scheduler) => scheduler::handle(self, request, caller, connection).await,
             Ok(Route::Operator) => operator::handle(self, request, caller, connection).await,
             Ok(Route::Teardown) => legacy::teardown(self, request, caller).await,
@@ -170,6 +181,8 @@ impl Api {
             Ok(Route::Home) => Ok(with_type(StatusCode::OK, "text/html; charset=utf-8", HOME.into())),
             Ok(Route::Empty(page)) => legacy::empty_page(page, &request),
             Ok(Route::Absent) => Err(legacy::absent(request.uri())),
+            // Mesos: this text.
+            Err(NoRoute::Unknown) => Err(ErrorResponse::new(StatusCode::NOT_FOUND, "404 Not Found.")),
             Err(none) => Err(none.into()),
         }
     }
@@ -180,18 +193,34 @@ impl Api {
         &self,
         request: &Request<RequestBody>,
         found: Option<Route>,
-    ) -> Result<Option<String>, ErrorResponse> {
+    ) -> Result<Option<Principal>, ErrorResponse> {
+        let is_open = self.handle.policy().borrow().grants.is_open();
         let realm = match found {
             // Files of tasks are more sensitive than this master's own pages. So if only the realm for changes needs a
             // login, that login is required here too.
             Some(Route::Agent { .. }) if !self.guard.protects(READONLY) => Some(READWRITE),
-            Some(Route::Networks) if !networks::is_read(request.method()) => Some(READWRITE),
+            // Schedulers that keep a copy of the grants need no login while these restrict nothing.
+            Some(Route::Access(AccessPage::Grants))
+                if is_open && networks::is_read(request.method()) && query_of(request.uri()).get("after").is_some() =>
+            {
+                None
+            }
+            Some(Route::Networks | Route::Access(_)) if !networks::is_read(request.method()) => Some(READWRITE),
             found => found.and_then(Route::realm),
         };
         let same = |listed: &str| found.is_some() && routes::find(listed).ok() == found;
-        match self.guard.admit(request, realm, same)? {
-            Some(principal) if realm != Some(READONLY) => Ok(Some(principal.named()?)),
-            principal => Ok(principal.and_then(|principal| principal.value)),
+        // A standby master doesn't know yet whether the grants are open.
+        let needs_name = matches!(found, Some(Route::Access(_))) || !*self.leading.borrow();
+        match self.guard.admit(request, realm, same).map_err(refusals::unauthenticated)? {
+            Some(principal) if realm != Some(READONLY) => {
+                principal.clone().named()?;
+                Ok(Some(principal))
+            }
+            // Mesos ignores logins in a realm that requires none. Grants need them there, too.
+            None if (needs_name || !is_open) && realm != Some(SCHEDULER) => {
+                Ok(self.guard.optional_principal(request.headers()))
+            }
+            principal => Ok(principal),
         }
     }
 
@@ -228,10 +257,12 @@ impl Api {
         caller: Caller,
         work: impl FnOnce(&ServerInfo, &ClientView<'_>) -> Response<Body> + Send + 'static,
     ) -> Result<Response<Body>, ErrorResponse> {
+        let rights = self.policy().rights(caller.subject());
         let work = move |about: &ServerInfo, view: &View| {
-            let view = ClientView::new(view, &caller);
-            tracing::trace!("reading the tables for {}", view.caller.name);
-            work(about, &view)
+            ClientView::with(view, &caller, &rights, |view| {
+                tracing::trace!("reading the tables for {}", view.caller.name);
+                work(about, view)
+            })
         };
         let (permit, response) = self.read_view(encoders, work).await?;
         Ok(permit.held_by(response))
@@ -274,6 +305,9 @@ fn unavailable(message: &str) -> Response<Body> {
 
 /// Converts an error of the logic into a response.
 fn call_error(error: &crate::logic::CallError) -> ErrorResponse {
+    if let crate::logic::CallError::Denied(denied) = error {
+        return refusals::forbidden(denied);
+    }
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     ErrorResponse::new(status, &error.text())
 }

@@ -34,6 +34,7 @@ pub async fn handle(
     let invalid = |why: String| bad_request(format!("Failed to validate master::Call: {why}"));
     let kind = checked(&call).map_err(invalid)?;
     let media = media::accept(&headers)?;
+    api.check_call(kind, &caller)?;
     if let Some(response) = process_api::master_call(api, &call, media).await? {
         return Ok(response);
     }

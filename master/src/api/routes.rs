@@ -1,5 +1,6 @@
 //! Routing table of the master, with Mesos' rules to find a route.
 
+use super::access::AccessPage;
 use super::agent_proxy;
 use super::overview::OverviewPage;
 use crate::config::{READONLY, READWRITE, SCHEDULER};
@@ -37,6 +38,8 @@ pub enum Route {
     Networks,
     /// `/virtual_addresses`
     VirtualAddresses,
+    /// `/access`
+    Access(AccessPage),
     /// `/ui/…`: the web console, which has its own logins.
     Console,
     /// `/agent/{id}/…`: the API of an agent.
@@ -74,7 +77,7 @@ pub enum LegacyEndpoint {
 
 impl Route {
     /// The realm in which requests may need a login. Mesos: endpoints without information about the cluster are never
-    /// protected. Requests that change networks need the login for changes instead.
+    /// protected. Requests that change networks or grants need the login for changes instead.
     pub fn realm(self) -> Option<&'static str> {
         match self {
             Route::Health
@@ -93,6 +96,7 @@ impl Route {
             | Route::Prometheus
             | Route::Empty(_)
             | Route::Networks
+            | Route::Access(_)
             | Route::VirtualAddresses
             | Route::Overview(_) => Some(READONLY),
         }
@@ -102,6 +106,9 @@ impl Route {
 /// All routes, by path.
 pub const ROUTES: &[(&str, Route)] = &[
     ("__processes__", Route::Process(ProcessPage::Processes)),
+    ("access", Route::Access(AccessPage::Grants)),
+    ("access/may", Route::Access(AccessPage::May)),
+    ("access/tokens", Route::Access(AccessPage::Tokens)),
     ("api/v1", Route::Operator),
     ("api/v1/scheduler", Route::Scheduler),
     ("create-volumes", Route::Absent),

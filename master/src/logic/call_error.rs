@@ -1,6 +1,7 @@
 //! Errors of schedulers' and operators' calls, with their HTTP status codes and texts.
 
 use model::{AgentId, FrameworkId};
+use security::access::Denied;
 
 /// Why a scheduler's or operator's call is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +31,14 @@ pub enum CallError {
     Conflict(String),
     /// The call is invalid.
     Invalid(String),
+    /// The caller lacks a permission.
+    Denied(Denied),
+}
+
+impl From<Denied> for CallError {
+    fn from(denied: Denied) -> CallError {
+        CallError::Denied(denied)
+    }
 }
 
 impl CallError {
@@ -47,6 +56,7 @@ impl CallError {
             CallError::InTransition(_) => 503,
             CallError::UnknownNetwork(_) => 404,
             CallError::Conflict(_) => 409,
+            CallError::Denied(_) => 403,
         }
     }
 
@@ -60,6 +70,7 @@ impl CallError {
                     "Authenticated principal '{caller}' does not match principal '{owner}' set in `FrameworkInfo`"
                 )
             }
+            CallError::Denied(denied) => denied.to_string(),
             CallError::NotSubscribed => "Framework is not subscribed".to_owned(),
             CallError::NoStreamId => {
                 "All non-subscribe calls should include the 'Mesos-Stream-Id' header".to_owned()

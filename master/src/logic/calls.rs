@@ -137,6 +137,9 @@ fn execute(state: &mut State, framework: &FrameworkId, action: SchedulerAction) 
 
 /// Handles a call of an operator that changes something.
 pub(super) fn operator(state: &mut State, (call, caller): (CallId, &Caller), action: OperatorAction) {
+    if let Err(denied) = super::permissions::check_operator(state, caller, &action) {
+        return state.effects.push(Effect::Answer { call, outcome: Err(denied.into()) });
+    }
     match action {
         OperatorAction::Teardown { framework } => {
             let known = state.frameworks.contains(&framework);
@@ -149,6 +152,7 @@ pub(super) fn operator(state: &mut State, (call, caller): (CallId, &Caller), act
         OperatorAction::MarkAgentGone { agent } => {
             agent_removal::mark_gone(state, (call, caller), agent);
         }
+        OperatorAction::Grants(request) => super::grants::on_call(state, (call, caller), &request),
         OperatorAction::Network(action) => networks::on_call(state, (call, caller), action),
     }
 }

@@ -13,6 +13,7 @@ use wire::link::NetworkNeeds;
 use wire::v1;
 use wire::v1::scheduler::call;
 
+use super::grants::GrantsRequest;
 use super::launch_id::LaunchId;
 use super::networks::NetworkAction;
 use super::registry::RegistryState;
@@ -221,6 +222,8 @@ pub enum OperatorAction {
     MarkAgentGone { agent: AgentId },
     /// Create or remove a named network.
     Network(NetworkAction),
+    /// Change the grants.
+    Grants(Box<GrantsRequest>),
 }
 
 /// An outstanding offer.

@@ -21,7 +21,7 @@ use super::state::{Framework, State, Task, TaskKey};
 use super::subscription::{self, ValidSubscription};
 use super::timers::Timer;
 use super::watch::OperatorEvent;
-use super::{history, offers};
+use super::{history, offers, permissions};
 
 impl Framework {
     /// Whether the framework has a capability.
@@ -48,7 +48,8 @@ pub(super) fn subscribe(
     info: v1::FrameworkInfo,
     suppressed: &[String],
 ) {
-    let valid = match subscription::check(state, info, suppressed) {
+    let valid = subscription::check(state, info, suppressed);
+    let valid = match valid.and_then(|valid| permissions::check_subscription(state, caller, valid)) {
         Ok(valid) => valid,
         Err(why) => {
             tracing::info!("subscription of {} refused: {why}", caller.name);
@@ -70,6 +71,7 @@ pub(super) fn subscribe(
     } else {
         add(state, &id, valid);
     }
+    state.record_subscriber(&id, caller);
     connect(state, &id, stream, token);
     state.counters.framework(&id, |counters| *counters.calls.entry(call::Type::Subscribe).or_default() += 1);
     let event = if known { OperatorEvent::FrameworkUpdated } else { OperatorEvent::FrameworkAdded };

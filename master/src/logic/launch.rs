@@ -11,6 +11,7 @@ use super::accept::fail_task;
 use super::event::Offer;
 use super::executors::Executor;
 use super::launch_id::{LaunchId, launch_field};
+use super::permissions::check_launch;
 use super::state::{State, Task};
 use super::validate::{self, LaunchExecutor};
 
@@ -32,6 +33,10 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
     if let Some(executor) = &mut info.executor {
         // Mesos: only LAUNCH_GROUP requires that schedulers set this field.
         executor.framework_id.get_or_insert_with(|| framework.into());
+    }
+    if let Err(why) = check_launch(state, row, offer, &info) {
+        tracing::info!(framework_id = %framework, "task refused: {}", why.escape_debug());
+        return fail_task(state, framework, &info, (TaskState::Error, Reason::TaskUnauthorized, why));
     }
     let (resources, executor) = match validate::task(state, row, &agent.facts, offer, &info) {
         Ok(valid) => valid,
@@ -72,11 +77,15 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
     for task in &mut launch.task_group.tasks {
         task.executor.get_or_insert_with(|| launch.executor.clone());
     }
-    let (resources, executor) = match validate::group(state, row, &agent.facts, offer, &launch) {
+    let allowed = launch.task_group.tasks.iter().try_for_each(|task| check_launch(state, row, offer, task));
+    let valid = allowed.map_err(|why| (Reason::TaskGroupUnauthorized, why)).and_then(|()| {
+        validate::group(state, row, &agent.facts, offer, &launch).map_err(|why| (Reason::TaskGroupInvalid, why))
+    });
+    let (resources, executor) = match valid {
         Ok(valid) => valid,
-        Err(why) => {
+        Err((reason, why)) => {
             tracing::info!(framework_id = %framework, "task group refused: {why}");
-            let update = (TaskState::Error, Reason::TaskGroupInvalid, why);
+            let update = (TaskState::Error, reason, why);
             let tasks = &launch.task_group.tasks;
             return tasks.iter().for_each(|info| fail_task(state, framework, info, update.clone()));
         }

@@ -17,6 +17,7 @@ mod executors;
 #[cfg(test)]
 mod fixture;
 mod frameworks;
+mod grants;
 mod history;
 mod identity;
 mod invariants;
@@ -25,6 +26,7 @@ mod launch_id;
 mod networks;
 mod offers;
 mod pending_writes;
+mod permissions;
 mod pings;
 mod problems;
 mod reconcile;
@@ -56,6 +58,7 @@ pub use counters::{CounterName, FrameworkCounters, MasterCounters};
 pub use effect::{Effect, OfferOut, SchedulerEvent};
 pub use event::{CallId, Event, LinkId, Offer, OperatorAction, SchedulerAction, StreamId, WriteId};
 pub use executors::{Executor, ExecutorKey, executor_ids, executors_of};
+pub use grants::GrantsRequest;
 pub use identity::{Identity, PeerAuthentication};
 pub use invariants::CheckedTables;
 pub use launch_id::LaunchId;
@@ -99,6 +102,8 @@ impl State {
             network_needs: CowMap::new(),
             virtual_addresses: Default::default(),
             virtual_ports: CowMap::new(),
+            policy: Default::default(),
+            access: Default::default(),
             random: SeededRng::new(seed),
             launch_id_random: SeededRng::new(!seed),
             elected: now,

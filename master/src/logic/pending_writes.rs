@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::{AgentId, Timestamp};
+use security::access::Grants;
 
 use super::event::{CallId, LinkId};
 use super::networks::NetworkRound;
@@ -54,6 +55,8 @@ pub enum PendingWrite {
         /// Agents to remove from the gone list.
         gone: Vec<AgentId>,
     },
+    /// Replace the grants, and answer the call.
+    Grants { grants: Arc<Grants>, call: CallId },
     /// Change named networks.
     Networks(Box<NetworkRound>),
     /// Change virtual addresses.

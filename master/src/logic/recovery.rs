@@ -28,6 +28,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     state.unreachable = contents.unreachable.into_iter().collect();
     state.gone = contents.gone;
     state.owners = contents.owners;
+    state.policy.grants = contents.grants;
     state.networks = contents.networks.into();
     state.virtual_addresses = contents.virtual_addresses.into();
     state.recovered_at_first = state.recovered.len();
@@ -119,6 +120,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
             state.gone.retain(|agent, _| !gone.contains(agent));
             networks::on_agents_removed(state, &unreachable);
         }
+        PendingWrite::Grants { grants, call } => super::grants::on_written(state, grants, call),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
         PendingWrite::VirtualAddresses(changes) => virtual_addresses::on_written(state, &changes),
     }
@@ -168,7 +170,7 @@ impl PendingWrite {
             | PendingWrite::Remove { agent, .. }
             | PendingWrite::Unreachable { agent, .. }
             | PendingWrite::Gone { agent, .. } => Some(agent),
-            PendingWrite::Prune { .. } | PendingWrite::Networks(_) | PendingWrite::VirtualAddresses(_) => {
+            PendingWrite::Prune { .. } | PendingWrite::Grants { .. } | PendingWrite::Networks(_) | PendingWrite::VirtualAddresses(_) => {
                 None
             }
         }
@@ -182,7 +184,7 @@ impl PendingWrite {
             PendingWrite::Unreachable { .. }
             | PendingWrite::Gone { .. }
             | PendingWrite::Prune { .. }
-            | PendingWrite::Networks(_)
+            | PendingWrite::Grants { .. } | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
     }
@@ -195,6 +197,7 @@ impl PendingWrite {
             PendingWrite::Unreachable { agent, .. } => format!("that agent {agent} is unreachable"),
             PendingWrite::Gone { agent, .. } => format!("that agent {agent} is gone"),
             PendingWrite::Prune { .. } => "the removal of old entries".to_owned(),
+            PendingWrite::Grants { .. } => "a change of permissions".to_owned(),
             PendingWrite::Networks(_) => "a change of named networks".to_owned(),
             PendingWrite::VirtualAddresses(_) => "a change of virtual addresses".to_owned(),
         }

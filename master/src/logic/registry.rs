@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{AgentId, Timestamp};
+use security::access::Grants;
 use wire::v1;
 
 use super::identity::Identity;
@@ -26,6 +27,8 @@ pub struct RegistryState {
     pub owners: BTreeMap<AgentId, Arc<Identity>>,
     /// Named networks, with the addresses of admitted and unreachable agents.
     pub networks: NetworkTable,
+    /// Grants and teams.
+    pub grants: Arc<Grants>,
     /// Virtual addresses of tasks.
     pub virtual_addresses: VirtualAddressTable,
 }
@@ -48,6 +51,8 @@ pub enum RegistryOperation {
         /// Agents to remove from the gone list.
         gone: Vec<AgentId>,
     },
+    /// Replaces the grants.
+    SetGrants(Arc<Grants>),
     /// Changes named networks.
     ChangeNetworks(Vec<NetworkChange>),
     /// Changes virtual addresses.
@@ -94,6 +99,7 @@ impl RegistryState {
                 self.gone.retain(|agent, _| !gone.contains(agent));
                 remove_agents(&mut self.networks, |member| unreachable.contains(member));
             }
+            RegistryOperation::SetGrants(grants) => self.grants = grants.clone(),
             RegistryOperation::ChangeNetworks(changes) => {
                 let (admitted, unreachable) = (&self.admitted, &self.unreachable);
                 let is_known =

@@ -10,12 +10,14 @@ use model::networks::Subnet;
 use model::random::SeededRng;
 use model::virtual_addresses::VirtualPort;
 use model::{AgentId, CowMap, FrameworkId, MasterId, OfferId, Resources, Role, TaskId, TaskState, Timestamp};
+use security::access::Policy;
 use wire::v1;
 
 use super::counters::MasterCounters;
 use super::effect::Effect;
 use super::event::{LinkId, Offer, StreamId, WriteId};
 use super::executors::{Executor, ExecutorKey};
+use super::grants::AccessState;
 use super::history::{HistoryRequests, OrphanTasks};
 use super::identity::Identity;
 use super::launch_id::{LaunchId, LaunchKey};
@@ -236,6 +238,9 @@ pub struct State {
     pub virtual_addresses: Arc<VirtualAddressTable>,
     /// Ports of virtual addresses, with the tasks behind them.
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
+    /// The ACL file, which the service sets, and the grants as the registry has them.
+    pub policy: Policy,
+    pub(super) access: AccessState,
     /// Random number generator, seeded by the service.
     pub random: SeededRng,
     /// Generator of launch ids. Without one of its own, each launch would change the order of later offers.

@@ -25,6 +25,7 @@ pub(super) fn update_framework_info(
     unchanged(&row.info, &info).map_err(|why| invalid("FrameworkInfo update", why))?;
     let valid = subscription::check(state, info, suppressed);
     let valid = valid.map_err(|why| invalid("Supplied FrameworkInfo", why))?;
+    super::permissions::require_roles(state, &state.subject_of(&row), &valid)?;
     apply(state, framework, &row, valid);
     Ok(())
 }

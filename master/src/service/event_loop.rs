@@ -8,9 +8,10 @@ use std::time::{Duration, Instant, SystemTime};
 
 use coordination::{LeaderTerm, Leadership};
 use model::{AgentId, Timestamp};
+use security::access::{Action, Grants, Object, Subject, TokenScope};
 use serving::clock::thread_cpu_time;
 use tokio::sync::{mpsc, oneshot, watch};
-use wire::link::{FromMaster, OpenTunnel, from_master};
+use wire::link::{self, FromMaster, OpenTunnel, from_master};
 
 use super::handle::{AgentConnection, EventSources, Handle, Input, PeerConnection};
 use super::launch_log;
@@ -57,6 +58,8 @@ pub struct EventLoop {
     disconnected: VecDeque<Event>,
     /// Registry writes that the current iteration has requested.
     writes: Vec<(WriteId, RegistryOperation)>,
+    /// The grants as they were last published, with their message for agents.
+    grants: Option<(Arc<Grants>, link::Grants)>,
     view: Option<Arc<SharedView>>,
     reclaimer: ViewReclaimer,
     term: LeaderTerm,
@@ -111,6 +114,7 @@ impl EventLoop {
             calls: BTreeMap::new(),
             disconnected: VecDeque::new(),
             writes: Vec::new(),
+            grants: None,
             view: None,
             reclaimer: ViewReclaimer::new(),
             term,
@@ -316,8 +320,16 @@ impl EventLoop {
             }
             None => return Err(TunnelError::Unknown),
         };
-        if !self.links.get(&link).ok_or(TunnelError::Away)?.has_tunnels {
+        let connection = self.links.get(&link).ok_or(TunnelError::Away)?;
+        if !connection.has_tunnels {
             return Err(TunnelError::Older);
+        }
+        if !connection.has_grants {
+            let name = Some(request.principal.clone()).filter(|name| !name.is_empty());
+            let subject = Subject { name, claimed: None, scope: TokenScope::decode(&request.token_scope) };
+            if !state.policy.may(&subject, Action::ManageServers, &Object::cluster()) {
+                return Err(TunnelError::Unchecked);
+            }
         }
         self.send_to_agent(link, request.into());
         Ok(())
@@ -346,6 +358,7 @@ impl EventLoop {
             if self.state.begin_step(now, event) {
                 self.finish_step(now);
             }
+            self.publish_grants();
             let mut effects = std::mem::take(&mut self.state.effects);
             if effects.is_empty() || self.has_lease() {
                 for effect in effects.drain(..) {
@@ -356,6 +369,25 @@ impl EventLoop {
             effects.clear();
             self.state.effects = effects;
             next = self.disconnected.pop_front();
+        }
+    }
+
+    /// Passes changed grants to the HTTP API and to the agents, before the change is answered.
+    fn publish_grants(&mut self) {
+        let grants = &self.state.policy.grants;
+        if self.grants.as_ref().is_some_and(|(published, _)| Arc::ptr_eq(published, grants)) {
+            return;
+        }
+        self.grants = Some((grants.clone(), link::Grants { json: grants.to_json().into() }));
+        self.handle.policy().send_replace(self.state.policy.clone());
+        let links: Vec<LinkId> = self.state.agents.values().filter_map(|agent| agent.link).collect();
+        links.into_iter().for_each(|link| self.send_grants(link));
+    }
+
+    fn send_grants(&mut self, link: LinkId) {
+        let is_wanted = self.links.get(&link).is_some_and(|agent| agent.has_grants);
+        if let Some((_, message)) = self.grants.as_ref().filter(|_| is_wanted) {
+            self.send_to_agent(link, from_master::Body::Grants(message.clone()));
         }
     }
 
@@ -372,7 +404,13 @@ impl EventLoop {
     fn execute(&mut self, effect: Effect) {
         match effect {
             Effect::Persist { write_id, change } => self.writes.push((write_id, change)),
-            Effect::ToAgent { link, message } => self.send_to_agent(link, *message),
+            Effect::ToAgent { link, message } => {
+                // An agent that counts as registered has the current grants.
+                if matches!(*message, from_master::Body::Registered(_)) {
+                    self.send_grants(link);
+                }
+                self.send_to_agent(link, *message);
+            }
             Effect::CloseLink { link } => {
                 // The link stays listed until its connection has ended, so that the state gets an event for that.
                 if let Some(agent) = self.links.get_mut(&link) {

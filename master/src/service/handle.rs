@@ -7,9 +7,10 @@ use std::time::Duration;
 use model::AgentId;
 use prost::Message as _;
 use security::Caller;
+use security::access::Policy;
 use serving::clock::Clock;
 use serving::server::ConnectionHandle;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use wire::link::{FromMaster, OpenTunnel};
 
 use super::operator_stream::OperatorStreamItem;
@@ -75,6 +76,8 @@ pub struct AgentConnection {
     pub peer: PeerConnection<Box<FromMaster>>,
     /// Whether the agent supports tunnels.
     pub has_tunnels: bool,
+    /// Whether the agent checks permissions.
+    pub has_grants: bool,
 }
 
 impl<T> PeerConnection<T> {
@@ -149,6 +152,7 @@ pub struct Handle {
     lost_streams: mpsc::UnboundedSender<StreamId>,
     numbers: Arc<AtomicU64>,
     epoch: Arc<AtomicU64>,
+    policy: watch::Sender<Policy>,
     link_budget: Budget,
     stream_budget: Budget,
     watch_budget: Budget,
@@ -165,6 +169,7 @@ pub fn channel(clock: Clock, [links, streams, watches]: [Limits; 3]) -> (Handle,
         lost_streams,
         numbers: Arc::default(),
         epoch: Arc::default(),
+        policy: watch::Sender::default(),
         link_budget: Budget::new(links),
         stream_budget: Budget::new(streams),
         watch_budget: Budget::new(watches),
@@ -202,6 +207,11 @@ impl Handle {
     /// Sets the epoch of a new leadership; zero ends the leadership.
     pub fn set_epoch(&self, epoch: u64) {
         self.epoch.store(epoch, Ordering::Release);
+    }
+
+    /// The policy of the leading master, which the event loop publishes.
+    pub fn policy(&self) -> &watch::Sender<Policy> {
+        &self.policy
     }
 
     fn number(&self) -> u64 {
@@ -247,13 +257,13 @@ impl Handle {
     pub async fn link(
         &self,
         connection: ConnectionHandle,
-        has_tunnels: bool,
+        (has_tunnels, has_grants): (bool, bool),
         first: impl FnOnce(LinkId) -> Event,
     ) -> Result<(LinkId, OutboxReceiver<Box<FromMaster>>), Stopped> {
         let link = LinkId(self.number());
         let (outbox, receiver) = outbox(&self.link_budget);
         let peer = PeerConnection { outbox: Some(outbox), connection };
-        self.send_input(Input::Link(link, AgentConnection { peer, has_tunnels }, first(link))).await?;
+        self.send_input(Input::Link(link, AgentConnection { peer, has_tunnels, has_grants }, first(link))).await?;
         Ok((link, receiver))
     }
 

@@ -130,7 +130,8 @@ async fn run_term(
     tracing::info!(epoch, agents = contents.admitted.len(), "leading");
     let master = id.unwrap_or_else(|| context.about.id.clone());
     let settings = Settings { master, epoch, ..context.about.config.settings.clone() };
-    let state = State::new(settings, seed, clock.now());
+    let mut state = State::new(settings, seed, clock.now());
+    state.policy.acls.clone_from(&context.about.config.acls);
     let registrar = registrar::RegistrarContext {
         store,
         limit: context.about.config.registry_store_timeout,

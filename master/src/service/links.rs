@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use coordination::Leader;
 use futures_util::Stream;
+use security::access::{Action, Object, Policy, Subject};
 use security::authenticator::Authenticator;
 use security::{GuardError, RequestGuard, TlsPeer, TlsSettings, await_optional};
 use serving::server::ConnectionHandle;
@@ -182,10 +183,17 @@ impl AgentLink for AgentLinkService {
                 return Err(Status::unauthenticated(why));
             }
         };
+        let subject = Subject { name: proof.identity.principal.clone(), ..Subject::default() };
+        let policy = Policy { acls: self.about.config.acls.clone(), ..Policy::default() };
+        if let Err(denied) = policy.require(&subject, Action::RegisterAgent, &Object::cluster()) {
+            tracing::warn!(%peer, "refused an agent: {denied}");
+            return Err(Status::permission_denied(denied.to_string()));
+        }
         leader_readiness::wait(&self.about, &self.leading, &self.leader).await;
         let epoch = self.handle.epoch().ok_or_else(|| self.not_leading())?;
         let throttle = request.extensions().get::<RegistrationThrottle>().cloned();
         let has_tunnels = request.metadata().contains_key(link::TUNNELS);
+        let has_grants = request.metadata().contains_key(link::GRANTS);
         let has_heartbeats = request.metadata().contains_key(link::HEARTBEATS);
         let mut incoming = request.into_inner();
         let first = tokio::time::timeout(REGISTRATION_TIMEOUT, incoming.message())
@@ -223,7 +231,7 @@ impl AgentLink for AgentLinkService {
         }
         let (link, mut drain) = self
             .handle
-            .link(connection, has_tunnels, |link| first_event(link, message))
+            .link(connection, (has_tunnels, has_grants), |link| first_event(link, message))
             .await
             .map_err(|_| self.not_leading())?;
         let (_open, closed) = oneshot::channel();

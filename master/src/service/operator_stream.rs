@@ -53,6 +53,16 @@ impl EncodedEvent {
         EncodedEvent { event, size: AtomicUsize::new(size), growth, forms: Mutex::new(forms) }
     }
 
+    pub fn event(&self) -> &OperatorEvent {
+        &self.event
+    }
+
+    /// Returns the event as a message, for subscribers that get only a part of it.
+    pub fn message(&self, make: impl FnOnce(&OperatorEvent, Option<&View>) -> Event) -> Event {
+        self.encoded(ContentType::Protobuf, make);
+        self.forms.lock().unwrap_or_else(PoisonError::into_inner).message().unwrap_or_default()
+    }
+
     /// Returns the event as an encoded record. The first call uses `make` to build the message.
     pub fn encoded(
         &self,

@@ -12,6 +12,7 @@ use model::{AgentId, Timestamp};
 use wire::v1;
 
 use super::registry_format1::old_tables;
+use super::registry_grants;
 use super::registry_networks::{self, NetworkRecord};
 use super::registry_virtual_addresses::{self, VirtualAddressRecord};
 use crate::logic::{Identity, LostAgent, NetworkTable, RegistryOperation, RegistryState};
@@ -20,7 +21,7 @@ use crate::logic::{Identity, LostAgent, NetworkTable, RegistryOperation, Registr
 pub const FILE: &str = "registry.redb";
 /// Name of the ZooKeeper node below the path of `--zk`. It doesn't end in a number, so that Mesos' detectors don't take
 /// it for a candidate.
-const NODE: &str = "tepui_registry";
+pub(super) const NODE: &str = "tepui_registry";
 
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -34,6 +35,9 @@ pub enum RegistryError {
          registry away: agents then register as new ones"
     )]
     Damaged { agent: String, source: prost::DecodeError },
+    /// The record of the grants can't be read.
+    #[error("the registry's record of grants is damaged: {0}; import a backup (`tepui registry import --force`)")]
+    DamagedGrants(String),
 }
 
 /// Record of one agent, of a named network or of a virtual address. Later versions may only add fields.
@@ -118,7 +122,9 @@ impl RegistryStore {
         let agents = changed.into_iter().map(|agent| change_of(&self.state, agent));
         let networks = registry_networks::changes(&networks, &self.state.networks);
         let addresses = registry_virtual_addresses::changes(operations, &self.state.virtual_addresses);
-        let changes = agents.chain(networks).chain(addresses).collect();
+        let mut changes: Vec<_> = agents.chain(networks).chain(addresses).collect();
+        let has_grants = operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
+        changes.extend(has_grants.then(|| registry_grants::change(&self.state.grants)));
         Ok(self.store.write(changes).await?)
     }
 
@@ -134,12 +140,14 @@ impl RegistryStore {
         let mut kept: BTreeSet<String> = agents.iter().map(ToString::to_string).collect();
         kept.extend(registry_networks::keys(&state.networks));
         kept.extend(registry_virtual_addresses::keys(&state.virtual_addresses));
+        kept.insert(registry_grants::KEY.to_owned());
         let removed = found.records.into_keys().filter(|key| !kept.contains(key));
         let removed = removed.map(|key| RecordChange::Remove { key });
         let none = NetworkTable::new();
         let networks = registry_networks::changes(&none, &state.networks);
         let written = agents.iter().map(|agent| change_of(state, agent)).chain(networks);
         let written = written.chain(registry_virtual_addresses::all(&state.virtual_addresses));
+        let written = written.chain([registry_grants::change(&state.grants)]);
         Ok(self.store.write(written.chain(removed).collect()).await?)
     }
 
@@ -157,7 +165,7 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         | RegistryOperation::MarkUnreachable(agent, _)
         | RegistryOperation::MarkGone(agent, _) => vec![agent],
         RegistryOperation::Prune { unreachable, gone } => unreachable.iter().chain(gone).collect(),
-        RegistryOperation::ChangeNetworks(_) | RegistryOperation::ChangeVirtualAddresses(_) => Vec::new(),
+        RegistryOperation::SetGrants(_) | RegistryOperation::ChangeNetworks(_) | RegistryOperation::ChangeVirtualAddresses(_) => Vec::new(),
     }
 }
 
@@ -189,6 +197,10 @@ fn change_of(state: &RegistryState, agent: &AgentId) -> RecordChange {
 fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
     let mut state = RegistryState { epoch: contents.epoch, ..RegistryState::default() };
     for (key, value) in contents.records {
+        if key == registry_grants::KEY {
+            state.grants = registry_grants::decode(&value)?.into();
+            continue;
+        }
         let record: AgentRecord = prost::Message::decode(&*value)
             .map_err(|source| RegistryError::Damaged { agent: key.escape_default().to_string(), source })?;
         if let (Some(name), Some(network)) = (registry_networks::name_in(&key), record.network) {

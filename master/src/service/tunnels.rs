@@ -18,6 +18,7 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use model::AgentId;
 use security::Caller;
+use security::access::TokenScope;
 use serving::server::{ConnectionHandle, RequestBody};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
@@ -61,6 +62,9 @@ pub enum TunnelError {
     /// The agent's version doesn't support tunnels.
     #[error("the agent is older than this master and can't be asked through it; upgrade the agent")]
     Older,
+    /// The agent's version doesn't check permissions, and the client may not do everything.
+    #[error("the agent is older than this master and doesn't check permissions, so only admins of the whole cluster may use it; upgrade the agent")]
+    Unchecked,
     /// The agent didn't open the tunnel in time.
     #[error("the agent didn't answer within {} s", OPEN_TIMEOUT.as_secs())]
     Late,
@@ -150,7 +154,7 @@ impl Tunnels {
             client: caller.name,
             may_share_connection: true,
             principal: caller.principal.unwrap_or_default(),
-            token_scope: String::new(),
+            token_scope: TokenScope::encode(caller.scope.as_deref()),
         };
         handle.open_tunnel(agent, request).await?;
         let Ok(Ok(stream)) = tokio::time::timeout(OPEN_TIMEOUT, opening).await else {

@@ -5,7 +5,7 @@
 //!
 //! | fact | test |
 //! |---|---|
-//! | http 1: both spellings, `.json`, trailing slash, longest prefix, 404 with an empty body, `/..` | negotiation::paths_and_pages_answer_in_every_spelling |
+//! | http 1: both spellings, `.json`, trailing slash, longest prefix, 404, `/..` | negotiation::paths_and_pages_answer_in_every_spelling |
 //! | http 1: pipelined requests are answered in order | process::pipelined_requests_are_answered_in_order |
 //! | http 1: gzip of bodies of 1024 bytes and more | process::large_responses_are_compressed_if_the_client_accepts_gzip |
 //! | http 1: streams and files are not compressed | cluster_pages::streams_are_never_compressed |

@@ -134,10 +134,10 @@ async fn codes_of_the_pages_of_every_process() {
         ("a .json ending", "/metrics/snapshot.json", 200, "master/elected"),
         ("a page for people", "/", 200, "<h1>tepui master</h1>"),
         ("processes", "/__processes__", 200, "\"id\":\"master\""),
-        ("no such route", "/files/nothing", 404, ""),
-        ("nothing below Prometheus' page", "/metrics/x", 404, ""),
-        ("a path that leads up", "/files/../state", 404, ""),
-        ("/redirect/x", "/redirect/x", 404, ""),
+        ("no such route", "/files/nothing", 404, "404 Not Found."),
+        ("nothing below Prometheus' page", "/metrics/x", 404, "404 Not Found."),
+        ("a path that leads up", "/files/../state", 404, "404 Not Found."),
+        ("/redirect/x", "/redirect/x", 404, "404 Not Found."),
     ] {
         let answer = get(to, path).await;
         assert_eq!(answer.status.as_u16(), status, "{fact}: {path}: {}", answer.text());

@@ -5,8 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 
-use model::flags::{BadFlag, invalid_flag};
+use model::flags::{BadFlag, FlagValues, invalid_flag};
 use model::text::nearest;
 use serde_json::{Map, Value};
 
@@ -81,8 +82,16 @@ impl Acls {
         if reader.errors.is_empty() { Ok((acls, reader.remarks)) } else { Err(reader.errors) }
     }
 
+    /// Reads `--acls`, and logs the remarks about it.
+    pub fn from_flags(values: &FlagValues) -> Result<Option<Arc<Acls>>, BadFlag> {
+        let Some(value) = values.non_empty("acls") else { return Ok(None) };
+        let (acls, remarks) = Acls::of_flag(value)?;
+        remarks.iter().for_each(|remark| tracing::warn!("--acls: {remark}"));
+        Ok(Some(acls.into()))
+    }
+
     /// Reads the value of `--acls`. Mesos: JSON, or the path of a file with it.
-    pub fn of_flag(value: &str) -> Result<(Acls, Vec<Remark>), BadFlag> {
+    pub(super) fn of_flag(value: &str) -> Result<(Acls, Vec<Remark>), BadFlag> {
         let path = value.strip_prefix("file://").or(value.starts_with('/').then_some(value));
         let refused = |why: &str| invalid_flag("acls", path.unwrap_or("…"), why);
         let text = match path {

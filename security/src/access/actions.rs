@@ -129,7 +129,6 @@ actions! {
     ChangeGrants "change_grants" "" Own AtPath(Admin);
     ListSecrets "list_secrets" "" Own AtPath(View);
     ChangeSecret "change_secrets" "" Own AtPath(Edit);
-    UseSecret "use_secrets" "" Own AtPath(Edit);
     ViewRecord "view_record" "" Own InCluster(Admin);
 }
 

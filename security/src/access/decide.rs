@@ -102,6 +102,7 @@ pub fn allows(policy: &Policy, subject: &Subject, action: Action, object: &Objec
 /// Error: an action isn't allowed. The text names the client, the action and the rule that decided.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Denied {
+    pub action: Action,
     pub reason: Reason,
     /// Whether a login might help: a role is missing, and the client has no name.
     pub needs_login: bool,
@@ -109,6 +110,14 @@ pub struct Denied {
 }
 
 impl Denied {
+    /// The refusal without the path of its object, for a client that hasn't named this path and may not view it.
+    pub fn without_path(mut self) -> Denied {
+        if let Some((beginning, _)) = self.text.split_once(" at /") {
+            self.text = format!("{beginning} at another path");
+        }
+        self
+    }
+
     /// Whether the ACL file decided. Mesos' routes then answer with Mesos' text.
     pub fn is_by_acls(&self) -> bool {
         matches!(self.reason, Reason::Rule(_) | Reason::NotPermissive)
@@ -142,7 +151,7 @@ impl Policy {
         let client = subject.name.as_deref().unwrap_or("A client without a login").escape_debug();
         let (name, why) = (action.row().name, self.explain(reason, action, object));
         let needs_login = subject.name.is_none() && matches!(reason, Reason::NoGrant(_));
-        Err(Denied { reason, needs_login, text: format!("{client} is not allowed to {name}: {why}") })
+        Err(Denied { action, reason, needs_login, text: format!("{client} is not allowed to {name}: {why}") })
     }
 
     /// Requires what a route or call needs before its handler runs. `endpoint` is its name in `get_endpoints`, if any.

@@ -185,6 +185,13 @@ impl Grants {
         self.rows.iter().any(|row| row.who == Who::Everyone && row.role == Role::Admin && row.path.is_root())
     }
 
+    /// These grants with `everyone admin /` again.
+    pub fn reopened(&self) -> Grants {
+        let others = self.rows.iter().filter(|row| row.who != Who::Everyone || !row.path.is_root());
+        let rows = Grants::default().rows.into_iter().chain(others.cloned()).collect();
+        Grants { version: self.version + 1, rows, teams: self.teams.clone() }
+    }
+
     /// Whether a holder is this client, or includes it.
     pub fn includes(&self, who: &Who, subject: &Subject) -> bool {
         match (who, &subject.name) {

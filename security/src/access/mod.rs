@@ -22,3 +22,6 @@ pub use grants::{Change, Grant, Grants, Role, Who};
 pub use path::{PATH_LABEL, Path};
 pub use rights::Rights;
 pub use subject::{Subject, TokenScope};
+
+/// Header of a response 401 or 403 with its reason, where the body has Mesos' text.
+pub const REASON_HEADER: http::HeaderName = http::HeaderName::from_static("tepui-reason");

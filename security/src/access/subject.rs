@@ -30,6 +30,17 @@ pub struct TokenScope {
 }
 
 impl TokenScope {
+    /// The form in which a master passes a scope on to an agent: JSON, or an empty text for none.
+    pub fn encode(scope: Option<&TokenScope>) -> String {
+        scope.map(|scope| serde_json::to_string(scope).expect("a scope is JSON")).unwrap_or_default()
+    }
+
+    /// Reads the result of [`TokenScope::encode`]. A scope that can't be read has no role.
+    pub fn decode(text: &str) -> Option<Arc<TokenScope>> {
+        let nothing = |_| TokenScope { groups: Vec::new(), limits: Some(Vec::new()) };
+        (!text.is_empty()).then(|| serde_json::from_str(text).unwrap_or_else(nothing).into())
+    }
+
     /// Reads the claims `groups` and `access`; none if the token has neither. A malformed `groups` names no team, since
     /// tokens of other programs may use that claim in another way.
     ///

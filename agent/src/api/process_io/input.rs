@@ -112,6 +112,7 @@ async fn write(
         return Err(ErrorResponse::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why));
     }
     single_message(accepted, kind)?;
+    let permit = api.check_call(&first, kind, caller).await?;
     let first = required(first.attach_container_input, "attach_container_input")?;
     if first.r#type() != attach_container_input::Type::ContainerId {
         return Err(bad_request("Expecting 'attach_container_input.type' to be CONTAINER_ID"));
@@ -132,6 +133,7 @@ async fn write(
     })?;
     tokio::select! {
         done = apply_records(calls, &mut input) => done,
+        denied = permit.revoked() => Err(denied.into()),
         // The command has ended, or the agent ends.
         known = api.context.reader.ending(id) => known.map(|_| ()).ok_or_else(agent_ending),
     }

@@ -8,7 +8,7 @@ use zookeeper_client::{Error, MultiReadResult};
 use super::ZooKeeperStore;
 use super::layout::{in_zookeeper, key_of};
 use super::parts::{PartList, RESERVED};
-use super::transaction::{KnownNodes, part_path, parts_root};
+use super::transaction::{KnownNodes, part_path, parts_root, record_path};
 use crate::FencedStoreError;
 
 /// Maximum number of concurrent requests. ZooKeeper accepts up to a thousand of all clients together.
@@ -70,6 +70,14 @@ impl ZooKeeperStore {
         }
         reserved.extend(unused.iter().map(|part| part_path(&self.root, part)));
         Ok((records, known, reserved))
+    }
+
+    /// Reads the value of one record, without taking the store over.
+    pub async fn read_record(&self, key: &str) -> Result<Option<Vec<u8>>, FencedStoreError> {
+        Ok(match self.find(record_path(&self.root, key)).await? {
+            FoundNode::Record { value, .. } => Some(value),
+            FoundNode::Reserved(_) | FoundNode::Gone => None,
+        })
     }
 
     async fn children(&self, path: &str) -> Result<Vec<String>, FencedStoreError> {

@@ -93,6 +93,12 @@ fn shares(view: &View) -> BTreeMap<Role, Share> {
     shares
 }
 
+fn visible_shares(view: &ClientView<'_>) -> BTreeMap<Role, Share> {
+    let mut all = shares(view);
+    all.retain(|role, _| view.shows_role(security::access::Action::ViewRole, role));
+    all
+}
+
 fn parent(role: &Role) -> Option<Role> {
     role.as_str().rsplit_once('/').and_then(|(parent, _)| Role::new(parent).ok())
 }
@@ -111,7 +117,7 @@ fn add_children(shares: &mut BTreeMap<Role, Share>) {
 }
 
 pub fn write(o: &mut Object<'_>, view: &ClientView<'_>) {
-    o.objects("roles", shares(view), |o, (role, share)| {
+    o.objects("roles", visible_shares(view), |o, (role, share)| {
         o.text("name", role.as_str());
         o.number("weight", WEIGHT);
         o.object("quota", |o| {
@@ -140,7 +146,7 @@ pub fn messages(view: &ClientView<'_>) -> Vec<v1::Role> {
         frameworks: share.frameworks.iter().map(Into::into).collect(),
         resources: share.resources().iter().filter_map(scalar_resource).collect(),
     };
-    shares(view).into_iter().map(message).collect()
+    visible_shares(view).into_iter().map(message).collect()
 }
 
 /// Converts a sum into a resource. Mesos: without role and reservation.

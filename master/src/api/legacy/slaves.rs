@@ -11,7 +11,7 @@ use crate::view::ClientView;
 pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, id: Option<&str>) {
     let wanted = |agent: &&std::sync::Arc<Agent>| id.is_none_or(|id| agent.facts.id.as_str() == id);
     o.objects("slaves", view.agents.values().filter(wanted), |o, agent| {
-        slave(o, agent);
+        slave(o, agent, view.whole_agent(agent));
         full_resources(o, agent);
     });
     recovered(o, view, id);
@@ -42,8 +42,8 @@ fn full_resources(o: &mut Object<'_>, agent: &Agent) {
     o.full_resources("offered_resources_full", &messages::offered(agent));
 }
 
-/// Writes the fields of an agent.
-pub fn slave(o: &mut Object<'_>, agent: &Agent) {
+/// Writes the fields of an agent. Mesos: its sums are those of `whole`, with the resources of hidden roles.
+pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     let facts = &agent.facts;
     o.text("id", facts.id.as_str());
     description(o, &facts.info);
@@ -52,9 +52,9 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent) {
     if let Some(at) = agent.reregistered {
         o.number("reregistered_time", at.as_secs_f64());
     }
-    o.resources("resources", &agent.total);
-    o.resources("used_resources", &messages::used(agent));
-    o.resources("offered_resources", &messages::offered(agent));
+    o.resources("resources", &whole.total);
+    o.resources("used_resources", &messages::used(whole));
+    o.resources("offered_resources", &messages::offered(whole));
     o.resources_by_role("", &agent.total, |o, name, resources| o.resources(name, resources));
     o.value("active", agent.active);
     o.value("deactivated", false);

@@ -1,5 +1,6 @@
 //! `/state`: the complete state on one page.
 
+use security::access::Action;
 use serving::legacy_json::Object;
 
 use super::{frameworks, slaves};
@@ -28,11 +29,13 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
         o.text("hostname", &about.hostname);
         o.message_if("domain", about.config.settings.domain.as_ref());
     });
+    if view.may(Action::ViewFlags) {
     o.text_if("cluster", about.config.cluster.as_deref());
     let log = about.config.external_log_file.as_ref().map(|file| file.to_string_lossy());
     o.text_if("external_log_file", log.as_deref());
     o.flags(&about.config.flags);
-    o.objects("slaves", view.agents.values(), |o, agent| slaves::slave(o, agent));
+}
+    o.objects("slaves", view.agents.values(), |o, agent| slaves::slave(o, agent, view.whole_agent(agent)));
     slaves::recovered(o, view, None);
     frameworks::write_lists(o, view, &Index::of(view), None);
     o.texts::<&str>("orphan_tasks", []);

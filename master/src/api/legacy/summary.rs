@@ -53,20 +53,21 @@ impl<'a, Other: Ord> Count<'a, Other> {
 pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
     let mut agents: BTreeMap<&AgentId, Count<'_, FrameworkId>> = BTreeMap::new();
     let mut of_frameworks: BTreeMap<&FrameworkId, Count<'_, AgentId>> = BTreeMap::new();
-    for framework in view.frameworks.values() {
-        let live = tasks_of(&view.tasks, &framework.id);
-        let unreachable = tasks_of(&view.unreachable_tasks, &framework.id);
+    // Mesos: the counts include hidden tasks.
+    for framework in view.whole.frameworks.values().filter(|row| view.frameworks.contains(&row.id)) {
+        let live = tasks_of(&view.whole.tasks, &framework.id);
+        let unreachable = tasks_of(&view.whole.unreachable_tasks, &framework.id);
         for task in live.chain(unreachable).chain(&framework.completed) {
             agents.entry(&task.agent).or_default().add(task.latest_state, &task.framework);
             of_frameworks.entry(&task.framework).or_default().add(task.latest_state, &task.agent);
         }
     }
-    let index = Index::of(view);
+    let index = Index::of(view.whole);
     o.text("hostname", &about.hostname);
     o.text_if("cluster", about.config.cluster.as_deref());
     o.objects("slaves", view.agents.iter(), |o, (id, agent)| {
         let count = agents.remove(id).unwrap_or_default();
-        slaves::slave(o, agent);
+        slaves::slave(o, agent, view.whole_agent(agent));
         count.write(o);
         o.texts("framework_ids", count.others.iter().map(|id| id.as_str()));
     });

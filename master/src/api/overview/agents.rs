@@ -89,7 +89,7 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Agents {
     let wanted_state = query.get("state").filter(|state| !["", "all"].contains(state));
     let id = query.get("agent_id").filter(|id| !id.is_empty());
     let mut tasks = tasks_by_agent(view);
-    let wanted = rows(view).filter(|row| {
+    let wanted = rows(view.whole).filter(|row| {
         id.is_none_or(|id| row.id == id)
             && wanted_state.is_none_or(|wanted| row.state == wanted)
             && list_query.matches(|| text(row))

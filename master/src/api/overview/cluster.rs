@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use model::overview::{self, Cluster, Fill, FilledAgent, RoleUsage};
 use model::{FrameworkId, Role, TaskState, Timestamp};
+use security::access::Action;
 use serving::version::{VERSION, with_commit};
 
 use super::{Amounts, agents, share, tasks};
@@ -20,11 +21,12 @@ const MAX_PROBLEMS: usize = 10;
 
 /// Builds the overview of the whole cluster.
 pub fn overview(about: &ServerInfo, view: &ClientView<'_>, now: Timestamp) -> Cluster {
-    let total = Amounts::sum(view.agents.values().map(|agent| &agent.total));
-    let offered = Amounts::sum(view.agents.values().flat_map(|agent| agent.offers.values()));
-    let roles = roles(view);
+    let total = Amounts::sum(view.whole.agents.values().map(|agent| &agent.total));
+    let offered = Amounts::sum(view.whole.agents.values().flat_map(|agent| agent.offers.values()));
+    let mut roles = roles(view.whole);
     let mut used = Amounts::default();
     roles.values().for_each(|(role, _)| used.add(*role));
+    roles.retain(|role, _| view.shows_role(Action::ViewRole, role));
     let (states, unhealthy) = live_tasks(view);
     let roles = roles.iter().map(|(role, (used, tasks))| RoleUsage {
         name: role.to_string(),
@@ -86,10 +88,10 @@ fn live_tasks(view: &View) -> (BTreeMap<TaskState, usize>, usize) {
 }
 
 /// Allocated memory: a row for each agent or, in large clusters, the number of agents in each tenth from 0 to 100%.
-fn fill(view: &View) -> Fill {
+fn fill(view: &ClientView<'_>) -> Fill {
     if view.agents.len() > MAX_AGENT_ROWS {
         let mut tenths = vec![0; 10];
-        for agent in view.agents.values() {
+        for agent in view.whole.agents.values() {
             let share = share(Amounts::sum(agent.used.values()).mem, agent.total.mem());
             // The first tenth whose upper bound is not exceeded.
             let tenth = (1..10_u8).filter(|tenth| share > f64::from(*tenth) / 10.0).count();
@@ -105,6 +107,7 @@ fn fill(view: &View) -> Fill {
             let role = resource.kind.allocated_to.as_ref().map_or("*", |role| role.as_str());
             roles.entry(role).or_default().add_one(resource);
         }
+        let agent = view.whole_agent(agent);
         FilledAgent {
             id: agent.facts.id.to_string(),
             hostname: agent.facts.info.hostname.clone(),

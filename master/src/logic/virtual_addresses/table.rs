@@ -95,6 +95,11 @@ pub struct PortInstances {
 }
 
 impl PortInstances {
+    /// Whether the port has instances, and all of them are among some tasks.
+    pub fn has_only(&self, is_among: impl Fn(&TaskKey) -> bool) -> bool {
+        !self.instances.is_empty() && self.instances.keys().all(is_among)
+    }
+
     /// `ip:port` of the instances behind an address: those that get new connections, and those that only keep theirs.
     pub fn backends(&self, kept: &KeptAddress) -> (Vec<String>, Vec<String>) {
         let (mut open, mut draining) = (BTreeSet::new(), BTreeSet::new());

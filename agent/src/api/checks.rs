@@ -1,0 +1,245 @@
+//! The permission that each route and each call needs. The matches have no default arm, so a new route or call doesn't
+//! compile without a check.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use bytes::Bytes;
+use http::{Response, Uri};
+use hyper::body::Frame;
+use model::ContainerId;
+use security::Caller;
+use security::access::{Action, Check, Denied, Needs, Object, ObjectKind, Path, Policy, Role, Subject};
+use serving::body::BodyError;
+use serving::refusals::{self, METRICS_ENDPOINT};
+use tokio::sync::watch;
+use wire::v1::agent::Call;
+use wire::v1::agent::call::Type;
+
+use super::routes::{Page, Route};
+use super::validate::container_of;
+use super::{Api, Body, ErrorResponse, containers};
+use crate::config::{READONLY, READWRITE};
+use crate::logic::ContainerOwner;
+
+const STATE: Check =
+    Check::Filter(&[Action::ViewFramework, Action::ViewTask, Action::ViewExecutor, Action::ViewRole]);
+const FILES: Check = Check::Objects(&[Action::AccessSandbox, Action::AccessMesosLog]);
+
+impl Route {
+    /// The permission that a request needs.
+    fn check(self, uri: &Uri) -> Check {
+        match self {
+            Route::Health | Route::Absent => Check::Open,
+            // The handler identifies executors.
+            Route::Executor => Check::Login,
+            Route::Operator => Check::ByCall,
+            Route::Process(page) => page.check(uri, FILES),
+            Route::Page(Page::State) => STATE,
+            Route::Page(Page::Containers | Page::Statistics) => Check::Filter(&[Action::ViewContainer]),
+            Route::Prometheus | Route::Page(Page::Containerizer) => Check::Gate(&[Action::GetEndpoint]),
+            Route::Network { takes_name } => Check::Objects(network_actions(takes_name)),
+        }
+    }
+
+    /// Name of the route in `get_endpoints`, if it has one.
+    fn endpoint(self) -> Option<&'static str> {
+        match self {
+            Route::Process(page) => page.endpoint(),
+            Route::Prometheus => Some(METRICS_ENDPOINT),
+            Route::Page(Page::Containers) => Some("/containers"),
+            Route::Page(Page::Statistics) => Some("/monitor/statistics"),
+            Route::Page(Page::Containerizer) => Some("/containerizer/debug"),
+            _ => None,
+        }
+    }
+}
+
+/// The actions for a test of a container's network. To connect to a named server is like running a command there.
+pub(super) fn network_actions(takes_name: bool) -> &'static [Action] {
+    if takes_name { &[Action::LaunchSessionUnderParent] } else { &[Action::ViewContainer] }
+}
+
+/// The permission that a call needs. Mesos: calls about a container with a parent use the lists for nested ones.
+fn call_check(kind: Type, is_nested: bool) -> Check {
+    match kind {
+        Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetLoggingLevel => Check::Login,
+        Type::GetMetrics => Check::Gate(&[Action::ViewServers]),
+        Type::GetFlags => Check::Gate(&[Action::ViewFlags]),
+        Type::SetLoggingLevel => Check::Gate(&[Action::SetLogLevel]),
+        Type::ListFiles | Type::ReadFile => FILES,
+        Type::GetAgent | Type::GetState | Type::GetFrameworks | Type::GetExecutors | Type::GetTasks => STATE,
+        Type::GetOperations => Check::Filter(&[Action::ViewRole]),
+        Type::GetContainers => Check::Filter(&[Action::ViewContainer, Action::ViewStandalone]),
+        Type::GetResourceProviders => Check::Filter(&[Action::ViewResourceProvider]),
+        Type::LaunchContainer if !is_nested => Check::Gate(&[Action::LaunchStandalone]),
+        Type::WaitContainer if !is_nested => Check::Objects(&[Action::WaitStandalone]),
+        Type::KillContainer if !is_nested => Check::Objects(&[Action::KillStandalone]),
+        Type::RemoveContainer if !is_nested => Check::Objects(&[Action::RemoveStandalone]),
+        Type::LaunchContainer | Type::LaunchNestedContainer => {
+            Check::Objects(&[Action::LaunchNestedUnderParent, Action::LaunchNestedAsUser])
+        }
+        Type::LaunchNestedContainerSession => {
+            Check::Objects(&[Action::LaunchSessionUnderParent, Action::LaunchSessionAsUser, Action::AttachOutput])
+        }
+        Type::WaitContainer | Type::WaitNestedContainer => Check::Objects(&[Action::WaitNested]),
+        Type::KillContainer | Type::KillNestedContainer => Check::Objects(&[Action::KillNested]),
+        Type::RemoveContainer | Type::RemoveNestedContainer => Check::Objects(&[Action::RemoveNested]),
+        Type::AttachContainerInput => Check::Objects(&[Action::AttachInput]),
+        Type::AttachContainerOutput => Check::Objects(&[Action::AttachOutput]),
+        Type::PruneImages => Check::Gate(&[Action::PruneImages]),
+        Type::AddResourceProviderConfig | Type::UpdateResourceProviderConfig | Type::RemoveResourceProviderConfig => {
+            Check::Gate(&[Action::ModifyResourceProvider])
+        }
+        Type::MarkResourceProviderGone => Check::Gate(&[Action::MarkResourceProviderGone]),
+    }
+}
+
+/// The user that a call names for its command, if any.
+fn command_user(call: &Call, kind: Type) -> Option<&str> {
+    let command = match kind {
+        Type::LaunchContainer => &call.launch_container.as_ref()?.command,
+        Type::LaunchNestedContainer => &call.launch_nested_container.as_ref()?.command,
+        Type::LaunchNestedContainerSession => &call.launch_nested_container_session.as_ref()?.command,
+        _ => return None,
+    };
+    command.as_ref()?.user.as_deref().filter(|user| !user.is_empty())
+}
+
+/// The decisions that allowed a request. A stream ends when one of them changes.
+pub(super) struct Permit {
+    policy: watch::Receiver<Policy>,
+    subject: Subject,
+    needs: Vec<(Action, Object)>,
+}
+
+impl Permit {
+    fn require(&mut self) -> Result<(), Denied> {
+        let policy = self.policy.borrow_and_update().clone();
+        self.needs.iter().try_for_each(|(action, object)| {
+            policy.require(&self.subject, *action, object).map_err(|denied| {
+                if policy.may(&self.subject, Action::ViewApp, object) { denied } else { denied.without_path() }
+            })
+        })
+    }
+
+    /// Waits until the request is no longer allowed.
+    pub(super) async fn revoked(mut self) -> Denied {
+        while self.policy.changed().await.is_ok() {
+            if let Err(denied) = self.require() {
+                tracing::info!("ending a stream: {denied}");
+                return denied;
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Breaks off a streaming response when its request is no longer allowed.
+    pub(super) fn guard(self, response: Response<Body>) -> Response<Body> {
+        response.map(|body| match body {
+            Body::Stream(_) => Body::new(RevocableBody { body, revoked: Some(Box::pin(self.revoked())) }),
+            complete => complete,
+        })
+    }
+}
+
+struct RevocableBody {
+    body: Body,
+    /// None after the error.
+    revoked: Option<Pin<Box<dyn Future<Output = Denied> + Send>>>,
+}
+
+impl hyper::body::Body for RevocableBody {
+    type Data = Bytes;
+    type Error = BodyError;
+
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        let Some(revoked) = &mut self.revoked else { return Poll::Ready(None) };
+        if let Poll::Ready(denied) = revoked.as_mut().poll(cx) {
+            self.revoked = None;
+            return Poll::Ready(Some(Err(denied.into())));
+        }
+        Pin::new(&mut self.body).poll_frame(cx)
+    }
+}
+
+impl Api {
+    fn refusal(&self, denied: &Denied, realm: &str) -> ErrorResponse {
+        refusals::refusal(&self.guard, denied, realm)
+    }
+
+    /// Requires what a route needs before its handler runs.
+    pub(super) fn check_route(&self, route: Route, uri: &Uri, caller: &Caller) -> Result<(), ErrorResponse> {
+        let (policy, subject, check) = (self.context.policy.now(), caller.subject(), route.check(uri));
+        let mut admitted = policy.admit(&subject, check, route.endpoint());
+        if let (Check::Filter(_), Some(endpoint)) = (check, route.endpoint()) {
+            // Grants filter such a page, so only the ACL file closes it.
+            let by_file = Policy { acls: policy.acls, ..Policy::default() };
+            let (subject, object) = (Subject { scope: None, ..subject }, Object::named(endpoint, Path::root()));
+            admitted = admitted.and_then(|()| by_file.require(&subject, Action::GetEndpoint, &object));
+        }
+        admitted.map_err(|denied| self.refusal(&denied, route.realm().unwrap_or(READONLY)))
+    }
+
+    /// Requires what a valid call needs. For a call about a container the result guards its stream.
+    pub(super) async fn check_call(&self, call: &Call, kind: Type, caller: &Caller) -> Result<Permit, ErrorResponse> {
+        let container = container_of(call, kind);
+        let check = call_check(kind, container.is_some_and(|id| id.parent.is_some()));
+        let admitted = self.context.policy.now().admit(&caller.subject(), check, None);
+        admitted.map_err(|denied| self.refusal(&denied, READWRITE))?;
+        match (check, container) {
+            (Check::Objects(actions), Some(id)) => {
+                self.check_container(caller, &containers::id_of(id), actions, command_user(call, kind)).await
+            }
+            _ => self.permit(caller, Vec::new()),
+        }
+    }
+
+    /// Requires actions on a container or its sandbox. `user` is that of a new command in it, if the call names one.
+    pub(super) async fn check_container(
+        &self,
+        caller: &Caller,
+        id: &ContainerId,
+        actions: &[Action],
+        user: Option<&str>,
+    ) -> Result<Permit, ErrorResponse> {
+        let view = self.view(caller).await?;
+        let owner = view.owner_of(&view.resolve(id));
+        let objects = match &owner {
+            ContainerOwner::Executor(objects) => objects.as_slice(),
+            ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],
+        };
+        let mut needs = Vec::new();
+        for (action, object) in actions.iter().flat_map(|action| objects.iter().map(|object| (*action, object))) {
+            let is_task = matches!(owner, ContainerOwner::Executor(_));
+            needs.push(match (action, user) {
+                (Action::LaunchNestedAsUser | Action::LaunchSessionAsUser, Some(user)) => {
+                    (action, Object::user(user, object.path.clone()))
+                }
+                // A call for standalone containers also reaches that of a task. Grants decide by the task's path.
+                _ if is_task && action.row().kind == ObjectKind::Whole => {
+                    let by_file = Policy { acls: self.context.policy.now().acls, ..Policy::default() };
+                    let allowed = by_file.require(&Subject { scope: None, ..caller.subject() }, action, object);
+                    allowed.map_err(|denied| self.refusal(&denied, READWRITE))?;
+                    let only_views = action.row().needs == Needs::InCluster(Role::View);
+                    (if only_views { Action::ViewApp } else { Action::EditApp }, object.clone())
+                }
+                _ => (action, object.clone()),
+            });
+        }
+        // Mesos: 404 for an unknown container, whatever the client may do.
+        let is_unknown = matches!(owner, ContainerOwner::Unknown);
+        self.permit(caller, needs).map_err(|refusal| if is_unknown { containers::unknown(id) } else { refusal })
+    }
+
+    /// Requires an action for the agent as a whole.
+    pub(super) fn check_action(&self, caller: &Caller, action: Action) -> Result<(), ErrorResponse> {
+        self.permit(caller, vec![(action, Object::cluster())]).map(drop)
+    }
+
+    fn permit(&self, caller: &Caller, needs: Vec<(Action, Object)>) -> Result<Permit, ErrorResponse> {
+        let mut permit = Permit { policy: self.context.policy.subscribe(), subject: caller.subject(), needs };
+        permit.require().map_err(|denied| self.refusal(&denied, READWRITE))?;
+        Ok(permit)
+    }
+}

@@ -1,0 +1,154 @@
+//! Tasks, executors and containers as objects of permissions, and the part of a view that a client may see.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use model::{ContainerId, Role};
+use security::access::{Acls, Action, Object, Path, Policy, Rights, Subject};
+use wire::v1;
+
+use super::containers::{outer_id, root_of};
+use super::state::{Executor, Framework, State, Task};
+use super::view::View;
+
+impl Task {
+    fn object(&self, framework: &v1::FrameworkInfo) -> Object {
+        let role = self.resources.allocated_role().map_or("*", Role::as_str);
+        let path = Path::of_task(self.info.labels.as_ref(), role, framework.principal.as_deref());
+        Object::user(model::user::of_task(self.user.as_deref(), &framework.user), path)
+    }
+}
+
+impl Framework {
+    fn tasks_of<'a>(&'a self, executor: &'a Executor) -> impl Iterator<Item = &'a Arc<Task>> {
+        executor.tasks.iter().filter_map(|key| self.tasks.get(key)).chain(&executor.completed)
+    }
+
+    /// The objects of an executor: one for each path of its tasks, since these share its sandbox. With `container` of
+    /// one of its tasks they have that task's user.
+    fn objects_of(&self, executor: &Executor, container: Option<&ContainerId>) -> Vec<Object> {
+        let task = container.and_then(|id| self.tasks_of(executor).find(|task| task.container.as_ref() == Some(id)));
+        let own = executor.kind.command().and_then(|command| command.user.as_deref());
+        let user = model::user::of_task(task.and_then(|task| task.user.as_deref()).or(own), &self.info.user);
+        let mut paths: BTreeSet<Path> = self.tasks_of(executor).map(|task| task.object(&self.info).path).collect();
+        if paths.is_empty() {
+            paths.insert(Path::root());
+        }
+        paths.into_iter().map(|path| Object::user(user, path)).collect()
+    }
+
+    /// The framework with the executors that a client may see; none if it has no such executor.
+    fn visible_to(&self, rights: &Rights, action: Action) -> Option<Framework> {
+        let is_shown = |executor: &Executor| self.objects_of(executor, None).iter().all(|one| rights.may(action, one));
+        let mut row = self.clone();
+        row.executors.retain(|_, executor| is_shown(executor));
+        row.completed.retain(|executor| is_shown(executor));
+        let is_granted = |path: Path| rights.may(Action::ViewApp, &Object::at(path));
+        let info = Arc::make_mut(&mut row.info);
+        let is_role_shown = |role: &str| role == "*" || is_granted(Path::of(role));
+        info.roles.retain(|role| is_role_shown(role));
+        info.role.take_if(|role| !is_role_shown(role));
+        info.offer_filters.retain(|role, _| is_role_shown(role));
+        (is_granted(Path::root()) || !row.executors.is_empty() || !row.completed.is_empty()).then_some(row)
+    }
+
+    /// Removes the tasks that a client may not see.
+    fn hide_tasks(&mut self, rights: &Rights) {
+        let is_shown = |task: &Task| rights.may(Action::ViewTask, &task.object(&self.info));
+        self.tasks.retain(|_, task| is_shown(task));
+        for executor in self.executors.values_mut().chain(&mut self.completed) {
+            Arc::make_mut(executor).completed.retain(|task| is_shown(task));
+        }
+    }
+}
+
+/// What a container belongs to.
+#[derive(Debug)]
+pub enum ContainerOwner {
+    /// An executor, with its objects.
+    Executor(Vec<Object>),
+    /// An API call, with no executor around it.
+    Standalone,
+    Unknown,
+}
+
+impl View {
+    /// The owner of a container, which may have ended. An unknown one has the owner of the container around it.
+    pub fn owner_of(&self, container: &ContainerId) -> ContainerOwner {
+        let outer: Vec<ContainerId> = std::iter::successors(Some(container.clone()), outer_id).collect();
+        let known = outer.iter().find_map(|id| self.containers.get(id));
+        let root = match known.map(|known| root_of(&self.containers, known)) {
+            Some(root) if root.is_of_client() && outer_id(&root.id).is_none() => return ContainerOwner::Standalone,
+            Some(root) if !root.is_of_client() => &root.id,
+            _ => outer.last().unwrap_or(container),
+        };
+        for framework in self.frameworks.values().chain(&self.completed_frameworks) {
+            let is_owner = |executor: &&Arc<Executor>| {
+                executor.run.container == *root
+                    || framework.tasks_of(executor).any(|task| task.container.as_ref() == Some(root))
+            };
+            if let Some(executor) = framework.executors.values().chain(&framework.completed).find(is_owner) {
+                return ContainerOwner::Executor(framework.objects_of(executor, outer.last()));
+            }
+        }
+        ContainerOwner::Unknown
+    }
+
+    /// The view with the frameworks, executors and tasks that a client may see; none if it sees all of them.
+    pub fn visible_to(&self, rights: &Rights) -> Option<View> {
+        if rights.may_all(&[Action::ViewFramework, Action::ViewExecutor, Action::ViewTask, Action::ViewRole]) {
+            return None;
+        }
+        let mut view = self.with_frameworks(|framework| {
+            let user = Object::user(&framework.info.user, Path::root()).name;
+            let mut row = framework.visible_to(rights, Action::ViewExecutor)?;
+            row.hide_tasks(rights);
+            rights.acls_allow(Action::ViewFramework, user.as_deref()).then_some(row)
+        });
+        let is_shown = |role: &str| role == "*" || rights.may(Action::ViewRole, &Object::role(role));
+        let settings = Arc::make_mut(&mut view.settings);
+        settings.total =
+            settings.total.filter(|one| one.kind.reservations.iter().all(|by| is_shown(by.role.as_str())));
+        settings.info.resources.retain(|one| is_shown(one.role()) && one.reservations.iter().all(|by| is_shown(by.role())));
+        Some(view)
+    }
+
+    /// The view with the containers that a client may see; none if it sees all of them.
+    pub fn containers_visible_to(&self, rights: &Rights) -> Option<View> {
+        if rights.may_all(&[Action::ViewContainer, Action::ViewStandalone]) {
+            return None;
+        }
+        let mut view = self.with_frameworks(|framework| framework.visible_to(rights, Action::ViewContainer));
+        let shown: BTreeSet<ContainerId> = view.executors().map(|executor| executor.run.container.clone()).collect();
+        let sees_standalone = rights.may(Action::ViewStandalone, &Object::cluster());
+        view.containers.retain(|_, container| match root_of(&self.containers, container) {
+            root if root.is_of_client() => sees_standalone,
+            root => shown.contains(&root.id),
+        });
+        Some(view)
+    }
+
+    fn with_frameworks(&self, shown: impl Fn(&Framework) -> Option<Framework>) -> View {
+        View {
+            frameworks: self.frameworks.values().filter_map(&shown).map(|row| (row.id.clone(), row)).collect(),
+            completed_frameworks: self.completed_frameworks.iter().filter_map(&shown).collect(),
+            ..self.clone()
+        }
+    }
+}
+
+impl State {
+    /// Sets the agent's own ACL file, which launches must pass as well.
+    pub fn with_acls(self, acls: Option<Arc<Acls>>) -> State {
+        State { acls, ..self }
+    }
+
+    /// Checks a launch by the agent's ACL file. The master has checked the grants.
+    pub(super) fn check_launch(&self, framework: &v1::FrameworkInfo, task: &Task) -> Result<(), String> {
+        let Some(acls) = self.acls.clone() else { return Ok(()) };
+        let subject = Subject { claimed: framework.principal.clone(), ..Subject::default() };
+        let policy = Policy { acls: Some(acls), ..Policy::default() };
+        let allowed = policy.require(&subject, Action::RunTask, &task.object(framework));
+        allowed.map_err(|denied| format!("Task is not authorized to launch on this agent. {denied}"))
+    }
+}

@@ -1,0 +1,45 @@
+//! `tepui access list`: lists grants and teams.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use sdk::http::HttpRequest;
+use security::access::{Grants, Who};
+
+use super::{READING, note_if_open, send};
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags};
+use crate::print::{self, TextTable};
+
+pub(super) const FLAGS: FlagSet = READING;
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("List the grants at the paths that you may view")
+}
+
+pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let as_json = flags.values.bool("json")?;
+    let answer = send(flags, &HttpRequest::get("/access"))?;
+    let grants = serde_json::from_value(answer.clone()).map_err(failed)?;
+    let printed = if as_json { print::json(&answer) } else { table(&grants).print() };
+    printed.map_err(failed)?;
+    note_if_open(&answer);
+    Ok(ExitCode::SUCCESS)
+}
+
+fn table(grants: &Grants) -> TextTable {
+    let members = |who: &Who| match who {
+        Who::Team(name) => grants.teams.get(name).map(|all| Vec::from_iter(all.iter().cloned()).join(" ")),
+        Who::Everyone | Who::Name(_) => None,
+    };
+    let mut table = TextTable::new(&["WHO", "ROLE", "PATH", "MEMBERS"]).with_whole_last_column();
+    for row in &grants.rows {
+        let members = members(&row.who).unwrap_or_else(|| "-".to_owned());
+        table.row([row.who.to_string(), row.role.to_string(), row.path.to_string(), members]);
+    }
+    let teams = grants.teams.keys().map(|name| Who::Team(name.clone()));
+    for team in teams.filter(|team| grants.rows.iter().all(|row| row.who != *team)) {
+        table.row([team.to_string(), "-".to_owned(), "-".to_owned(), members(&team).unwrap_or_default()]);
+    }
+    table
+}

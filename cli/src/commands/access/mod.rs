@@ -1,0 +1,108 @@
+//! `tepui access …`: manages permissions, one file for each command.
+
+mod check;
+mod grant;
+mod list;
+mod revoke;
+mod team;
+mod token;
+
+use std::process::ExitCode;
+use std::str::FromStr;
+
+use anyhow::{Context as _, bail};
+use clap::{Arg, ArgMatches, Command};
+use http::StatusCode;
+use model::flags::Flag;
+use sdk::http::HttpRequest;
+use security::access::{Change, Path};
+use serde_json::{Value, json};
+
+use super::group::{self, Member, members};
+use super::task::with_cluster;
+use crate::api::{self, master_error};
+use crate::context::{CommandError, CommandResult, Invocation, failed, usage};
+use crate::flags::{FlagSet, Flags, switch};
+use crate::print::{self, visible};
+
+const COMMANDS: &[Member] = members![list, grant, revoke, check, team, token];
+const FORCE: Flag = switch("force", "Make the change even if subscribed frameworks lose their rights.");
+/// Flags of the commands that read, and of those that change grants.
+const READING: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+const CHANGING: FlagSet = FlagSet { flags: &[api::MASTER, FORCE, api::JSON], ..api::CONNECTED };
+
+pub fn describe(command: Command) -> Command {
+    group::describe(command, "Grant roles to people, teams and tokens, and check permissions", COMMANDS).after_help(
+        "A role holds at a path of apps, jobs and Mesos roles, and below it; / is the whole cluster.\n  \
+         view   see apps, jobs, tasks, files and logs\n  \
+         edit   also change and end them, and open shells\n  \
+         admin  also grant roles; at / also manage agents, quotas and servers\n\n\
+         A cluster begins with the grant 'everyone admin /'. Roles have no effect until it is revoked.",
+    )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+fn who_argument() -> Arg {
+    Arg::new("who").required(true).value_name("WHO").help("Name of a login or token, team:NAME, or everyone")
+}
+
+fn role_argument() -> Arg {
+    Arg::new("role").required(true).value_name("ROLE").help("view, edit or admin")
+}
+
+fn path_argument() -> Arg {
+    Arg::new("path").value_name("PATH").help("Path such as /shop. Default: /, the whole cluster")
+}
+
+/// Parses a required argument.
+fn parsed<T: FromStr<Err = String>>(matches: &ArgMatches, name: &str) -> Result<T, CommandError> {
+    matches.get_one::<String>(name).map_or("", |text| text.trim()).parse().map_err(usage)
+}
+
+fn path_of(matches: &ArgMatches) -> Result<Path, CommandError> {
+    match matches.get_one::<String>("path").map(|text| text.trim()) {
+        // An unset variable of a script must not stand for the whole cluster.
+        Some("") => Err(usage("the path is empty; the whole cluster is /")),
+        text => Path::parse(text.unwrap_or("/")).map_err(usage),
+    }
+}
+
+/// Sends a request to the master. If it refuses, the error is its own message.
+fn send(flags: &Flags, request: &HttpRequest) -> Result<Value, CommandError> {
+    with_cluster(flags, async |cluster| {
+        let answer = cluster.http.send_request(&cluster.master, request).await;
+        let answer = answer.map_err(|error| master_error(&cluster.master, &error))?;
+        let (from, message) = (&answer.from, visible(&answer.message()));
+        match answer.status {
+            StatusCode::OK => serde_json::from_slice(&answer.body).with_context(|| format!("{from}: not JSON")),
+            StatusCode::NOT_FOUND => bail!("the master at {from} is older than this command and has no grants"),
+            StatusCode::UNAUTHORIZED => bail!("{from}: {message}; give --credential or --token_file"),
+            StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT => bail!("{message}"),
+            status => bail!("{} at {from}: {status} {message}", request.path),
+        }
+    })
+}
+
+fn post(path: &str, body: &Value) -> HttpRequest {
+    HttpRequest::post(path, wire::media::JSON, body.to_string().into())
+}
+
+/// Makes a change, and prints `done`.
+fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
+    let (force, as_json) = (flags.values.bool("force")?, flags.values.bool("json")?);
+    let grants = send(flags, &post(&format!("/access?force={force}"), &json!(change)))?;
+    print::result(as_json, &grants, &visible(done)).map_err(failed)?;
+    note_if_open(&grants);
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Notes that the grants restrict nothing yet, if there are others besides the first.
+fn note_if_open(grants: &Value) {
+    let rows = api::list(grants, "grants");
+    if rows.len() > 1 && rows.contains(&json!({"who": "everyone", "role": "admin", "path": "/"})) {
+        print::note("everyone is still admin of the whole cluster; end that with: tepui access revoke everyone");
+    }
+}

@@ -1,0 +1,23 @@
+//! `tepui access revoke`: removes a role at a path.
+
+use clap::{ArgMatches, Command};
+use security::access::{Change, Who};
+
+use super::{CHANGING, apply, parsed, path_argument, path_of, who_argument};
+use crate::context::CommandResult;
+use crate::flags::{FlagSet, Flags};
+
+pub(super) const FLAGS: FlagSet = CHANGING;
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Remove the role that was granted at a path")
+        .args([who_argument(), path_argument()])
+        .after_help("Example: tepui access revoke anna /shop")
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (who, path): (Who, _) = (parsed(matches, "who")?, path_of(matches)?);
+    let done = format!("revoked: {who} {path}");
+    apply(flags, &Change::Revoke { who, path }, &done)
+}

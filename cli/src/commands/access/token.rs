@@ -1,0 +1,39 @@
+//! `tepui access token`: makes a token for a program, with a role at a path.
+
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use model::flags::{Flag, FlagType};
+use security::access::{Role, Who};
+use serde_json::json;
+
+use super::{parsed, path_argument, path_of, post, role_argument, send};
+use crate::api;
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags, option};
+use crate::print;
+
+const VALID: Flag = option("valid", FlagType::Duration, "How long the token is valid. Default: 90days.");
+const DEFAULT_VALID_SECS: u64 = 90 * 24 * 3600;
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, VALID, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    let name = Arg::new("who").required(true).value_name("NAME").help("Name of the token, which no login has");
+    command
+        .about("Grant a role to a new name, and print a token for it")
+        .args([name, role_argument(), path_argument()])
+        .after_help(
+            "The master needs --jwt_secret_key. Commands take the token by --token_file, other clients in the header \
+             'Authorization: Bearer TOKEN'. `tepui access revoke NAME PATH` ends its rights.\n\n\
+             Example: tepui access token ci edit /shop --valid=30days >ci.token",
+        )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (name, role): (Who, Role) = (parsed(matches, "who")?, parsed(matches, "role")?);
+    let (valid, as_json) = (flags.values.duration_or("valid", DEFAULT_VALID_SECS)?, flags.values.bool("json")?);
+    let request = json!({ "name": name, "role": role, "path": path_of(matches)?, "valid_seconds": valid.as_secs() });
+    let answer = send(flags, &post("/access/tokens", &request))?;
+    print::result(as_json, &answer, api::text(&answer, "token")).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}

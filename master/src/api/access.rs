@@ -1,0 +1,212 @@
+//! `/access`: lists and changes grants, explains decisions, and makes tokens.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use http::{Method, Request, Response, StatusCode};
+use security::Caller;
+use security::access::{
+    Action, Change, Decision, Grant, Grants, Object, Path, Policy, Role, Subject, TokenScope, Who, allows,
+};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use serving::refusals;
+use serving::routes::{self, NoRoute};
+use serving::server::{ConnectionHandle, RequestBody};
+use wire::query::Query;
+
+use super::networks::{is_read, not_allowed};
+use super::routes::ROUTES;
+use super::{Api, Body, ErrorResponse, bad_request, operator, query_of, with_type};
+use crate::config::READONLY;
+use crate::logic::{GrantsRequest, OperatorAction};
+
+/// Time after which a request that waits for a change gets the unchanged grants.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Longest validity of a token: ten years.
+const MAX_VALID_SECS: u64 = 3650 * 24 * 3600;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum AccessPage {
+    /// `/access`: `after` for GET, `force` for POST.
+    Grants,
+    /// `/access/may`: `action` or `role`, `path`, `object`, `name`.
+    May,
+    /// `/access/tokens`
+    Tokens,
+}
+
+/// Body of `POST /access/tokens`.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TokenRequest {
+    name: Who,
+    role: Role,
+    path: Path,
+    valid_seconds: u64,
+}
+
+pub async fn handle(
+    api: &Api,
+    page: AccessPage,
+    request: Request<RequestBody>,
+    caller: Caller,
+    connection: &ConnectionHandle,
+) -> Result<Response<Body>, ErrorResponse> {
+    api.need_leader(request.uri())?;
+    if !routes::find(ROUTES, "master", request.uri().path())?.rest.is_empty() {
+        return Err(NoRoute::Unknown.into());
+    }
+    let (query, method) = (query_of(request.uri()), request.method().clone());
+    let answer = match page {
+        AccessPage::Grants if is_read(&method) => match query.get("after") {
+            Some(version) => {
+                wait_for_change(api, version, connection).await;
+                api.need_leader(request.uri())?;
+                json!(copy(api, &caller)?)
+            }
+            None => json!(visible(&api.policy(), &caller)),
+        },
+        AccessPage::Grants if method == Method::POST => {
+            let change = read(api, request, r#"{"grant": {"who": "anna", "role": "edit", "path": "/shop"}}"#).await?;
+            apply(api, change, query.get("force") == Some("true"), &caller).await?;
+            json!(visible(&api.policy(), &caller))
+        }
+        AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query)?,
+        AccessPage::Tokens if method == Method::POST => {
+            let example = r#"{"name": "ci", "role": "edit", "path": "/shop", "valid_seconds": 86400}"#;
+            make_token(api, read(api, request, example).await?, &caller).await?
+        }
+        AccessPage::Grants => return Err(not_allowed(&method, "GET, POST")),
+        AccessPage::May => return Err(not_allowed(&method, "GET")),
+        AccessPage::Tokens => return Err(not_allowed(&method, "POST")),
+    };
+    Ok(with_type(StatusCode::OK, wire::media::JSON, answer.to_string().into()))
+}
+
+async fn read<T: DeserializeOwned>(
+    api: &Api,
+    request: Request<RequestBody>,
+    example: &str,
+) -> Result<T, ErrorResponse> {
+    let body = api.bodies.read(request).await?;
+    serde_json::from_slice(&body).map_err(|why| bad_request(format!("Expecting JSON such as {example}: {why}")))
+}
+
+async fn apply(api: &Api, change: Change, force: bool, caller: &Caller) -> Result<(), ErrorResponse> {
+    let request = GrantsRequest { change, logins: api.guard.authenticator().principals(), force };
+    operator::operate(api, OperatorAction::Grants(request.into()), caller.clone()).await.map(drop)
+}
+
+/// Waits until the grants have another version, for a limited time.
+async fn wait_for_change(api: &Api, version: &str, connection: &ConnectionHandle) {
+    let (mut policy, mut leading) = (api.handle.policy().subscribe(), api.leading.clone());
+    let known = version.parse::<u64>().ok();
+    tokio::select! {
+        _ = policy.wait_for(|policy| Some(policy.grants.version) != known) => {}
+        _ = leading.wait_for(|leading| !leading) => {}
+        () = connection.server_ends() => {}
+        () = tokio::time::sleep(WAIT_TIMEOUT) => {}
+    }
+}
+
+/// All grants, for a server that keeps a copy. While they restrict nothing it needs no login, and gets only that fact.
+fn copy(api: &Api, caller: &Caller) -> Result<Grants, ErrorResponse> {
+    let policy = api.policy();
+    if caller.principal.is_none() && policy.grants.is_open() {
+        return Ok(Grants { version: policy.grants.version, ..Grants::default() });
+    }
+    let allowed = policy.require(&caller.subject(), Action::ViewGrants, &Object::cluster());
+    allowed.map_err(|denied| refusals::refusal(&api.guard, &denied, READONLY))?;
+    Ok((*policy.grants).clone())
+}
+
+/// The grants at the paths that a client may view, with their teams.
+fn visible(policy: &Policy, caller: &Caller) -> Grants {
+    let rights = policy.rights(caller.subject());
+    let mut grants = (*policy.grants).clone();
+    if !rights.may(Action::ViewGrants, &Object::cluster()) {
+        grants.rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
+        let holders: BTreeSet<&Who> = grants.rows.iter().map(|row| &row.who).collect();
+        grants.teams.retain(|name, _| holders.contains(&Who::Team(name.clone())));
+    }
+    grants
+}
+
+/// The name and roles of the client, and the decision about the action in the query, if it has one.
+fn may(policy: &Policy, caller: &Caller, query: &Query) -> Result<Value, ErrorResponse> {
+    let own = caller.subject();
+    let mut answer = json!({ "name": own.name, "roles": policy.rights(own.clone()).roles() });
+    let Some(action) = query.get("action") else { return Ok(answer) };
+    let path = Path::parse(query.get("path").unwrap_or("/")).map_err(bad_request)?;
+    let subject = match query.get("name").filter(|name| own.name.as_deref() != Some(name)) {
+        None => own,
+        Some(name) => {
+            policy.require(&own, Action::ViewGrants, &Object::at(path.clone()))?;
+            subject_of(name.parse().map_err(bad_request)?)
+        }
+    };
+    let action = parse_action(action).map_err(bad_request)?;
+    let object = match query.get("object") {
+        Some(user) if action.row().objects == "users" => Object::user(user, path),
+        name => Object { name: name.map(str::to_owned), path },
+    };
+    let Decision { allowed, reason } = allows(policy, &subject, action, &object);
+    answer["allowed"] = allowed.into();
+    answer["reason"] = policy.explain(reason, action, &object).into();
+    Ok(answer)
+}
+
+/// A client that has the grants of one holder, besides those of everyone.
+fn subject_of(who: Who) -> Subject {
+    match who {
+        Who::Everyone => Subject::default(),
+        Who::Name(name) => Subject::named(&name),
+        Who::Team(team) => {
+            let scope = TokenScope { groups: vec![team], limits: None };
+            Subject { scope: Some(scope.into()), ..Subject::named("") }
+        }
+    }
+}
+
+/// Parses the name of an action, or that of a role, which stands for its most common action.
+fn parse_action(name: &str) -> Result<Action, String> {
+    let of_role = name.parse().ok().map(|role| match role {
+        Role::View => Action::ViewApp,
+        Role::Edit => Action::EditApp,
+        Role::Admin => Action::ChangeGrants,
+    });
+    of_role.or_else(|| Action::named(name)).ok_or_else(|| {
+        let names = Action::ALL.iter().map(|action| action.row().name).chain(["view", "edit", "admin"]);
+        let hint = model::text::nearest(name, names).map(|near| format!("; did you mean {near}?"));
+        let name: String = name.escape_debug().take(100).collect();
+        format!("'{name}' is neither a role (view, edit, admin) nor an action{}", hint.unwrap_or_default())
+    })
+}
+
+/// Grants a role to a name, and returns a token for the name that is limited to this role.
+async fn make_token(api: &Api, request: TokenRequest, caller: &Caller) -> Result<Value, ErrorResponse> {
+    let TokenRequest { name: who, role, path, valid_seconds } = request;
+    let (policy, author, authenticator) = (api.policy(), caller.subject(), api.guard.authenticator());
+    policy.require(&author, Action::ChangeGrants, &Object::at(path.clone()))?;
+    let Who::Name(name) = &who else { return Err(bad_request("A token is for a name, not for a team or everyone")) };
+    if !(1..=MAX_VALID_SECS).contains(&valid_seconds) {
+        return Err(bad_request("A token is valid for one second to 3650 days"));
+    }
+    let conflict = |why: String| ErrorResponse::new(StatusCode::CONFLICT, &why);
+    let key = authenticator.token_key();
+    let key = key.ok_or_else(|| conflict("This master has no key for tokens; start it with --jwt_secret_key".into()))?;
+    // The token must not act in the name of another person or framework.
+    let mut holds = policy.grants.rows.iter().filter(|row| row.who == who).map(|row| row.path.clone());
+    let is_member = policy.grants.teams.values().any(|members| members.contains(name));
+    let is_foreign = |path| !policy.may(&author, Action::ChangeGrants, &Object::at(path));
+    if authenticator.principals().contains(name) || holds.any(is_foreign) || is_member && is_foreign(Path::root()) {
+        return Err(conflict(format!("The name '{name}' is in use by others; give the token a name of its own")));
+    }
+    let scope = TokenScope { groups: Vec::new(), limits: Some(vec![(role, path.clone())]) };
+    let now = u64::try_from(api.handle.clock().now().micros() / 1_000_000).unwrap_or_default();
+    let (token, name) = (key.issue(name, &scope, now + valid_seconds), name.clone());
+    apply(api, Change::Grant(Grant { who, role, path }), false, caller).await?;
+    Ok(json!({ "name": name, "token": token, "expires": now + valid_seconds }))
+}

@@ -1,0 +1,135 @@
+//! The permission that each route and each operator call needs. The matches have no default arm, so a new route or call
+//! doesn't compile without a check. Changes are checked again in `logic/permissions.rs`, which knows their objects.
+
+use http::{Method, Uri};
+use security::Caller;
+use security::access::{Action, Check, Policy};
+use serving::refusals::{self, METRICS_ENDPOINT};
+use wire::v1::master::call::Type;
+
+use super::access::AccessPage;
+use super::networks::is_read;
+use super::overview::OverviewPage;
+use super::routes::{LegacyEndpoint, Route};
+use super::{Api, ErrorResponse};
+use crate::config::{READONLY, READWRITE};
+
+/// What lists of the whole state leave out.
+const STATE: Check =
+    Check::Filter(&[Action::ViewFramework, Action::ViewTask, Action::ViewExecutor, Action::ViewRole]);
+const TASKS: Check = Check::Filter(&[Action::ViewFramework, Action::ViewTask]);
+const ROLES: Check = Check::Filter(&[Action::ViewRole]);
+const LOG: Check = Check::Gate(&[Action::AccessMesosLog]);
+const TEARDOWN: Check = Check::Objects(&[Action::TeardownFramework]);
+
+impl Route {
+    /// The permission that a request needs.
+    pub fn check(self, method: &Method, uri: &Uri) -> Check {
+        let by_method = |reading, changing| if is_read(method) { reading } else { changing };
+        match self {
+            Route::Health | Route::Home | Route::Redirect => Check::Open,
+            Route::Console => Check::PassedOn,
+            // The agent checks the rest.
+            Route::Agent { .. } => Check::Gate(&[Action::ViewCluster]),
+            Route::Operator | Route::Scheduler => Check::ByCall,
+            Route::Teardown => TEARDOWN,
+            Route::Empty(_) | Route::Absent => Check::Gate(&[Action::ViewCluster]),
+            Route::Process(page) => page.check(uri, LOG),
+            Route::Prometheus => Check::Gate(&[Action::GetEndpoint]),
+            Route::Legacy(page) => match page {
+                LegacyEndpoint::State | LegacyEndpoint::StateSummary | LegacyEndpoint::Frameworks => STATE,
+                LegacyEndpoint::Slaves | LegacyEndpoint::Roles => ROLES,
+                LegacyEndpoint::Tasks => TASKS,
+                LegacyEndpoint::Registry => Check::Gate(&[Action::ViewServers]),
+            },
+            Route::Overview(page) => match page {
+                OverviewPage::Cluster | OverviewPage::Agents | OverviewPage::Frameworks => STATE,
+                OverviewPage::Tasks | OverviewPage::Task => TASKS,
+            },
+            Route::Networks => {
+                by_method(Check::Gate(&[Action::ViewCluster]), Check::Gate(&[Action::ChangeNetworks]))
+            }
+            Route::VirtualAddresses => TASKS,
+            Route::Access(AccessPage::May) => Check::Login,
+            Route::Access(AccessPage::Grants | AccessPage::Tokens) => {
+                by_method(Check::Filter(&[Action::ViewGrants]), Check::Objects(&[Action::ChangeGrants]))
+            }
+        }
+    }
+
+    /// Name of the route in `get_endpoints`, if it has one.
+    fn endpoint(self) -> Option<&'static str> {
+        match self {
+            Route::Process(page) => page.endpoint(),
+            Route::Prometheus => Some(METRICS_ENDPOINT),
+            _ => None,
+        }
+    }
+}
+
+/// The permission that an operator call needs.
+fn call_check(kind: Type) -> Check {
+    match kind {
+        Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetMaster | Type::GetLoggingLevel => Check::Login,
+        Type::GetMetrics => Check::Gate(&[Action::ViewServers]),
+        Type::GetFlags => Check::Gate(&[Action::ViewFlags]),
+        Type::SetLoggingLevel => Check::Gate(&[Action::SetLogLevel]),
+        Type::ListFiles | Type::ReadFile => LOG,
+        Type::GetState | Type::Subscribe | Type::GetFrameworks | Type::GetExecutors => STATE,
+        Type::GetTasks => TASKS,
+        Type::GetAgents | Type::GetRoles | Type::GetWeights | Type::GetOperations => ROLES,
+        Type::GetQuota => Check::Filter(&[Action::GetQuota]),
+        Type::UpdateWeights => Check::Objects(&[Action::UpdateWeight]),
+        Type::UpdateQuota | Type::SetQuota | Type::RemoveQuota => Check::Objects(&[Action::UpdateQuota]),
+        Type::ReserveResources => Check::Objects(&[Action::ReserveResources]),
+        Type::UnreserveResources => Check::Objects(&[Action::UnreserveResources]),
+        Type::CreateVolumes => Check::Objects(&[Action::CreateVolume]),
+        Type::DestroyVolumes => Check::Objects(&[Action::DestroyVolume]),
+        Type::GrowVolume | Type::ShrinkVolume => Check::Objects(&[Action::ResizeVolume]),
+        Type::GetMaintenanceStatus => Check::Filter(&[Action::GetMaintenanceStatus]),
+        Type::GetMaintenanceSchedule => Check::Filter(&[Action::GetMaintenanceSchedule]),
+        Type::UpdateMaintenanceSchedule => Check::Gate(&[Action::UpdateMaintenanceSchedule]),
+        Type::StartMaintenance => Check::Gate(&[Action::StartMaintenance]),
+        Type::StopMaintenance => Check::Gate(&[Action::StopMaintenance]),
+        Type::DrainAgent => Check::Gate(&[Action::DrainAgent]),
+        Type::DeactivateAgent => Check::Gate(&[Action::DeactivateAgent]),
+        Type::ReactivateAgent => Check::Gate(&[Action::ReactivateAgent]),
+        Type::MarkAgentGone => Check::Gate(&[Action::MarkAgentGone]),
+        Type::Teardown => TEARDOWN,
+    }
+}
+
+impl Api {
+    /// The current policy.
+    pub(super) fn policy(&self) -> Policy {
+        self.handle.policy().borrow().clone()
+    }
+
+    /// Requires what a route needs before its handler runs.
+    pub(super) async fn check_route(
+        &self,
+        route: Route,
+        (method, uri): (&Method, &Uri),
+        caller: &Caller,
+    ) -> Result<(), ErrorResponse> {
+        let check = route.check(method, uri);
+        if check.before_handler().is_empty() {
+            return Ok(());
+        }
+        let is_leading = *self.leading.borrow();
+        let policy = if !is_leading && matches!(route, Route::Process(_) | Route::Prometheus) {
+            self.standby_grants.policy(&self.about.config, &self.guard).await
+        } else {
+            self.need_leader(uri)?;
+            self.policy()
+        };
+        let admitted = policy.admit(&caller.subject(), check, route.endpoint());
+        admitted.map_err(|denied| refusals::refusal(&self.guard, &denied, route.realm().unwrap_or(READONLY)))
+    }
+
+    /// Requires what an operator call needs before it is executed.
+    pub(super) fn check_call(&self, kind: Type, caller: &Caller) -> Result<(), ErrorResponse> {
+        let admitted = self.policy().admit(&caller.subject(), call_check(kind), None);
+        admitted.map_err(|denied| refusals::refusal(&self.guard, &denied, READWRITE))
+    }
+}

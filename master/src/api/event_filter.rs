@@ -1,0 +1,98 @@
+//! Filters the operator event stream of a client that may not see everything.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::{FrameworkId, TaskId};
+use security::access::Rights;
+use wire::v1::master::Event;
+use wire::v1::master::response::get_frameworks;
+
+use super::events::message;
+use crate::logic::{Framework, OperatorEvent};
+use crate::view::{View, Visibility};
+
+/// What one subscriber has been shown so far.
+#[derive(Debug)]
+pub struct EventFilter {
+    rights: Arc<Rights>,
+    /// All frameworks, also hidden ones.
+    frameworks: BTreeMap<FrameworkId, Arc<Framework>>,
+    shown_frameworks: BTreeSet<FrameworkId>,
+    /// Shown tasks that have not ended.
+    shown_tasks: BTreeSet<(FrameworkId, TaskId)>,
+}
+
+impl EventFilter {
+    /// The filter for the events after a state, of which the client sees `visible`.
+    pub fn new(rights: Arc<Rights>, whole: &View, visible: &View) -> EventFilter {
+        EventFilter {
+            rights,
+            frameworks: whole.frameworks.iter().map(|(id, row)| (id.clone(), row.clone())).collect(),
+            shown_frameworks: visible.frameworks.keys().cloned().collect(),
+            shown_tasks: visible.tasks.keys().chain(visible.unreachable_tasks.keys()).cloned().collect(),
+        }
+    }
+
+    /// The messages that the client gets for an event. `whole` returns the message of other subscribers.
+    pub fn apply(&mut self, event: &OperatorEvent, whole: impl FnOnce() -> Event) -> Vec<Event> {
+        let rights = self.rights.clone();
+        let visible = Visibility(&rights);
+        match event {
+            OperatorEvent::Subscribed | OperatorEvent::Heartbeat | OperatorEvent::AgentRemoved(_) => vec![whole()],
+            OperatorEvent::AgentAdded(agent) => {
+                vec![message(&OperatorEvent::AgentAdded(visible.agent_row(agent)), None)]
+            }
+            OperatorEvent::TaskAdded(task) => {
+                let key = (task.framework.clone(), task.id.clone());
+                let Some(row) = self.frameworks.get(&task.framework).filter(|row| visible.task(row, task)) else {
+                    self.shown_tasks.remove(&key);
+                    return Vec::new();
+                };
+                self.shown_tasks.insert(key);
+                // The first task that is shown reveals its framework.
+                let is_first = self.shown_frameworks.insert(row.id.clone());
+                let first = is_first.then(|| added(visible, row));
+                first.into_iter().chain([whole()]).collect()
+            }
+            OperatorEvent::TaskUpdated { framework, state, status } => {
+                let (key, shown) = ((framework.clone(), TaskId::from(&status.task_id)), &mut self.shown_tasks);
+                let is_shown = if state.is_terminal() { shown.remove(&key) } else { shown.contains(&key) };
+                is_shown.then(whole).into_iter().collect()
+            }
+            OperatorEvent::FrameworkAdded(row) | OperatorEvent::FrameworkUpdated(row) => {
+                self.frameworks.insert(row.id.clone(), row.clone());
+                if !self.shown_frameworks.contains(&row.id) && !visible.framework(row) {
+                    return Vec::new();
+                }
+                if self.shown_frameworks.insert(row.id.clone()) && matches!(event, OperatorEvent::FrameworkUpdated(_)) {
+                    return vec![added(visible, row)];
+                }
+                let mut event = whole();
+                let added = event.framework_added.iter_mut().map(|added| &mut added.framework);
+                let updated = event.framework_updated.iter_mut().map(|updated| &mut updated.framework);
+                added.chain(updated).for_each(|message| hide_roles(visible, row, message));
+                vec![event]
+            }
+            OperatorEvent::FrameworkRemoved(row) => {
+                self.frameworks.remove(&row.id);
+                self.shown_tasks.retain(|(framework, _)| *framework != row.id);
+                let removed = || message(&OperatorEvent::FrameworkRemoved(visible.framework_row(row).into()), None);
+                self.shown_frameworks.remove(&row.id).then(removed).into_iter().collect()
+            }
+        }
+    }
+}
+
+/// FRAMEWORK_ADDED for a framework that was hidden so far, without offers and sums.
+fn added(visible: Visibility<'_>, row: &Framework) -> Event {
+    message(&OperatorEvent::FrameworkAdded(visible.framework_row(row).into()), Some(&View::default()))
+}
+
+fn hide_roles(visible: Visibility<'_>, row: &Framework, message: &mut get_frameworks::Framework) {
+    message.framework_info = (*visible.framework_row(row).info).clone();
+    message.offers.retain(|offer| offer.resources.iter().all(|resource| visible.wire_resource(resource)));
+    message.allocated_resources.retain(|resource| visible.wire_resource(resource));
+    message.offered_resources.retain(|resource| visible.wire_resource(resource));
+    message.offer_constraints = None;
+}

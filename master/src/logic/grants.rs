@@ -1,0 +1,96 @@
+//! Changes of the grants. A change takes effect, and is answered, when the registry has stored it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::FrameworkId;
+use security::Caller;
+use security::access::{Action, Change, Grants, Object, Policy, Subject};
+
+use super::call_error::CallError;
+use super::effect::Effect;
+use super::event::CallId;
+use super::pending_writes::PendingWrite;
+use super::permissions::require_control;
+use super::registry::RegistryOperation;
+use super::state::State;
+
+/// Maximum number of principals that a refusal names.
+const MAX_NAMED: usize = 10;
+
+/// An operator's change of the grants.
+#[derive(Clone, Debug)]
+pub struct GrantsRequest {
+    pub change: Change,
+    /// Principals that can log in at this master.
+    pub logins: Vec<String>,
+    /// Whether to make the change even if subscribed frameworks lose their rights.
+    pub force: bool,
+}
+
+/// The master's data about permissions, besides its policy.
+#[derive(Clone, Debug, Default)]
+pub(super) struct AccessState {
+    /// The grants with all changes that are being written, if there are any.
+    pub(super) unwritten: Option<Arc<Grants>>,
+    /// The client of each framework's last subscription. Some of the frameworks may be gone.
+    pub(super) subscribers: BTreeMap<FrameworkId, Subject>,
+}
+
+/// Handles an operator's call.
+pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), request: &GrantsRequest) {
+    let grants = match changed(state, &caller.subject(), request) {
+        Ok(grants) => grants,
+        Err(error) => return state.effects.push(Effect::Answer { call, outcome: Err(error) }),
+    };
+    let change = serde_json::to_string(&request.change).unwrap_or_default();
+    tracing::info!("{} changes permissions: {change}", caller.name);
+    state.access.unwritten = Some(grants.clone());
+    let write_id = state.next_write_id();
+    state.pending_writes.insert(write_id, PendingWrite::Grants { grants: grants.clone(), call });
+    state.effects.push(Effect::Persist { write_id, change: RegistryOperation::SetGrants(grants) });
+}
+
+/// Continues when the registry has stored the grants.
+pub(super) fn on_written(state: &mut State, grants: Arc<Grants>, call: CallId) {
+    state.access.unwritten.take_if(|newest| newest.version == grants.version);
+    state.policy.grants = grants;
+    state.effects.push(Effect::Answer { call, outcome: Ok(()) });
+}
+
+/// The grants after a change, which builds on those that are being written.
+fn changed(state: &State, author: &Subject, request: &GrantsRequest) -> Result<Arc<Grants>, CallError> {
+    let grants = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants).clone();
+    let before = Policy { acls: None, grants };
+    before.require(author, Action::ChangeGrants, &Object::at(request.change.path()))?;
+    let grants = before.grants.change(&request.change, author, &request.logins).map_err(CallError::Invalid)?;
+    let after = Policy { acls: None, grants: grants.into() };
+    let is_loss = !matches!(request.change, Change::Grant(_)) || before.grants.rows.len() == after.grants.rows.len();
+    if is_loss && !request.force {
+        check_frameworks(state, &before, &after)?;
+    }
+    Ok(after.grants)
+}
+
+/// Refuses a change by which subscribed frameworks lose their rights.
+fn check_frameworks(state: &State, before: &Policy, after: &Policy) -> Result<(), CallError> {
+    let mut losers = BTreeSet::new();
+    for row in state.frameworks.values().filter(|row| row.stream.is_some()) {
+        let subject = state.subject_of(row);
+        let has_rights = |policy: &Policy| require_control(state, &policy.rights(subject.clone()), row).is_ok();
+        if !has_rights(after) && has_rights(before) {
+            losers.insert(subject.name.as_ref().map_or_else(
+                || "schedulers without a login (see --authenticate_http_frameworks)".to_owned(),
+                |name| name.escape_debug().to_string(),
+            ));
+        }
+    }
+    if losers.is_empty() {
+        return Ok(());
+    }
+    let names = losers.into_iter().take(MAX_NAMED).collect::<Vec<_>>().join(", ");
+    Err(CallError::Conflict(format!(
+        "After this change the frameworks of {names} could not launch their tasks. First grant them a role \
+         (tepui access grant NAME edit), or give --force"
+    )))
+}

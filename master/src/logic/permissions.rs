@@ -1,0 +1,151 @@
+//! Permissions of schedulers and operators. The checks are here, where the calls of all protocols arrive.
+
+use model::{FrameworkId, Role};
+use security::Caller;
+use security::access::{Action, Denied, Object, Path, Rights, Subject};
+use wire::v1;
+
+use super::accounting::tasks_of;
+use super::event::{Offer, OperatorAction};
+use super::state::{Framework, State, Task};
+use super::subscription::ValidSubscription;
+
+impl Task {
+    /// The task as an object of permissions. `framework` is the description of its framework.
+    pub fn object(&self, framework: &v1::FrameworkInfo) -> Object {
+        let role = self.role().map_or("*", Role::as_str);
+        let path = Path::of_task(self.info.labels.as_ref(), role, framework.principal.as_deref());
+        Object::user(model::user::of_task(self.info.user.as_deref(), &framework.user), path)
+    }
+}
+
+impl Framework {
+    /// The paths of the framework: one for each role, or that of its principal.
+    pub fn paths(&self) -> impl Iterator<Item = Path> {
+        let roles = self.roles.iter().map(Role::as_str).chain(self.roles.is_empty().then_some("*"));
+        roles.map(|role| Path::of_role(role, self.info.principal.as_deref()))
+    }
+}
+
+fn scheduler_subject(caller: &Caller, info: &v1::FrameworkInfo) -> Subject {
+    Subject { claimed: info.principal.clone(), ..caller.subject() }
+}
+
+impl State {
+    /// The client that has subscribed a framework.
+    pub(super) fn subject_of(&self, framework: &Framework) -> Subject {
+        let unknown = || scheduler_subject(&Caller::default(), &framework.info);
+        self.access.subscribers.get(&framework.id).cloned().unwrap_or_else(unknown)
+    }
+
+    /// Records the client of a subscription, whose rights apply to the framework's calls.
+    pub(super) fn record_subscriber(&mut self, framework: &FrameworkId, caller: &Caller) {
+        let (frameworks, subscribers) = (&self.frameworks, &mut self.access.subscribers);
+        if subscribers.len() > 2 * frameworks.len() {
+            subscribers.retain(|id, _| frameworks.contains(id));
+        }
+        if let Some(row) = frameworks.get(framework) {
+            subscribers.insert(framework.clone(), scheduler_subject(caller, &row.info));
+        }
+    }
+}
+
+/// Requires the role `edit` at the paths of a framework and of all its tasks.
+pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framework) -> Result<(), Denied> {
+    if rights.may(Action::EditApp, &Object::cluster()) {
+        return Ok(());
+    }
+    let tasks = tasks_of(&state.tasks, &framework.id).chain(tasks_of(&state.unreachable_tasks, &framework.id));
+    let mut paths = framework.paths().chain(tasks.map(|task| task.object(&framework.info).path));
+    paths.try_for_each(|path| rights.require(Action::EditApp, &Object::at(path))).map_err(Denied::without_path)
+}
+
+/// Checks a SUBSCRIBE. The error is the text of the ERROR event.
+pub(super) fn check_subscription(
+    state: &State,
+    caller: &Caller,
+    valid: ValidSubscription,
+) -> Result<ValidSubscription, String> {
+    let subject = scheduler_subject(caller, &valid.info);
+    let known = valid.info.id.as_ref().and_then(|id| state.frameworks.get(&FrameworkId::from(id)));
+    let checked = require_roles(state, &subject, &valid).and_then(|()| {
+        known.map_or(Ok(()), |known| require_control(state, &state.policy.rights(subject), known))
+    });
+    let Err(denied) = checked else { return Ok(valid) };
+    // Mesos: this text.
+    let id = valid.info.id.as_ref().map_or("", |id| &id.value);
+    let roles = valid.roles.iter().map(Role::as_str).collect::<Vec<_>>().join(", ");
+    Err(explained(format!("Not authorized to register framework {id} with roles {{ {roles} }}"), &denied))
+}
+
+/// Requires that a framework may have its roles. Mesos: each one is decided by itself.
+pub(super) fn require_roles(state: &State, subject: &Subject, valid: &ValidSubscription) -> Result<(), Denied> {
+    if valid.roles.is_empty() {
+        return state.policy.require(subject, Action::ViewCluster, &Object::cluster());
+    }
+    valid.roles.iter().try_for_each(|role| {
+        let object = Object::named(role.as_str(), Path::of_role(role.as_str(), valid.info.principal.as_deref()));
+        state.policy.require(subject, Action::RegisterFramework, &object)
+    })
+}
+
+/// Mesos' text of a refusal. It is followed by the reason unless the ACL file decided; that reason is logged.
+pub(super) fn explained(text: String, denied: &Denied) -> String {
+    if denied.is_by_acls() {
+        tracing::info!("{denied}");
+        return text;
+    }
+    let hint = if denied.needs_login { "; start the master with --authenticate_http_frameworks" } else { "" };
+    format!("{text}. {denied}{hint}")
+}
+
+/// Checks the launch of a task with an offer. The error is the message of its status.
+pub(super) fn check_launch(
+    state: &State,
+    framework: &Framework,
+    offer: &Offer,
+    task: &v1::TaskInfo,
+) -> Result<(), String> {
+    let subject = state.subject_of(framework);
+    if state.policy.is_open() && subject.scope.is_none() {
+        return Ok(());
+    }
+    let info = &framework.info;
+    let path = Path::of_task(task.labels.as_ref(), offer.role.as_str(), info.principal.as_deref());
+    let of_executor = task.executor.as_ref().and_then(|executor| executor.command.as_ref());
+    // A command without a user runs as that of its executor. Each of the two commands must be allowed.
+    let outer = model::user::of_task(of_executor.and_then(|command| command.user.as_deref()), &info.user);
+    let own = model::user::of_task(task.command.as_ref().and_then(|command| command.user.as_deref()), outer);
+    for user in [own].into_iter().chain(of_executor.map(|_| outer)) {
+        if let Err(denied) = state.policy.require(&subject, Action::RunTask, &Object::user(user, path.clone())) {
+            // Mesos: this text.
+            let text = format!(
+                "Principal '{}' no authorized to launch task {} of framework {} under user '{user}'",
+                subject.acl_principal().unwrap_or("ANY"),
+                task.task_id.value,
+                framework.id
+            );
+            return Err(explained(text, &denied));
+        }
+    }
+    Ok(())
+}
+
+/// Checks a call of an operator that changes something.
+pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAction) -> Result<(), Denied> {
+    let rights = state.policy.rights(caller.subject());
+    let in_cluster = |action| rights.require(action, &Object::cluster());
+    match action {
+        OperatorAction::Teardown { framework } => {
+            // Mesos: an unknown framework is 400 for every client.
+            let Some(row) = state.frameworks.get(framework) else { return Ok(()) };
+            row.paths().try_for_each(|path| {
+                rights.require(Action::TeardownFramework, &Object { name: row.info.principal.clone(), path })
+            }).map_err(Denied::without_path)?;
+            require_control(state, &rights, row)
+        }
+        OperatorAction::MarkAgentGone { .. } => in_cluster(Action::MarkAgentGone),
+        OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
+        OperatorAction::Grants(request) => rights.require(Action::ChangeGrants, &Object::at(request.change.path())),
+    }
+}

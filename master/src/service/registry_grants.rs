@@ -1,0 +1,37 @@
+//! The record of the grants in the registry's store. Like those of networks, it has a key that no agent id can have, so
+//! earlier versions ignore and keep it.
+
+use coordination::{RecordChange, Session, ZooKeeperStore};
+use prost::Message as _;
+use security::access::Grants;
+
+use super::registry_store::{NODE, RegistryError};
+
+pub(super) const KEY: &str = "access/grants";
+
+/// The record. Its tag is none of an agent's record. Later versions may only add fields.
+#[derive(Clone, PartialEq, prost::Message)]
+struct GrantsRecord {
+    #[prost(bytes = "vec", tag = "40")]
+    json: Vec<u8>,
+}
+
+/// Writes the grants. Those that a cluster begins with have no record.
+pub(super) fn change(grants: &Grants) -> RecordChange {
+    let key = KEY.to_owned();
+    if *grants == Grants::default() {
+        return RecordChange::Remove { key };
+    }
+    RecordChange::Put { key, value: GrantsRecord { json: grants.to_json() }.encode_to_vec() }
+}
+
+pub(super) fn decode(value: &[u8]) -> Result<Grants, RegistryError> {
+    let record = GrantsRecord::decode(value).map_err(|why| RegistryError::DamagedGrants(why.to_string()))?;
+    Grants::from_json(&record.json).map_err(|why| RegistryError::DamagedGrants(why.to_string()))
+}
+
+/// Reads the grants of a registry in ZooKeeper, without its other records.
+pub(super) async fn read(session: Session) -> Result<Grants, RegistryError> {
+    let value = ZooKeeperStore::new(session, NODE).read_record(KEY).await?;
+    value.map_or_else(|| Ok(Grants::default()), |value| decode(&value))
+}

@@ -1,0 +1,53 @@
+//! The grants as a standby master knows them. It answers requests for its own flags, metrics and log itself, so it reads
+//! the leader's record from ZooKeeper.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coordination::{Session, ZooKeeperUrl};
+use security::RequestGuard;
+use security::access::{Grant, Grants, Path, Policy, Role, Who};
+use tokio::sync::Mutex;
+
+use super::registry_grants;
+use crate::config::{Config, RegistryBackend};
+
+/// Time for which the result of a reading is used.
+const MAX_AGE: Duration = Duration::from_secs(10);
+/// Timeout for the session and the reading together.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The last grants that were read, with the time of the last attempt.
+#[derive(Debug, Default)]
+pub struct StandbyGrants(Mutex<(Option<Instant>, Option<Arc<Grants>>)>);
+
+impl StandbyGrants {
+    /// The policy of this master while it doesn't lead. Until the grants are known, clients may only view.
+    pub async fn policy(&self, config: &Config, guard: &RequestGuard) -> Policy {
+        let acls = config.acls.clone();
+        // Without logins and tokens `everyone admin /` can't be revoked.
+        if guard.authenticator().has_no_credentials() {
+            return Policy { acls, ..Policy::default() };
+        }
+        let (tried, known) = &mut *self.0.lock().await;
+        if let Some(url) = config.zk.as_ref().filter(|_| config.registry == RegistryBackend::Ensemble)
+            && tried.is_none_or(|at| at.elapsed() > MAX_AGE)
+        {
+            if let Ok(Some(grants)) = tokio::time::timeout(READ_TIMEOUT, Box::pin(read(url))).await {
+                *known = Some(grants.into());
+            }
+            *tried = Some(Instant::now());
+        }
+        let viewers = || {
+            let rows = vec![Grant { who: Who::Everyone, role: Role::View, path: Path::root() }];
+            Arc::new(Grants { rows, ..Grants::default() })
+        };
+        Policy { acls, grants: known.clone().unwrap_or_else(viewers) }
+    }
+}
+
+async fn read(url: &ZooKeeperUrl) -> Option<Grants> {
+    let session = Session::open(url, MAX_AGE).await.ok()?;
+    let read = registry_grants::read(session).await;
+    read.inspect_err(|error| tracing::warn!("can't read the grants: {}", model::error_chain(error))).ok()
+}

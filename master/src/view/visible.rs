@@ -1,0 +1,171 @@
+//! The part of a view that a client may see. Pages are made from this part, so they need no checks of their own.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::{CowMap, ExecutorId, FrameworkId, Resource, Resources, Role};
+use security::access::{Action, Object, Path, Rights};
+use wire::v1;
+
+use super::View;
+use crate::logic::{Agent, Executor, Framework, Task};
+
+/// The actions that decide about the rows of a view.
+const LISTS: &[Action] = &[Action::ViewFramework, Action::ViewTask, Action::ViewExecutor, Action::ViewRole];
+
+/// Decides which rows a client sees.
+#[derive(Clone, Copy, Debug)]
+pub struct Visibility<'a>(pub &'a Rights);
+
+impl Visibility<'_> {
+    /// Whether the client sees all frameworks, tasks, executors and roles.
+    pub fn is_complete(self) -> bool {
+        self.0.may_all(LISTS)
+    }
+
+    /// Whether an action is allowed for a role. The role `*` belongs to no path: any grant shows it.
+    pub fn role(self, action: Action, role: &str) -> bool {
+        self.is_role_granted(role) && self.0.acls_allow(action, Some(role))
+    }
+
+    fn is_role_granted(self, role: &str) -> bool {
+        self.0.may(if role == "*" { Action::ViewCluster } else { Action::ViewApp }, &Object::role(role))
+    }
+
+    /// Mesos: a resource is shown if all roles of its reservations and its allocation are.
+    fn roles<'r>(self, mut roles: impl Iterator<Item = &'r str>) -> bool {
+        roles.all(|role| self.role(Action::ViewRole, role))
+    }
+
+    pub fn resource(self, resource: &Resource) -> bool {
+        let reserved = resource.kind.reservations.iter().map(|reservation| &reservation.role);
+        self.roles(reserved.chain(&resource.kind.allocated_to).map(Role::as_str))
+    }
+
+    pub fn wire_resource(self, resource: &v1::Resource) -> bool {
+        let reserved = resource.reservations.iter().map(|reservation| reservation.role());
+        let older = resource.role.as_deref().filter(|role| *role != "*");
+        self.roles(reserved.chain(older).chain(resource.allocation_info.as_ref().map(|info| info.role())))
+    }
+
+    fn resources(self, resources: &Resources) -> Resources {
+        resources.filter(|resource| self.resource(resource))
+    }
+
+    /// Whether the ACL file shows a framework. Mesos: otherwise its tasks and executors are hidden, too.
+    fn is_listed(self, framework: &Framework) -> bool {
+        self.0.acls_allow(Action::ViewFramework, Object::user(&framework.info.user, Path::root()).name.as_deref())
+    }
+
+    /// Whether a framework is shown even if none of its tasks is.
+    pub fn framework(self, framework: &Framework) -> bool {
+        self.is_listed(framework) && framework.paths().any(|path| self.0.may(Action::ViewApp, &Object::at(path)))
+    }
+
+    pub fn task(self, framework: &Framework, task: &Task) -> bool {
+        self.is_listed(framework) && self.0.may(Action::ViewTask, &task.object(&framework.info))
+    }
+
+    /// Whether an executor is shown whose tasks have these paths.
+    fn executor(self, framework: &Framework, executor: &Executor, paths: Option<&BTreeSet<Path>>) -> bool {
+        let info = &framework.info;
+        let user = executor.info.command.as_ref().and_then(|command| command.user.as_deref());
+        let user = model::user::of_task(user, &info.user);
+        let may = |path: Path| self.0.may(Action::ViewExecutor, &Object::user(user, path));
+        // Without tasks its path is unknown.
+        self.is_listed(framework) && paths.map_or_else(|| may(Path::root()), |all| all.iter().cloned().all(may))
+    }
+
+    /// A framework without the roles and ended tasks of other paths.
+    pub fn framework_row(self, framework: &Framework) -> Framework {
+        let mut row = framework.clone();
+        row.completed.retain(|task| self.task(framework, task));
+        row.roles.retain(|role| self.is_role_granted(role.as_str()));
+        if row.roles.len() != framework.roles.len() {
+            row.suppressed.retain(|role| self.is_role_granted(role.as_str()));
+            let info = Arc::make_mut(&mut row.info);
+            info.roles.retain(|role| self.is_role_granted(role));
+            info.role.take_if(|role| !self.is_role_granted(role));
+            info.offer_filters.retain(|role, _| self.is_role_granted(role));
+        }
+        row
+    }
+
+    /// An agent without the resources of hidden roles.
+    pub fn agent_row(self, agent: &Arc<Agent>) -> Arc<Agent> {
+        let mut parts = agent.used.values().chain(agent.offers.values()).chain([&agent.total]);
+        if parts.all(|part| part.iter().all(|resource| self.resource(resource))) {
+            return agent.clone();
+        }
+        let mut row = (**agent).clone();
+        for part in row.used.values_mut().chain(row.offers.values_mut()).chain([&mut row.total]) {
+            *part = self.resources(part);
+        }
+        Arc::make_mut(&mut row.facts).info.resources.retain(|resource| self.wire_resource(resource));
+        Arc::new(row)
+    }
+}
+
+fn filtered<K: Ord + Clone, V>(map: &CowMap<K, V>, keep: impl Fn(&K, &V) -> bool) -> CowMap<K, V> {
+    map.iter().filter(|(key, row)| keep(key, row)).map(|(key, row)| (key.clone(), row.clone())).collect()
+}
+
+impl View {
+    /// The part of the view that a client may see; none if that is all of it.
+    pub fn visible_to(&self, rights: &Rights) -> Option<View> {
+        let visible = Visibility(rights);
+        if visible.is_complete() {
+            return None;
+        }
+        let mut view = self.clone();
+        let is_shown = |(framework, _): &(FrameworkId, _), task: &Task| {
+            self.frameworks.get(framework).is_some_and(|framework| visible.task(framework, task))
+        };
+        view.tasks = filtered(&self.tasks, is_shown);
+        view.unreachable_tasks = filtered(&self.unreachable_tasks, is_shown);
+        self.hide_frameworks(&mut view, visible);
+        self.hide_executors(&mut view, visible);
+        view.offers = filtered(&self.offers, |_, offer| {
+            view.frameworks.contains(&offer.framework) && offer.resources.iter().all(|one| visible.resource(one))
+        });
+        view.agents = self.agents.iter().map(|(id, row)| (id.clone(), visible.agent_row(row))).collect();
+        let recovered = self.recovered.iter().map(|(id, info)| {
+            let mut info = (**info).clone();
+            info.resources.retain(|resource| visible.wire_resource(resource));
+            (id.clone(), Arc::new(info))
+        });
+        view.recovered = recovered.collect();
+        view.virtual_ports = filtered(&self.virtual_ports, |_, port| port.has_only(|task| view.tasks.contains(task)));
+        let names: BTreeSet<_> = view.virtual_ports.keys().map(|port| port.name.clone()).collect();
+        Arc::make_mut(&mut view.virtual_addresses).retain(|name, _| names.contains(name));
+        view.refusals.retain(|role, _| visible.role(Action::ViewRole, role.as_str()));
+        Some(view)
+    }
+
+    /// Keeps the frameworks that are shown themselves, or that have a task in `view`.
+    fn hide_frameworks(&self, view: &mut View, visible: Visibility<'_>) {
+        let with_tasks: BTreeSet<&FrameworkId> =
+            view.tasks.keys().chain(view.unreachable_tasks.keys()).map(|(framework, _)| framework).collect();
+        let shown = |framework: &Arc<Framework>| {
+            let row = visible.framework_row(framework);
+            let has_tasks = with_tasks.contains(&row.id) || !row.completed.is_empty();
+            (has_tasks || visible.framework(framework)).then(|| Arc::new(row))
+        };
+        view.frameworks = self.frameworks.values().filter_map(shown).map(|row| (row.id.clone(), row)).collect();
+        view.completed_frameworks = self.completed_frameworks.iter().filter_map(shown).collect();
+    }
+
+    fn hide_executors(&self, view: &mut View, visible: Visibility<'_>) {
+        let mut paths: BTreeMap<_, BTreeSet<Path>> = BTreeMap::new();
+        for task in self.tasks.values() {
+            if let (Some(executor), Some(row)) = (&task.info.executor_id, self.frameworks.get(&task.framework)) {
+                let key = (task.framework.clone(), task.agent.clone(), ExecutorId::from(executor));
+                paths.entry(key).or_default().insert(task.object(&row.info).path);
+            }
+        }
+        view.executors = filtered(&self.executors, |(framework, agent, id), executor| {
+            let paths = paths.get(&(framework.clone(), agent.clone(), id.clone()));
+            self.frameworks.get(framework).is_some_and(|row| visible.executor(row, executor, paths))
+        });
+    }
+}
