@@ -108,7 +108,12 @@ pub struct ClientView<'a> {
 
 impl<'a> ClientView<'a> {
     /// Calls `work` with a client's part of a view.
-    pub fn with<T>(whole: &View, caller: &Caller, rights: &Rights, work: impl FnOnce(&ClientView<'_>) -> T) -> T {
+    pub fn with<T>(
+        whole: &View,
+        caller: &Caller,
+        rights: &Rights,
+        work: impl FnOnce(&ClientView<'_>) -> T,
+    ) -> T {
         let visible = whole.visible_to(rights);
         work(&ClientView { view: visible.as_ref().unwrap_or(whole), whole, caller, rights })
     }

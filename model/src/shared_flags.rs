@@ -65,7 +65,8 @@ pub const FIREWALL_RULES: Flag = option(
     "Endpoints to disable (answered with 403), as JSON or a file: \
      {\"disabled_endpoints\":{\"paths\":[\"/files/browse\"]}}.",
 );
-pub const ACLS: Flag = option("acls", Text, "Mesos' access control lists: JSON, or the path of a file with it.");
+pub const ACLS: Flag =
+    option("acls", Text, "Mesos' access control lists: JSON, or the path of a file with it.");
 
 /// A flag `name` that would load modules of Mesos.
 pub const fn refused_module(name: &'static str) -> Flag {

@@ -69,6 +69,8 @@ pub fn unauthenticated(error: AccessError) -> ErrorResponse {
 }
 
 fn with_reason(mut response: Response<Body>, reason: &str) -> ErrorResponse {
-    response.headers_mut().extend(HeaderValue::from_bytes(reason.as_bytes()).map(|text| (REASON_HEADER, text)));
+    response
+        .headers_mut()
+        .extend(HeaderValue::from_bytes(reason.as_bytes()).map(|text| (REASON_HEADER, text)));
     response.into()
 }

@@ -79,18 +79,20 @@ fn call_check(kind: Type, is_nested: bool) -> Check {
         Type::LaunchContainer | Type::LaunchNestedContainer => {
             Check::Objects(&[Action::LaunchNestedUnderParent, Action::LaunchNestedAsUser])
         }
-        Type::LaunchNestedContainerSession => {
-            Check::Objects(&[Action::LaunchSessionUnderParent, Action::LaunchSessionAsUser, Action::AttachOutput])
-        }
+        Type::LaunchNestedContainerSession => Check::Objects(&[
+            Action::LaunchSessionUnderParent,
+            Action::LaunchSessionAsUser,
+            Action::AttachOutput,
+        ]),
         Type::WaitContainer | Type::WaitNestedContainer => Check::Objects(&[Action::WaitNested]),
         Type::KillContainer | Type::KillNestedContainer => Check::Objects(&[Action::KillNested]),
         Type::RemoveContainer | Type::RemoveNestedContainer => Check::Objects(&[Action::RemoveNested]),
         Type::AttachContainerInput => Check::Objects(&[Action::AttachInput]),
         Type::AttachContainerOutput => Check::Objects(&[Action::AttachOutput]),
         Type::PruneImages => Check::Gate(&[Action::PruneImages]),
-        Type::AddResourceProviderConfig | Type::UpdateResourceProviderConfig | Type::RemoveResourceProviderConfig => {
-            Check::Gate(&[Action::ModifyResourceProvider])
-        }
+        Type::AddResourceProviderConfig
+        | Type::UpdateResourceProviderConfig
+        | Type::RemoveResourceProviderConfig => Check::Gate(&[Action::ModifyResourceProvider]),
         Type::MarkResourceProviderGone => Check::Gate(&[Action::MarkResourceProviderGone]),
     }
 }
@@ -118,7 +120,11 @@ impl Permit {
         let policy = self.policy.borrow_and_update().clone();
         self.needs.iter().try_for_each(|(action, object)| {
             policy.require(&self.subject, *action, object).map_err(|denied| {
-                if policy.may(&self.subject, Action::ViewApp, object) { denied } else { denied.without_path() }
+                if policy.may(&self.subject, Action::ViewApp, object) {
+                    denied
+                } else {
+                    denied.without_path()
+                }
             })
         })
     }
@@ -153,7 +159,10 @@ impl hyper::body::Body for RevocableBody {
     type Data = Bytes;
     type Error = BodyError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(revoked) = &mut self.revoked else { return Poll::Ready(None) };
         if let Poll::Ready(denied) = revoked.as_mut().poll(cx) {
             self.revoked = None;
@@ -175,14 +184,20 @@ impl Api {
         if let (Check::Filter(_), Some(endpoint)) = (check, route.endpoint()) {
             // Grants filter such a page, so only the ACL file closes it.
             let by_file = Policy { acls: policy.acls, ..Policy::default() };
-            let (subject, object) = (Subject { scope: None, ..subject }, Object::named(endpoint, Path::root()));
+            let (subject, object) =
+                (Subject { scope: None, ..subject }, Object::named(endpoint, Path::root()));
             admitted = admitted.and_then(|()| by_file.require(&subject, Action::GetEndpoint, &object));
         }
         admitted.map_err(|denied| self.refusal(&denied, route.realm().unwrap_or(READONLY)))
     }
 
     /// Requires what a valid call needs. For a call about a container the result guards its stream.
-    pub(super) async fn check_call(&self, call: &Call, kind: Type, caller: &Caller) -> Result<Permit, ErrorResponse> {
+    pub(super) async fn check_call(
+        &self,
+        call: &Call,
+        kind: Type,
+        caller: &Caller,
+    ) -> Result<Permit, ErrorResponse> {
         let container = container_of(call, kind);
         let check = call_check(kind, container.is_some_and(|id| id.parent.is_some()));
         let admitted = self.context.policy.now().admit(&caller.subject(), check, None);
@@ -210,7 +225,9 @@ impl Api {
             ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],
         };
         let mut needs = Vec::new();
-        for (action, object) in actions.iter().flat_map(|action| objects.iter().map(|object| (*action, object))) {
+        for (action, object) in
+            actions.iter().flat_map(|action| objects.iter().map(|object| (*action, object)))
+        {
             let is_task = matches!(owner, ContainerOwner::Executor(_));
             needs.push(match (action, user) {
                 (Action::LaunchNestedAsUser | Action::LaunchSessionAsUser, Some(user)) => {
@@ -219,7 +236,8 @@ impl Api {
                 // A call for standalone containers also reaches that of a task. Grants decide by the task's path.
                 _ if is_task && action.row().kind == ObjectKind::Whole => {
                     let by_file = Policy { acls: self.context.policy.now().acls, ..Policy::default() };
-                    let allowed = by_file.require(&Subject { scope: None, ..caller.subject() }, action, object);
+                    let allowed =
+                        by_file.require(&Subject { scope: None, ..caller.subject() }, action, object);
                     allowed.map_err(|denied| self.refusal(&denied, READWRITE))?;
                     let only_views = action.row().needs == Needs::InCluster(Role::View);
                     (if only_views { Action::ViewApp } else { Action::EditApp }, object.clone())
@@ -229,7 +247,8 @@ impl Api {
         }
         // Mesos: 404 for an unknown container, whatever the client may do.
         let is_unknown = matches!(owner, ContainerOwner::Unknown);
-        self.permit(caller, needs).map_err(|refusal| if is_unknown { containers::unknown(id) } else { refusal })
+        self.permit(caller, needs)
+            .map_err(|refusal| if is_unknown { containers::unknown(id) } else { refusal })
     }
 
     /// Requires an action for the agent as a whole.

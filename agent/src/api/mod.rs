@@ -204,7 +204,8 @@ impl Api {
         };
         let realm = found.and_then(Route::realm);
         let Some(client) = client else {
-            let principal = self.guard.admit(request, realm, same).map_err(serving::refusals::unauthenticated)?;
+            let principal =
+                self.guard.admit(request, realm, same).map_err(serving::refusals::unauthenticated)?;
             // Mesos ignores logins in a realm that requires none. Grants need them there, too.
             let is_open = self.context.policy.now().grants.is_open();
             let optional = || self.guard.optional_principal(request.headers()).filter(|_| !is_open);

@@ -56,11 +56,14 @@ pub(super) async fn handle(
     match kind {
         Type::AttachContainerOutput => {
             let call = call.attach_container_output;
-            return Ok(permit.guard(process_io::attach_output(api, &caller, call, (&headers, query), connection).await?));
+            return Ok(permit
+                .guard(process_io::attach_output(api, &caller, call, (&headers, query), connection).await?));
         }
         Type::LaunchNestedContainerSession => {
             let call = call.launch_nested_container_session;
-            return Ok(permit.guard(process_io::launch_session(api, &caller, call, &headers, connection).await?));
+            return Ok(
+                permit.guard(process_io::launch_session(api, &caller, call, &headers, connection).await?)
+            );
         }
         _ => {}
     }

@@ -32,11 +32,11 @@ pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master:
         o.attributes(&settings.info.attributes);
         o.message_if("domain", settings.info.domain.as_ref());
         if view.rights.may(Action::ViewFlags, &access::Object::cluster()) {
-        o.flags(&about.flags);
-        // Mesos: repeated here. There is no `log_dir`, since the agent logs only to standard error.
-        let log = about.external_log_file.as_ref().map(|file| file.to_string_lossy());
-        o.text_if("external_log_file", log.as_deref());
-}
+            o.flags(&about.flags);
+            // Mesos: repeated here. There is no `log_dir`, since the agent logs only to standard error.
+            let log = about.external_log_file.as_ref().map(|file| file.to_string_lossy());
+            o.text_if("external_log_file", log.as_deref());
+        }
         o.text_if("master_hostname", master.filter(|_| view.registered));
         o.text_if("problem", view.problem.as_deref());
         o.objects("frameworks", view.frameworks.values(), |o, one| framework(o, one, view, paths));

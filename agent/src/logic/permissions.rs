@@ -27,10 +27,12 @@ impl Framework {
     /// The objects of an executor: one for each path of its tasks, since these share its sandbox. With `container` of
     /// one of its tasks they have that task's user.
     fn objects_of(&self, executor: &Executor, container: Option<&ContainerId>) -> Vec<Object> {
-        let task = container.and_then(|id| self.tasks_of(executor).find(|task| task.container.as_ref() == Some(id)));
+        let task =
+            container.and_then(|id| self.tasks_of(executor).find(|task| task.container.as_ref() == Some(id)));
         let own = executor.kind.command().and_then(|command| command.user.as_deref());
         let user = model::user::of_task(task.and_then(|task| task.user.as_deref()).or(own), &self.info.user);
-        let mut paths: BTreeSet<Path> = self.tasks_of(executor).map(|task| task.object(&self.info).path).collect();
+        let mut paths: BTreeSet<Path> =
+            self.tasks_of(executor).map(|task| task.object(&self.info).path).collect();
         if paths.is_empty() {
             paths.insert(Path::root());
         }
@@ -39,7 +41,8 @@ impl Framework {
 
     /// The framework with the executors that a client may see; none if it has no such executor.
     fn visible_to(&self, rights: &Rights, action: Action) -> Option<Framework> {
-        let is_shown = |executor: &Executor| self.objects_of(executor, None).iter().all(|one| rights.may(action, one));
+        let is_shown =
+            |executor: &Executor| self.objects_of(executor, None).iter().all(|one| rights.may(action, one));
         let mut row = self.clone();
         row.executors.retain(|_, executor| is_shown(executor));
         row.completed.retain(|executor| is_shown(executor));
@@ -78,7 +81,9 @@ impl View {
         let outer: Vec<ContainerId> = std::iter::successors(Some(container.clone()), outer_id).collect();
         let known = outer.iter().find_map(|id| self.containers.get(id));
         let root = match known.map(|known| root_of(&self.containers, known)) {
-            Some(root) if root.is_of_client() && outer_id(&root.id).is_none() => return ContainerOwner::Standalone,
+            Some(root) if root.is_of_client() && outer_id(&root.id).is_none() => {
+                return ContainerOwner::Standalone;
+            }
             Some(root) if !root.is_of_client() => &root.id,
             _ => outer.last().unwrap_or(container),
         };
@@ -96,7 +101,8 @@ impl View {
 
     /// The view with the frameworks, executors and tasks that a client may see; none if it sees all of them.
     pub fn visible_to(&self, rights: &Rights) -> Option<View> {
-        if rights.may_all(&[Action::ViewFramework, Action::ViewExecutor, Action::ViewTask, Action::ViewRole]) {
+        if rights.may_all(&[Action::ViewFramework, Action::ViewExecutor, Action::ViewTask, Action::ViewRole])
+        {
             return None;
         }
         let mut view = self.with_frameworks(|framework| {
@@ -109,7 +115,10 @@ impl View {
         let settings = Arc::make_mut(&mut view.settings);
         settings.total =
             settings.total.filter(|one| one.kind.reservations.iter().all(|by| is_shown(by.role.as_str())));
-        settings.info.resources.retain(|one| is_shown(one.role()) && one.reservations.iter().all(|by| is_shown(by.role())));
+        settings
+            .info
+            .resources
+            .retain(|one| is_shown(one.role()) && one.reservations.iter().all(|by| is_shown(by.role())));
         Some(view)
     }
 
@@ -119,7 +128,8 @@ impl View {
             return None;
         }
         let mut view = self.with_frameworks(|framework| framework.visible_to(rights, Action::ViewContainer));
-        let shown: BTreeSet<ContainerId> = view.executors().map(|executor| executor.run.container.clone()).collect();
+        let shown: BTreeSet<ContainerId> =
+            view.executors().map(|executor| executor.run.container.clone()).collect();
         let sees_standalone = rights.may(Action::ViewStandalone, &Object::cluster());
         view.containers.retain(|_, container| match root_of(&self.containers, container) {
             root if root.is_of_client() => sees_standalone,
@@ -130,7 +140,12 @@ impl View {
 
     fn with_frameworks(&self, shown: impl Fn(&Framework) -> Option<Framework>) -> View {
         View {
-            frameworks: self.frameworks.values().filter_map(&shown).map(|row| (row.id.clone(), row)).collect(),
+            frameworks: self
+                .frameworks
+                .values()
+                .filter_map(&shown)
+                .map(|row| (row.id.clone(), row))
+                .collect(),
             completed_frameworks: self.completed_frameworks.iter().filter_map(&shown).collect(),
             ..self.clone()
         }

@@ -140,7 +140,10 @@ impl State {
             let mut task = new_task(run, (info, launch), container, &framework);
             (task.group, task.epoch) = (group.clone(), self.epoch);
             if let Err(why) = validate(&mut task) {
-                invalid.get_or_insert((if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid }, why));
+                invalid.get_or_insert((
+                    if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid },
+                    why,
+                ));
             }
             if let Err(why) = self.check_launch(&framework, &task) {
                 let reason = if is_group { Reason::TaskGroupUnauthorized } else { Reason::TaskUnauthorized };

@@ -29,7 +29,10 @@ impl AgentPolicy {
             read => read.and_then(|json| Ok(Grants::from_json(&json)?)),
         };
         let grants = grants.unwrap_or_else(|error| {
-            tracing::warn!("can't read {}: {error}; requests are refused until the agent has registered", file.display());
+            tracing::warn!(
+                "can't read {}: {error}; requests are refused until the agent has registered",
+                file.display()
+            );
             no_grants()
         });
         AgentPolicy { policy: watch::Sender::new(Policy { acls, grants: grants.into() }), file }
@@ -46,7 +49,9 @@ impl AgentPolicy {
     /// Applies the grants that the master has sent.
     pub(crate) fn set_grants(&self, json: &[u8]) {
         let grants = Grants::from_json(json).unwrap_or_else(|error| {
-            tracing::error!("can't read the master's grants: {error}; requests are refused. Upgrade this agent");
+            tracing::error!(
+                "can't read the master's grants: {error}; requests are refused. Upgrade this agent"
+            );
             no_grants()
         });
         self.policy.send_if_modified(|policy| {

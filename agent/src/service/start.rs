@@ -15,13 +15,13 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use wire::v1;
 
-use super::grants::AgentPolicy;
 use super::checkpoint::{self, CheckpointCommand, CheckpointStore, FileStore};
 use super::collector::Collector;
 use super::contain::{RuntimeContainerizer, close_earlier_sandboxes};
 use super::disk::{DiskUsage, DiskWatch, watch_free_space};
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
+use super::grants::AgentPolicy;
 use super::host;
 use super::isolate;
 use super::master_link::MasterLink;

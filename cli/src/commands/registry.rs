@@ -34,9 +34,12 @@ pub fn describe(command: Command) -> Command {
         .arg_required_else_help(true)
         .subcommand(EXPORT.add_to(Command::new("export").about("Prints the registry as JSON")))
         .subcommand(IMPORT.add_to(Command::new("import").about("Reads a registry as JSON").arg(file)))
-        .subcommand(EXPORT.add_to(
-            Command::new("reset-access").about("Grants 'everyone admin /' again, when no admin can log in any more"),
-        ))
+        .subcommand(
+            EXPORT.add_to(
+                Command::new("reset-access")
+                    .about("Grants 'everyone admin /' again, when no admin can log in any more"),
+            ),
+        )
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {

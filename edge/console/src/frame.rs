@@ -12,6 +12,7 @@ use http::{HeaderMap, StatusCode};
 
 use crate::data::{Apps, Jobs};
 use crate::pages::link;
+use crate::roles::Roles;
 use crate::servers::RequestError;
 use crate::session::PageRequest;
 use crate::time;
@@ -63,6 +64,7 @@ pub struct Frame {
     pub as_data: String,
     /// Name of the user; empty without a session.
     pub name: String,
+    pub roles: Roles,
     /// Messages about missing parts of the page.
     pub notes: Vec<String>,
 }
@@ -101,7 +103,7 @@ impl Frame {
             let path = "/overview/jobs?state=attention&limit=1";
             request.chronos()?.get_within::<Jobs>(path, COUNTS_TIMEOUT).await
         };
-        let (apps, jobs) = tokio::join!(apps, jobs);
+        let (apps, jobs, roles) = tokio::join!(apps, jobs, Roles::load(request));
         let (apps, jobs) = (apps.unwrap_or_default(), jobs.unwrap_or_default());
         let problems = [("Marathon", apps.problem), ("Chronos", jobs.problem)].into_iter();
         Frame {
@@ -110,6 +112,7 @@ impl Frame {
             failing_jobs: jobs.counts.attention,
             schedulers: [apps.framework_id, jobs.framework_id].map(Option::unwrap_or_default),
             as_data,
+            roles,
             notes: problems.filter_map(|(name, problem)| Some(format!("{name}: {}", problem?))).collect(),
             ..Frame::new(request, nav_item, title)
         }

@@ -15,6 +15,7 @@ mod forms;
 mod frame;
 mod pages;
 mod parts;
+mod roles;
 mod screen;
 mod servers;
 mod session;

@@ -39,6 +39,7 @@ pages! {
     monitoring: "docs/monitoring.md",
     console: "docs/console.md",
     security: "docs/security.md",
+    permissions: "docs/permissions.md",
     high_availability: "docs/high-availability.md",
     secure_cluster: "docs/secure-cluster.md",
     backup: "docs/backup.md",
@@ -119,6 +120,13 @@ pub(crate) const COMMANDS: &[&str] = &[
     "image verify",
     "registry export",
     "registry import",
+    "registry reset-access",
+    "access list",
+    "access grant",
+    "access revoke",
+    "access check",
+    "access team",
+    "access token",
 ];
 
 fn documents() -> Vec<Page> {

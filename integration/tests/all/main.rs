@@ -47,6 +47,7 @@ mod named_networks;
 mod nested_containers;
 mod packages;
 mod parity;
+mod permissions;
 mod pods;
 mod problems;
 mod production_reports;

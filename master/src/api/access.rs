@@ -69,7 +69,8 @@ pub async fn handle(
             None => json!(visible(&api.policy(), &caller)),
         },
         AccessPage::Grants if method == Method::POST => {
-            let change = read(api, request, r#"{"grant": {"who": "anna", "role": "edit", "path": "/shop"}}"#).await?;
+            let change =
+                read(api, request, r#"{"grant": {"who": "anna", "role": "edit", "path": "/shop"}}"#).await?;
             apply(api, change, query.get("force") == Some("true"), &caller).await?;
             json!(visible(&api.policy(), &caller))
         }
@@ -91,7 +92,8 @@ async fn read<T: DeserializeOwned>(
     example: &str,
 ) -> Result<T, ErrorResponse> {
     let body = api.bodies.read(request).await?;
-    serde_json::from_slice(&body).map_err(|why| bad_request(format!("Expecting JSON such as {example}: {why}")))
+    serde_json::from_slice(&body)
+        .map_err(|why| bad_request(format!("Expecting JSON such as {example}: {why}")))
 }
 
 async fn apply(api: &Api, change: Change, force: bool, caller: &Caller) -> Result<(), ErrorResponse> {
@@ -190,19 +192,28 @@ async fn make_token(api: &Api, request: TokenRequest, caller: &Caller) -> Result
     let TokenRequest { name: who, role, path, valid_seconds } = request;
     let (policy, author, authenticator) = (api.policy(), caller.subject(), api.guard.authenticator());
     policy.require(&author, Action::ChangeGrants, &Object::at(path.clone()))?;
-    let Who::Name(name) = &who else { return Err(bad_request("A token is for a name, not for a team or everyone")) };
+    let Who::Name(name) = &who else {
+        return Err(bad_request("A token is for a name, not for a team or everyone"));
+    };
     if !(1..=MAX_VALID_SECS).contains(&valid_seconds) {
         return Err(bad_request("A token is valid for one second to 3650 days"));
     }
     let conflict = |why: String| ErrorResponse::new(StatusCode::CONFLICT, &why);
     let key = authenticator.token_key();
-    let key = key.ok_or_else(|| conflict("This master has no key for tokens; start it with --jwt_secret_key".into()))?;
+    let key = key.ok_or_else(|| {
+        conflict("This master has no key for tokens; start it with --jwt_secret_key".into())
+    })?;
     // The token must not act in the name of another person or framework.
     let mut holds = policy.grants.rows.iter().filter(|row| row.who == who).map(|row| row.path.clone());
     let is_member = policy.grants.teams.values().any(|members| members.contains(name));
     let is_foreign = |path| !policy.may(&author, Action::ChangeGrants, &Object::at(path));
-    if authenticator.principals().contains(name) || holds.any(is_foreign) || is_member && is_foreign(Path::root()) {
-        return Err(conflict(format!("The name '{name}' is in use by others; give the token a name of its own")));
+    if authenticator.principals().contains(name)
+        || holds.any(is_foreign)
+        || is_member && is_foreign(Path::root())
+    {
+        return Err(conflict(format!(
+            "The name '{name}' is in use by others; give the token a name of its own"
+        )));
     }
     let scope = TokenScope { groups: Vec::new(), limits: Some(vec![(role, path.clone())]) };
     let now = u64::try_from(api.handle.clock().now().micros() / 1_000_000).unwrap_or_default();

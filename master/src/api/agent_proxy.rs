@@ -71,7 +71,8 @@ pub async fn handle(
     let agent = AgentId::new(id.as_str());
     // Read-only requests accept either login.
     let has_login = api.guard.protects(READWRITE) || !may_write && api.guard.protects(READONLY);
-    let authenticated = has_login || caller.principal.is_some() || matches!(connection.tls_peer(), TlsPeer::Certified(_));
+    let authenticated =
+        has_login || caller.principal.is_some() || matches!(connection.tls_peer(), TlsPeer::Certified(_));
     let rights = ClientRights { authenticated, may_write, caller };
     let (head, body) = request.into_parts();
     let mut request = Request::new(body);

@@ -70,7 +70,9 @@ impl Route {
 /// The permission that an operator call needs.
 fn call_check(kind: Type) -> Check {
     match kind {
-        Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetMaster | Type::GetLoggingLevel => Check::Login,
+        Type::Unknown | Type::GetHealth | Type::GetVersion | Type::GetMaster | Type::GetLoggingLevel => {
+            Check::Login
+        }
         Type::GetMetrics => Check::Gate(&[Action::ViewServers]),
         Type::GetFlags => Check::Gate(&[Action::ViewFlags]),
         Type::SetLoggingLevel => Check::Gate(&[Action::SetLogLevel]),

@@ -39,13 +39,16 @@ impl EventFilter {
         let rights = self.rights.clone();
         let visible = Visibility(&rights);
         match event {
-            OperatorEvent::Subscribed | OperatorEvent::Heartbeat | OperatorEvent::AgentRemoved(_) => vec![whole()],
+            OperatorEvent::Subscribed | OperatorEvent::Heartbeat | OperatorEvent::AgentRemoved(_) => {
+                vec![whole()]
+            }
             OperatorEvent::AgentAdded(agent) => {
                 vec![message(&OperatorEvent::AgentAdded(visible.agent_row(agent)), None)]
             }
             OperatorEvent::TaskAdded(task) => {
                 let key = (task.framework.clone(), task.id.clone());
-                let Some(row) = self.frameworks.get(&task.framework).filter(|row| visible.task(row, task)) else {
+                let Some(row) = self.frameworks.get(&task.framework).filter(|row| visible.task(row, task))
+                else {
                     self.shown_tasks.remove(&key);
                     return Vec::new();
                 };
@@ -56,7 +59,8 @@ impl EventFilter {
                 first.into_iter().chain([whole()]).collect()
             }
             OperatorEvent::TaskUpdated { framework, state, status } => {
-                let (key, shown) = ((framework.clone(), TaskId::from(&status.task_id)), &mut self.shown_tasks);
+                let (key, shown) =
+                    ((framework.clone(), TaskId::from(&status.task_id)), &mut self.shown_tasks);
                 let is_shown = if state.is_terminal() { shown.remove(&key) } else { shown.contains(&key) };
                 is_shown.then(whole).into_iter().collect()
             }
@@ -65,7 +69,9 @@ impl EventFilter {
                 if !self.shown_frameworks.contains(&row.id) && !visible.framework(row) {
                     return Vec::new();
                 }
-                if self.shown_frameworks.insert(row.id.clone()) && matches!(event, OperatorEvent::FrameworkUpdated(_)) {
+                if self.shown_frameworks.insert(row.id.clone())
+                    && matches!(event, OperatorEvent::FrameworkUpdated(_))
+                {
                     return vec![added(visible, row)];
                 }
                 let mut event = whole();
@@ -77,7 +83,8 @@ impl EventFilter {
             OperatorEvent::FrameworkRemoved(row) => {
                 self.frameworks.remove(&row.id);
                 self.shown_tasks.retain(|(framework, _)| *framework != row.id);
-                let removed = || message(&OperatorEvent::FrameworkRemoved(visible.framework_row(row).into()), None);
+                let removed =
+                    || message(&OperatorEvent::FrameworkRemoved(visible.framework_row(row).into()), None);
                 self.shown_frameworks.remove(&row.id).then(removed).into_iter().collect()
             }
         }

@@ -83,7 +83,19 @@ impl OperatorEventStream {
         let (about, encoders, states) = (api.about.clone(), api.encoders.clone(), api.states.clone());
         let (first, mut policy) = (InitialState::Idle, api.handle.policy().subscribe());
         let rights = Arc::new(policy.borrow_and_update().rights(caller.subject()));
-        OperatorEventStream { items, media, about, encoders, states, caller, connection, first, policy, rights, filter: None }
+        OperatorEventStream {
+            items,
+            media,
+            about,
+            encoders,
+            states,
+            caller,
+            connection,
+            first,
+            policy,
+            rights,
+            filter: None,
+        }
     }
 
     /// Whether the client would now see other rows than when it subscribed. Then it has to subscribe again.
@@ -92,7 +104,8 @@ impl OperatorEventStream {
             return false;
         }
         let now = self.policy.borrow_and_update().rights(self.caller.subject());
-        !(now.is_same(&self.rights) || Visibility(&now).is_complete() && Visibility(&self.rights).is_complete())
+        !(now.is_same(&self.rights)
+            || Visibility(&now).is_complete() && Visibility(&self.rights).is_complete())
     }
 
     fn encode(&self, view: Arc<SharedView>) -> JoinHandle<Option<EncodedState>> {
@@ -153,7 +166,8 @@ impl Stream for OperatorEventStream {
                         };
                         let shown = filter.apply(record.event(), || record.message(message));
                         if !shown.is_empty() {
-                            let records = shown.iter().flat_map(|event| media::encode_record(this.media, event));
+                            let records =
+                                shown.iter().flat_map(|event| media::encode_record(this.media, event));
                             return Poll::Ready(Some(records.collect()));
                         }
                     }

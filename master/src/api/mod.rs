@@ -40,12 +40,12 @@ use security::{Caller, RequestGuard};
 use serving::body::{Body, BodyReader};
 use serving::large_body::ResponseBudget;
 use serving::metrics::RateLimiter;
-use serving::{process_api, refusals};
 use serving::responses::{
     EncodePermit, Encoders, ErrorResponse, bad_request, blocking, empty, finish, need_post, text, with_type,
 };
 use serving::routes::NoRoute;
 use serving::server::{ConnectionHandle, RequestBody};
+use serving::{process_api, refusals};
 use wire::query::Query;
 
 /// `Retry-After` in seconds, for requests during an election or recovery.
@@ -150,7 +150,9 @@ impl Api {
             self.check_route(route, (request.method(), request.uri()), &caller).await?;
         }
         match found {
-            Ok(Route::Access(page)) => Box::pin(access::handle(self, page, request, caller, &connection)).await,
+            Ok(Route::Access(page)) => {
+                Box::pin(access::handle(self, page, request, caller, &connection)).await
+            }
             Ok(Route::Scheduler) => scheduler::handle(self, request, caller, connection).await,
             Ok(Route::Operator) => operator::handle(self, request, caller, connection).await,
             Ok(Route::Teardown) => legacy::teardown(self, request, caller).await,
@@ -201,11 +203,15 @@ impl Api {
             Some(Route::Agent { .. }) if !self.guard.protects(READONLY) => Some(READWRITE),
             // Schedulers that keep a copy of the grants need no login while these restrict nothing.
             Some(Route::Access(AccessPage::Grants))
-                if is_open && networks::is_read(request.method()) && query_of(request.uri()).get("after").is_some() =>
+                if is_open
+                    && networks::is_read(request.method())
+                    && query_of(request.uri()).get("after").is_some() =>
             {
                 None
             }
-            Some(Route::Networks | Route::Access(_)) if !networks::is_read(request.method()) => Some(READWRITE),
+            Some(Route::Networks | Route::Access(_)) if !networks::is_read(request.method()) => {
+                Some(READWRITE)
+            }
             found => found.and_then(Route::realm),
         };
         let same = |listed: &str| found.is_some() && routes::find(listed).ok() == found;

@@ -63,9 +63,11 @@ fn changed(state: &State, author: &Subject, request: &GrantsRequest) -> Result<A
     let grants = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants).clone();
     let before = Policy { acls: None, grants };
     before.require(author, Action::ChangeGrants, &Object::at(request.change.path()))?;
-    let grants = before.grants.change(&request.change, author, &request.logins).map_err(CallError::Invalid)?;
+    let grants =
+        before.grants.change(&request.change, author, &request.logins).map_err(CallError::Invalid)?;
     let after = Policy { acls: None, grants: grants.into() };
-    let is_loss = !matches!(request.change, Change::Grant(_)) || before.grants.rows.len() == after.grants.rows.len();
+    let is_loss =
+        !matches!(request.change, Change::Grant(_)) || before.grants.rows.len() == after.grants.rows.len();
     if is_loss && !request.force {
         check_frameworks(state, &before, &after)?;
     }
@@ -77,7 +79,8 @@ fn check_frameworks(state: &State, before: &Policy, after: &Policy) -> Result<()
     let mut losers = BTreeSet::new();
     for row in state.frameworks.values().filter(|row| row.stream.is_some()) {
         let subject = state.subject_of(row);
-        let has_rights = |policy: &Policy| require_control(state, &policy.rights(subject.clone()), row).is_ok();
+        let has_rights =
+            |policy: &Policy| require_control(state, &policy.rights(subject.clone()), row).is_ok();
         if !has_rights(after) && has_rights(before) {
             losers.insert(subject.name.as_ref().map_or_else(
                 || "schedulers without a login (see --authenticate_http_frameworks)".to_owned(),

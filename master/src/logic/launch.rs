@@ -79,7 +79,8 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
     }
     let allowed = launch.task_group.tasks.iter().try_for_each(|task| check_launch(state, row, offer, task));
     let valid = allowed.map_err(|why| (Reason::TaskGroupUnauthorized, why)).and_then(|()| {
-        validate::group(state, row, &agent.facts, offer, &launch).map_err(|why| (Reason::TaskGroupInvalid, why))
+        validate::group(state, row, &agent.facts, offer, &launch)
+            .map_err(|why| (Reason::TaskGroupInvalid, why))
     });
     let (resources, executor) = match valid {
         Ok(valid) => valid,

@@ -55,9 +55,12 @@ pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framew
     if rights.may(Action::EditApp, &Object::cluster()) {
         return Ok(());
     }
-    let tasks = tasks_of(&state.tasks, &framework.id).chain(tasks_of(&state.unreachable_tasks, &framework.id));
+    let tasks =
+        tasks_of(&state.tasks, &framework.id).chain(tasks_of(&state.unreachable_tasks, &framework.id));
     let mut paths = framework.paths().chain(tasks.map(|task| task.object(&framework.info).path));
-    paths.try_for_each(|path| rights.require(Action::EditApp, &Object::at(path))).map_err(Denied::without_path)
+    paths
+        .try_for_each(|path| rights.require(Action::EditApp, &Object::at(path)))
+        .map_err(Denied::without_path)
 }
 
 /// Checks a SUBSCRIBE. The error is the text of the ERROR event.
@@ -79,12 +82,17 @@ pub(super) fn check_subscription(
 }
 
 /// Requires that a framework may have its roles. Mesos: each one is decided by itself.
-pub(super) fn require_roles(state: &State, subject: &Subject, valid: &ValidSubscription) -> Result<(), Denied> {
+pub(super) fn require_roles(
+    state: &State,
+    subject: &Subject,
+    valid: &ValidSubscription,
+) -> Result<(), Denied> {
     if valid.roles.is_empty() {
         return state.policy.require(subject, Action::ViewCluster, &Object::cluster());
     }
     valid.roles.iter().try_for_each(|role| {
-        let object = Object::named(role.as_str(), Path::of_role(role.as_str(), valid.info.principal.as_deref()));
+        let object =
+            Object::named(role.as_str(), Path::of_role(role.as_str(), valid.info.principal.as_deref()));
         state.policy.require(subject, Action::RegisterFramework, &object)
     })
 }
@@ -117,7 +125,9 @@ pub(super) fn check_launch(
     let outer = model::user::of_task(of_executor.and_then(|command| command.user.as_deref()), &info.user);
     let own = model::user::of_task(task.command.as_ref().and_then(|command| command.user.as_deref()), outer);
     for user in [own].into_iter().chain(of_executor.map(|_| outer)) {
-        if let Err(denied) = state.policy.require(&subject, Action::RunTask, &Object::user(user, path.clone())) {
+        if let Err(denied) =
+            state.policy.require(&subject, Action::RunTask, &Object::user(user, path.clone()))
+        {
             // Mesos: this text.
             let text = format!(
                 "Principal '{}' no authorized to launch task {} of framework {} under user '{user}'",
@@ -139,13 +149,20 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         OperatorAction::Teardown { framework } => {
             // Mesos: an unknown framework is 400 for every client.
             let Some(row) = state.frameworks.get(framework) else { return Ok(()) };
-            row.paths().try_for_each(|path| {
-                rights.require(Action::TeardownFramework, &Object { name: row.info.principal.clone(), path })
-            }).map_err(Denied::without_path)?;
+            row.paths()
+                .try_for_each(|path| {
+                    rights.require(
+                        Action::TeardownFramework,
+                        &Object { name: row.info.principal.clone(), path },
+                    )
+                })
+                .map_err(Denied::without_path)?;
             require_control(state, &rights, row)
         }
         OperatorAction::MarkAgentGone { .. } => in_cluster(Action::MarkAgentGone),
         OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
-        OperatorAction::Grants(request) => rights.require(Action::ChangeGrants, &Object::at(request.change.path())),
+        OperatorAction::Grants(request) => {
+            rights.require(Action::ChangeGrants, &Object::at(request.change.path()))
+        }
     }
 }

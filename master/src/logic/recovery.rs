@@ -170,9 +170,10 @@ impl PendingWrite {
             | PendingWrite::Remove { agent, .. }
             | PendingWrite::Unreachable { agent, .. }
             | PendingWrite::Gone { agent, .. } => Some(agent),
-            PendingWrite::Prune { .. } | PendingWrite::Grants { .. } | PendingWrite::Networks(_) | PendingWrite::VirtualAddresses(_) => {
-                None
-            }
+            PendingWrite::Prune { .. }
+            | PendingWrite::Grants { .. }
+            | PendingWrite::Networks(_)
+            | PendingWrite::VirtualAddresses(_) => None,
         }
     }
 
@@ -184,7 +185,8 @@ impl PendingWrite {
             PendingWrite::Unreachable { .. }
             | PendingWrite::Gone { .. }
             | PendingWrite::Prune { .. }
-            | PendingWrite::Grants { .. } | PendingWrite::Networks(_)
+            | PendingWrite::Grants { .. }
+            | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
     }

@@ -263,7 +263,8 @@ impl Handle {
         let link = LinkId(self.number());
         let (outbox, receiver) = outbox(&self.link_budget);
         let peer = PeerConnection { outbox: Some(outbox), connection };
-        self.send_input(Input::Link(link, AgentConnection { peer, has_tunnels, has_grants }, first(link))).await?;
+        self.send_input(Input::Link(link, AgentConnection { peer, has_tunnels, has_grants }, first(link)))
+            .await?;
         Ok((link, receiver))
     }
 

@@ -36,7 +36,9 @@ pub enum RegistryError {
     )]
     Damaged { agent: String, source: prost::DecodeError },
     /// The record of the grants can't be read.
-    #[error("the registry's record of grants is damaged: {0}; import a backup (`tepui registry import --force`)")]
+    #[error(
+        "the registry's record of grants is damaged: {0}; import a backup (`tepui registry import --force`)"
+    )]
     DamagedGrants(String),
 }
 
@@ -123,7 +125,8 @@ impl RegistryStore {
         let networks = registry_networks::changes(&networks, &self.state.networks);
         let addresses = registry_virtual_addresses::changes(operations, &self.state.virtual_addresses);
         let mut changes: Vec<_> = agents.chain(networks).chain(addresses).collect();
-        let has_grants = operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
+        let has_grants =
+            operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
         changes.extend(has_grants.then(|| registry_grants::change(&self.state.grants)));
         Ok(self.store.write(changes).await?)
     }
@@ -165,7 +168,9 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         | RegistryOperation::MarkUnreachable(agent, _)
         | RegistryOperation::MarkGone(agent, _) => vec![agent],
         RegistryOperation::Prune { unreachable, gone } => unreachable.iter().chain(gone).collect(),
-        RegistryOperation::SetGrants(_) | RegistryOperation::ChangeNetworks(_) | RegistryOperation::ChangeVirtualAddresses(_) => Vec::new(),
+        RegistryOperation::SetGrants(_)
+        | RegistryOperation::ChangeNetworks(_)
+        | RegistryOperation::ChangeVirtualAddresses(_) => Vec::new(),
     }
 }
 

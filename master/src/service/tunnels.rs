@@ -63,7 +63,9 @@ pub enum TunnelError {
     #[error("the agent is older than this master and can't be asked through it; upgrade the agent")]
     Older,
     /// The agent's version doesn't check permissions, and the client may not do everything.
-    #[error("the agent is older than this master and doesn't check permissions, so only admins of the whole cluster may use it; upgrade the agent")]
+    #[error(
+        "the agent is older than this master and doesn't check permissions, so only admins of the whole cluster may use it; upgrade the agent"
+    )]
     Unchecked,
     /// The agent didn't open the tunnel in time.
     #[error("the agent didn't answer within {} s", OPEN_TIMEOUT.as_secs())]

@@ -417,7 +417,11 @@ async fn paths_and_pages_answer_in_every_spelling() {
     }
     for path in ["/master", "/slave(1)/state", "/nothing", "/state/..", "/master/redirect/x"] {
         let answer = get(to, path).await;
-        assert_eq!((answer.status, answer.body.len()), (StatusCode::NOT_FOUND, 0), "{path}");
+        assert_eq!(
+            (answer.status, &answer.body[..]),
+            (StatusCode::NOT_FOUND, &b"404 Not Found."[..]),
+            "{path}"
+        );
     }
     assert_eq!(get_http2(to, "/master/state").await.json()["hostname"], "master.test");
     let redirect = get(to, "/master/redirect").await;

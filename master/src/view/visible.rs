@@ -54,12 +54,16 @@ impl Visibility<'_> {
 
     /// Whether the ACL file shows a framework. Mesos: otherwise its tasks and executors are hidden, too.
     fn is_listed(self, framework: &Framework) -> bool {
-        self.0.acls_allow(Action::ViewFramework, Object::user(&framework.info.user, Path::root()).name.as_deref())
+        self.0.acls_allow(
+            Action::ViewFramework,
+            Object::user(&framework.info.user, Path::root()).name.as_deref(),
+        )
     }
 
     /// Whether a framework is shown even if none of its tasks is.
     pub fn framework(self, framework: &Framework) -> bool {
-        self.is_listed(framework) && framework.paths().any(|path| self.0.may(Action::ViewApp, &Object::at(path)))
+        self.is_listed(framework)
+            && framework.paths().any(|path| self.0.may(Action::ViewApp, &Object::at(path)))
     }
 
     pub fn task(self, framework: &Framework, task: &Task) -> bool {
@@ -73,7 +77,8 @@ impl Visibility<'_> {
         let user = model::user::of_task(user, &info.user);
         let may = |path: Path| self.0.may(Action::ViewExecutor, &Object::user(user, path));
         // Without tasks its path is unknown.
-        self.is_listed(framework) && paths.map_or_else(|| may(Path::root()), |all| all.iter().cloned().all(may))
+        self.is_listed(framework)
+            && paths.map_or_else(|| may(Path::root()), |all| all.iter().cloned().all(may))
     }
 
     /// A framework without the roles and ended tasks of other paths.
@@ -126,7 +131,8 @@ impl View {
         self.hide_frameworks(&mut view, visible);
         self.hide_executors(&mut view, visible);
         view.offers = filtered(&self.offers, |_, offer| {
-            view.frameworks.contains(&offer.framework) && offer.resources.iter().all(|one| visible.resource(one))
+            view.frameworks.contains(&offer.framework)
+                && offer.resources.iter().all(|one| visible.resource(one))
         });
         view.agents = self.agents.iter().map(|(id, row)| (id.clone(), visible.agent_row(row))).collect();
         let recovered = self.recovered.iter().map(|(id, info)| {
@@ -135,7 +141,8 @@ impl View {
             (id.clone(), Arc::new(info))
         });
         view.recovered = recovered.collect();
-        view.virtual_ports = filtered(&self.virtual_ports, |_, port| port.has_only(|task| view.tasks.contains(task)));
+        view.virtual_ports =
+            filtered(&self.virtual_ports, |_, port| port.has_only(|task| view.tasks.contains(task)));
         let names: BTreeSet<_> = view.virtual_ports.keys().map(|port| port.name.clone()).collect();
         Arc::make_mut(&mut view.virtual_addresses).retain(|name, _| names.contains(name));
         view.refusals.retain(|role, _| visible.role(Action::ViewRole, role.as_str()));
@@ -151,14 +158,17 @@ impl View {
             let has_tasks = with_tasks.contains(&row.id) || !row.completed.is_empty();
             (has_tasks || visible.framework(framework)).then(|| Arc::new(row))
         };
-        view.frameworks = self.frameworks.values().filter_map(shown).map(|row| (row.id.clone(), row)).collect();
+        view.frameworks =
+            self.frameworks.values().filter_map(shown).map(|row| (row.id.clone(), row)).collect();
         view.completed_frameworks = self.completed_frameworks.iter().filter_map(shown).collect();
     }
 
     fn hide_executors(&self, view: &mut View, visible: Visibility<'_>) {
         let mut paths: BTreeMap<_, BTreeSet<Path>> = BTreeMap::new();
         for task in self.tasks.values() {
-            if let (Some(executor), Some(row)) = (&task.info.executor_id, self.frameworks.get(&task.framework)) {
+            if let (Some(executor), Some(row)) =
+                (&task.info.executor_id, self.frameworks.get(&task.framework))
+            {
                 let key = (task.framework.clone(), task.agent.clone(), ExecutorId::from(executor));
                 paths.entry(key).or_default().insert(task.object(&row.info).path);
             }

@@ -14,8 +14,11 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags, option};
 use crate::print::{self, visible};
 
-const OBJECT: Flag =
-    option("object", FlagType::Text, "For a list of the master's ACL file: the user, role or principal in question.");
+const OBJECT: Flag = option(
+    "object",
+    FlagType::Text,
+    "For a list of the master's ACL file: the user, role or principal in question.",
+);
 pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, OBJECT, api::JSON], ..api::CONNECTED };
 
 pub(super) fn describe(command: Command) -> Command {
@@ -31,14 +34,16 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (who, path, as_json): (Who, _, _) = (parsed(matches, "who")?, path_of(matches)?, flags.values.bool("json")?);
+    let (who, path, as_json): (Who, _, _) =
+        (parsed(matches, "who")?, path_of(matches)?, flags.values.bool("json")?);
     let action = matches.get_one::<String>("action").map_or("", |text| text.trim());
     let [name, action, path] = [&who.to_string(), action, path.as_str()].map(encode);
     let object = flags.values.non_empty("object").map(|object| format!("&object={}", encode(object)));
     let query = format!("name={name}&action={action}&path={path}{}", object.unwrap_or_default());
     let answer = send(flags, &HttpRequest::get(format!("/access/may?{query}")))?;
     let is_allowed = answer["allowed"] == true;
-    let text = format!("{}: {}", if is_allowed { "yes" } else { "no" }, visible(api::text(&answer, "reason")));
+    let text =
+        format!("{}: {}", if is_allowed { "yes" } else { "no" }, visible(api::text(&answer, "reason")));
     let json = serde_json::json!({ "allowed": is_allowed, "reason": answer["reason"] });
     print::result(as_json, &json, &text).map_err(failed)?;
     Ok(if is_allowed { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -17,7 +17,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let grant = Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
+    let grant =
+        Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
     let done = format!("granted: {grant}");
     apply(flags, &Change::Grant(grant), &done)
 }

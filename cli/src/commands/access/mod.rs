@@ -32,13 +32,14 @@ const READING: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONN
 const CHANGING: FlagSet = FlagSet { flags: &[api::MASTER, FORCE, api::JSON], ..api::CONNECTED };
 
 pub fn describe(command: Command) -> Command {
-    group::describe(command, "Grant roles to people, teams and tokens, and check permissions", COMMANDS).after_help(
-        "A role holds at a path of apps, jobs and Mesos roles, and below it; / is the whole cluster.\n  \
+    group::describe(command, "Grant roles to people, teams and tokens, and check permissions", COMMANDS)
+        .after_help(
+            "A role holds at a path of apps, jobs and Mesos roles, and below it; / is the whole cluster.\n  \
          view   see apps, jobs, tasks, files and logs\n  \
          edit   also change and end them, and open shells\n  \
          admin  also grant roles; at / also manage agents, quotas and servers\n\n\
          A cluster begins with the grant 'everyone admin /'. Roles have no effect until it is revoked.",
-    )
+        )
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -77,8 +78,12 @@ fn send(flags: &Flags, request: &HttpRequest) -> Result<Value, CommandError> {
         let answer = answer.map_err(|error| master_error(&cluster.master, &error))?;
         let (from, message) = (&answer.from, visible(&answer.message()));
         match answer.status {
-            StatusCode::OK => serde_json::from_slice(&answer.body).with_context(|| format!("{from}: not JSON")),
-            StatusCode::NOT_FOUND => bail!("the master at {from} is older than this command and has no grants"),
+            StatusCode::OK => {
+                serde_json::from_slice(&answer.body).with_context(|| format!("{from}: not JSON"))
+            }
+            StatusCode::NOT_FOUND => {
+                bail!("the master at {from} is older than this command and has no grants")
+            }
             StatusCode::UNAUTHORIZED => bail!("{from}: {message}; give --credential or --token_file"),
             StatusCode::BAD_REQUEST | StatusCode::FORBIDDEN | StatusCode::CONFLICT => bail!("{message}"),
             status => bail!("{} at {from}: {status} {message}", request.path),
@@ -103,6 +108,8 @@ fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
 fn note_if_open(grants: &Value) {
     let rows = api::list(grants, "grants");
     if rows.len() > 1 && rows.contains(&json!({"who": "everyone", "role": "admin", "path": "/"})) {
-        print::note("everyone is still admin of the whole cluster; end that with: tepui access revoke everyone");
+        print::note(
+            "everyone is still admin of the whole cluster; end that with: tepui access revoke everyone",
+        );
     }
 }

@@ -12,7 +12,8 @@ use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags, switch};
 
 const REMOVE: Flag = switch("remove", "Remove the members instead of adding them.");
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, REMOVE, FORCE, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet =
+    FlagSet { flags: &[api::MASTER, REMOVE, FORCE, api::JSON], ..api::CONNECTED };
 
 pub(super) fn describe(command: Command) -> Command {
     command

@@ -18,7 +18,8 @@ const DEFAULT_VALID_SECS: u64 = 90 * 24 * 3600;
 pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, VALID, api::JSON], ..api::CONNECTED };
 
 pub(super) fn describe(command: Command) -> Command {
-    let name = Arg::new("who").required(true).value_name("NAME").help("Name of the token, which no login has");
+    let name =
+        Arg::new("who").required(true).value_name("NAME").help("Name of the token, which no login has");
     command
         .about("Grant a role to a new name, and print a token for it")
         .args([name, role_argument(), path_argument()])
@@ -31,8 +32,10 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (name, role): (Who, Role) = (parsed(matches, "who")?, parsed(matches, "role")?);
-    let (valid, as_json) = (flags.values.duration_or("valid", DEFAULT_VALID_SECS)?, flags.values.bool("json")?);
-    let request = json!({ "name": name, "role": role, "path": path_of(matches)?, "valid_seconds": valid.as_secs() });
+    let (valid, as_json) =
+        (flags.values.duration_or("valid", DEFAULT_VALID_SECS)?, flags.values.bool("json")?);
+    let request =
+        json!({ "name": name, "role": role, "path": path_of(matches)?, "valid_seconds": valid.as_secs() });
     let answer = send(flags, &post("/access/tokens", &request))?;
     print::result(as_json, &answer, api::text(&answer, "token")).map_err(failed)?;
     Ok(ExitCode::SUCCESS)

@@ -41,6 +41,7 @@ pub struct JobPage {
     runs: Vec<Run>,
     facts: Vec<(&'static str, String)>,
     is_off: bool,
+    may_edit: bool,
 }
 
 /// Path of Chronos' API for saving a definition.
@@ -113,6 +114,7 @@ impl JobPage {
             .waiting
             .map(|waiting| waiting.why.unwrap_or_else(|| "It is due, and waits for an offer.".to_owned()));
         JobPage {
+            may_edit: frame.roles.may_edit(&format!("{}/{}", text(job, "/group"), text(job, "/name"))),
             frame,
             edit: job_link(&text(job, "/name")).replacen("/ui/job/", "/ui/edit-job/", 1),
             name: text(job, "/name"),

@@ -10,6 +10,8 @@ use model::text::shell_word;
 
 use super::files::{self, Files, Log};
 use super::{agent_link, app_link, app_of, job_link, link, task_link};
+use security::access::PATH_LABEL;
+
 use crate::amounts::{megabytes, number};
 use crate::data::{Container, Statistics, Task, TaskStatus};
 use crate::frame::{Frame, NavItem, error_page, page};
@@ -149,6 +151,7 @@ impl TaskPage {
         let folder_up = shown.folder.rsplit_once('/').map_or("", |(up, _)| up);
         let folder_up = (!shown.folder.is_empty()).then(|| link(&here, &[("folder", folder_up)]));
         let container = shown.container.as_ref();
+        let terminal = if may_edit(&frame, &task) { terminal(&task) } else { String::new() };
         let crumbs;
         (frame.nav_item, crumbs) = breadcrumbs(&frame.schedulers, &task);
         let statuses = task.details.iter().flat_map(|details| details.statuses.iter().rev());
@@ -170,7 +173,7 @@ impl TaskPage {
             folder_up,
             files: shown.files.map_err(|why| why.text()),
             streams: [stream("Both", ""), stream("stdout", "stdout"), stream("stderr", "stderr")],
-            terminal: terminal(&task),
+            terminal,
             // Frameworks choose the ids of their tasks, so an id in a copied command must not run anything.
             command: format!("tepui task logs {}", shell_word(&task.id)),
             task,
@@ -215,6 +218,15 @@ fn addresses(task: &Task, container: Option<&Container>) -> Vec<(String, String)
 
 fn container_id(task: &Task) -> &str {
     task.details.as_ref().and_then(|details| details.container_id.as_deref()).unwrap_or_default()
+}
+
+/// Whether the user may run commands in a task. The path of one in the role `*` without a label is unknown here.
+fn may_edit(frame: &Frame, task: &Task) -> bool {
+    let Some(details) = &task.details else { return true };
+    let label =
+        details.labels.iter().find(|label| label.name == PATH_LABEL).and_then(|label| label.value.as_deref());
+    let path = label.or(details.role.as_deref().filter(|role| *role != "*"));
+    path.map_or_else(|| frame.roles.may_edit_some(), |path| frame.roles.may_edit(path))
 }
 
 fn terminal(task: &Task) -> String {

@@ -30,11 +30,11 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
         o.message_if("domain", about.config.settings.domain.as_ref());
     });
     if view.may(Action::ViewFlags) {
-    o.text_if("cluster", about.config.cluster.as_deref());
-    let log = about.config.external_log_file.as_ref().map(|file| file.to_string_lossy());
-    o.text_if("external_log_file", log.as_deref());
-    o.flags(&about.config.flags);
-}
+        o.text_if("cluster", about.config.cluster.as_deref());
+        let log = about.config.external_log_file.as_ref().map(|file| file.to_string_lossy());
+        o.text_if("external_log_file", log.as_deref());
+        o.flags(&about.config.flags);
+    }
     o.objects("slaves", view.agents.values(), |o, agent| slaves::slave(o, agent, view.whole_agent(agent)));
     slaves::recovered(o, view, None);
     frameworks::write_lists(o, view, &Index::of(view), None);

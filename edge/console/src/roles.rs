@@ -1,0 +1,45 @@
+//! The roles of a user, by which pages leave out buttons. The servers check each request themselves.
+
+use std::time::Duration;
+
+use security::access::{Path, Role};
+use serde::Deserialize;
+
+use crate::session::PageRequest;
+
+/// Time-out for the roles, which pages can do without.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The roles of a user; none if they are unknown. Then pages have all their buttons.
+#[derive(Debug, Default)]
+pub struct Roles(Option<Vec<(Role, Path)>>);
+
+/// The master's `/access/may`.
+#[derive(Deserialize)]
+struct Answer {
+    name: Option<String>,
+    roles: Vec<(Role, Path)>,
+}
+
+impl Roles {
+    pub async fn load(request: &PageRequest) -> Roles {
+        let answer = request.master().get_within::<Answer>("/access/may", TIMEOUT).await.ok();
+        // The master may not know a login of Marathon or Chronos.
+        let has_other_login = request.logins.marathon.is_some() || request.logins.chronos.is_some();
+        Roles(answer.filter(|answer| answer.name.is_some() || !has_other_login).map(|answer| answer.roles))
+    }
+
+    fn has(&self, role: Role, is_there: impl Fn(&Path) -> bool) -> bool {
+        self.0.as_ref().is_none_or(|all| all.iter().any(|(has, at)| *has >= role && is_there(at)))
+    }
+
+    /// Whether the user may change the app, job or task at a path.
+    pub fn may_edit(&self, path: &str) -> bool {
+        self.has(Role::Edit, |at| at.covers(&Path::of(path)))
+    }
+
+    /// Whether the user may change something at any path.
+    pub fn may_edit_some(&self) -> bool {
+        self.has(Role::Edit, |_| true)
+    }
+}
