@@ -18,7 +18,8 @@ use http_body::Body;
 use hyper_util::server::graceful::GracefulShutdown;
 use security::{ServerTls, Stream, TlsPeer};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use connection::serve_connection;
@@ -69,7 +70,7 @@ pub async fn serve<H, F, B>(
     serve_on(Workers::default(), listener, tls, limits, handler, end).await;
 }
 
-/// As [`serve`], with the connections on the threads of `workers`. TLS handshakes run there, too.
+/// As [`serve`], with the connections on the threads of `workers`. TLS handshakes run in the caller's runtime.
 pub async fn serve_on<H, F, B>(
     workers: Workers,
     listener: TcpListener,
@@ -102,6 +103,7 @@ pub async fn serve_on<H, F, B>(
         let Ok(accepted) = Accepted::new(stream, runtime.is_some()) else { continue };
         let (table, handler, watcher) = (table.clone(), handler.clone(), graceful.watcher());
         let first_request = limits.first_request;
+        let handshakes = runtime.map(|_| Handle::current());
         // Plain and TLS connections have separate futures, so that plain ones take as little memory as possible.
         match tls.clone() {
             None => spawn(&mut connections, runtime, async move {
@@ -113,7 +115,7 @@ pub async fn serve_on<H, F, B>(
             Some(tls) => spawn(&mut connections, runtime, async move {
                 let _place = place;
                 let Ok(stream) = accepted.attach() else { return };
-                if let Some((stream, tls_peer)) = tls.accept(stream, peer).await {
+                if let Some((stream, tls_peer)) = accept_tls(tls, stream, peer, handshakes).await {
                     let connection = table.open(permit, peer, tls_peer);
                     serve_connection(stream, connection, handler, watcher, first_request).await;
                 }
@@ -130,6 +132,21 @@ pub async fn serve_on<H, F, B>(
     if tokio::time::timeout(last_requests, finished).await.is_err() {
         tracing::warn!("some requests did not finish within {last_requests:?}; their connections are closed");
     }
+}
+
+/// Performs a TLS handshake, in another runtime if one is given. A handshake computes for up to milliseconds, which would
+/// delay all other connections of a worker.
+async fn accept_tls(
+    tls: ServerTls,
+    stream: TcpStream,
+    peer: SocketAddr,
+    runtime: Option<Handle>,
+) -> Option<(Stream, TlsPeer)> {
+    let Some(runtime) = runtime else { return tls.accept(stream, peer).await };
+    // Dropping the set ends the handshake.
+    let mut handshake = JoinSet::new();
+    handshake.spawn_on(async move { tls.accept(stream, peer).await }, &runtime);
+    handshake.join_next().await?.ok()?
 }
 
 /// Serves the requests of a connection that was not accepted on a port, until it ends. `peer` is the client's address.
