@@ -225,7 +225,7 @@ pub fn run_async(work: impl Future<Output = anyhow::Result<()>>) -> CommandResul
     Ok(ExitCode::SUCCESS)
 }
 
-/// Selects the TLS implementation for connections to registries.
+/// Selects the TLS implementation for connections to registries and other web servers.
 pub fn provide_tls() {
     // An error only means that it was selected before.
     let _ = rustls::crypto::ring::default_provider().install_default();

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Installs third-party clients into a folder: pymesos, marathon, chronos-python and dcoscli from PyPI, mesos-framework
-# and playwright-core from npm. See README.md.
+# Installs third-party clients into a folder: pymesos, marathon, chronos-python and dcoscli from PyPI, mesos-framework,
+# playwright-core and oidc-provider from npm. See README.md.
 # Usage: install.sh FOLDER      Does nothing if the folder is up to date.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -11,7 +11,7 @@ stamp=$(cat "$here/install.sh" "$here"/python/*.txt "$here"/*/package-lock.json 
 exec 9>"$into/lock"
 flock 9
 if [ "$(cat "$into/stamp" 2>/dev/null)" = "$stamp" ]; then exit 0; fi
-rm -rf "$into/python" "$into/js" "$into/browser" "$into/stamp"
+rm -rf "$into/python" "$into/js" "$into/browser" "$into/oidc" "$into/stamp"
 
 install_python() {
     # With several Pythons (pyenv, conda), only Debian's has the venv module that apt installed.
@@ -42,10 +42,11 @@ install_npm() {
     mkdir -p "$into/$1"
     cp "$here/$1/package.json" "$here/$1/package-lock.json" "$into/$1/"
     npm ci --prefix "$into/$1" --ignore-scripts --no-audit --no-fund --silent
-    node -e "require('$into/$1/node_modules/$2')" >/dev/null
+    (cd "$into/$1" && node -e "import('$2')" >/dev/null 2>&1)
 }
 
 install_python
 install_npm js mesos-framework
 install_npm browser playwright-core
+install_npm oidc oidc-provider
 printf '%s\n' "$stamp" >"$into/stamp"

@@ -12,13 +12,13 @@ use super::service::{
     LOGGING, ShutdownSignal, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments,
 };
 use crate::console;
-use crate::context::{CommandResult, Invocation, block_on, failed};
+use crate::context::{CommandResult, Invocation, block_on, failed, provide_tls};
 use crate::flags::FlagSet;
 use crate::logging::Level;
 
 const TABLE: FlagSet = FlagSet {
     flags: master::flags::FLAGS,
-    shared: &[tls::TLS, tls::SERVER, tls::MASTER],
+    shared: &[tls::TLS, tls::SERVER, tls::MASTER, sso::FLAGS],
     ignored: &[master::flags::IGNORED, LOGGING, tls::IGNORED],
 };
 
@@ -35,6 +35,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     discover_ip(&mut flags.values)?;
     let mut config = Config::from_flags(&flags.values)?;
     config.raise_loop_priority = Some(runtime::set_realtime_priority);
+    let single_sign_on = sso::Settings::from_flags(&flags.values)?;
+    provide_tls();
+    let single_sign_on = single_sign_on.map(sso::routes).transpose()?.unwrap_or_default();
     raise_open_files();
     block_on(async {
         let mut stop = ShutdownSignal::listen().map_err(failed)?;
@@ -45,7 +48,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         if let Some(client) = console::client(config.tls.as_ref()) {
             let named = |flag| console::scheduler(flag, &flags.values, &client, config.tls.as_ref());
             let schedulers = [named("marathon")?, named("chronos")?];
-            config.console = Some(console::of_master(&config, backend.leader(), client, schedulers));
+            let pages = console::of_master(&config, backend.leader(), client, schedulers);
+            config.console = Some(pages.merge(single_sign_on));
         }
         let mut master = Master::start_with(config, backend).await.map_err(failed)?;
         tokio::select! {

@@ -16,6 +16,7 @@ mod hold_tasks;
 mod image;
 mod job;
 mod list;
+mod login;
 mod logs;
 mod marathon;
 mod master;
@@ -58,6 +59,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "frameworks", describe: frameworks::describe, run: frameworks::run },
     Entry { name: "image", describe: image::describe, run: image::run },
     Entry { name: "registry", describe: registry::describe, run: registry::run },
+    Entry { name: "login", describe: login::describe, run: login::run },
     Entry { name: "completion", describe: completion::describe, run: completion::run },
     Entry { name: "complete", describe: completion::describe_complete, run: completion::run_complete },
     Entry { name: "hold-tasks", describe: hold_tasks::describe, run: hold_tasks::run },

@@ -88,6 +88,7 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
             get(pages::terminal::connect).put(pages::terminal::start).post(pages::terminal::write),
         )
         .route("/ui/sign-in", get(pages::sign_in::show).post(pages::sign_in::sign_in))
+        .route(sso::SIGN_IN_PATH, get(pages::sign_in::single_sign_on))
         .route("/ui/sign-out", post(pages::sign_in::sign_out))
         .route("/ui/{*rest}", get(pages::nothing_there))
         .merge(serving::static_files(&[

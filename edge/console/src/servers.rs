@@ -12,6 +12,7 @@ use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use sdk::streaming::StreamingResponse;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use sso::SignInClient;
 use tokio::sync::watch;
 pub use wire::query::encode;
 
@@ -88,6 +89,11 @@ impl Server {
     fn address(&self) -> Result<HostPort, RequestError> {
         let leader = self.address.borrow();
         leader.as_ref().map(|leader| leader.address.clone()).ok_or(RequestError::NoLeader)
+    }
+
+    /// The client for single sign-on, if this server is the master.
+    pub fn sign_in_client(&self) -> Result<SignInClient, RequestError> {
+        Ok(SignInClient::new(&self.client, self.address()?))
     }
 
     /// Sends a request, and reads the whole response.

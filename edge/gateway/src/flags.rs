@@ -32,6 +32,11 @@ const OPERATORS: &[Flag] = &[
     ),
     credentials("credentials"),
     option(
+        "jwt_secret_key",
+        Path,
+        "Accept the cluster's tokens as logins: the file with their key, as the master has it.",
+    ),
+    option(
         "token_key",
         Path,
         "File with the key of login tokens, made if it is missing. Gateways with the same file accept each other's tokens. \

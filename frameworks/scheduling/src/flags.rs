@@ -1,7 +1,7 @@
 //! Flags that are the same for all schedulers. [`ServiceConfig`](crate::ServiceConfig) reads them, and some more whose
 //! help or default differs.
 
-use model::flags::FlagType::{Duration, Text};
+use model::flags::FlagType::{Duration, Path, Text};
 use model::flags::{Flag, option};
 use model::shared_flags::zk_session_timeout;
 
@@ -21,6 +21,12 @@ pub const FAILOVER_TIMEOUT: Flag = Flag::new(
     Duration,
     Some("1weeks"),
     "How long tasks run on while no process leads. A number alone is in seconds.",
+);
+
+pub const JWT_SECRET_KEY: Flag = option(
+    "jwt_secret_key",
+    Path,
+    "Accept the cluster's tokens as logins: the file with their key, as the master has it.",
 );
 
 pub const SSL_KEYSTORE_PATH: Flag =

@@ -9,6 +9,7 @@ use coordination::{
     CandidateInfo, FencedStore, FencedStoreError, FileStore, LeaderContender, LeaderDetector, LeaderTerm,
     Leadership, ZooKeeperStore,
 };
+use sdk::grants::GrantsCopy;
 use sdk::http::HttpClient;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
@@ -60,6 +61,7 @@ pub trait Service: Send + Sync + 'static {
 pub(crate) struct LeaderContext<S: Service> {
     pub service: S,
     pub client: HttpClient,
+    pub grants: GrantsCopy,
     pub contender: Arc<dyn LeaderContender>,
     pub candidate: CandidateInfo,
     /// The store for the records, if they aren't in ZooKeeper.
@@ -73,9 +75,11 @@ pub(crate) async fn lead<S: Service>(
     context: LeaderContext<S>,
     mut stop: oneshot::Receiver<()>,
 ) -> Result<(), SchedulerError> {
-    // Reloads certificates and logins when they change. The tasks end with this function.
+    // Reloads certificates, logins and grants when they change. The tasks end with this function.
     let mut files = JoinSet::new();
     files.spawn(context.client.follow_files());
+    let mut grants = JoinSet::new();
+    grants.spawn(context.grants.clone().follow(context.client.clone(), context.detector.leader()));
     let result = loop {
         let mut leadership = context.contender.contend(context.candidate.clone());
         let mut term = pin!(next_term(&context, &mut leadership));
@@ -161,6 +165,7 @@ async fn start_term<S: Service>(
         lease: term.lease.clone(),
         detector: context.detector.clone(),
         client: context.client.clone(),
+        grants: context.grants.clone(),
     };
     let (handle, parts) = context.service.start_term(begins)?;
     context.state.send_replace(LeadershipState::Leading(handle));

@@ -10,6 +10,8 @@ use crate::{EffectOf, SchedulerLogic, TermEnd};
 pub enum Outgoing<L: SchedulerLogic> {
     /// A record to write or remove.
     Record(L::Record),
+    /// The record with the copy of the cluster's grants.
+    Grants(RecordChange),
     /// A call to the master.
     Master(EffectOf<L>),
     /// A notice to publish.
@@ -47,7 +49,8 @@ impl<L: SchedulerLogic> Outbox<L> {
     /// Executes a batch of effects: those before the first record at once, the others after all records of the batch
     /// were written. Fails if the term is over, so that nothing more may be sent.
     pub async fn execute(&mut self, mut queue: Vec<Outgoing<L>>) -> Result<(), TermEnd> {
-        let is_record = |outgoing: &Outgoing<L>| matches!(outgoing, Outgoing::Record(_));
+        let is_record =
+            |outgoing: &Outgoing<L>| matches!(outgoing, Outgoing::Record(_) | Outgoing::Grants(_));
         let first_record = queue.iter().position(is_record).unwrap_or(queue.len());
         let rest = queue.split_off(first_record);
         self.release(queue)?;
@@ -55,6 +58,7 @@ impl<L: SchedulerLogic> Outbox<L> {
         for outgoing in rest {
             match outgoing {
                 Outgoing::Record(record) => changes.push(record.into()),
+                Outgoing::Grants(record) => changes.push(record),
                 other => others.push(other),
             }
         }
@@ -81,7 +85,7 @@ impl<L: SchedulerLogic> Outbox<L> {
                     let _ = self.master.send(effect);
                 }
                 // Written already by `execute`.
-                Outgoing::Record(_) => {}
+                Outgoing::Record(_) | Outgoing::Grants(_) => {}
             }
         }
         Ok(())

@@ -9,6 +9,7 @@ use axum::Router;
 use coordination::{
     CandidateInfo, FileStore, HostPort, Leader, LeaderContender, LeaderDetector, Standalone, ZooKeeper,
 };
+use sdk::grants::GrantsCopy;
 use serde_json::json;
 use serving::HttpServer;
 use tokio::sync::{oneshot, watch};
@@ -16,7 +17,7 @@ use tokio::task::JoinSet;
 
 use crate::change_log::log_change;
 use crate::leader::{LeaderContext, lead};
-use crate::{LeadershipHandle, LeadershipState, SchedulerError, Service, ServiceConfig};
+use crate::{LeadershipHandle, LeadershipState, Permissions, SchedulerError, Service, ServiceConfig};
 
 /// Informs the logic of this process, if it leads, that the cluster is shutting down.
 type EndOfCluster = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
@@ -41,13 +42,16 @@ impl SchedulerProcess {
     pub async fn start<S: Service>(
         config: &ServiceConfig,
         service: S,
-        router: impl FnOnce(LeadershipHandle<S::Handle>) -> Router + Send,
+        router: impl FnOnce(LeadershipHandle<S::Handle>, Permissions) -> Router + Send,
     ) -> Result<SchedulerProcess, SchedulerError> {
         let (contender, leader) = election(config);
         let (state, current_state) = watch::channel(LeadershipState::Standby);
         let detector = config.master.detector(config.zk_session_timeout);
         let leadership = LeadershipHandle::new(current_state.clone(), leader, detector.leader());
-        let router = router(leadership.clone()).layer(axum::middleware::from_fn(log_change));
+        let grants = GrantsCopy::default();
+        let has_logins = config.http.guard.protects(config.http.realm);
+        let permissions = Permissions { grants: grants.clone(), has_logins };
+        let router = router(leadership.clone(), permissions).layer(axum::middleware::from_fn(log_change));
         let server = HttpServer::start(config.http.clone(), router)?;
         let own = own_address(config, server.address());
         leadership.set_own_address(own.clone());
@@ -55,6 +59,7 @@ impl SchedulerProcess {
         let context = LeaderContext {
             service,
             client: config.client.clone(),
+            grants,
             candidate: candidate(own),
             store: open_store::<S>(config).await?,
             detector,

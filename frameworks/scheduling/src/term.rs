@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use coordination::{FencedStore, Leader, LeaderDetector, Lease, StoreContents};
 use sdk::Client;
+use sdk::grants::GrantsCopy;
 use sdk::http::HttpClient;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -12,6 +13,7 @@ use wire::v1::FrameworkInfo;
 
 use crate::master_connection::MasterConnection;
 use crate::master_link::MasterLink;
+use crate::permissions::{store_grants, stored_grants};
 use crate::{
     Event, EventLoop, LoopHandle, MAX_WAITING_BATCHES, Outbox, SchedulerClock, SchedulerError,
     SchedulerLogic, TermEnd,
@@ -30,6 +32,7 @@ pub struct Term {
     pub(crate) lease: Lease,
     pub(crate) detector: Arc<dyn LeaderDetector>,
     pub(crate) client: HttpClient,
+    pub(crate) grants: GrantsCopy,
 }
 
 /// The parts of a term that differ between schedulers.
@@ -63,6 +66,9 @@ impl Term {
         let (now, mut effects) = (clock.now(), Vec::new());
         logic.apply(now, Event::Elected(Box::new(stored)), &mut effects);
         logic.reconcile(now, &mut effects);
+        let stored_grants = stored_grants(&self.contents);
+        stored_grants.iter().for_each(|stored| self.grants.restore(stored.clone()));
+        let storing = store_grants(self.grants, stored_grants, outgoing.clone());
         let (event_loop, view) = EventLoop::new(logic, effects, clock, outgoing);
         let outbox = Outbox { store: self.store, lease: self.lease, master, publish };
         let connection = MasterConnection::new(clock);
@@ -81,6 +87,7 @@ impl Term {
         running.spawn(outbox.run(to_execute));
         running.spawn(link.run(to_send));
         running.spawn(check);
+        running.spawn(storing);
         Ok((LoopHandle::new(inputs, view, connection), running))
     }
 }

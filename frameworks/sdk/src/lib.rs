@@ -6,6 +6,7 @@
 //! - [`client`] sends single requests of the scheduler API.
 //! - [`operator`] subscribes to events about the whole cluster.
 //! - [`explanation`] explains why apps wait or fail.
+//! - [`grants`] keeps a copy of the cluster's permissions.
 //! - [`http`] is the HTTP client beneath. It can also read `/state` or a file of a sandbox.
 
 #![forbid(unsafe_code)]
@@ -16,6 +17,7 @@ mod connect;
 mod event_stream;
 pub mod explanation;
 pub mod fit;
+pub mod grants;
 pub mod http;
 pub mod launch;
 pub mod operator;

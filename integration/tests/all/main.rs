@@ -66,6 +66,7 @@ mod several_masters;
 mod stalled_clients;
 mod subscriptions;
 mod task_sessions;
+mod teams;
 mod test_network;
 mod third_party_clients;
 mod tls;

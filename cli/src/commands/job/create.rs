@@ -23,6 +23,7 @@ use crate::print;
 
 const DEFINITION: &[Flag] = &[
     option("name", FlagType::Text, "Name of the job, such as nightly-backup."),
+    option("group", FlagType::Text, "Path whose permissions apply to the job, such as /shop."),
     option(
         "schedule",
         FlagType::Text,
@@ -141,7 +142,9 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
 fn changes(flags: &Flags, matches: &ArgMatches) -> Result<Map<String, Value>, CommandError> {
     let (values, mut job) = (&flags.values, Map::new());
     let mut set = |name: &str, value: Option<Value>| job.extend(value.map(|value| (name.to_owned(), value)));
-    for (flag, field) in [("name", "name"), ("schedule", "schedule"), ("time_zone", "scheduleTimeZone")] {
+    let texts =
+        [("name", "name"), ("group", "group"), ("schedule", "schedule"), ("time_zone", "scheduleTimeZone")];
+    for (flag, field) in texts {
         set(field, values.text(flag).map(Value::from));
     }
     let parents = values.text("parents").map(|parents| parents.split(',').map(str::trim).collect::<Vec<_>>());

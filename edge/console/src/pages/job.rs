@@ -145,6 +145,7 @@ fn facts(job: &Value) -> Vec<(&'static str, String)> {
         ("Cpus", text(job, "/cpus")),
         ("Memory, MiB", text(job, "/mem")),
         ("Retries", text(job, "/retries")),
+        ("Group", text(job, "/group")),
         ("Owner", text(job, "/owner")),
         ("Description", text(job, "/description")),
     ];

@@ -1,4 +1,5 @@
 //! `/ui/sign-in`: checks a login at the master, or at a scheduler with logins of its own, and stores it in a session.
+//! Single sign-on stores a token of the cluster instead.
 
 use askama::Template;
 use axum::response::Response;
@@ -7,7 +8,8 @@ use http::StatusCode;
 use http::header::{HeaderValue, SET_COOKIE};
 use security::credentials::Credential;
 use serde_json::Value;
-use wire::query::Query;
+use sso::{BrowserSignIn, Redirect, SIGN_IN_PATH};
+use wire::query::{Query, encode};
 
 use crate::frame::{Frame, NavItem, go_to, page};
 use crate::servers::{RequestError, Server};
@@ -22,6 +24,8 @@ pub struct SignInPage {
     next: String,
     name: String,
     error: String,
+    /// The identity provider, and the link that starts a sign-in there.
+    single_sign_on: Option<(String, String)>,
 }
 
 /// Accepts only pages of this console as the next page: a redirect to another site could imitate the console.
@@ -39,12 +43,18 @@ fn scheduler(request: &PageRequest, given: &Query) -> &'static str {
     ["marathon", "chronos"].into_iter().find(|known| *known == name).unwrap_or_default()
 }
 
-fn form(request: &PageRequest, given: &Query, status: StatusCode, error: String) -> Response {
+async fn form(request: &PageRequest, given: &Query, status: StatusCode, error: String) -> Response {
     let frame = Frame { is_live: false, ..Frame::new(request, NavItem::Other, "Sign in") };
+    let next = own_page(given.get("next"));
+    let provider = match request.console.settings.master.sign_in_client() {
+        Ok(client) => client.provider().await,
+        Err(_) => None,
+    };
     let template = SignInPage {
         frame,
         scheduler: scheduler(request, given),
-        next: own_page(given.get("next")),
+        single_sign_on: provider.map(|provider| (provider, format!("{SIGN_IN_PATH}?next={}", encode(&next)))),
+        next,
         name: given.get("name").unwrap_or_default().to_owned(),
         error,
     };
@@ -52,13 +62,14 @@ fn form(request: &PageRequest, given: &Query, status: StatusCode, error: String)
 }
 
 pub async fn show(UncheckedRequest(request): UncheckedRequest) -> Response {
-    form(&request, &request.query, StatusCode::OK, String::new())
+    form(&request, &request.query, StatusCode::OK, String::new()).await
 }
 
 /// Whether a server accepts a login.
 async fn accepts(server: &Server, path: &str, login: &str) -> Result<bool, RequestError> {
     match server.with_login(Some(login)).get::<Value>(path).await {
-        Ok(_) => Ok(true),
+        // The login is known, but has no role there.
+        Ok(_) | Err(RequestError::Refused(StatusCode::FORBIDDEN, _)) => Ok(true),
         Err(RequestError::Login) => Ok(false),
         Err(why) => Err(why),
     }
@@ -70,7 +81,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
     let (name, secret) =
         (given.get("name").unwrap_or_default().trim(), given.get("secret").unwrap_or_default());
     let Ok(login) = Credential::new(name, secret).map(|login| login.basic()) else {
-        return refused("A name without a colon and a secret are needed.");
+        return refused("A name without a colon and a secret are needed.").await;
     };
     let settings = &request.console.settings;
     let mut logins = Logins { name: name.to_owned(), ..request.logins.clone() };
@@ -79,7 +90,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
         match accepts(&settings.master, "/overview", &login).await {
             Ok(true) => (logins.master, is_known) = (Some(login.clone()), wanted.is_empty()),
             Err(why) if wanted.is_empty() => {
-                return refused(&format!("The master can't say whether this is right. {}", why.text()));
+                return refused(&format!("The master can't say whether this is right. {}", why.text())).await;
             }
             Ok(false) | Err(_) => {}
         }
@@ -99,12 +110,40 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
         }
     }
     if !is_known || !request.is_known_by(&logins) {
-        return refused("This name and secret are not known.");
+        return refused("This name and secret are not known.").await;
     }
-    let session = serde_json::to_vec(&logins).ok();
+    begin_session(&request, &logins, given.get("next"))
+}
+
+/// Sends the browser to the identity provider, and starts a session when it returns.
+pub async fn single_sign_on(UncheckedRequest(request): UncheckedRequest) -> Response {
+    let settings = &request.console.settings;
+    let step = async {
+        let client = settings.master.sign_in_client().map_err(|why| why.text())?;
+        let (uri, headers) = (&request.uri, &request.headers);
+        BrowserSignIn { client, uri, headers, is_encrypted: settings.is_encrypted }.step().await
+    };
+    let error = match step.await {
+        Ok(Redirect::Provider { url, cookie }) => return with_cookie(go_to(&url), Some(cookie)),
+        Ok(Redirect::Back { next, signed_in }) => {
+            let [master, marathon, chronos] = [(); 3].map(|()| Some(signed_in.header()));
+            let logins = Logins { master, marathon, chronos, name: signed_in.name };
+            if request.is_known_by(&logins) {
+                return begin_session(&request, &logins, Some(&next));
+            }
+            "This server doesn't accept the master's tokens; start it with the same --jwt_secret_key."
+                .to_owned()
+        }
+        Err(why) => why,
+    };
+    form(&request, &request.query, StatusCode::FORBIDDEN, error).await
+}
+
+fn begin_session(request: &PageRequest, logins: &Logins, next: Option<&str>) -> Response {
+    let session = serde_json::to_vec(logins).ok();
     let address = request.connection.peer().ip();
     let cookie = session.and_then(|session| request.console.sessions.begin(&session, address));
-    with_cookie(go_to(&own_page(given.get("next"))), cookie)
+    with_cookie(go_to(&own_page(next)), cookie)
 }
 
 pub async fn sign_out(UncheckedRequest(request): UncheckedRequest) -> Response {

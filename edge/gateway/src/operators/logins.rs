@@ -1,7 +1,7 @@
 //! Identifies the users of requests by tokens, cookies or logins, and checks new logins.
 //!
-//! With a file of logins, the gateway checks them itself, and sends requests to masters and schedulers with its own login.
-//! Without one, the leading master checks them, and each request goes on with the login of its user.
+//! With a file of logins, the gateway checks them itself, and sends requests to masters and schedulers with its own login,
+//! as long as no grant restricts anything. Without a file, the leading master checks them, and each request goes on with the login of its user.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,10 +11,12 @@ use http::header::{AUTHORIZATION, COOKIE, HeaderValue};
 use http::{HeaderMap, StatusCode};
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
+use security::access::Subject;
 use security::credentials::{Credential, SecretError};
 use security::{AuthHeader, RequestGuard, TokenKey, TokenLogin};
 use serving::ErrorResponse;
 use serving::responses::bad_request;
+use sso::{SignInClient, SignedIn};
 
 use super::servers::Master;
 
@@ -44,8 +46,10 @@ pub(super) struct Logins {
 /// The user of a request.
 #[derive(Clone, Debug, Default)]
 pub(super) struct User {
-    /// None if the gateway needs no login, and got none that it knows.
-    pub name: Option<String>,
+    /// It has no name if the gateway needs no login, and got none that it knows.
+    pub subject: Subject,
+    /// Whether masters and schedulers get the user's login, not the gateway's.
+    pub has_own_login: bool,
     /// Value of `Authorization` for masters and schedulers.
     login: Option<HeaderValue>,
     /// Whether the request's own header `Authorization` was for the gateway.
@@ -77,7 +81,13 @@ impl Logins {
     }
 
     /// The user of a request from this address; none if a valid login is missing. DC/OS: the header wins over the cookie.
-    pub(super) fn identify(&self, headers: &HeaderMap, client: IpAddr) -> Option<User> {
+    /// With `may_use_own_login`, the gateway's login stands for those in its file.
+    pub(super) fn identify(
+        &self,
+        headers: &HeaderMap,
+        client: IpAddr,
+        may_use_own_login: bool,
+    ) -> Option<User> {
         let given = headers.get(AUTHORIZATION);
         let header = given.map(|header| header.to_str().unwrap_or_default().trim());
         let token = match header {
@@ -85,22 +95,52 @@ impl Logins {
             None => cookies(headers).find_map(|cookie| cookie.strip_prefix(COOKIES[0])?.strip_prefix('=')),
         };
         let login = token.and_then(|token| self.tokens.open(token, client, now()).ok());
+        let has_used_header = header.is_some();
+        let user = |subject: Subject, login: &str| {
+            let mut login = HeaderValue::try_from(login).ok()?;
+            login.set_sensitive(true);
+            Some(User { subject, has_own_login: true, login: Some(login), has_used_header })
+        };
+        let presented = login.as_ref().map(|login| login.header.as_str()).or(header);
+        if let Some(bearer) = presented.and_then(token_in).map(|token| format!("Bearer {token}"))
+            && let Some(subject) = self.subject_of_token(&bearer)
+        {
+            return user(subject, &bearer);
+        }
         if self.has_file() {
             // A login that was removed from the file ends its tokens, too.
-            let basic = login.as_ref().map(|login| login.header.as_str()).or(header)?;
-            let name = self.guard.authenticator().login(basic)?;
-            let login = self.own.as_ref().map(AuthHeader::header);
-            return Some(User { name: Some(name), login, has_used_header: header.is_some() });
-        }
-        match login {
-            Some(login) => {
-                let mut value = HeaderValue::try_from(login.header).ok()?;
-                value.set_sensitive(true);
-                Some(User { name: Some(login.name), login: Some(value), has_used_header: header.is_some() })
+            let subject = Subject::named(&self.guard.authenticator().login(presented?)?);
+            if !may_use_own_login {
+                return user(subject, presented?);
             }
+            let login = self.own.as_ref().map(AuthHeader::header);
+            return Some(User { subject, has_own_login: false, login, has_used_header });
+        }
+        match &login {
+            Some(login) => user(Subject::named(&login.name), &login.header),
             // Masters and schedulers check other logins themselves.
             None => (!self.is_required).then(User::default),
         }
+    }
+
+    /// The subject of a header with a valid token of the cluster (`--jwt_secret_key`).
+    fn subject_of_token(&self, header: &str) -> Option<Subject> {
+        let bearer = HeaderValue::try_from(header).ok()?;
+        let principal = self.guard.optional_principal(&HeaderMap::from_iter([(AUTHORIZATION, bearer)]))?;
+        Some(Subject { name: Some(principal.value?), claimed: None, scope: principal.scope })
+    }
+
+    /// The client for single sign-on. A gateway with a file of logins needs the key of the cluster's tokens for that.
+    pub(super) fn sign_in_client(&self) -> Option<SignInClient> {
+        let is_possible = !self.has_file() || self.guard.authenticator().token_key().is_some();
+        Some(SignInClient::new(&self.client, self.master.host_port().ok().filter(|_| is_possible)?))
+    }
+
+    /// The token for the cookie of a client that has used single sign-on.
+    pub(super) fn cookie_token(&self, signed_in: &SignedIn, client: IpAddr) -> Result<String, SecretError> {
+        let login =
+            TokenLogin { name: signed_in.name.clone(), header: signed_in.header(), client: Some(client) };
+        self.tokens.issue(&login, now() + self.token_lifetime.min(Duration::from_secs(signed_in.expires_in)))
     }
 
     /// Checks a login, and returns a token for it and one for the cookie of this client.

@@ -2,12 +2,13 @@
 //!
 //! `routes` finds the destination of a path. `logins` identifies the user, and `sign_in` has the page and the calls for new
 //! logins. Requests to `servers` go on with a login of their own; requests to `services` don't, because any task or framework
-//! can be one.
+//! can be one. `permissions` has the check of each route.
 
 mod location;
 mod logins;
 mod named_cluster;
 mod pages;
+mod permissions;
 mod routes;
 mod servers;
 mod services;
@@ -22,6 +23,8 @@ use discovery::Directory;
 use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HOST, HeaderValue, LOCATION};
 use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri};
+use sdk::grants::GrantsCopy;
+use security::access::Check;
 use security::{Caller, RequestGuard, TokenKey};
 use serde_json::json;
 use serving::body::Body;
@@ -44,6 +47,7 @@ use services::Services;
 pub(crate) struct Parts {
     pub guard: Arc<RequestGuard>,
     pub tokens: TokenKey,
+    pub grants: GrantsCopy,
     pub directory: watch::Receiver<Directory>,
     /// Proxy for masters and schedulers.
     pub servers: ReverseProxy,
@@ -66,6 +70,7 @@ struct Exchange<'a> {
 /// State that all requests of operators share.
 pub(crate) struct Operators {
     logins: Logins,
+    grants: GrantsCopy,
     directory: watch::Receiver<Directory>,
     services: watch::Receiver<Arc<Services>>,
     marathon: Option<Server>,
@@ -101,6 +106,7 @@ impl Operators {
                 master: Master::new(parts.directory.clone(), &config.master, is_encrypted),
                 client: config.client.without_login(),
             },
+            grants: parts.grants,
             directory: parts.directory,
             services,
             marathon: server(config.marathon),
@@ -138,19 +144,29 @@ impl Operators {
         let route = routes::find(uri.path());
         self.logins.guard.check_site(&request, self.logins.is_required, |_| false)?;
         let is_browser = sign_in::is_browser(request.method(), request.headers());
-        let user = match route.is_public() {
-            true => User::default(),
-            false => {
-                let user = self.logins.identify(request.headers(), connection.peer().ip());
+        let check = route.check(request.method());
+        let user = match check {
+            Check::Open => User::default(),
+            _ => {
+                let is_unrestricted =
+                    self.logins.has_file() && self.grants.policy().await.is_ok_and(|policy| policy.is_open());
+                let user = self.logins.identify(request.headers(), connection.peer().ip(), is_unrestricted);
                 user.ok_or_else(|| sign_in::unauthorized(is_browser, &uri))?
             }
         };
         let exchange = Exchange { uri: &uri, user, request, connection, is_browser };
+        if !check.before_handler().is_empty() {
+            let policy = self.grants.policy().await;
+            self.admit(policy, check, &exchange)?;
+        }
         match route {
             Route::Server(route) => self.pass_to_server(route, exchange).await,
             Route::Service(path) => self.pass_to_service(None, path, exchange).await,
             Route::Console | Route::ConsoleFile => self.show_console(exchange).await,
             Route::SignInPage => sign_in::sign_in_page(&self.logins, exchange.request, connection).await,
+            Route::SingleSignOn => {
+                Ok(sign_in::single_sign_on(&self.logins, exchange.request, connection).await)
+            }
             Route::Login => sign_in::log_in(&self.logins, exchange.request, connection).await,
             Route::SignOut => Ok(sign_in::sign_out(&self.logins)),
             Route::BuildInfo => self.build_info(&exchange.user, &uri).await,
@@ -206,7 +222,14 @@ impl Operators {
         let mut response = without_failure(response)?;
         if response.status() == StatusCode::UNAUTHORIZED && is_signed {
             if self.logins.has_file() {
-                let why = "The server behind this address refuses the gateway's own login: see --credential";
+                let why = match user.has_own_login {
+                    true => {
+                        "The server behind this address doesn't know your login. With permissions, it needs the same logins as the gateway"
+                    }
+                    false => {
+                        "The server behind this address refuses the gateway's own login: see --credential"
+                    }
+                };
                 return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, why));
             }
             return Err(sign_in::unauthorized(is_browser, uri));
@@ -228,6 +251,7 @@ impl Operators {
     ) -> Result<Response<Body>, ErrorResponse> {
         let (services, leader) = (self.services.borrow().clone(), self.directory.borrow().leader());
         let (service, name) = services.find(path).ok_or_else(|| self.no_service())?;
+        self.admit_to(service, &exchange)?;
         let Exchange { uri, user, mut request, connection, .. } = exchange;
         let rest = &path[name.len()..];
         if rest.is_empty() {
@@ -258,7 +282,7 @@ impl Operators {
 
     /// Tells dcoscli whether it needs a login: the masters may want one.
     async fn build_info(&self, user: &User, uri: &Uri) -> Result<Response<Body>, ErrorResponse> {
-        if user.name.is_none() && !self.logins.is_open().await? {
+        if user.subject.name.is_none() && !self.logins.is_open().await? {
             return Err(sign_in::unauthorized(false, uri));
         }
         self.page(Route::BuildInfo).await
@@ -280,7 +304,7 @@ impl Operators {
         let Exchange { user, mut request, connection, .. } = exchange;
         let pages = self.console.as_ref().ok_or_else(|| unavailable("This gateway has no web console"))?;
         user.sign(request.headers_mut());
-        request.extensions_mut().insert(Caller::new(user.name, connection.peer().ip()));
+        request.extensions_mut().insert(Caller::new(user.subject.name, connection.peer().ip()));
         Ok(Box::pin(serving::answer_by(pages, &self.logins.guard, request, connection)).await)
     }
 }

@@ -11,6 +11,8 @@ pub(super) enum Route<'a> {
     ConsoleFile,
     /// `/login`: the sign-in page. The console has links to `/ui/sign-in`.
     SignInPage,
+    /// The way to the identity provider, and back.
+    SingleSignOn,
     /// `/acs/api/v1/auth/login`
     Login,
     SignOut,
@@ -62,6 +64,7 @@ const PATHS: &[(&str, Route<'static>)] = &[
     ("/", Route::Home),
     ("/ui", Route::Console),
     ("/ui/sign-in", Route::SignInPage),
+    (sso::SIGN_IN_PATH, Route::SingleSignOn),
     ("/ui/sign-out", Route::SignOut),
     ("/login", Route::SignInPage),
     ("/logout", Route::SignOut),
@@ -149,27 +152,13 @@ pub(super) fn find(path: &str) -> Route<'_> {
     missing.map_or(Route::Unknown, |(_, why)| Route::Unavailable(why))
 }
 
-impl Route<'_> {
-    /// Whether everyone may use it, as in DC/OS.
-    pub(super) fn is_public(&self) -> bool {
-        matches!(
-            self,
-            Route::ConsoleFile
-                | Route::SignInPage
-                | Route::Login
-                | Route::SignOut
-                | Route::Providers
-                | Route::Version
-                | Route::UiConfig
-                | Route::Authorities
-                | Route::Health
-        )
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn is_public(route: Route<'_>) -> bool {
+        route.check(&http::Method::GET) == security::access::Check::Open
+    }
 
     fn server(path: &str) -> Option<(ServerName, &str, &str)> {
         match find(path) {
@@ -217,18 +206,19 @@ mod tests {
         }
         for unknown in ["", "*", "/mesosphere", "/service/", "/nets", "/acs/../x/"] {
             assert!(matches!(find(unknown), Route::Unknown | Route::Unavailable(_)), "{unknown}");
-            assert!(!find(unknown).is_public(), "{unknown}");
+            assert!(!is_public(find(unknown)), "{unknown}");
         }
     }
 
     #[test]
     fn what_needs_no_login_is_harmless() {
         let public: Vec<&str> =
-            PATHS.iter().filter(|(_, route)| route.is_public()).map(|(path, _)| *path).collect();
+            PATHS.iter().filter(|(_, route)| is_public(*route)).map(|(path, _)| *path).collect();
         assert_eq!(
             public,
             [
                 "/ui/sign-in",
+                "/ui/sign-in/oidc",
                 "/ui/sign-out",
                 "/login",
                 "/logout",
@@ -241,6 +231,6 @@ mod tests {
                 "/health",
             ]
         );
-        assert!(!find("/mesos/health").is_public() && !find("/service/x/").is_public());
+        assert!(!is_public(find("/mesos/health")) && !is_public(find("/service/x/")));
     }
 }

@@ -1,6 +1,6 @@
 //! The services behind `/service/NAME/`, as in DC/OS: apps with the label `DCOS_SERVICE_NAME`, and web pages of frameworks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::time::Duration;
 use coordination::HostPort;
 use discovery::{Directory, Framework, Task};
 use http::{StatusCode, Uri};
+use security::access::{PATH_LABEL, Path};
 use serving::ErrorResponse;
 use tokio::sync::watch;
 
@@ -45,6 +46,8 @@ pub(super) struct Service {
     pub base: String,
     /// Whether requests keep `/service/NAME` in their path.
     pub keeps_prefix: bool,
+    /// Paths of its apps, for permissions. Frameworks, and tasks without a path, belong to the whole cluster.
+    pub paths: BTreeSet<Path>,
 }
 
 impl Services {
@@ -85,6 +88,7 @@ impl Services {
         let upstream = Upstream { address, tls, load: Some(load.clone()) };
         let service = self.by_name.entry(name.to_owned()).or_default();
         service.keeps_prefix = label("DCOS_SERVICE_REWRITE_REQUEST_URLS") == Some("false");
+        service.paths.insert(Path::of(task.labels.get(PATH_LABEL).map_or("/", String::as_str)));
         service.tasks.push(upstream);
     }
 
@@ -104,7 +108,8 @@ impl Services {
                 let known = self.pages.get(url).or_else(|| former.pages.get(url)).cloned();
                 let page = known.unwrap_or_else(|| Arc::new(Server::new(address)));
                 self.pages.insert(url.to_owned(), page.clone());
-                let service = Service { page: Some(page), base, ..Service::default() };
+                let service =
+                    Service { page: Some(page), base, paths: [Path::root()].into(), ..Service::default() };
                 self.by_name.insert(name.to_owned(), service);
             }
         }

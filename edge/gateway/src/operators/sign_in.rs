@@ -4,6 +4,7 @@ use bytes::Bytes;
 use http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, LOCATION, SET_COOKIE, WWW_AUTHENTICATE,
 };
+use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use serde::Deserialize;
 use serde_json::json;
@@ -11,6 +12,7 @@ use serving::ErrorResponse;
 use serving::body::{Body, BodyReader};
 use serving::responses::{bad_request, empty, text, with_type};
 use serving::server::{ConnectionHandle, RequestBody};
+use sso::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 use wire::media::JSON;
 use wire::query::{Query, encode};
 
@@ -91,19 +93,37 @@ fn escape(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
-fn page(status: StatusCode, given: &Query, error: &str) -> Response<Body> {
-    let error = match error {
+/// The page, with a link to the identity provider if the master has one.
+async fn page_with_provider(
+    logins: &Logins,
+    status: StatusCode,
+    given: &Query,
+    error: &str,
+) -> Response<Body> {
+    let provider = match logins.sign_in_client() {
+        Some(client) => client.provider().await,
+        None => None,
+    };
+    page(status, given, error, provider.as_deref())
+}
+
+fn page(status: StatusCode, given: &Query, error: &str, provider: Option<&str>) -> Response<Body> {
+    let mut above_form = match error {
         "" => String::new(),
         error => format!(r#"<div class="note bad" role="alert"><p>{}</p></div>"#, escape(error)),
     };
     // The console calls it `next`.
     let redirect = own_path(given.get("redirect").or_else(|| given.get("next")));
+    above_form.extend(provider.map(|provider| {
+        let (link, provider) = (format!("{SIGN_IN_PATH}?next={}", encode(redirect)), escape(provider));
+        format!(r#"<p class="acts"><a class="btn pri" id="single-sign-on" href="{link}">Sign in with {provider}</a></p>"#)
+    }));
     let (name, redirect) = (escape(given.get("uid").unwrap_or_default()), escape(redirect));
     // Each value is inserted only once: it may contain the next placeholder.
     let (first, rest) = PAGE.split_once("{error}").unwrap_or_default();
     let (second, rest) = rest.split_once("{redirect}").unwrap_or_default();
     let (third, last) = rest.split_once("{name}").unwrap_or_default();
-    let html = [first, &error, second, &redirect, third, &name, last].concat();
+    let html = [first, &above_form, second, &redirect, third, &name, last].concat();
     let mut response = with_type(status, "text/html; charset=utf-8", html.into());
     response.headers_mut().insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static(POLICY));
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -122,7 +142,7 @@ pub(super) async fn sign_in_page(
 ) -> Result<Response<Body>, ErrorResponse> {
     if request.method() != Method::POST {
         let query = Query::parse(request.uri().query().unwrap_or_default());
-        return Ok(page(StatusCode::OK, &query, ""));
+        return Ok(page_with_provider(logins, StatusCode::OK, &query, "").await);
     }
     let given = Query::parse(&String::from_utf8_lossy(&read(request).await?));
     let (name, password) = (given.get("uid").unwrap_or_default(), given.get("password").unwrap_or_default());
@@ -138,8 +158,40 @@ pub(super) async fn sign_in_page(
                 Body::Bytes(message) => String::from_utf8_lossy(message).into_owned(),
                 _ => String::new(),
             };
-            Ok(page(response.status(), &given, &message))
+            Ok(page_with_provider(logins, response.status(), &given, &message).await)
         }
+    }
+}
+
+/// Sends the browser to the identity provider, and sets the cookie when it returns.
+pub(super) async fn single_sign_on(
+    logins: &Logins,
+    request: Request<RequestBody>,
+    connection: &ConnectionHandle,
+) -> Response<Body> {
+    let (Parts { uri, headers, .. }, _) = request.into_parts();
+    let step = async {
+        let why = "Single sign-on needs a leading master, and with --credentials also --jwt_secret_key";
+        let client = logins.sign_in_client().ok_or(why)?;
+        match (BrowserSignIn { client, uri: &uri, headers: &headers, is_encrypted: logins.is_encrypted })
+            .step()
+            .await?
+        {
+            Redirect::Provider { url, cookie } => Ok::<_, String>((url, Some(cookie))),
+            Redirect::Back { next, signed_in } => {
+                let token =
+                    logins.cookie_token(&signed_in, connection.peer().ip()).map_err(|why| why.to_string())?;
+                Ok((own_path(Some(&next)).to_owned(), logins.cookie(Some(&token))))
+            }
+        }
+    };
+    match step.await {
+        Ok((location, cookie)) => {
+            let mut response = go_to(&location);
+            response.headers_mut().extend(cookie.map(|cookie| (SET_COOKIE, cookie)));
+            response
+        }
+        Err(why) => page_with_provider(logins, StatusCode::FORBIDDEN, &Query::parse(""), &why).await,
     }
 }
 
@@ -204,7 +256,7 @@ mod tests {
             assert_eq!(own_path(Some(other)), "/", "{other}");
         }
         let given = Query::parse("redirect=%2F%3Fa%3D%22%3E%7Bname%7D&uid=%3Cme%3E");
-        let html = content(page(StatusCode::OK, &given, "<b>"));
+        let html = content(page(StatusCode::OK, &given, "<b>", None));
         assert!(html.contains(r#"name="redirect" value="/?a=&quot;&gt;{name}""#), "{html}");
         assert!(html.contains(r#"value="&lt;me&gt;""#) && html.contains("<p>&lt;b&gt;</p>"), "{html}");
     }

@@ -24,6 +24,9 @@ fn start_master(login: Option<&'static str>) -> SocketAddr {
     start_server(move |request, _| async move {
         let given = request.headers().get(AUTHORIZATION).and_then(|given| given.to_str().ok());
         let given = given.unwrap_or("nobody").to_owned();
+        if request.uri().path() == "/access" {
+            return responses::empty(StatusCode::NOT_FOUND);
+        }
         if login.is_some_and(|login| login != given) {
             return responses::empty(StatusCode::UNAUTHORIZED);
         }
@@ -87,7 +90,10 @@ async fn start(master: SocketAddr, flags: &[(&str, &str)]) -> SocketAddr {
         proxies: vec![("servers", servers.clone())],
         visitors: None,
     };
+    let grants = GrantsCopy::default();
+    tokio::spawn(grants.clone().follow(HttpClient::new(), config.master.detector(Duration::ZERO).leader()));
     let parts = Parts {
+        grants,
         guard: Arc::new(RequestGuard::load(&config.guard).unwrap()),
         tokens: TokenKey::random().unwrap(),
         directory: receiver,

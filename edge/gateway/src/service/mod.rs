@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use discovery::{DirectoryWatch, Masters};
 use http::Request;
+use sdk::grants::GrantsCopy;
 use security::credentials::SecretError;
 use security::{AuthHeader, ClientTls, RequestGuard, ServerTls, TlsSettings, TokenKey, await_optional};
 use serving::ServerError;
@@ -78,8 +79,13 @@ impl Gateway {
         let address = listener.local_addr().map_err(refused)?;
 
         let client_tls = config.tls.clone().map(ClientTls::load).transpose().map_err(ServerError::from)?;
-        let watched_files = watch_files(&config, &guard, tls.as_ref(), client_tls.as_ref());
+        let mut watched_files = watch_files(&config, &guard, tls.as_ref(), client_tls.as_ref());
         let masters = Masters::detected(&config.master);
+        let grants = GrantsCopy::default();
+        if let Masters::Detected { leader, .. } = &masters {
+            let following = grants.clone().follow(config.client.clone(), leader.clone());
+            watched_files.spawn(async { match following.await {} });
+        }
         let directory = Arc::new(DirectoryWatch::start(masters, config.client.clone(), REFRESH_INTERVAL));
         let servers = ReverseProxy::new(ProxySettings {
             workers: workers.clone(),
@@ -109,6 +115,7 @@ impl Gateway {
         let parts = Parts {
             guard,
             tokens,
+            grants,
             directory: directory.directory(),
             servers,
             services,

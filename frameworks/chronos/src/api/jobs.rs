@@ -35,7 +35,11 @@ impl Api {
         match (request.method.as_str(), &route) {
             ("POST" | "PUT", Route::Create) => {
                 let body = read_body(&request.body)?;
-                let (name, definition) = read_job(&body, &self.config.defaults, request.now)?;
+                let (name, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
+                // Clients of the original Chronos don't send the group back.
+                if let (None, Some(known)) = (body.get("group"), request.view().jobs.get(&name)) {
+                    definition.spec.group.clone_from(&known.spec.group);
+                }
                 let item = ChangedItem(name.to_string());
                 request.submit(Request::Put(name, Box::new(definition))).await?;
                 let warnings = ignored(&body, &self.config.defaults, request.now);

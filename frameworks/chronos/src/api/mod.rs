@@ -6,6 +6,7 @@
 mod jobs;
 pub mod json;
 mod metrics;
+mod permissions;
 pub mod refusal;
 mod routes;
 pub mod schema;

@@ -1,7 +1,7 @@
 //! Chronos' error responses: a status and a JSON body that clients parse.
 
 use scheduling::json::Invalid;
-use scheduling::{NoLongerLeading, ProxyError};
+use scheduling::{NoLongerLeading, NotAllowed, ProxyError};
 use serde_json::{Value, json};
 
 use crate::logic::RequestError;
@@ -53,6 +53,12 @@ impl From<RequestError> for Refusal {
 impl From<NoLongerLeading> for Refusal {
     fn from(end: NoLongerLeading) -> Refusal {
         Refusal::new(503, format!("this process no longer leads; {}", end.advice()))
+    }
+}
+
+impl From<NotAllowed> for Refusal {
+    fn from(error: NotAllowed) -> Refusal {
+        Refusal::new(error.status.as_u16(), error.message)
     }
 }
 

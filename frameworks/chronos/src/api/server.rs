@@ -9,13 +9,18 @@ use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
 use http::{HeaderName, Method, StatusCode};
 use model::Timestamp;
-use scheduling::{LeaderProxy, LeadershipHandle, LoopHandle, RequestTarget, SchedulerClock, with_body};
+use scheduling::{
+    LeaderProxy, LeadershipHandle, LoopHandle, Permissions, RequestTarget, SchedulerClock, subject_of,
+    with_body,
+};
+use security::access::Rights;
 use serde_json::{Value, json};
 use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
 use wire::query::Query;
 
 use super::Refusal;
+use super::permissions::visible;
 use super::routes::Route;
 use crate::logic::{self, State, Time, View};
 use crate::service::Config;
@@ -31,6 +36,7 @@ pub(crate) struct Api {
     pub(super) clock: SchedulerClock,
     pub(super) started: Timestamp,
     pub(super) leadership: LeadershipHandle<LoopHandle<State>>,
+    permissions: Permissions,
     encoders: Encoders,
     proxy: LeaderProxy,
 }
@@ -40,6 +46,7 @@ pub(super) struct ApiRequest {
     pub method: Method,
     pub parameters: Query,
     pub body: Bytes,
+    pub rights: Rights,
     pub leader: LoopHandle<State>,
     pub now: Time,
 }
@@ -49,10 +56,11 @@ impl Api {
         config: &Config,
         clock: SchedulerClock,
         leadership: LeadershipHandle<LoopHandle<State>>,
+        permissions: Permissions,
     ) -> Api {
         let proxy = LeaderProxy { client: config.service.client.clone(), via: VIA };
         let (config, encoders) = (config.clone(), Encoders::new(MAX_ENCODERS));
-        Api { config, clock, started: clock.now(), leadership, encoders, proxy }
+        Api { config, clock, started: clock.now(), leadership, permissions, encoders, proxy }
     }
 
     pub(crate) fn router(self: Arc<Self>) -> Router {
@@ -64,12 +72,17 @@ impl Api {
             return Err(Refusal::new(404, "there is nothing at this path"));
         };
         // These concern this process, leader or not.
-        match route {
-            Route::Ping => return Ok(text("pong")),
-            Route::Metrics => return Ok(ok(&self.metrics())),
-            Route::Prometheus => return Ok(self.prometheus()),
-            Route::Leader => return self.show_leader(),
-            _ => {}
+        let own = match route {
+            Route::Ping => Some(Ok(text("pong"))),
+            Route::Metrics => Some(Ok(ok(&self.metrics()))),
+            Route::Prometheus => Some(Ok(self.prometheus())),
+            Route::Leader => Some(self.show_leader()),
+            _ => None,
+        };
+        let (subject, check) = (subject_of(&request), route.check(request.method()));
+        if let Some(response) = own {
+            self.permissions.admit(subject, check).await?;
+            return response;
         }
         let leader = match self.leadership.request_target().await {
             Some(RequestTarget::Local(leader)) => leader,
@@ -79,13 +92,20 @@ impl Api {
             }
             None => return Err(Refusal::new(503, "no process leads at the moment; try again")),
         };
+        let rights = self.permissions.admit(subject, check).await?;
         if route == Route::Info {
             return Ok(self.info(&leader));
         }
         let (head, body) = with_body(request).await?.into_parts();
         let parameters = Query::parse(head.uri.query().unwrap_or_default());
-        let request =
-            ApiRequest { method: head.method, parameters, body, leader, now: self.clock.now().into() };
+        let request = ApiRequest {
+            method: head.method,
+            parameters,
+            body,
+            rights,
+            leader,
+            now: self.clock.now().into(),
+        };
         if request.method != Method::GET && request.method != Method::HEAD {
             return self.change(&request, route).await;
         }
@@ -154,13 +174,14 @@ pub(super) fn text(body: impl Into<String>) -> Response {
 }
 
 impl ApiRequest {
-    /// The state that responses are made from.
+    /// The part of the state that the client may see.
     pub(super) fn view(&self) -> Arc<View> {
-        self.leader.view()
+        visible(self.leader.view(), &self.rights)
     }
 
     /// Sends a request to the scheduler, and waits until its changes are on disk.
     pub(super) async fn submit(&self, request: logic::Request) -> Result<(), Refusal> {
+        self.check_request(&request)?;
         self.leader.request(request).await?.map_err(Refusal::from)
     }
 }

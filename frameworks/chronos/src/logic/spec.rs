@@ -42,12 +42,20 @@ pub struct Spec {
     /// Whether a run whose retries have failed counts as completed for dependent jobs.
     #[serde(default)]
     pub soft_error: bool,
+    /// The path at which permissions apply, such as `/shop`; empty for the whole cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub group: String,
     pub task: TaskSpec,
     #[serde(default)]
     pub about: About,
 }
 
 impl Spec {
+    /// The path of the job with this name, for permissions.
+    pub fn path(&self, name: &JobName) -> String {
+        format!("{}/{name}", self.group)
+    }
+
     /// The jobs that it depends on.
     pub fn parents(&self) -> impl Iterator<Item = &JobName> {
         let parents = match &self.trigger {

@@ -1,7 +1,10 @@
 //! Converts launches to Mesos' `TaskInfo`.
 
+use std::collections::BTreeMap;
+
 use model::docker::RunOptions;
 use scheduling::milli::decimal;
+use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription};
 use wire::v1;
 use wire::v1::command_info::Uri;
@@ -42,6 +45,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         // The options were validated when the job was accepted.
         options: RunOptions::read(pairs).unwrap_or_default(),
         container: own.map(|own| container(own, &launch.resources.ports())),
+        labels: task_labels(&BTreeMap::new(), &launch.spec.path(&launch.job)),
         ..TaskDescription::default()
     };
     described.into_task_info(&(&launch.agent.id.0).into(), &launch.resources)

@@ -3,7 +3,9 @@
 use model::flags::FlagType::{Duration, Number, Path, Text};
 use model::flags::{Flag, option};
 use model::shared_flags::MASTER;
-use scheduling::flags::{FAILOVER_TIMEOUT, HOSTNAME, SSL_KEYSTORE_PATH, WEBUI_URL, ZK_SESSION_TIMEOUT};
+use scheduling::flags::{
+    FAILOVER_TIMEOUT, HOSTNAME, JWT_SECRET_KEY, SSL_KEYSTORE_PATH, WEBUI_URL, ZK_SESSION_TIMEOUT,
+};
 
 /// Flags of `tepui chronos`, without those of its HTTP server and of its connection to the master.
 pub const FLAGS: &[Flag] = &[
@@ -19,6 +21,7 @@ pub const FLAGS: &[Flag] = &[
     Flag::new("zk_path", Text, Some("/chronos"), "The path that belongs to --zk_hosts."),
     ZK_SESSION_TIMEOUT.aliases(&["zk_timeout"]),
     HOSTNAME,
+    JWT_SECRET_KEY,
     Flag::new("framework_name", Text, Some("chronos"), "Name of the framework.")
         .aliases(&["mesos_framework_name"]),
     Flag::new("mesos_role", Text, Some("*"), "Role whose resources the jobs get."),

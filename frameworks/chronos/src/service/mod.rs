@@ -25,7 +25,8 @@ const CLOCK: SchedulerClock = SchedulerClock::Wall;
 /// Starts a scheduler. When this returns, its address is bound; it answers requests as soon as a leader is elected.
 pub async fn start(config: Config) -> Result<SchedulerProcess, SchedulerError> {
     let service = ChronosService { config: config.clone() };
-    let router = |leadership| Arc::new(Api::new(&config, CLOCK, leadership)).router();
+    let router =
+        |leadership, permissions| Arc::new(Api::new(&config, CLOCK, leadership, permissions)).router();
     SchedulerProcess::start(&config.service, service, router).await
 }
 

@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::Refusal;
 use super::change::{Update, create_app, delete_app, restart_app, update_app, update_apps};
 use super::json::Embed;
+use super::permissions::visible;
 use super::schema::{APP, ignored_pod_values, ignored_values};
 use super::server::{
     Api, ApiRequest, deployment, json_response, ok, ok_text, with_deployment, with_location,
@@ -111,7 +112,7 @@ impl ApiRequest {
         }
         let (now, event_loop) = (self.now, &self.leader.event_loop);
         let view = event_loop.view_once(OFFER_TIMEOUT, |view| view.agents_known_at >= now).await?;
-        view.placement_warning(now, id)
+        visible(view, &self.rights).placement_warning(now, id)
     }
 
     /// Publishes the app's new definition, and that its group has changed.
@@ -120,7 +121,7 @@ impl ApiRequest {
         if let Some((_, goal)) = view.app(id) {
             let (client, app) = (self.client.peer().ip().to_string(), view.goal_json(id, goal));
             let event = json!({"clientIp": client, "uri": self.uri.path(), "appDefinition": app});
-            self.publish("api_post_event", event);
+            self.publish("api_post_event", id, event);
         }
         self.publish_group_change(&id.parent().unwrap_or_else(PathId::root), accepted);
     }

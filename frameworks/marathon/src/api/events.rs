@@ -10,6 +10,7 @@ use serving::{EventHub, WeakEventHub};
 use super::Refusal;
 use super::json::light_event;
 use super::parameters::Parameters;
+use super::permissions::may_see_event;
 use super::server::{Api, ApiRequest};
 use crate::logic::{Change, Notice, PathId};
 
@@ -23,24 +24,34 @@ const OPTIONAL_PREFIX: &str = "scheduler_";
 /// Publishes a notice if any client is subscribed.
 pub(crate) fn publish(events: &EventHub, notice: &Notice) {
     if events.clients() > 0 {
-        notice.events().iter().for_each(|(name, event)| send(events, name, event));
+        notice.events().iter().for_each(|(name, event)| send(events, name, event, &paths_in(event)));
     }
 }
 
-/// Publishes an event that has no [`Notice`].
-fn publish_event(events: &EventHub, now: Timestamp, name: &str, mut event: Value) {
-    event["eventType"] = name.into();
-    event["timestamp"] = time::format(now).into();
-    send(events, name, &event);
+/// The apps and pods that the event of a notice is about.
+fn paths_in(event: &Value) -> Vec<&str> {
+    let steps = event["plan"]["steps"].as_array().into_iter().flatten();
+    let actions = steps.flat_map(|step| step["actions"].as_array().into_iter().flatten());
+    let planned = actions.flat_map(|action| [&action["app"], &action["pod"]]);
+    [&event["appId"], &event["runSpecId"]].into_iter().chain(planned).filter_map(Value::as_str).collect()
 }
 
-fn send(events: &EventHub, name: &str, event: &Value) {
+/// Publishes an event that has no [`Notice`], about a path or the scheduler itself.
+fn publish_event(events: &EventHub, now: Timestamp, name: &str, about: Option<&PathId>, mut event: Value) {
+    event["eventType"] = name.into();
+    event["timestamp"] = time::format(now).into();
+    send(events, name, &event, about.map(PathId::as_str).as_slice());
+}
+
+/// The key of an event has its name and format in the first line, and the paths that it is about in the others.
+fn send(events: &EventHub, name: &str, event: &Value, paths: &[&str]) {
+    let paths = paths.join("\n");
     let Some(light) = light_event(event) else {
-        events.send(name, &event.to_string());
+        events.send_as(&format!("{name}\n{paths}"), name, &event.to_string());
         return;
     };
     for (format, event) in [(FULL, event), (LIGHT, &light)] {
-        events.send_as(&format!("{name} {format}"), name, &event.to_string());
+        events.send_as(&format!("{name} {format}\n{paths}"), name, &event.to_string());
     }
 }
 
@@ -67,7 +78,7 @@ impl Drop for Subscriber {
         // The event hub is dropped when this process loses leadership, and all streams end.
         if let Some(events) = self.events.upgrade() {
             let event = json!({"remoteAddress": self.address});
-            publish_event(&events, self.clock.now(), "event_stream_detached", event);
+            publish_event(&events, self.clock.now(), "event_stream_detached", None, event);
         }
     }
 }
@@ -80,25 +91,33 @@ impl Api {
         let attached = json!({"remoteAddress": address});
         let is_wanted = filter(&request.parameters);
         let subscriber = Subscriber { events: events.downgrade(), clock: self.clock, address };
+        let (permissions, subject) = (self.permissions.clone(), request.rights.subject().clone());
         let response = events.subscribe_to(&request.client, move |key| {
             // Dropped at the end of the stream.
             let _ = &subscriber;
-            is_wanted(key)
+            let mut lines = key.lines();
+            // The grants may change while the stream is open.
+            is_wanted(lines.next().unwrap_or_default())
+                && may_see_event(&permissions.current_rights(subject.clone()), lines)
         });
-        request.publish("event_stream_attached", attached);
+        publish_event(events, request.now, "event_stream_attached", None, attached);
         response
     }
 }
 
 impl ApiRequest {
-    /// Publishes an event about an API request.
-    pub(super) fn publish(&self, name: &str, event: Value) {
-        publish_event(&self.leader.events, self.now, name, event);
+    /// Publishes an event about an API request for an app, pod or group.
+    pub(super) fn publish(&self, name: &str, about: &PathId, event: Value) {
+        publish_event(&self.leader.events, self.now, name, Some(about), event);
     }
 
     pub(super) fn publish_group_failure(&self, group: &PathId, refusal: &Refusal) {
         let (version, reason) = (time::format(self.now), &refusal.body["message"]);
-        self.publish("group_change_failed", json!({"groupId": group, "version": version, "reason": reason}));
+        self.publish(
+            "group_change_failed",
+            group,
+            json!({"groupId": group, "version": version, "reason": reason}),
+        );
     }
 }
 

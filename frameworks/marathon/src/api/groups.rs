@@ -64,7 +64,7 @@ impl Api {
 
 impl ApiRequest {
     pub(super) fn publish_group_change(&self, id: &PathId, accepted: &Accepted) {
-        self.publish("group_change_success", json!({"groupId": id, "version": accepted.version}));
+        self.publish("group_change_success", id, json!({"groupId": id, "version": accepted.version}));
     }
 
     /// `GET /v2/groups/{id}`

@@ -4,7 +4,8 @@
 //! writes the state, and [`refusal`] Marathon's error responses. None of these does I/O.
 //!
 //! `server` receives a request and forwards it if another process leads. `routes` parses its path, and `dispatch` calls
-//! the function that handles it. `networks` asks the master for the networks that definitions use.
+//! the function that handles it, after `permissions` has checked the client's rights.
+//! `networks` asks the master for the networks that definitions use.
 
 mod apps;
 pub mod change;
@@ -21,6 +22,7 @@ mod metrics;
 mod networks;
 mod overview;
 mod parameters;
+mod permissions;
 mod pods;
 mod pods_as_apps;
 pub mod refusal;

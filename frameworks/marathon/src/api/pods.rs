@@ -53,7 +53,7 @@ impl Api {
 impl ApiRequest {
     pub(super) fn publish_pod_change(&self, name: &str, id: &PathId, accepted: &Accepted) {
         let client = self.client.peer().ip().to_string();
-        self.publish(name, json!({"clientIp": client, "uri": self.uri.path()}));
+        self.publish(name, id, json!({"clientIp": client, "uri": self.uri.path()}));
         self.publish_group_change(&id.parent().unwrap_or_else(PathId::root), accepted);
     }
 

@@ -1,7 +1,7 @@
 //! Marathon's error responses: a status and a JSON body that clients parse.
 
 use scheduling::json::Invalid;
-use scheduling::{NoLongerLeading, ProxyError};
+use scheduling::{NoLongerLeading, NotAllowed, ProxyError};
 use serde_json::{Value, json};
 
 use crate::logic::{PathId, RequestError, Version};
@@ -85,6 +85,12 @@ impl From<Invalid> for Refusal {
 impl From<NoLongerLeading> for Refusal {
     fn from(end: NoLongerLeading) -> Refusal {
         Refusal::new(503, format!("This process no longer leads; {}", end.advice()))
+    }
+}
+
+impl From<NotAllowed> for Refusal {
+    fn from(error: NotAllowed) -> Refusal {
+        Refusal::new(error.status.as_u16(), error.message)
     }
 }
 

@@ -11,7 +11,8 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, StatusCode, Uri};
 use model::Timestamp;
-use scheduling::{LeaderProxy, LeadershipHandle, RequestTarget, with_body};
+use scheduling::{LeaderProxy, LeadershipHandle, Permissions, RequestTarget, subject_of, with_body};
+use security::access::Rights;
 use serde::Serialize;
 use serde_json::{Value, json};
 use serving::clock::Clock;
@@ -21,6 +22,7 @@ use serving::server::ConnectionHandle;
 use super::Refusal;
 use super::events::group_of;
 use super::parameters::Parameters;
+use super::permissions::visible;
 use super::routes::Route;
 use super::schema::{Cluster, read_body};
 use crate::logic::{self, Accepted, Change, RequestError, View};
@@ -44,6 +46,7 @@ pub(crate) struct Api {
     pub(super) clock: Clock,
     pub(super) encoders: Encoders,
     pub(super) leadership: LeadershipHandle<LeaderHandle>,
+    pub(super) permissions: Permissions,
     proxy: LeaderProxy,
 }
 
@@ -55,12 +58,18 @@ pub(super) struct ApiRequest {
     pub parameters: Parameters,
     pub body: Bytes,
     pub client: ConnectionHandle,
+    pub rights: Rights,
     pub leader: LeaderHandle,
     pub now: Timestamp,
 }
 
 impl Api {
-    pub(crate) fn new(config: &Config, clock: Clock, leadership: LeadershipHandle<LeaderHandle>) -> Api {
+    pub(crate) fn new(
+        config: &Config,
+        clock: Clock,
+        leadership: LeadershipHandle<LeaderHandle>,
+        permissions: Permissions,
+    ) -> Api {
         // Agents don't support the other features yet.
         let cluster = Cluster {
             role: config.service.role.clone(),
@@ -69,7 +78,7 @@ impl Api {
         };
         let proxy = LeaderProxy { client: config.service.client.clone(), via: VIA };
         let (config, encoders) = (config.clone(), Encoders::new(ENCODERS));
-        Api { cluster, config, clock, encoders, leadership, proxy }
+        Api { cluster, config, clock, encoders, leadership, permissions, proxy }
     }
 
     pub(crate) fn router(self: Arc<Self>) -> Router {
@@ -95,12 +104,17 @@ impl Api {
             return Err(Refusal::new(404, "URI not found"));
         };
         // These concern this process, leader or not.
-        match route {
-            Route::Ping => return Ok(ping(request.headers())),
-            Route::Metrics => return Ok(ok(&self.metrics())),
-            Route::Prometheus => return Ok(self.prometheus()),
-            Route::Leader if request.method() == http::Method::GET => return self.show_leader(),
-            _ => {}
+        let own = match route {
+            Route::Ping => Some(Ok(ping(request.headers()))),
+            Route::Metrics => Some(Ok(ok(&self.metrics()))),
+            Route::Prometheus => Some(Ok(self.prometheus())),
+            Route::Leader if request.method() == http::Method::GET => Some(self.show_leader()),
+            _ => None,
+        };
+        let (subject, check) = (subject_of(&request), route.check(request.method()));
+        if let Some(response) = own {
+            self.permissions.admit(subject, check).await?;
+            return response;
         }
         let leader = match self.leadership.request_target().await {
             Some(RequestTarget::Local(leader)) => leader,
@@ -116,10 +130,12 @@ impl Api {
             }
             None => return Err(Refusal::new(502, "Could not determine the current leader")),
         };
+        let rights = self.permissions.admit(subject, check).await?;
         let (head, body) = with_body(request).await?.into_parts();
         let parameters = Parameters::parse(head.uri.query().unwrap_or_default());
         let (method, uri, headers, now) = (head.method, head.uri, head.headers, self.clock.now());
-        let request = ApiRequest { method, uri, headers, parameters, body, client, leader, now };
+        let request = ApiRequest { method, uri, headers, parameters, body, client, rights, leader, now };
+        request.check_path(&route)?;
         self.handle_on_leader(request, route).await
     }
 }
@@ -198,8 +214,9 @@ impl ApiRequest {
         accept.is_some_and(|accept| accept.contains("text/html"))
     }
 
+    /// The part of the state that the client may see.
     pub(super) fn view(&self) -> Arc<View> {
-        self.leader.event_loop.view()
+        visible(self.leader.event_loop.view(), &self.rights)
     }
 
     pub(super) fn json(&self) -> Result<Value, Refusal> {
@@ -208,6 +225,7 @@ impl ApiRequest {
 
     /// Sends a request to the scheduler, and waits until its changes are on disk.
     pub(super) async fn submit(&self, request: logic::Request) -> Result<Accepted, Refusal> {
+        self.check_request(&request)?;
         Ok(self.leader.event_loop.request(request).await??)
     }
 
@@ -235,6 +253,7 @@ impl ApiRequest {
         change: Change,
         tries: usize,
     ) -> Result<Option<Accepted>, Refusal> {
+        self.check_change(&change)?;
         let group = group_of(&change);
         let request = logic::Request::Change(Change { force, ..change });
         match self.leader.event_loop.request(request).await? {

@@ -6,6 +6,7 @@ use std::ops::Range;
 use model::resources::Resource;
 use model::{Milli, Resources};
 use scheduling::LaunchInfo;
+use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels, volume};
 use wire::v1;
 use wire::v1::container_info::Type;
@@ -95,7 +96,7 @@ fn describe(
             }),
             ..v1::ContainerInfo::default()
         }),
-        labels: container.labels.clone().into_iter().collect(),
+        labels: task_labels(&container.labels, launch.id.app.as_str()),
         health_check: check.map(|(_, check)| health_check(check, ports)),
         discovery: Some(discovery(launch, ports.get(own).unwrap_or_default())),
         ..TaskDescription::default()

@@ -1,6 +1,7 @@
 //! Converts launches of apps to Mesos' `TaskInfo`.
 
 use model::docker::RunOptions;
+use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels};
 use wire::v1;
 use wire::v1::command_info::Uri;
@@ -43,7 +44,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         uris: spec.fetch.iter().map(uri).collect(),
         options,
         container: container(launch, &ports),
-        labels: spec.labels.clone().into_iter().collect(),
+        labels: task_labels(&spec.labels, id.app.as_str()),
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),
     };

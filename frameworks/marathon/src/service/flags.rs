@@ -3,7 +3,9 @@
 use model::flags::FlagType::{Duration, Number, Path, Text};
 use model::flags::{Flag, option};
 use model::shared_flags::MASTER;
-use scheduling::flags::{FAILOVER_TIMEOUT, HOSTNAME, SSL_KEYSTORE_PATH, WEBUI_URL, ZK_SESSION_TIMEOUT};
+use scheduling::flags::{
+    FAILOVER_TIMEOUT, HOSTNAME, JWT_SECRET_KEY, SSL_KEYSTORE_PATH, WEBUI_URL, ZK_SESSION_TIMEOUT,
+};
 
 /// Flags of `tepui marathon`, without those of its HTTP server and of its connection to the master.
 pub const FLAGS: &[Flag] = &[
@@ -19,6 +21,7 @@ pub const FLAGS: &[Flag] = &[
     Flag::new("zk_state", Text, Some("/marathon"), "The path that belongs to --zk_hosts."),
     ZK_SESSION_TIMEOUT,
     HOSTNAME,
+    JWT_SECRET_KEY,
     Flag::new("framework_name", Text, Some("marathon"), "Name of the framework."),
     Flag::new("mesos_role", Text, Some("*"), "Role whose resources the apps get."),
     option(

@@ -34,7 +34,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 pub async fn start(config: Config) -> Result<SchedulerProcess, SchedulerError> {
     let clock = Clock::start();
     let service = MarathonService { config: config.clone(), clock };
-    let router = |leadership| Arc::new(Api::new(&config, clock, leadership)).router();
+    let router =
+        |leadership, permissions| Arc::new(Api::new(&config, clock, leadership, permissions)).router();
     SchedulerProcess::start(&config.service, service, router).await
 }
 

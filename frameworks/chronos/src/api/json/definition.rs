@@ -63,6 +63,9 @@ impl View {
         if let (Value::Object(shown), Value::Object(task)) = (&mut shown, self.task_json(&spec.task)) {
             shown.extend(task);
         }
+        if !spec.group.is_empty() {
+            shown["group"] = spec.group.as_str().into();
+        }
         let periods = [
             ("epsilon", spec.epsilon, &spec.about.epsilon),
             ("lostAfter", spec.lost_after, &spec.about.lost_after),

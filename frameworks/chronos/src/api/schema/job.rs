@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::Milli;
 use scheduling::json::{Field, shortened};
+use security::access::Path;
 
 use super::{Defaults, container};
 use crate::logic::spec::{About, Constraint, Fetch, Spec, TaskSpec, Trigger};
@@ -12,6 +13,8 @@ use crate::logic::{CronLine, Definition, GivenCounters, Interval, JobName, Perio
 
 /// Chronos' default number of retries.
 const DEFAULT_RETRIES: u32 = 2;
+/// Longest path of a group in bytes. With the job's name it must still be a valid path.
+const MAX_GROUP: usize = 512;
 /// Limit for all durations: a thousand years. Longer ones couldn't be shown in a form that can be parsed again.
 const MAX_DURATION: Duration = Duration::from_secs(1000 * 365 * 86_400);
 
@@ -36,6 +39,7 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
         concurrent: flag("concurrent"),
         high_priority: flag("highPriority"),
         soft_error: flag("softError"),
+        group: group(job),
         task: task(job, defaults),
         about: About {
             owner: text("owner").trim().to_owned(),
@@ -75,6 +79,19 @@ fn name(job: &Field<'_>) -> Option<JobName> {
             None
         }
     }
+}
+
+/// The group as a path without a slash at its end.
+fn group(job: &Field<'_>) -> String {
+    let field = job.get("group");
+    match Path::parse(field.loose_text().unwrap_or_default().trim()) {
+        Ok(path) if path.as_str().len() <= MAX_GROUP => {
+            return path.as_str().trim_end_matches('/').to_owned();
+        }
+        Ok(_) => field.refuse(&format!("a group has at most {MAX_GROUP} bytes")),
+        Err(why) => field.refuse(&why),
+    }
+    String::new()
 }
 
 /// A schedule or parents. Chronos shows a dependent job with an empty list or string for the other one.

@@ -23,6 +23,7 @@ pub static JOB: ObjectNames = ObjectNames {
         "executor",
         "executorFlags",
         "fetch",
+        "group",
         "highPriority",
         "lastError",
         "lastSuccess",

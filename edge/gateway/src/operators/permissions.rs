@@ -1,0 +1,75 @@
+//! Permissions at the gateway. Masters and schedulers check the requests for them; the gateway checks all others.
+
+use http::{Method, StatusCode};
+use sdk::grants::UnknownGrants;
+use security::access::Action::{ManageServers, UseService, ViewServers};
+use security::access::{Check, Denied, Object, Policy};
+use serving::ErrorResponse;
+
+use super::routes::{Route, ServerName};
+use super::services::Service;
+use super::{Exchange, Operators, sign_in};
+
+impl Route<'_> {
+    /// The permission that a request needs.
+    pub(super) fn check(&self, method: &Method) -> Check {
+        match self {
+            // DC/OS: these need no login.
+            Route::ConsoleFile | Route::SignInPage | Route::SingleSignOn | Route::Login | Route::SignOut => {
+                Check::Open
+            }
+            Route::Providers | Route::Version | Route::UiConfig | Route::Authorities | Route::Health => {
+                Check::Open
+            }
+            Route::Home | Route::Metadata | Route::BuildInfo => Check::Login,
+            Route::AddSlash | Route::Unavailable(_) | Route::Unknown => Check::Login,
+            Route::Metrics | Route::Prometheus => Check::Gate(&[ViewServers]),
+            Route::Console => Check::PassedOn,
+            Route::Service(_) => Check::Objects(&[UseService]),
+            Route::Server(route) => match route.server {
+                ServerName::Master | ServerName::Marathon | ServerName::Chronos => Check::PassedOn,
+                ServerName::Dns | ServerName::Ensemble if method.is_safe() => Check::Gate(&[ViewServers]),
+                ServerName::Dns | ServerName::Ensemble => Check::Gate(&[ManageServers]),
+            },
+        }
+    }
+}
+
+impl Operators {
+    /// Checks what a route requires before its handler runs.
+    pub(super) fn admit(
+        &self,
+        policy: Result<Policy, UnknownGrants>,
+        check: Check,
+        exchange: &Exchange<'_>,
+    ) -> Result<(), ErrorResponse> {
+        let policy = match policy {
+            // Metrics and the state of the ensemble are needed most when no master runs.
+            Err(UnknownGrants::NoAnswer(_)) if check == Check::Gate(&[ViewServers]) => return Ok(()),
+            other => self.or_open(other)?,
+        };
+        policy.admit(&exchange.user.subject, check, None).map_err(|denied| refusal(denied, exchange))
+    }
+
+    /// Checks the permission for each app behind a service.
+    pub(super) fn admit_to(&self, service: &Service, exchange: &Exchange<'_>) -> Result<(), ErrorResponse> {
+        let (policy, subject) = (self.or_open(self.grants.current())?, &exchange.user.subject);
+        let mut paths = service.paths.iter().cloned();
+        let allowed = paths.try_for_each(|path| policy.require(subject, UseService, &Object::at(path)));
+        allowed.map_err(|denied| refusal(denied, exchange))
+    }
+
+    /// A gateway that requires no login works before it has reached a master for the first time.
+    fn or_open(&self, policy: Result<Policy, UnknownGrants>) -> Result<Policy, ErrorResponse> {
+        match policy {
+            Err(UnknownGrants::NoAnswer(_)) if !self.logins.is_required => Ok(Policy::default()),
+            other => {
+                other.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()))
+            }
+        }
+    }
+}
+
+fn refusal(denied: Denied, exchange: &Exchange<'_>) -> ErrorResponse {
+    if denied.needs_login { sign_in::unauthorized(exchange.is_browser, exchange.uri) } else { denied.into() }
+}

@@ -1,0 +1,86 @@
+//! The two steps of a sign-in in a browser, for the console and the gateway: to the provider, and back.
+//!
+//! Between them a cookie has the verifier and the page that the person wants to see.
+
+use http::header::{COOKIE, HOST};
+use http::{HeaderMap, HeaderValue, Uri};
+use wire::query::{Query, decode, encode};
+
+use crate::client::{SignInClient, read};
+use crate::identity::Derived;
+use crate::messages::{Authorization, Proof, START_PATH, SignedIn, StartRequest, TOKEN_PATH};
+
+/// The page that starts a sign-in, and to which the provider sends the browser back.
+pub const SIGN_IN_PATH: &str = "/ui/sign-in/oidc";
+const COOKIE_NAME: &str = "tepui-sign-in";
+/// Seconds that a person has at the provider.
+const COOKIE_LIFETIME: u32 = 900;
+
+/// A browser's request for [`SIGN_IN_PATH`].
+pub struct BrowserSignIn<'a> {
+    pub client: SignInClient,
+    pub uri: &'a Uri,
+    pub headers: &'a HeaderMap,
+    /// Whether the server's port uses TLS.
+    pub is_encrypted: bool,
+}
+
+/// Where the browser goes next.
+pub enum Redirect {
+    /// To the provider, with a `Set-Cookie`.
+    Provider { url: String, cookie: HeaderValue },
+    /// To the page that the person wants to see. The caller must check that it is one of its own.
+    Back { next: String, signed_in: SignedIn },
+}
+
+impl BrowserSignIn<'_> {
+    /// Takes the next step. The error is a message for the person.
+    pub async fn step(&self) -> Result<Redirect, String> {
+        let query = Query::parse(self.uri.query().unwrap_or_default());
+        let Some(state) = query.get("state") else {
+            return self.start(query.get("next").unwrap_or_default()).await;
+        };
+        let (verifier, next) = self
+            .started(state)
+            .ok_or("This sign-in wasn't started in this browser, or it took too long; try again")?;
+        let Some(code) = query.get("code") else {
+            let why = query.get("error_description").or(query.get("error")).unwrap_or("it names no reason");
+            return Err(format!("The provider has refused the sign-in: {why}"));
+        };
+        let proof = Proof::Code { code: code.to_owned(), verifier, redirect_uri: self.redirect_uri() };
+        Ok(Redirect::Back { next, signed_in: read(&self.client.post(TOKEN_PATH, &proof).await?)? })
+    }
+
+    async fn start(&self, next: &str) -> Result<Redirect, String> {
+        let request = StartRequest { redirect_uri: self.redirect_uri() };
+        let Authorization { url, verifier } = read(&self.client.post(START_PATH, &request).await?)?;
+        let secure = if self.is_encrypted { "; Secure" } else { "" };
+        let cookie = format!(
+            "{COOKIE_NAME}={verifier}.{}; Path={SIGN_IN_PATH}; Max-Age={COOKIE_LIFETIME}; HttpOnly; SameSite=Lax{secure}",
+            encode(next)
+        );
+        let mut cookie = HeaderValue::try_from(cookie).map_err(|_| "The master's answer can't be read")?;
+        cookie.set_sensitive(true);
+        Ok(Redirect::Provider { url, cookie })
+    }
+
+    /// The verifier and the next page, if this browser has started the sign-in with this state.
+    fn started(&self, state: &str) -> Option<(String, String)> {
+        let cookies = self.headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
+        cookies.flat_map(|value| value.split(';')).find_map(|cookie| {
+            let (verifier, next) =
+                cookie.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('=')?.split_once('.')?;
+            (Derived::new(verifier).state == state).then_some((verifier.to_owned(), decode(next, false)?))
+        })
+    }
+
+    /// This page as the browser names it. Forged headers do no harm: the provider accepts registered addresses only.
+    fn redirect_uri(&self) -> String {
+        let header = |name: &str| Some(self.headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
+        // HTTP/2 has the host in the address.
+        let own = header(HOST.as_str()).or(self.uri.authority().map(|host| host.as_str()));
+        let host = header("x-forwarded-host").or(own).unwrap_or_default();
+        let is_encrypted = self.is_encrypted || header("x-forwarded-proto") == Some("https");
+        format!("http{}://{host}{SIGN_IN_PATH}", if is_encrypted { "s" } else { "" })
+    }
+}

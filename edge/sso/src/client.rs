@@ -1,0 +1,87 @@
+//! Client for a master's calls for single sign-on. Errors are messages for the person who signs in.
+
+use std::time::Duration;
+
+use coordination::HostPort;
+use http::StatusCode;
+use model::error_chain;
+use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::messages::{
+    DEVICE_PATH, DeviceCode, PROVIDER_PATH, Pending, Proof, ProviderName, SignedIn, TOKEN_PATH,
+};
+
+/// How long a sign-in page waits for the name of the provider.
+const NAME_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Signs people in through a master.
+#[derive(Clone, Debug)]
+pub struct SignInClient {
+    client: HttpClient,
+    master: HostPort,
+}
+
+/// The state of a sign-in with a device code.
+pub enum DevicePoll {
+    /// The person hasn't confirmed it yet.
+    Pending {
+        /// Whether the provider wants fewer polls.
+        slow_down: bool,
+    },
+    Done(SignedIn),
+}
+
+impl SignInClient {
+    /// A client for this master. The login of `client` isn't sent.
+    pub fn new(client: &HttpClient, master: HostPort) -> SignInClient {
+        SignInClient { client: client.without_login(), master }
+    }
+
+    /// The host name of the provider; none if the master has none, or doesn't answer.
+    pub async fn provider(&self) -> Option<String> {
+        let request = HttpRequest { timeout: NAME_TIMEOUT, ..HttpRequest::get(PROVIDER_PATH) };
+        let answer = self.client.send_request(&self.master, &request).await.ok()?;
+        read(&answer).ok().map(|name: ProviderName| name.provider)
+    }
+
+    /// Starts a sign-in for a command.
+    pub async fn device_code(&self) -> Result<DeviceCode, String> {
+        read(&self.post(DEVICE_PATH, &()).await?)
+    }
+
+    pub async fn poll(&self, code: &DeviceCode) -> Result<DevicePoll, String> {
+        let answer = self.post(TOKEN_PATH, &Proof::Device { device_code: code.device_code.clone() }).await?;
+        match answer.status {
+            StatusCode::ACCEPTED => {
+                read(&answer).map(|Pending { slow_down }| DevicePoll::Pending { slow_down })
+            }
+            _ => read(&answer).map(DevicePoll::Done),
+        }
+    }
+
+    pub(crate) async fn post(
+        &self,
+        path: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<HttpResponse, String> {
+        let body = serde_json::to_vec(body).expect("the bodies have only texts");
+        let request = HttpRequest::post(path, wire::media::JSON, body.into());
+        let answer = self.client.send_request(&self.master, &request).await;
+        answer.map_err(|why| format!("The master doesn't answer: {}", error_chain(&why)))
+    }
+}
+
+pub(crate) fn read<T: DeserializeOwned>(answer: &HttpResponse) -> Result<T, String> {
+    let master = &answer.from;
+    match answer.status {
+        status if status.is_success() => serde_json::from_slice(&answer.body)
+            .map_err(|_| format!("The answer of the master at {master} can't be read")),
+        // The console has all other paths below /ui.
+        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED | StatusCode::UNAUTHORIZED => {
+            Err(format!("The master at {master} has no single sign-on; start it with --oidc_issuer"))
+        }
+        _ => Err(answer.message()),
+    }
+}

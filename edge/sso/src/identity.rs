@@ -1,0 +1,215 @@
+//! Checks an ID token, finds the person in its claims, and decides whether that person may sign in. No I/O.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::digest::{SHA256, digest};
+use serde_json::{Map, Value};
+
+/// Tolerance in seconds for clocks that differ.
+const LEEWAY: f64 = 60.0;
+/// Longest name of a person in bytes.
+const MAX_NAME_LENGTH: usize = 256;
+
+pub(crate) type Claims = Map<String, Value>;
+
+/// The values that a sign-in in a browser derives from its secret verifier.
+pub(crate) struct Derived {
+    /// RFC 7636: only the owner of the verifier can redeem the code.
+    pub challenge: String,
+    /// Binds the provider's redirect to the browser that has started the sign-in.
+    pub state: String,
+    /// Binds the ID token to it.
+    pub nonce: String,
+}
+
+impl Derived {
+    pub(crate) fn new(verifier: &str) -> Derived {
+        let hash =
+            |prefix: &str| URL_SAFE_NO_PAD.encode(digest(&SHA256, format!("{prefix}{verifier}").as_bytes()));
+        Derived { challenge: hash(""), state: hash("state "), nonce: hash("nonce ") }
+    }
+}
+
+/// The claims that an ID token must have.
+pub(crate) struct ExpectedClaims<'a> {
+    pub issuer: &'a str,
+    pub client_id: &'a str,
+    /// None in the device flow.
+    pub nonce: Option<&'a str>,
+    /// Seconds since 1970.
+    pub now: f64,
+}
+
+impl ExpectedClaims<'_> {
+    /// Checks an ID token, and returns its claims. The token must come straight from the provider's token endpoint: then
+    /// TLS takes the place of its signature (OpenID Connect Core 3.1.3.7).
+    pub(crate) fn check(&self, token: &str) -> Result<Claims, &'static str> {
+        let decoded = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
+        let claims: Claims =
+            decoded.and_then(|json| serde_json::from_slice(&json).ok()).ok_or("it is no unencrypted JWT")?;
+        let text = |name: &str| claims.get(name).and_then(Value::as_str);
+        if text("iss") != Some(self.issuer) {
+            return Err("it is of another issuer");
+        }
+        let is_for_cluster = texts(claims.get("aud")).iter().any(|audience| audience == self.client_id);
+        if !is_for_cluster || text("azp").is_some_and(|party| party != self.client_id) {
+            return Err("it is for another client");
+        }
+        if self.nonce.is_some_and(|nonce| text("nonce") != Some(nonce)) {
+            return Err("it belongs to another sign-in");
+        }
+        if claims.get("exp").and_then(Value::as_f64).is_none_or(|end| end + LEEWAY < self.now) {
+            return Err("it has expired; compare the clocks of master and provider");
+        }
+        text("sub").ok_or("it has no subject")?;
+        Ok(claims)
+    }
+}
+
+/// The texts of a claim that is a list or a single text.
+fn texts(claim: Option<&Value>) -> Vec<String> {
+    match claim {
+        Some(Value::String(one)) => vec![one.clone()],
+        Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Names of the claims that describe a person.
+#[derive(Clone, Debug)]
+pub(crate) struct ClaimNames {
+    pub name: String,
+    pub groups: String,
+}
+
+/// A person whom the provider has identified.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Person {
+    pub name: String,
+    pub groups: Vec<String>,
+}
+
+impl ClaimNames {
+    pub(crate) fn are_in(&self, claims: &Claims) -> bool {
+        claims.contains_key(&self.name) && claims.contains_key(&self.groups)
+    }
+
+    /// The person of these claims; the error is a message for that person.
+    pub(crate) fn person(&self, claims: &Claims) -> Result<Person, String> {
+        let Some(name) = claims.get(&self.name).and_then(Value::as_str) else {
+            let known: Vec<&str> = claims.keys().map(String::as_str).collect();
+            return Err(format!(
+                "The provider sends no claim '{}', only {}; see --oidc_name_claim and --oidc_scopes of the master",
+                self.name,
+                known.join(", ")
+            ));
+        };
+        let is_plain =
+            !name.contains(|letter: char| letter.is_control() || letter.is_whitespace() || letter == ':');
+        if name.is_empty() || name.len() > MAX_NAME_LENGTH || !is_plain {
+            return Err(format!(
+                "The claim '{}' is no principal: it must have 1 to {MAX_NAME_LENGTH} bytes without spaces and colons",
+                self.name
+            ));
+        }
+        let is_email = self.name == "email";
+        // Some providers send the value as a text.
+        let is_false = |value: &Value| *value == false || *value == "false";
+        if is_email && claims.get("email_verified").is_some_and(is_false) {
+            return Err(format!("The provider hasn't verified the address {name}; confirm it there first"));
+        }
+        // Otherwise a person could have the name of a login, such as that of Marathon.
+        if is_email && !name.contains('@') {
+            return Err(format!("The provider's claim 'email' is no address: {name}"));
+        }
+        let name = if is_email { name.to_ascii_lowercase() } else { name.to_owned() };
+        // Keycloak names groups by their paths.
+        let groups = texts(claims.get(&self.groups));
+        let groups = groups.iter().map(|group| group.trim_start_matches('/').to_owned()).collect();
+        Ok(Person { name, groups })
+    }
+}
+
+/// The people who may sign in: `--oidc_allow`.
+#[derive(Clone, Debug)]
+pub(crate) struct Admission(Vec<String>);
+
+impl Admission {
+    pub(crate) fn new(list: &str) -> Admission {
+        Admission(list.split([',', '\n']).map(|entry| entry.trim().to_owned()).collect())
+    }
+
+    pub(crate) fn admits(&self, person: &Person) -> bool {
+        let domain = person.name.rfind('@').map(|at| &person.name[at..]);
+        self.0.iter().any(|entry| match entry.strip_prefix("group:") {
+            Some(group) => person.groups.iter().any(|own| own == group.trim().trim_start_matches('/')),
+            None if entry.starts_with('@') => domain.is_some_and(|domain| domain.eq_ignore_ascii_case(entry)),
+            None if entry.contains('@') => entry.eq_ignore_ascii_case(&person.name),
+            None => entry == "*" || *entry == person.name,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_challenge_is_that_of_the_rfc() {
+        // Example from RFC 7636, appendix B.
+        let derived = Derived::new("dBjftJeZ4CVP-mB92K27uhbUJU1p1r_wW1gFWFOEjXk");
+        assert_eq!(derived.challenge, "E9Melhoa2OwvFrEMTJguCHaoeK1t8URWbuGJSstw-cM");
+    }
+
+    #[test]
+    fn tokens_of_other_issuers_clients_and_sign_ins_are_refused() {
+        let check = |name: &str, value: Value| {
+            let mut claims = json!({"iss": "i", "aud": "c", "nonce": "n", "exp": 1000, "sub": "s"});
+            claims[name] = value;
+            let token = format!("e30.{}.x", URL_SAFE_NO_PAD.encode(claims.to_string()));
+            ExpectedClaims { issuer: "i", client_id: "c", nonce: Some("n"), now: 1000.0 }
+                .check(&token)
+                .is_ok()
+        };
+        assert!(check("aud", json!(["other", "c"])) && check("azp", json!("c")) && check("exp", json!(950)));
+        for name in ["iss", "aud", "azp", "nonce", "exp"] {
+            assert!(!check(name, json!("other")), "{name}");
+        }
+        for name in ["iss", "aud", "nonce", "exp", "sub"] {
+            assert!(!check(name, Value::Null), "{name}");
+        }
+        assert!(!check("exp", json!(900)));
+    }
+
+    #[test]
+    fn only_verified_addresses_become_principals() {
+        let names = ClaimNames { name: "email".to_owned(), groups: "groups".to_owned() };
+        let person = |claims: Value| names.person(claims.as_object().unwrap());
+        let anna = person(json!({"email": "Anna@Shop.example", "groups": ["/ops", 1, "dev"]})).unwrap();
+        assert_eq!((anna.name.as_str(), anna.groups.join(" ").as_str()), ("anna@shop.example", "ops dev"));
+        for refused in [
+            json!({"email": "anna@shop.example", "email_verified": false}),
+            json!({"email": "anna@shop.example", "email_verified": "false"}),
+            json!({"email": "marathon"}),
+            json!({"email": "team:a@b"}),
+            json!({"email": "a\n@b"}),
+        ] {
+            assert!(person(refused.clone()).is_err(), "{refused}");
+        }
+        assert!(person(json!({"sub": "1"})).unwrap_err().contains("no claim 'email', only sub;"));
+    }
+
+    #[test]
+    fn people_are_admitted_by_name_domain_or_group() {
+        let anna = Person { name: "anna@shop.example".to_owned(), groups: vec!["Site Ops".to_owned()] };
+        for list in ["*", "bob, Anna@shop.example", "@SHOP.example", "group:Site Ops", "x\r\ngroup:/Site Ops"]
+        {
+            assert!(Admission::new(list).admits(&anna), "{list}");
+        }
+        for list in ["", ",", "anna", "@example", "@hop.example", "group:Site", "Site Ops", "group:"] {
+            assert!(!Admission::new(list).admits(&anna), "{list}");
+        }
+    }
+}

@@ -1,0 +1,25 @@
+//! Single sign-on by OpenID Connect.
+//!
+//! ```text
+//!   console, gateway, tepui login ──client──▶ master (routes) ──provider──▶ identity provider
+//! ```
+//!
+//! Only masters know the provider. They exchange its proof of a person's identity for a token of the cluster, which every
+//! server with `--jwt_secret_key` accepts. Browsers use the authorization code flow with PKCE, commands the device flow.
+//! Masters keep nothing between the steps, so each step may reach another master.
+
+#![forbid(unsafe_code)]
+
+mod browser;
+mod client;
+mod identity;
+mod messages;
+mod provider;
+mod routes;
+mod settings;
+
+pub use browser::{BrowserSignIn, Redirect, SIGN_IN_PATH};
+pub use client::{DevicePoll, SignInClient};
+pub use messages::{DeviceCode, SignedIn};
+pub use routes::routes;
+pub use settings::{FLAGS, Settings};

@@ -1,0 +1,196 @@
+//! The master's calls for single sign-on. They need no login.
+
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use axum::extract::{DefaultBodyLimit, State};
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use bytes::Bytes;
+use http::StatusCode;
+use http::header::CACHE_CONTROL;
+use model::error_chain;
+use model::flags::BadFlag;
+use security::access::TokenScope;
+use security::jwt::Key;
+use serde::de::DeserializeOwned;
+use serving::responses::bad_request;
+use serving::server::ConnectionHandle;
+use serving::{ErrorResponse, Json, Pages};
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::identity::{Derived, ExpectedClaims, Person};
+use crate::messages::{
+    Authorization, DEVICE_PATH, DeviceCode, PROVIDER_PATH, Pending, Proof, ProviderName, START_PATH,
+    SignedIn, StartRequest, TOKEN_PATH,
+};
+use crate::provider::{Provider, ProviderError, Refusal, Tokens};
+use crate::settings::{Settings, protected_url};
+
+/// Most calls at a time that wait for the provider.
+const MAX_CALLS: usize = 32;
+/// Largest body of a call in bytes.
+const MAX_BODY: usize = 16 << 10;
+/// Longest token in bytes. The gateway's cookie contains it, and browsers keep cookies of 4 KB at most.
+const MAX_TOKEN_LENGTH: usize = 2000;
+
+/// State that all calls share.
+struct SignOn {
+    settings: Settings,
+    provider: Provider,
+    calls: Semaphore,
+}
+
+/// The calls, to be merged with the pages of the console. Fails if a file of the settings can't be used.
+pub fn routes(settings: Settings) -> Result<Pages, BadFlag> {
+    let provider = Provider::new(settings.clone())?;
+    let state = Arc::new(SignOn { settings, provider, calls: Semaphore::new(MAX_CALLS) });
+    Ok(axum::Router::new()
+        .route(PROVIDER_PATH, get(provider_name))
+        .route(START_PATH, post(start))
+        .route(DEVICE_PATH, post(device_code))
+        .route(TOKEN_PATH, post(token))
+        .layer(DefaultBodyLimit::max(MAX_BODY))
+        .with_state(state))
+}
+
+async fn provider_name(State(sign_on): State<Arc<SignOn>>) -> Json<ProviderName> {
+    let url = protected_url(&sign_on.settings.issuer).ok();
+    Json(ProviderName {
+        provider: url.as_ref().and_then(|url| url.host_str()).unwrap_or_default().to_owned(),
+    })
+}
+
+async fn start(
+    State(sign_on): State<Arc<SignOn>>,
+    body: Bytes,
+) -> Result<Json<Authorization>, ErrorResponse> {
+    let (request, _call): (StartRequest, _) = (read(&body)?, sign_on.begin_call()?);
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|why| internal_error(&why.to_string()))?;
+    let verifier = URL_SAFE_NO_PAD.encode(random);
+    let page = sign_on.provider.sign_in_page(&request.redirect_uri, &Derived::new(&verifier)).await;
+    Ok(Json(Authorization { url: page.map_err(|why| sign_on.explain(why))?.into(), verifier }))
+}
+
+async fn device_code(State(sign_on): State<Arc<SignOn>>) -> Result<Json<DeviceCode>, ErrorResponse> {
+    let _call = sign_on.begin_call()?;
+    sign_on.provider.device_code().await.map(Json).map_err(|why| sign_on.explain(why))
+}
+
+async fn token(
+    State(sign_on): State<Arc<SignOn>>,
+    client: ConnectionHandle,
+    body: Bytes,
+) -> Result<Response, ErrorResponse> {
+    let (proof, _call) = (read(&body)?, sign_on.begin_call()?);
+    let tokens = match sign_on.provider.redeem(&proof).await {
+        Err(ProviderError::Refused(Refusal { error, .. }))
+            if error == "authorization_pending" || error == "slow_down" =>
+        {
+            return Ok(
+                (StatusCode::ACCEPTED, Json(Pending { slow_down: error == "slow_down" })).into_response()
+            );
+        }
+        other => other.map_err(|why| sign_on.explain(why))?,
+    };
+    let person = sign_on.identify(&proof, &tokens).await?;
+    let from = client.peer().ip();
+    if !sign_on.settings.admission.admits(&person) {
+        tracing::warn!(name = person.name, groups = ?person.groups, %from, "refused a sign-in: see --oidc_allow");
+        let why = format!("{} may not sign in to this cluster; see --oidc_allow of the master", person.name);
+        return Err(forbidden(&why));
+    }
+    tracing::info!(name = person.name, groups = ?person.groups, %from, "signed in");
+    Ok(([(CACHE_CONTROL, "no-store")], Json(sign_on.issue(person)?)).into_response())
+}
+
+impl SignOn {
+    fn begin_call(&self) -> Result<SemaphorePermit<'_>, ErrorResponse> {
+        let why = "Too many people are signing in at the moment; try again";
+        self.calls.try_acquire().map_err(|_| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why))
+    }
+
+    /// The person for whom the provider has issued these tokens.
+    async fn identify(&self, proof: &Proof, tokens: &Tokens) -> Result<Person, ErrorResponse> {
+        let description = self.provider.description().await.map_err(|why| self.explain(why))?;
+        let nonce = match proof {
+            Proof::Code { verifier, .. } => Some(Derived::new(verifier).nonce),
+            Proof::Device { .. } => None,
+        };
+        let (issuer, client_id) = (&description.issuer, &self.settings.client_id);
+        let expected =
+            ExpectedClaims { issuer, client_id, nonce: nonce.as_deref(), now: now().as_secs_f64() };
+        let checked = expected.check(&tokens.id_token);
+        let mut claims =
+            checked.map_err(|why| forbidden(&format!("The provider's ID token is refused: {why}")))?;
+        if !self.settings.claims.are_in(&claims) {
+            match self.provider.user_info(tokens).await {
+                Ok(more) if more.get("sub") == claims.get("sub") => {
+                    claims = more.into_iter().chain(claims).collect();
+                }
+                Err(why) if !claims.contains_key(&self.settings.claims.name) => return Err(self.explain(why)),
+                // The person signs in without groups.
+                Err(why) => tracing::warn!(?why, "the provider doesn't send the groups of a person"),
+                Ok(_) => {}
+            }
+        }
+        self.settings.claims.person(&claims).map_err(|why| forbidden(&why))
+    }
+
+    /// Makes a token of the cluster. The key's file is read each time, as it may be replaced.
+    fn issue(&self, person: Person) -> Result<SignedIn, ErrorResponse> {
+        let key = Key::read("jwt_secret_key", &self.settings.key)
+            .map_err(|why| internal_error(&error_chain(&why)))?;
+        let (Person { name, groups }, lifetime) = (person, self.settings.lifetime);
+        let end = now().saturating_add(lifetime).as_secs();
+        let token = key.issue(&name, &TokenScope { groups: groups.clone(), limits: None }, end);
+        if token.len() > MAX_TOKEN_LENGTH {
+            return Err(forbidden(&format!(
+                "{name} has {} groups, which don't fit into a token; let the provider send only those for this cluster",
+                groups.len()
+            )));
+        }
+        Ok(SignedIn { token, name, groups, expires_in: lifetime.as_secs() })
+    }
+
+    /// The response for a failed request to the provider.
+    fn explain(&self, error: ProviderError) -> ErrorResponse {
+        let why = match error {
+            ProviderError::Refused(refusal) if refusal.error == "invalid_client" => {
+                "it doesn't accept this cluster; see --oidc_client_id and --oidc_client_secret_file"
+                    .to_owned()
+            }
+            ProviderError::Refused(Refusal { error, error_description }) => {
+                let why = error_description.unwrap_or(error);
+                return forbidden(&format!("The provider has refused the sign-in: {why}"));
+            }
+            ProviderError::Failed(why) => why,
+        };
+        let issuer = &self.settings.issuer;
+        tracing::warn!(issuer, why, "single sign-on has failed");
+        ErrorResponse::new(
+            StatusCode::BAD_GATEWAY,
+            &format!("Single sign-on with {issuer} has failed: {why}"),
+        )
+    }
+}
+
+fn read<T: DeserializeOwned>(body: &[u8]) -> Result<T, ErrorResponse> {
+    serde_json::from_slice(body).map_err(|_| bad_request("The body is not that of a sign-in"))
+}
+
+fn forbidden(why: &str) -> ErrorResponse {
+    ErrorResponse::new(StatusCode::FORBIDDEN, why)
+}
+
+fn internal_error(why: &str) -> ErrorResponse {
+    ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, why)
+}
+
+/// Time since 1970.
+fn now() -> std::time::Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}

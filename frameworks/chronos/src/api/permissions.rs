@@ -1,0 +1,85 @@
+//! Permissions: the check of each route, the jobs that a client may see, and the checks of changes.
+
+use std::sync::Arc;
+
+use http::Method;
+use scheduling::{NotAllowed, filtered};
+use security::access::Action::{EditApp, ViewApp, ViewCluster, ViewServers};
+use security::access::{Check, Object, Path, Rights};
+
+use super::Refusal;
+use super::routes::Route;
+use super::server::ApiRequest;
+use crate::logic::spec::Spec;
+use crate::logic::{JobName, Request, RequestError, View};
+
+impl Route {
+    /// The permission that a request needs.
+    pub(super) fn check(&self, method: &Method) -> Check {
+        const VIEW: Check = Check::Objects(&[ViewApp]);
+        const EDIT: Check = Check::Objects(&[EditApp]);
+        let [read, change] = match self {
+            Route::Ping => [Check::Open; 2],
+            Route::Start => [Check::Login; 2],
+            Route::Metrics | Route::Prometheus => [Check::Gate(&[ViewServers]); 2],
+            Route::Leader | Route::Info => [Check::Gate(&[ViewCluster]); 2],
+            Route::Jobs | Route::Summary | Route::Overview | Route::Search => [Check::Filter(&[ViewApp]); 2],
+            Route::GraphDot | Route::GraphCsv | Route::Stats(_) => [Check::Filter(&[ViewApp]); 2],
+            Route::Create | Route::Job(_) | Route::Success(_) | Route::KillTasks(_) => [VIEW, EDIT],
+            Route::Stat(_) | Route::History(_) | Route::Progress | Route::TaskStatus => [VIEW, EDIT],
+        };
+        if method == Method::GET || method == Method::HEAD { read } else { change }
+    }
+}
+
+fn object(name: &JobName, spec: &Spec) -> Object {
+    Object::at(Path::of(&spec.path(name)))
+}
+
+impl ApiRequest {
+    fn require_edit(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
+        self.rights.require(EditApp, &object(name, spec)).map_err(|denied| NotAllowed::from(denied).into())
+    }
+
+    /// Checks the permission for each job that a request changes. Jobs that the client may not see don't exist for it.
+    pub(super) fn check_request(&self, request: &Request) -> Result<(), Refusal> {
+        if self.rights.may_all(&[EditApp]) {
+            return Ok(());
+        }
+        let (whole, view) = (self.leader.view(), self.view());
+        let find = |name: &JobName| view.jobs.get(name).ok_or_else(|| RequestError::NoSuchJob(name.clone()));
+        match request {
+            Request::Put(name, definition) => {
+                self.require_edit(name, &definition.spec)?;
+                let known = view.jobs.get(name);
+                match known {
+                    Some(job) => self.require_edit(name, &job.spec)?,
+                    None if whole.jobs.contains(name) => {
+                        let why =
+                            format!("the name {name} is taken by a job of another group; choose another one");
+                        return Err(Refusal::new(403, why));
+                    }
+                    None => {}
+                }
+                let is_new =
+                    |parent: &&JobName| known.is_none_or(|job| job.spec.parents().all(|old| old != *parent));
+                Ok(definition.spec.parents().filter(is_new).try_for_each(|parent| find(parent).map(drop))?)
+            }
+            Request::Delete(name)
+            | Request::Run(name, _)
+            | Request::MarkSuccess(name)
+            | Request::KillTasks(name) => self.require_edit(name, &find(name)?.spec),
+        }
+    }
+}
+
+/// The part of the state that a client may see.
+pub(super) fn visible(whole: Arc<View>, rights: &Rights) -> Arc<View> {
+    if rights.may_all(&[ViewApp]) {
+        return whole;
+    }
+    let mut view = View::clone(&whole);
+    view.jobs = filtered(&whole.jobs, |name, job| rights.may(ViewApp, &object(name, &job.spec)));
+    view.waiting = filtered(&whole.waiting, |name, _| view.jobs.contains(name));
+    Arc::new(view)
+}

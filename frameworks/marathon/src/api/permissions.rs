@@ -1,0 +1,142 @@
+//! Permissions: the check of each route, the part of the state that a client may see, and the checks of changes.
+
+use std::sync::Arc;
+
+use http::Method;
+use scheduling::filtered;
+use security::access::Action::{EditApp, ManageServers, ViewApp, ViewCluster, ViewServers};
+use security::access::{Action, Check, Object, Path, Rights};
+
+use super::Refusal;
+use super::routes::Route;
+use super::server::ApiRequest;
+use crate::logic::{AppChange, Change, Goal, PathId, Request, Target, View};
+
+impl Route {
+    /// The permission that a request needs.
+    pub(super) fn check(&self, method: &Method) -> Check {
+        const VIEW: Check = Check::Objects(&[ViewApp]);
+        const EDIT: Check = Check::Objects(&[EditApp]);
+        const LIST: Check = Check::Filter(&[ViewApp]);
+        const CLUSTER: Check = Check::Gate(&[ViewCluster]);
+        const SERVERS: Check = Check::Gate(&[ViewServers]);
+        const MANAGE: Check = Check::Gate(&[ManageServers]);
+        let [read, change] = match self {
+            Route::Ping => [Check::Open; 2],
+            Route::Start => [Check::Login; 2],
+            Route::Metrics | Route::Prometheus => [SERVERS; 2],
+            Route::Info | Route::Plugins => [CLUSTER; 2],
+            Route::Leader => [CLUSTER, MANAGE],
+            Route::Logging => [SERVERS, MANAGE],
+            Route::Events | Route::Overview | Route::Addresses | Route::Queue => [LIST; 2],
+            Route::Apps | Route::AppsBelow(_) | Route::Pods | Route::PodStatuses => [LIST, EDIT],
+            Route::Group(_) | Route::GroupApps(_) | Route::GroupVersions(_) | Route::GroupVersion(..) => {
+                [LIST, EDIT]
+            }
+            Route::Tasks | Route::TasksBelow(_) | Route::KillTasks => [LIST, EDIT],
+            Route::Deployments | Route::Deployment(_) => [LIST, EDIT],
+            Route::App(_) | Route::AppVersions(_) | Route::AppVersion(..) | Route::Restart(_) => [VIEW, EDIT],
+            Route::AppTasks(_) | Route::AppTask(..) | Route::Delay(_) | Route::Pod(..) => [VIEW, EDIT],
+        };
+        if method == Method::GET || method == Method::HEAD { read } else { change }
+    }
+
+    /// The app or pod that the path names.
+    fn app(&self) -> Option<&PathId> {
+        match self {
+            Route::App(id) | Route::AppVersions(id) | Route::AppVersion(id, _) | Route::Restart(id) => {
+                Some(id)
+            }
+            Route::AppTasks(id) | Route::AppTask(id, _) | Route::Delay(id) | Route::Pod(id, _) => Some(id),
+            _ => None,
+        }
+    }
+}
+
+fn object(id: &PathId) -> Object {
+    Object::at(Path::of(id.as_str()))
+}
+
+impl ApiRequest {
+    fn require(&self, action: Action, id: &PathId) -> Result<(), Refusal> {
+        self.rights.require(action, &object(id)).map_err(|denied| scheduling::NotAllowed::from(denied).into())
+    }
+
+    /// Checks the permission for the app in the request's path, whether or not it exists.
+    pub(super) fn check_path(&self, route: &Route) -> Result<(), Refusal> {
+        match (route.check(&self.method), route.app()) {
+            (Check::Objects(actions), Some(id)) => {
+                actions.iter().try_for_each(|action| self.require(*action, id))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the permission for each app that a request concerns.
+    pub(super) fn check_request(&self, request: &Request) -> Result<(), Refusal> {
+        match request {
+            Request::Change(change) => self.check_change(change),
+            Request::Kill { instances, .. } => {
+                instances.iter().try_for_each(|id| self.require(EditApp, &id.app))
+            }
+            Request::ResetDelay(id) => self.require(EditApp, id),
+            Request::Cancel(id) | Request::RollBack(id) => match self.view().deployments.get(id) {
+                Some(deployment) => deployment.apps.iter().try_for_each(|app| self.require(EditApp, app)),
+                None if self.rights.may_all(&[EditApp]) => Ok(()),
+                None => Err(crate::logic::RequestError::NoSuchDeployment(*id).into()),
+            },
+        }
+    }
+
+    /// Checks the permission for each app and group that a change makes different.
+    pub(super) fn check_change(&self, change: &Change) -> Result<(), Refusal> {
+        if self.rights.may_all(&[EditApp]) {
+            return Ok(());
+        }
+        // The change was made from the apps that the client sees.
+        change.whole_group.iter().try_for_each(|group| self.require(ViewApp, group))?;
+        let view = self.view();
+        let apps = change.apps.iter().filter(|(id, app)| !is_unchanged(&view, id, app)).map(|(id, _)| id);
+        let groups = change.groups.iter().filter(|(id, group)| {
+            group.as_ref().is_none_or(|group| view.groups.get(*id).is_none_or(|known| **known != *group))
+        });
+        let mut changed = apps.chain(groups.map(|(id, _)| id)).peekable();
+        if changed.peek().is_none() {
+            // It would still start a deployment, and replace others with `force`.
+            let mut named = change.whole_group.iter().chain(change.apps.keys()).chain(change.groups.keys());
+            return self.require(EditApp, named.next().unwrap_or(&PathId::root()));
+        }
+        changed.try_for_each(|id| self.require(EditApp, id))
+    }
+}
+
+fn is_unchanged(view: &View, id: &PathId, change: &AppChange) -> bool {
+    let is_same = |goal: &Goal, target: &Target| {
+        !target.restart && *goal.spec == target.spec && goal.count == target.count
+    };
+    view.run_spec(id).zip(change.target.as_ref()).is_some_and(|((_, goal), target)| is_same(goal, target))
+}
+
+/// The part of the state that a client may see. A deployment is visible if all of its apps are.
+pub(super) fn visible(whole: Arc<View>, rights: &Rights) -> Arc<View> {
+    if rights.may_all(&[ViewApp]) {
+        return whole;
+    }
+    let may_see = |id: &PathId| rights.may(ViewApp, &object(id));
+    let mut view = View::clone(&whole);
+    view.groups = filtered(&whole.groups, |id, _| may_see(id));
+    view.apps = filtered(&whole.apps, |id, _| may_see(id));
+    view.instances = filtered(&whole.instances, |id, _| view.apps.contains(&id.app));
+    view.deployments = filtered(&whole.deployments, |_, deployment| {
+        let planned = deployment.plan.steps.iter().flatten().map(|action| &action.app);
+        deployment.apps.iter().chain(planned).all(may_see)
+    });
+    Arc::new(view)
+}
+
+/// Whether a client may see an event about these paths. Events without a path concern the whole cluster.
+pub(super) fn may_see_event<'a>(rights: &Rights, paths: impl Iterator<Item = &'a str>) -> bool {
+    let mut paths = paths.peekable();
+    rights.may_all(&[ViewApp])
+        || paths.peek().is_some() && paths.all(|path| rights.may(ViewApp, &Object::at(Path::of(path))))
+}

@@ -1,0 +1,120 @@
+//! Permissions of API clients, by the scheduler's copy of the cluster's grants.
+//!
+//! The leader stores the copy with its records, so that the next one can decide while no master answers.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::Request;
+use coordination::{RecordChange, StoreContents};
+use http::StatusCode;
+use model::CowMap;
+use sdk::grants::{GrantsCopy, UnknownGrants};
+use security::access::{Check, Denied, Grants, PATH_LABEL, Policy, Rights, Subject};
+use serving::Caller;
+use tokio::sync::mpsc;
+
+use crate::{Outgoing, SchedulerLogic, TermEnd};
+
+/// Key of the record with the grants. Earlier versions ignore it.
+const RECORD_KEY: &str = "grants";
+
+/// Decides what clients of a scheduler may do. Clones share the same grants.
+#[derive(Clone, Debug)]
+pub struct Permissions {
+    pub(crate) grants: GrantsCopy,
+    /// Whether the API requires a login.
+    pub(crate) has_logins: bool,
+}
+
+/// Error: a request isn't allowed, or the grants are unknown.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NotAllowed {
+    pub status: StatusCode,
+    pub message: String,
+}
+
+impl From<Denied> for NotAllowed {
+    fn from(denied: Denied) -> NotAllowed {
+        // With logins, such a client would have got 401.
+        let hint = if denied.needs_login { "; start this scheduler with --http_credentials" } else { "" };
+        NotAllowed { status: StatusCode::FORBIDDEN, message: format!("{denied}{hint}") }
+    }
+}
+
+/// The client of a request, for decisions.
+pub fn subject_of(request: &Request) -> Subject {
+    request.extensions().get::<Caller>().map(Caller::subject).unwrap_or_default()
+}
+
+impl Permissions {
+    /// Checks what a route requires before its handler runs, and returns the client's rights for the rest.
+    pub async fn admit(&self, subject: Subject, check: Check) -> Result<Rights, NotAllowed> {
+        if check.before_handler().is_empty() {
+            return Ok(self.current_rights(subject));
+        }
+        let policy = self.or_open(self.grants.policy().await).map_err(|why| NotAllowed {
+            status: StatusCode::SERVICE_UNAVAILABLE,
+            message: why.to_string(),
+        })?;
+        policy.admit(&subject, check, None)?;
+        Ok(policy.rights(subject))
+    }
+
+    /// The client's rights at this moment; it has none while the grants are unknown.
+    pub fn current_rights(&self, subject: Subject) -> Rights {
+        let nothing =
+            |_| Policy { acls: None, grants: Grants { rows: Vec::new(), ..Grants::default() }.into() };
+        self.or_open(self.grants.current()).unwrap_or_else(nothing).rights(subject)
+    }
+
+    /// A scheduler without logins can't tell its clients apart. It works before it has reached a master for the first
+    /// time.
+    fn or_open(&self, policy: Result<Policy, UnknownGrants>) -> Result<Policy, UnknownGrants> {
+        match policy {
+            Err(UnknownGrants::NoAnswer(_)) if !self.has_logins => Ok(Policy::default()),
+            other => other,
+        }
+    }
+}
+
+/// The grants among the records of a scheduler. A record that can't be read is replaced when the master answers.
+pub(crate) fn stored_grants(contents: &StoreContents) -> Option<Arc<Grants>> {
+    contents.records.get(RECORD_KEY).and_then(|json| Grants::from_json(json).ok()).map(Arc::new)
+}
+
+/// Stores the grants whenever they change, until the term is over.
+pub(crate) async fn store_grants<L: SchedulerLogic>(
+    copy: GrantsCopy,
+    mut stored: Option<Arc<Grants>>,
+    outbox: mpsc::Sender<Vec<Outgoing<L>>>,
+) -> TermEnd {
+    loop {
+        let grants = copy.changed_from(stored.as_ref()).await;
+        let record = RecordChange::Put { key: RECORD_KEY.to_owned(), value: grants.to_json() };
+        if outbox.send(vec![Outgoing::Grants(record)]).await.is_err() {
+            // The outbox reports why it has ended.
+            return std::future::pending().await;
+        }
+        stored = Some(grants);
+    }
+}
+
+/// The rows of a table that a client may see.
+pub fn filtered<K: Ord + Clone, V>(
+    table: &CowMap<K, V>,
+    is_visible: impl Fn(&K, &V) -> bool,
+) -> CowMap<K, V> {
+    let mut visible = CowMap::new();
+    for (key, row) in table.iter().filter(|(key, row)| is_visible(key, row)) {
+        visible.insert_arc(key.clone(), row.clone());
+    }
+    visible
+}
+
+/// The labels of a task: those of its definition, and the path by which master and agents decide about permissions.
+pub fn task_labels(given: &BTreeMap<String, String>, path: &str) -> Vec<(String, String)> {
+    let given =
+        given.iter().filter(|(key, _)| *key != PATH_LABEL).map(|(key, value)| (key.clone(), value.clone()));
+    given.chain([(PATH_LABEL.to_owned(), path.to_owned())]).collect()
+}

@@ -1,0 +1,225 @@
+//! A copy of the cluster's grants (`tepui access`), for servers that decide about permissions themselves.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordination::{HostPort, Leader};
+use http::StatusCode;
+use security::access::{Grants, Policy};
+use tokio::sync::watch;
+
+use crate::http::{HttpClient, HttpRequest};
+
+/// Time-out of a request. The master answers at the next change, or after 30 seconds.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
+/// Pause after a failed request.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Pause after a master has answered that it has no grants. It may be upgraded.
+const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(5);
+/// How long requests wait for the master's first answer.
+const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The grants as the leading master has last sent them. Clones are the same copy.
+#[derive(Clone, Debug, Default)]
+pub struct GrantsCopy(watch::Sender<CopyState>);
+
+#[derive(Clone, Debug, Default)]
+struct CopyState {
+    /// From the master, or else from the server's records.
+    grants: Option<Arc<Grants>>,
+    last_request: RequestResult,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+enum RequestResult {
+    #[default]
+    None,
+    Received,
+    /// The master has no grants: it is Apache Mesos, or of an earlier version.
+    Unsupported,
+    /// The master doesn't show its grants to this server, so they restrict something.
+    Refused(String),
+    Failed(String),
+}
+
+/// Error: the grants are unknown, so no request can be allowed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum UnknownGrants {
+    /// No master has answered so far.
+    #[error("Permissions are unknown until a master has answered: {0}")]
+    NoAnswer(String),
+    /// The master refuses this server's login.
+    #[error(
+        "The master doesn't send the permissions to this server: {0}. It needs a login there with a role for the whole \
+         cluster: tepui access grant NAME edit"
+    )]
+    Refused(String),
+}
+
+impl CopyState {
+    fn policy(&self) -> Result<Policy, UnknownGrants> {
+        match (&self.last_request, &self.grants) {
+            (RequestResult::Refused(why), _) => Err(UnknownGrants::Refused(why.clone())),
+            (_, Some(grants)) => Ok(Policy { acls: None, grants: grants.clone() }),
+            (RequestResult::Failed(why), None) => Err(UnknownGrants::NoAnswer(why.clone())),
+            (_, None) => Err(UnknownGrants::NoAnswer("none is known to lead".to_owned())),
+        }
+    }
+}
+
+impl GrantsCopy {
+    /// The policy at this moment.
+    pub fn current(&self) -> Result<Policy, UnknownGrants> {
+        self.0.borrow().policy()
+    }
+
+    /// The policy. After the start this waits a moment for the master's first answer.
+    pub async fn policy(&self) -> Result<Policy, UnknownGrants> {
+        let mut state = self.0.subscribe();
+        let has_result = state.wait_for(|state| state.last_request != RequestResult::None);
+        // Without an answer the result names the cause.
+        let _ = tokio::time::timeout(FIRST_ANSWER_TIMEOUT, has_result).await.is_ok();
+        self.current()
+    }
+
+    /// Uses the grants that this server has stored, until the master sends its own.
+    pub fn restore(&self, stored: Arc<Grants>) {
+        self.0.send_modify(|state| {
+            let is_received = state.last_request == RequestResult::Received;
+            if !is_received && state.grants.as_ref().is_none_or(|known| known.version < stored.version) {
+                state.grants = Some(stored);
+            }
+        });
+    }
+
+    /// Waits until there are other grants than these, and returns them.
+    pub async fn changed_from(&self, known: Option<&Arc<Grants>>) -> Arc<Grants> {
+        let mut state = self.0.subscribe();
+        loop {
+            let current = state.borrow_and_update().grants.clone();
+            if let Some(grants) = current.filter(|grants| Some(grants) != known) {
+                return grants;
+            }
+            // This can't fail: the sender belongs to this copy.
+            let _ = state.changed().await;
+        }
+    }
+
+    /// Keeps the copy up to date; never returns.
+    pub async fn follow(self, client: HttpClient, mut leader: watch::Receiver<Option<Leader>>) -> Infallible {
+        if tokio::time::timeout(FIRST_ANSWER_TIMEOUT, leader.wait_for(Option::is_some)).await.is_err() {
+            self.record(RequestResult::Failed("none is known to lead".to_owned()), None);
+        }
+        // While ZooKeeper can't be reached, the last known leader goes on.
+        let mut master = None;
+        loop {
+            master = leader.borrow_and_update().as_ref().map(|leader| leader.address.clone()).or(master);
+            let request = async {
+                let pause = match &master {
+                    Some(master) => self.request(&client, master).await,
+                    None => RETRY_PAUSE,
+                };
+                tokio::time::sleep(pause).await;
+            };
+            tokio::select! {
+                () = request => {}
+                Ok(()) = leader.changed() => {}
+            }
+        }
+    }
+
+    /// Requests the grants once, and returns the pause before the next request.
+    async fn request(&self, client: &HttpClient, master: &HostPort) -> Duration {
+        let CopyState { grants, last_request } = self.0.borrow().clone();
+        let known = grants.filter(|_| last_request == RequestResult::Received);
+        let path =
+            format!("/access?after={}", known.map(|known| known.version.to_string()).unwrap_or_default());
+        let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get(path) };
+        let result = match client.send_request(master, &request).await {
+            Err(error) => RequestResult::Failed(model::error_chain(&error)),
+            Ok(answer) => match (answer.status, Grants::from_json(&answer.body)) {
+                (StatusCode::OK, Ok(grants)) => {
+                    self.record(RequestResult::Received, Some(grants));
+                    return Duration::ZERO;
+                }
+                (StatusCode::NOT_FOUND, _) => {
+                    self.record(RequestResult::Unsupported, None);
+                    return UNSUPPORTED_PAUSE;
+                }
+                (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
+                    RequestResult::Refused(answer.message())
+                }
+                (status, _) => RequestResult::Failed(format!("/access at {master}: HTTP {status}")),
+            },
+        };
+        self.record(result, None);
+        RETRY_PAUSE
+    }
+
+    fn record(&self, result: RequestResult, received: Option<Grants>) {
+        self.0.send_modify(|state| {
+            let was_refused = matches!(state.last_request, RequestResult::Refused(_));
+            match &result {
+                // The last answer stands.
+                RequestResult::Failed(_) if was_refused => return,
+                RequestResult::Refused(why) if !was_refused => {
+                    tracing::error!("{}", UnknownGrants::Refused(why.clone()));
+                }
+                RequestResult::Unsupported if state.grants.is_none() => {
+                    tracing::info!(
+                        "the master has no permissions, so everyone who can log in may do everything"
+                    );
+                    state.grants = Some(Arc::default());
+                }
+                _ => {}
+            }
+            state.grants = received.map(Arc::new).or(state.grants.take());
+            state.last_request = result;
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn closed(version: u64) -> Grants {
+        Grants { version, rows: Vec::new(), ..Grants::default() }
+    }
+
+    fn is_open(copy: &GrantsCopy) -> Option<bool> {
+        copy.current().ok().map(|policy| policy.is_open())
+    }
+
+    #[test]
+    fn a_master_without_grants_opens_nothing_that_was_closed() {
+        let copy = GrantsCopy::default();
+        assert_eq!(is_open(&copy), None);
+        copy.record(RequestResult::Unsupported, None);
+        assert_eq!(is_open(&copy), Some(true));
+        copy.restore(closed(3).into());
+        copy.record(RequestResult::Unsupported, None);
+        assert_eq!(is_open(&copy), Some(false));
+    }
+
+    #[test]
+    fn the_grants_of_the_master_replace_stored_ones() {
+        let copy = GrantsCopy::default();
+        copy.record(RequestResult::Received, Some(Grants::default()));
+        copy.restore(closed(3).into());
+        copy.record(RequestResult::Failed(String::new()), None);
+        assert_eq!(is_open(&copy), Some(true));
+    }
+
+    #[test]
+    fn a_refusal_holds_until_the_master_sends_grants_again() {
+        let copy = GrantsCopy::default();
+        copy.record(RequestResult::Received, Some(Grants::default()));
+        copy.record(RequestResult::Refused(String::new()), None);
+        copy.record(RequestResult::Failed(String::new()), None);
+        assert_eq!(is_open(&copy), None);
+        copy.record(RequestResult::Received, Some(closed(2)));
+        assert_eq!(is_open(&copy), Some(false));
+    }
+}
