@@ -1,6 +1,6 @@
 //! Benchmark of named networks: the time that one adds to the start of a task, and the throughput of a TCP stream between
 //! containers on two hosts. The hosts are network namespaces of this machine, each with an agent. Two more are connected
-//! directly, for comparison.
+//! by a bare veth, for comparison. The agents' hosts are connected by a switch at first, and then by such a veth, too.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
@@ -20,7 +20,7 @@ const WARM_UP: usize = 5;
 /// Maximum time that a named network adds to a start.
 const MAX_DIFFERENCE_MS: f64 = 5.0;
 
-const STREAM_ROUNDS: usize = 9;
+const STREAM_ROUNDS: usize = 15;
 /// Bytes of a stream, which are sent in so many parts.
 const PART_BYTES: usize = 128 << 10;
 const PARTS: usize = 4096;
@@ -57,15 +57,29 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     direct[0].connect(&direct[1], DIRECT);
     // Test hosts have firewall rules, containers have none.
     direct.iter().for_each(|host| _ = host.shell("nft flush ruleset"));
-    let mut samples: [Vec<Duration>; 2] = Default::default();
-    for _ in 0..STREAM_ROUNDS {
-        samples[0].push(time_stream(&direct[0], &direct[1], DIRECT[1])?);
-        samples[1].push(time_stream(&near, &far, far.ip)?);
+    let measure = || -> Result<[Duration; 2]> {
+        let mut samples: [Vec<Duration>; 2] = Default::default();
+        for _ in 0..STREAM_ROUNDS {
+            samples[0].push(time_stream(&direct[0], &direct[1], DIRECT[1])?);
+            samples[1].push(time_stream(&near, &far, far.ip)?);
+        }
+        Ok(samples.map(|all| percentile(&all, 50)))
+    };
+    let [bare, switched] = measure()?;
+    let text = format!("{} ({:.2} of a bare veth)", gigabits(switched), bare.div_duration_f64(switched));
+    figures.note("one TCP stream between containers, with a switch between their hosts", &text);
+
+    // A real switch takes none of the hosts' processor time; that of the test network does.
+    let hosts = [nodes.host(0), nodes.host(1)];
+    hosts[0].connect(&hosts[1], DIRECT);
+    for (host, other) in [(0, 1), (1, 0)] {
+        let route = format!("ip route add {} via {} src {}", hosts[other].ip, DIRECT[other], hosts[host].ip);
+        hosts[host].shell(&format!("{route}; nft delete table ip faults"));
     }
-    let [direct, named] = samples.map(|all| percentile(&all, 50));
-    figures.note("one TCP stream between two namespaces", &gigabits(direct));
-    figures.note("the same between containers on two agents", &gigabits(named));
-    let ratio = direct.as_secs_f64() / named.as_secs_f64();
+    let [bare, named] = measure()?;
+    figures.note("the same with a bare veth between their hosts", &gigabits(named));
+    figures.note("one TCP stream over a bare veth itself", &gigabits(bare));
+    let ratio = bare.div_duration_f64(named);
     figures.at_least("throughput between agents: ratio to a bare veth", ratio, "", MIN_RATIO);
     Ok(())
 }
