@@ -32,6 +32,9 @@ faketime|/usr/bin/faketime|lets the wall clock jump
 haproxy|/usr/sbin/haproxy|balances the load of an app that is upgraded
 python3|/usr/bin/python3|runs clients that others wrote
 python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart
+libsvn1|/usr/share/doc/libsvn1|libmesos is linked with it
+libcurl4|/usr/lib/$(uname -m)-linux-gnu/libcurl.so.4|libmesos is linked with it
+libsasl2-modules|/usr/share/doc/libsasl2-modules|libmesos logs in with it
 nodejs|/usr/bin/node|runs another client
 npm|/usr/bin/npm|fetches it
 chromium|/usr/bin/chromium|looks at the web console
@@ -137,4 +140,6 @@ if [ "$1" = test ]; then
     # From PyPI and npm, pinned; where they can't be reached their tests are skipped, and say so.
     "$(dirname "$0")/../integration/clients/install.sh" "$(target_dir)/clients" ||
         echo "the clients that others wrote could not be installed" >&2
+    "$(dirname "$0")/../integration/clients/libmesos/install.sh" "$(target_dir)/clients/libmesos" ||
+        echo "libmesos could not be installed" >&2
 fi

@@ -50,6 +50,8 @@ pub const TARGETS: &[Target] = &[
     target("recordio", 4 * KB, (256 * KB, 64), targets::streams::recordio),
     target("keeper", 4 * KB, (MB, 200), targets::streams::keeper),
     target("link", 8 * KB, (4 * MB, 2000), targets::messages::link),
+    target("libmesos", 4 * KB, (200 * MB, 400), targets::drivers::messages),
+    target("envelope", KB, (256 * KB, 200), targets::drivers::envelope),
     target("headers", 2 * KB, (MB, 200), targets::http::headers),
     target("query", 2 * KB, (256 * KB, 200), targets::http::query),
     target("paths", 2 * KB, (MB, 400), targets::http::paths),

@@ -25,6 +25,7 @@ pub mod health;
 pub mod http2;
 pub mod images;
 pub mod leftovers;
+pub mod libmesos;
 pub mod machine;
 pub mod marathon;
 pub mod masters;

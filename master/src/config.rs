@@ -55,6 +55,16 @@ pub enum RegistryBackend {
     Ensemble,
 }
 
+/// Treatment of schedulers on libmesos.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Libmesos {
+    pub is_enabled: bool,
+    /// Whether they need a login even if schedulers on the HTTP API don't.
+    pub needs_login: bool,
+    /// File with their logins.
+    pub credentials: Option<PathBuf>,
+}
+
 /// Configuration of a master.
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -79,6 +89,7 @@ pub struct Config {
     pub guard: GuardSettings,
     /// `--acls`, if any.
     pub acls: Option<Arc<Acls>>,
+    pub libmesos: Libmesos,
     /// Whether agents need a login.
     pub authenticate_agents: bool,
     /// File with logins that are valid for agents only, if any.
@@ -133,6 +144,7 @@ impl Config {
             tls: TlsSettings::from_flags(values)?,
             guard: guard(values)?,
             acls: Acls::from_flags(values)?,
+            libmesos: libmesos(values)?,
             authenticate_agents: authenticate_agents(values)?,
             agent_credentials: values.non_empty("agent_credentials").map(PathBuf::from),
             registry: registry(values, zk.is_some())?,
@@ -211,8 +223,8 @@ fn warn_of_gaps(values: &FlagValues) -> Result<(), BadFlag> {
     }
     if values.bool("authenticate_frameworks")? && !values.bool("authenticate_http_frameworks")? {
         tracing::warn!(
-            "--authenticate_frameworks protects nothing: it is for v0 drivers, which tepui doesn't support. Schedulers need no \
-             login until --authenticate_http_frameworks is given"
+            "--authenticate_frameworks is only for schedulers on libmesos. Those on the HTTP API need no login until \
+             --authenticate_http_frameworks is given"
         );
     }
     Ok(())
@@ -253,6 +265,17 @@ fn is_guarded(values: &FlagValues) -> Result<bool, BadFlag> {
 
 fn guard(values: &FlagValues) -> Result<GuardSettings, BadFlag> {
     GuardSettings::from_flags(values, "credentials", REALMS)
+}
+
+fn libmesos(values: &FlagValues) -> Result<Libmesos, BadFlag> {
+    let (is_enabled, needs_login) = (values.bool("libmesos")?, values.bool("authenticate_frameworks")?);
+    let credentials = values.non_empty("credentials").map(PathBuf::from);
+    if is_enabled && needs_login && credentials.is_none() {
+        tracing::warn!(
+            "--authenticate_frameworks without --credentials: no scheduler on libmesos can log in"
+        );
+    }
+    Ok(Libmesos { is_enabled, needs_login, credentials })
 }
 
 fn authenticate_agents(values: &FlagValues) -> Result<bool, BadFlag> {

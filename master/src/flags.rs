@@ -164,9 +164,11 @@ pub const FLAGS: &[Flag] = &[
     ),
     switch(
         "authenticate_frameworks",
-        "No effect: it is for v0 drivers, which tepui doesn't support. Use --authenticate_http_frameworks.",
+        "Require a login in --credentials from schedulers on libmesos. --authenticate_http_frameworks requires one from \
+         all schedulers.",
     )
     .aliases(&["authenticate"]),
+    libmesos::flag("Accept schedulers on libmesos, such as Spark. The master connects back to their hosts."),
     switch("authenticate_agents", "Accept only agents whose --credential is in --credentials.")
         .aliases(&["authenticate_slaves"]),
     credentials("credentials"),

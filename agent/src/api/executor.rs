@@ -2,6 +2,7 @@
 //!
 //! Its clients have no login. `service/executors/access.rs` says which ones may call it.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +33,7 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30 * 60);
 
 /// A valid call.
 #[derive(Debug)]
-enum ParsedCall {
+pub(super) enum ParsedCall {
     Subscribe(Box<Subscribe>),
     /// Mesos: 202 for any executor, known or not.
     Heartbeat,
@@ -45,7 +46,7 @@ enum ParsedCall {
 impl Api {
     /// Handles a request on a port that is only for executors.
     pub(crate) async fn handle_executor(
-        &self,
+        self: Arc<Self>,
         request: Request<RequestBody>,
         connection: ConnectionHandle,
     ) -> Response<Body> {
@@ -107,7 +108,11 @@ pub(super) async fn handle(
 }
 
 /// Validates a call. Mesos: with these texts, of which the first one counts.
-fn parse(call: Call, framework: &FrameworkId, executor: &ExecutorId) -> Result<ParsedCall, String> {
+pub(super) fn parse(
+    call: Call,
+    framework: &FrameworkId,
+    executor: &ExecutorId,
+) -> Result<ParsedCall, String> {
     let required = |name: &str| format!("Expecting '{name}' to be present");
     // Mesos: an unknown number or name counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok()).ok_or_else(|| required("type"))?;

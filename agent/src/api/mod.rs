@@ -4,6 +4,7 @@ mod attached;
 mod checks;
 mod client;
 mod containers;
+mod drivers;
 mod executor;
 mod launch;
 mod metrics;
@@ -43,6 +44,7 @@ use crate::containerizer::{Containerizer, ImagePull};
 use crate::logic::View;
 use crate::service::{AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, Paths, Sessions};
 use client::{ClientPages, ClientView};
+pub(crate) use drivers::{Drivers, NetworkPort};
 use routes::{PROCESS, Page, ROUTES, Route};
 use usage::RecentUsage;
 
@@ -112,6 +114,7 @@ pub(crate) struct Api {
     bodies: BodyReader,
     executor_bodies: BodyReader,
     guard: RequestGuard,
+    drivers: Drivers,
 }
 
 impl Api {
@@ -121,6 +124,7 @@ impl Api {
         context: AgentContext,
         metrics_rate: RateLimiter,
         guard: RequestGuard,
+        drivers: Drivers,
     ) -> Api {
         // Mesos: statistics also have a limit of two requests a second; requests above it wait.
         Api {
@@ -135,6 +139,7 @@ impl Api {
             bodies: BodyReader::new(MAX_BODY),
             executor_bodies: BodyReader::new(executor::MAX_BODY),
             guard,
+            drivers,
         }
     }
 

@@ -20,6 +20,8 @@ pub struct Executors {
     pub token_key: Option<PathBuf>,
     /// Refuse calls without a token.
     pub needs_token: bool,
+    /// Accept the messages of libmesos.
+    pub accepts_libmesos: bool,
 }
 
 pub(super) fn executors(values: &FlagValues) -> Result<Executors, BadFlag> {
@@ -40,5 +42,6 @@ pub(super) fn executors(values: &FlagValues) -> Result<Executors, BadFlag> {
         reregistration_timeout,
         token_key,
         needs_token,
+        accepts_libmesos: values.bool("libmesos")?,
     })
 }

@@ -430,6 +430,9 @@ pub const FLAGS: &[Flag] = &[
         "Require the token that each executor gets from the agent, signed with --jwt_secret_key. Without it, executors \
          need none, and the agent accepts them from its own host and containers only.",
     ),
+    libmesos::flag(
+        "Accept executors on libmesos. They have no token, so --authenticate_http_executors refuses them, too.",
+    ),
     // Unsupported protections are refused, so that operators don't rely on them.
     switch("enforce_container_ports", "Refused if true: not supported yet."),
     switch("xfs_kill_containers", "Refused if true: not supported yet."),

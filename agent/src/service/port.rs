@@ -14,7 +14,7 @@ use super::executors::{serve_containers, serve_sockets};
 use super::master_link::ConnectOptions;
 use super::tunnels::Tunnels;
 use crate::AgentError;
-use crate::api::{AgentContext, Api, ServerInfo};
+use crate::api::{AgentContext, Api, Drivers, ServerInfo};
 use crate::config::Config;
 
 /// The HTTP API, and what belongs to it.
@@ -65,7 +65,8 @@ pub(super) fn open_api(
     let (gateway, sockets) = (context.containers.gateway(), context.containers.executor_sockets());
     let access = context.executor_access.clone();
     helpers.push(Background(tokio::spawn(context.policy.save_changes())));
-    let api = Arc::new(Api::new(about, context, pace, guard));
+    let api = Arc::new(Api::new(about, context, pace, guard, Drivers::load(config)?));
+    helpers.push(Background(tokio::spawn(api.clone().reconnect_drivers())));
     link_options.tunnels = Some(Tunnels::new(api.clone()));
     if config.ip.is_loopback() {
         let serving = serve_containers(api.clone(), tls.clone(), config.port, gateway);
@@ -83,8 +84,9 @@ fn serve(
     ended: oneshot::Receiver<()>,
 ) -> Background {
     let handler = move |request, connection| {
-        let api = api.clone();
-        async move { api.handle(request, connection, None).await }
+        api.handle_on_port(request, connection, |api, request, connection| async move {
+            api.handle(request, connection, None).await
+        })
     };
     let ended = async {
         // A dropped sender also means that the agent has ended.

@@ -2,6 +2,7 @@
 
 pub(crate) mod coordination;
 pub(crate) mod definitions;
+pub(crate) mod drivers;
 pub(crate) mod flags;
 pub(crate) mod http;
 pub(crate) mod images;

@@ -36,6 +36,7 @@ mod job_commands;
 mod killed_agent;
 mod killed_agent_executors;
 mod launch;
+mod libmesos;
 mod limits;
 mod lost_ensemble;
 mod lost_master;

@@ -18,6 +18,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("model", &["wire"]),
     ("serving", &["wire", "model", "security"]),
     ("security", &["wire", "model"]),
+    ("libmesos", &["wire", "model", "serving", "security"]),
     ("sdk", &["wire", "model", "coordination", "security"]),
     ("scheduling", &["wire", "model", "coordination", "sdk", "serving", "security"]),
     ("marathon", &["wire", "model", "coordination", "sdk", "scheduling", "serving", "security"]),
@@ -31,8 +32,8 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         &["wire", "model", "coordination", "sdk", "serving", "security", "discovery", "web_console", "sso"],
     ),
     ("ensemble", &["model", "coordination", "serving", "security"]),
-    ("master", &["wire", "model", "coordination", "serving", "security"]),
-    ("agent", &["wire", "model", "coordination", "serving", "security", "images", "runtime"]),
+    ("master", &["wire", "model", "coordination", "serving", "security", "libmesos"]),
+    ("agent", &["wire", "model", "coordination", "serving", "security", "libmesos", "images", "runtime"]),
     (
         "tepui",
         &[
@@ -70,6 +71,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "coordination",
             "serving",
             "security",
+            "libmesos",
             "images",
             "runtime",
             "agent",

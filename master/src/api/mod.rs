@@ -5,6 +5,7 @@ mod access;
 mod agent_proxy;
 mod calls;
 mod checks;
+mod drivers;
 mod event_filter;
 mod events;
 mod index;
@@ -26,6 +27,7 @@ use http::header::{ACCEPT, HeaderValue, LOCATION, RETRY_AFTER};
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use tokio::sync::watch;
 
+pub use drivers::Drivers;
 #[cfg(test)]
 pub use routes::ROUTES;
 

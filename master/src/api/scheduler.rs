@@ -2,6 +2,7 @@
 
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{HeaderMap, Request, Response, StatusCode};
+use model::FrameworkId;
 use security::Caller;
 use serving::responses::not_implemented;
 use serving::server::{ConnectionHandle, RequestBody};
@@ -14,8 +15,8 @@ use super::calls::{self, ParsedCall, Subscription};
 use super::stream::SchedulerEventStream;
 use super::{Api, Body, ErrorResponse, bad_request, call_error, empty, need_post, stopped};
 use crate::leader_readiness;
-use crate::logic::{CallError, Event, SchedulerAction};
-use crate::service::uuid;
+use crate::logic::{CallError, Event, SchedulerAction, SchedulerEvent};
+use crate::service::{StreamReceiver, uuid};
 
 /// Header with the id of the subscription that a call belongs to.
 const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
@@ -52,10 +53,7 @@ pub async fn handle(
                 _ => StatusCode::ACCEPTED,
             };
             let is_unknown = matches!(action, SchedulerAction::Ignored(Type::Unknown));
-            let (caller, stream_token) = (Box::new(caller), stream_id(&headers));
-            let event = |call| Event::Scheduler { call, framework, caller, stream_token, action };
-            let answer = api.handle.call(event).await;
-            answer.map_err(stopped)?.map_err(|why| call_error(&why))?;
+            act(api, caller, framework, stream_id(&headers), action).await?;
             // This is the connection for calls of a subscribed scheduler, which must stay open while idle.
             connection.keep_when_idle();
             // Mesos: such a call ends the master.
@@ -68,9 +66,39 @@ pub async fn handle(
     }
 }
 
+/// Passes a call other than SUBSCRIBE to the logic. Calls from libmesos take this way, too.
+pub(super) async fn act(
+    api: &Api,
+    caller: Caller,
+    framework: FrameworkId,
+    stream_token: Option<String>,
+    action: SchedulerAction,
+) -> Result<(), ErrorResponse> {
+    let caller = Box::new(caller);
+    let event = |call| Event::Scheduler { call, framework, caller, stream_token, action };
+    api.handle.call(event).await.map_err(stopped)?.map_err(|why| call_error(&why))
+}
+
+/// Passes a subscription to the logic, and returns its stream id and events. Those from libmesos take this way, too.
+pub(super) async fn open_stream(
+    api: &Api,
+    (caller, connection): (Caller, ConnectionHandle),
+    subscription: Subscription,
+) -> Result<(String, StreamReceiver<SchedulerEvent>), ErrorResponse> {
+    let token =
+        uuid().map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
+    let Subscription { info, suppressed_roles } = subscription;
+    let stream_token = token.as_str().into();
+    let subscribe = |stream| Event::Subscribe { stream, stream_token, caller, info, suppressed_roles };
+    Ok((token, api.handle.stream(connection, subscribe).await.map_err(stopped)?))
+}
+
 /// Checks that the framework's principal, if it has one, is that of the login. Otherwise the framework gets that of the
 /// login, as in Mesos.
-fn check_principal(principal: Option<String>, info: &mut FrameworkInfo) -> Result<(), ErrorResponse> {
+pub(super) fn check_principal(
+    principal: Option<String>,
+    info: &mut FrameworkInfo,
+) -> Result<(), ErrorResponse> {
     match (principal, &info.principal) {
         (Some(caller), Some(owner)) if caller != *owner => {
             Err(invalid(&CallError::OtherPrincipal { caller, owner: owner.clone() }.text()))
@@ -110,22 +138,8 @@ async fn subscribe(
     if headers.contains_key(STREAM_ID) {
         return Err(bad_request("Subscribe calls should not include the 'Mesos-Stream-Id' header"));
     }
-    let token =
-        uuid().map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
-    let header = HeaderValue::try_from(&token).expect("a UUID is a header value");
-    let Subscription { info, suppressed_roles } = subscription;
-    let stream_token = token.into();
-    let events = api
-        .handle
-        .stream(connection, |stream| Event::Subscribe {
-            stream,
-            stream_token,
-            caller,
-            info,
-            suppressed_roles,
-        })
-        .await
-        .map_err(stopped)?;
+    let (token, events) = open_stream(api, (caller, connection), subscription).await?;
+    let header = HeaderValue::try_from(token).expect("a UUID is a header value");
     let stream = SchedulerEventStream::new(events, media, api.about.clone());
     let mut response = Response::new(Body::records(stream));
     // Mesos: the Content-Type of the records, although the body is in recordio format.

@@ -46,7 +46,7 @@ impl Stream for SchedulerEventStream {
 }
 
 /// Converts an event into its message.
-fn message(event: SchedulerEvent, about: &ServerInfo) -> Event {
+pub(super) fn message(event: SchedulerEvent, about: &ServerInfo) -> Event {
     let of = |kind: Type| Event { r#type: Some(kind.into()), ..Event::default() };
     match event {
         SchedulerEvent::Subscribed { framework } => {

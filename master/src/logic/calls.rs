@@ -44,6 +44,9 @@ pub(super) fn scheduler(
 }
 
 fn count(state: &mut State, framework: &FrameworkId, action: &SchedulerAction) {
+    if matches!(action, SchedulerAction::Deactivate) {
+        return state.counters.increment(CounterName::DeactivateFramework);
+    }
     let kind = action.kind();
     state.counters.framework(framework, |counters| *counters.calls.entry(kind).or_default() += 1);
     let message = match kind {
@@ -109,6 +112,7 @@ fn execute(state: &mut State, framework: &FrameworkId, action: SchedulerAction) 
         SchedulerAction::Decline { offers, refuse_seconds } => {
             offers::decline(state, framework, &offers, refuse_seconds);
         }
+        SchedulerAction::Deactivate => frameworks::deactivate(state, framework),
         SchedulerAction::Revive { roles } => offers::revive(state, framework, &roles),
         SchedulerAction::Suppress { roles } => offers::suppress(state, framework, &roles),
         SchedulerAction::Kill { task, agent, grace } => {

@@ -170,6 +170,8 @@ pub enum SchedulerAction {
     },
     /// REQUEST: accepted without effect, as in Mesos' allocator.
     Request,
+    /// Stop offers until the next subscription. Only libmesos sends this, when its driver is aborted.
+    Deactivate,
     /// Replace the description of the framework.
     UpdateFramework {
         /// The complete new description.
@@ -204,6 +206,7 @@ impl SchedulerAction {
             SchedulerAction::Acknowledge { .. } => Type::Acknowledge,
             SchedulerAction::Reconcile { .. } => Type::Reconcile,
             SchedulerAction::Request => Type::Request,
+            SchedulerAction::Deactivate => Type::Unknown,
             SchedulerAction::UpdateFramework { .. } => Type::UpdateFramework,
             SchedulerAction::Message { .. } => Type::Message,
             SchedulerAction::Shutdown { .. } => Type::Shutdown,

@@ -193,6 +193,15 @@ pub(super) fn on_stream_lost(state: &mut State, stream: StreamId) {
     state.failovers.insert(id, key);
 }
 
+/// Stops offers to a framework that stays connected.
+pub(super) fn deactivate(state: &mut State, id: &FrameworkId) {
+    offers::stop_offers(state, id);
+    offers::drop_of_framework(state, id);
+    let Some(row) = state.frameworks.get_mut(id) else { return };
+    row.active = false;
+    tracing::info!(framework_id = %id, "framework deactivated: its driver was aborted");
+}
+
 /// Removes a framework that is still disconnected when its failover timeout is over.
 pub(super) fn on_failover_timeout(state: &mut State, id: &FrameworkId) {
     if state.frameworks.get(id).is_some_and(|row| row.stream.is_none()) {

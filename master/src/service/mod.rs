@@ -43,7 +43,7 @@ pub use standby_grants::StandbyGrants;
 pub use tunnels::{ClientRights, TunnelError, TunnelServer, Tunnels};
 pub use view_reclaimer::SharedView;
 
-use crate::api::Api;
+use crate::api::{Api, Drivers};
 use crate::config::Config;
 use crate::server_info::ServerInfo;
 use crate::{Coordination, MasterError, RunningMaster};
@@ -87,13 +87,15 @@ pub async fn start(
     files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
     let api =
         Arc::new(Api::new(about.clone(), handle.clone(), leader, is_leading.clone(), metrics_rate, guard));
+    let drivers = Arc::new(Drivers::load(api.clone())?);
+    files.spawn(drivers.watch_files());
     let (stop, stopped) = oneshot::channel();
     let service_metrics = handle.service_metrics().clone();
     tracing::info!(%address, master_id=%id, "listening");
     let context = LeaderContext { coordination, about: about.clone(), store, handle, leading };
     let task = tokio::spawn(async move {
         let _files = files;
-        supervise(context, sources, (listener, tls), (api, links), stopped).await
+        supervise(context, sources, (listener, tls), (api, drivers, links), stopped).await
     });
     let advertised = about.address.clone();
     Ok(RunningMaster {
@@ -111,12 +113,12 @@ async fn supervise(
     context: LeaderContext,
     sources: EventSources,
     (listener, tls): (tokio::net::TcpListener, Option<ServerTls>),
-    (api, links): (Arc<Api>, LinkServer),
+    (api, drivers, links): (Arc<Api>, Arc<Drivers>, LinkServer),
     stop: oneshot::Receiver<()>,
 ) -> Result<(), MasterError> {
     let (end_server, server_ends) = watch::channel(false);
     let tunnels = api.tunnel_server();
-    let serving = Server { api, links, tunnels, permits: RegistrationPermits::default() };
+    let serving = Server { api, drivers, links, tunnels, permits: RegistrationPermits::default() };
     // If this task is aborted, the set is dropped and aborts the server.
     let mut server = JoinSet::new();
     server.spawn(server::serve(listener, serving, tls, context.about.config.server_limits, server_ends));

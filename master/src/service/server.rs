@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::Either;
 use http::{Request, Response};
+use libmesos::Envelope;
 use security::ServerTls;
 use serving::body::Body;
 use serving::server::{ConnectionHandle, RequestBody, ServerLimits};
@@ -15,7 +17,7 @@ use wire::link::agent_tunnel_server::SERVICE_NAME as TUNNELS;
 use super::links::LinkServer;
 use super::throttle::{RegistrationPermits, ThrottledBody};
 use super::tunnels::TunnelServer;
-use crate::api::Api;
+use crate::api::{Api, Drivers};
 
 /// Maximum number of connections: 50,000 agents with a connection each, and all other clients.
 const MAX_CONNECTIONS: usize = 100_000;
@@ -34,6 +36,8 @@ const GRPC: &[u8] = b"application/grpc";
 pub struct Server {
     /// All requests except gRPC.
     pub api: Arc<Api>,
+    /// Messages of schedulers on libmesos.
+    pub drivers: Arc<Drivers>,
     pub links: LinkServer,
     /// Connections to the agents' HTTP APIs.
     pub tunnels: TunnelServer,
@@ -57,7 +61,13 @@ pub async fn serve(
     mut ends: watch::Receiver<bool>,
 ) {
     let server = Arc::new(server);
-    let handler = move |request, connection| dispatch(request, connection, server.clone());
+    let handler = move |request: Request<RequestBody>, connection: ConnectionHandle| {
+        let Some(envelope) = Envelope::receive(&request, &connection) else {
+            return Either::Left(dispatch(request, connection, server.clone()));
+        };
+        let drivers = server.drivers.clone();
+        Either::Right(Box::pin(async move { drivers.handle(envelope, request, connection).await }))
+    };
     let end = async move {
         // A dropped sender means that the master has ended, too.
         let _ = ends.wait_for(|end| *end).await;

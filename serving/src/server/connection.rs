@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use futures_util::task::AtomicWaker;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
@@ -22,6 +23,7 @@ use security::TlsPeer;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::Notify;
 
+use super::one_way::ClientSocket;
 use super::request_body::{RequestBody, UnreadBody, track};
 use super::table::{OpenConnection, Shared};
 
@@ -55,6 +57,11 @@ struct ConnectionInner {
     last_use: AtomicU64,
     has_requested: AtomicBool,
     is_kept: AtomicBool,
+    /// Whether the client of the latest request may close the connection without waiting for the response.
+    is_one_way: AtomicBool,
+    /// Reader of a one-way connection, which waits for the end of a request.
+    reader: AtomicWaker,
+    has_ended: AtomicBool,
     shared: Arc<Shared>,
 }
 
@@ -69,8 +76,21 @@ impl ConnectionHandle {
             last_use,
             has_requested: AtomicBool::default(),
             is_kept: AtomicBool::default(),
+            is_one_way: AtomicBool::default(),
+            reader: AtomicWaker::new(),
+            has_ended: AtomicBool::default(),
             shared,
         }))
+    }
+
+    /// A handle for a connection that this process opens itself. Its owner waits for [`Self::close_requested`].
+    pub fn outgoing(peer: SocketAddr) -> ConnectionHandle {
+        ConnectionHandle::new(peer, TlsPeer::Unknown, Arc::default())
+    }
+
+    /// Waits for [`Self::force_close`] of an outgoing connection.
+    pub async fn close_requested(&self) {
+        self.0.close.notified().await;
     }
 
     /// The client's identity by TLS.
@@ -93,6 +113,31 @@ impl ConnectionHandle {
         self.0.is_kept.store(true, Ordering::Relaxed);
     }
 
+    /// Lets the present request finish even if the client closes the connection. Call this before the handler's future
+    /// is first polled, and only for a request with a short response.
+    pub fn set_one_way(&self) {
+        self.0.is_one_way.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_one_way(&self) -> bool {
+        self.0.is_one_way.load(Ordering::Relaxed)
+    }
+
+    /// Ready while no request is running.
+    pub(super) fn poll_requests_handled(&self, cx: &Context<'_>) -> Poll<()> {
+        self.0.reader.register(cx.waker());
+        if self.0.requests.load(Ordering::Relaxed) == 0 { Poll::Ready(()) } else { Poll::Pending }
+    }
+
+    /// Whether the connection is closed, so that no further request comes on it.
+    pub fn has_ended(&self) -> bool {
+        self.0.has_ended.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_ended(&self) {
+        self.0.has_ended.store(true, Ordering::Release);
+    }
+
     /// Waits until the server shuts down. Endless streams must end then.
     pub async fn server_ends(&self) {
         // This can't fail: the sender belongs to this handle.
@@ -107,6 +152,7 @@ impl ConnectionHandle {
 
     fn begin_request(&self) -> RequestGuard {
         self.0.has_requested.store(true, Ordering::Relaxed);
+        self.0.is_one_way.store(false, Ordering::Relaxed);
         self.0.requests.fetch_add(1, Ordering::Relaxed);
         RequestGuard(self.clone())
     }
@@ -120,6 +166,7 @@ impl Drop for RequestGuard {
         let connection = &*self.0.0;
         connection.last_use.store(connection.shared.uses.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
         connection.requests.fetch_sub(1, Ordering::Relaxed);
+        connection.reader.wake();
     }
 }
 
@@ -201,6 +248,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
         let (answered, own) = (handler(request, connection.clone()), connection.clone());
         answered.then(|response| after(unread, own, Ok::<_, Infallible>(answer(response))))
     });
+    let stream = ClientSocket { stream, connection: open.handle.clone() };
     let serving = builder().serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
     let mut serving = Box::pin(end.watch(serving));
     let connection = &*open.handle.0;

@@ -2,6 +2,7 @@
 
 mod connection;
 mod listener;
+mod one_way;
 mod request_body;
 mod table;
 mod workers;

@@ -46,6 +46,7 @@ pub(super) struct OpenConnection {
 
 impl Drop for OpenConnection {
     fn drop(&mut self) {
+        self.handle.set_ended();
         self.table.rows().remove(&self.id);
     }
 }

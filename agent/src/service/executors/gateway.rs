@@ -38,10 +38,8 @@ pub(crate) async fn serve_containers(
         match listen(SocketAddrV4::new(ip, port)) {
             Ok(listener) => {
                 let api = api.clone();
-                let handler = move |request, connection| {
-                    let api = api.clone();
-                    async move { api.handle_executor(request, connection).await }
-                };
+                let handler =
+                    move |request, connection| api.handle_on_port(request, connection, Api::handle_executor);
                 server::serve(listener, tls.clone(), ServerLimits::default(), handler, gone).await;
             }
             Err(error) => {

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::access::ExecutorAccess;
-use crate::api::Api;
+use crate::api::{Api, NetworkPort};
 use crate::containerizer::ExecutorSocket;
 
 /// Serves `/api/v1/executor` at these sockets, each until its container has ended.
@@ -44,10 +44,11 @@ async fn serve(api: Arc<Api>, access: ExecutorAccess, tls: Option<ServerTls>, so
             return tracing::warn!(%container, "its executor can't reach the agent: {error}");
         }
     };
+    let port = listener.local_addr().map_or(0, |address| address.port());
     let handler = move |mut request: Request<RequestBody>, connection| {
         access.identify(request.headers_mut(), &container);
-        let api = api.clone();
-        async move { api.handle_executor(request, connection).await }
+        request.extensions_mut().insert(NetworkPort(container.clone(), port));
+        api.handle_on_port(request, connection, Api::handle_executor)
     };
     let ended = async {
         // A dropped sender means the end, too.

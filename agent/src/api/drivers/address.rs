@@ -1,0 +1,96 @@
+//! The way to an executor's driver, and its record for the next process of the agent. A driver doesn't look for a
+//! restarted agent: it waits for a message.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use libmesos::{Link, Peer};
+use model::ContainerId;
+use serde_json::{Value, json};
+use serving::address::{is_own, source_for};
+use tokio::net::TcpSocket;
+
+use crate::api::Api;
+use crate::api::routes::PROCESS;
+use crate::logic::RunId;
+use crate::service::Paths;
+
+/// Extension of requests that arrive at a socket in a container's own network: that container, and the socket's port.
+#[derive(Clone, Debug)]
+pub(crate) struct NetworkPort(pub(crate) ContainerId, pub(crate) u16);
+
+/// A driver, and how it and the agent reach each other.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct DriverAddress {
+    pub(super) peer: Peer,
+    /// The container in whose network the peer's address is; none for the host's.
+    network: Option<ContainerId>,
+    /// The agent's PID for this driver, as in its MESOS_SLAVE_PID. It replies to that after a restart of the agent.
+    agent: String,
+}
+
+impl DriverAddress {
+    /// `bound` is the address of the agent's own port, and `advertised` its usual PID.
+    pub(super) fn new(
+        peer: Peer,
+        port: Option<NetworkPort>,
+        bound: SocketAddr,
+        advertised: &str,
+    ) -> DriverAddress {
+        let gateway = || source_for(peer.source).filter(|_| bound.ip().is_loopback() && !is_own(peer.source));
+        let address = match &port {
+            Some(NetworkPort(_, port)) => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, *port))),
+            None => gateway().map(|gateway| SocketAddr::new(gateway, bound.port())),
+        };
+        let agent = address.map_or_else(|| advertised.to_owned(), |address| format!("{PROCESS}@{address}"));
+        DriverAddress { peer, network: port.map(|port| port.0), agent }
+    }
+
+    pub(super) async fn connect(&self, api: &Api) -> Result<Link, String> {
+        let connector = &api.drivers.connector;
+        let link = match &self.network {
+            None => connector.connect(&self.peer, &self.agent).await,
+            Some(container) => match socket_within(api, container).await {
+                Ok(socket) => connector.connect_within(socket, &self.peer, &self.agent).await,
+                Err(why) => Err(why),
+            },
+        };
+        link.map_err(|why| format!("can't connect back to the driver: {why}"))
+    }
+
+    /// Writes the record of a checkpointed run. It isn't synced, since no executor survives a crash of the host.
+    pub(super) async fn save(&self, paths: &Paths, run: &RunId) -> io::Result<()> {
+        let record = json!({
+            "pid": self.peer.pid.to_string(),
+            "source": self.peer.source,
+            "is_encrypted": self.peer.is_encrypted,
+            "has_own_network": self.network.is_some(),
+            "agent": self.agent,
+        });
+        tokio::fs::write(file(paths, run), record.to_string()).await
+    }
+
+    /// Reads the record of a run; none if its executor has not registered by libmesos.
+    pub(super) async fn load(paths: &Paths, run: &RunId) -> Option<DriverAddress> {
+        let record: Value = serde_json::from_slice(&tokio::fs::read(file(paths, run)).await.ok()?).ok()?;
+        let peer = Peer {
+            pid: record["pid"].as_str()?.parse().ok()?,
+            source: record["source"].as_str()?.parse().ok()?,
+            is_encrypted: record["is_encrypted"].as_bool()?,
+        };
+        let network = record["has_own_network"].as_bool()?.then(|| run.container.clone());
+        Some(DriverAddress { peer, network, agent: record["agent"].as_str()?.to_owned() })
+    }
+}
+
+fn file(paths: &Paths, run: &RunId) -> PathBuf {
+    paths.meta_run(run).join("libmesos.json")
+}
+
+/// Creates a socket in the network of a container. Its loopback address is not that of the host.
+async fn socket_within(api: &Api, container: &ContainerId) -> io::Result<TcpSocket> {
+    let namespace = api.context.containers.network_namespace(container).await;
+    let namespace = namespace.ok_or_else(|| io::Error::other("its container has ended"))?;
+    tokio::task::spawn_blocking(move || namespace.run(TcpSocket::new_v4)).await??
+}

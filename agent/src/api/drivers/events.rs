@@ -1,0 +1,81 @@
+//! Sends the events of an executor's stream to its driver.
+
+use libmesos::executor::ToExecutor;
+use libmesos::{Link, Message};
+use serving::server::ConnectionHandle;
+use wire::v1::executor::Event;
+
+use super::Registration;
+use super::address::DriverAddress;
+use crate::api::Api;
+use crate::service::ExecutorEvents;
+
+/// Sends events until the logic ends the stream. A driver registers only once, so the stream outlives broken links.
+pub(super) async fn forward(
+    registration: Registration,
+    (driver, link): (DriverAddress, Link),
+    (mut events, outgoing): (ExecutorEvents, ConnectionHandle),
+    is_again: bool,
+) {
+    let Registration { api, run } = &registration;
+    let warn = |problem: String| {
+        api.drivers.warnings.warn(&driver.peer, format!("executor '{}' {problem}", run.executor))
+    };
+    let (mut messages, mut link) = (ToExecutor::new(is_again), Some(link));
+    let sending = async {
+        while let Some(event) = next_event(&mut events, &mut link).await {
+            let is_checkpointed =
+                event.subscribed.as_ref().is_some_and(|event| event.framework_info.checkpoint());
+            // Before the driver gets a task.
+            if is_checkpointed
+                && !is_again
+                && let Err(why) = driver.save(&api.context.paths, run).await
+            {
+                warn(format!("will not survive a restart of the agent: can't save its address: {why}"));
+            }
+            if event.launch_group.is_some() {
+                warn("can't get a task group: the driver doesn't support them".to_owned());
+            }
+            if let Some(message) = messages.message(*event)
+                && let Err(why) = send(api, &driver, &mut link, &message).await
+            {
+                warn(format!("has missed {}: {why}", message.name));
+            }
+        }
+    };
+    tokio::select! {
+        () = sending => {}
+        () = outgoing.close_requested() => return,
+    }
+    if let Some(link) = link {
+        link.close().await;
+    }
+}
+
+/// Waits for the next event, and meanwhile drops the link if it ends.
+async fn next_event(events: &mut ExecutorEvents, link: &mut Option<Link>) -> Option<Box<Event>> {
+    if let Some(open) = link {
+        tokio::select! {
+            biased;
+            () = open.ended() => *link = None,
+            event = events.next() => return event,
+        }
+    }
+    events.next().await
+}
+
+/// Mesos: a message is sent once, on a new connection if the link has ended.
+async fn send(
+    api: &Api,
+    driver: &DriverAddress,
+    link: &mut Option<Link>,
+    message: &Message,
+) -> Result<(), String> {
+    let mut open = match link.take() {
+        Some(open) => open,
+        None => driver.connect(api).await?,
+    };
+    open.send(message).await.map_err(|why| why.to_string())?;
+    *link = Some(open);
+    Ok(())
+}

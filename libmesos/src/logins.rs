@@ -1,0 +1,116 @@
+//! The logins of `--credentials` as keys of HMAC-MD5, which CRAM-MD5 needs. The secrets themselves are not kept.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use hmac::{Hmac, KeyInit as _, Mac as _};
+use md5::Md5;
+use security::HotReload;
+use security::authenticator::split_login;
+use security::credentials::{Credential, SecretError, read_list};
+
+type Key = Hmac<Md5>;
+
+/// Known principals with their keys.
+#[derive(Clone, Default)]
+pub struct Logins(Arc<BTreeMap<String, Vec<Key>>>);
+
+/// A successful login.
+#[derive(Clone)]
+pub struct Login {
+    pub principal: String,
+    /// The driver's response and its challenge, with which the login is checked again after the logins have changed.
+    proof: (String, Vec<u8>),
+}
+
+impl Logins {
+    pub fn new(credentials: &[Credential]) -> Logins {
+        let mut all: BTreeMap<String, Vec<Key>> = BTreeMap::new();
+        let with_secret = |one: &Credential| split_login(one.basic().strip_prefix("Basic ")?);
+        for (principal, secret) in credentials.iter().filter_map(with_secret) {
+            // HMAC takes keys of any length.
+            all.entry(principal).or_default().extend(Key::new_from_slice(secret.as_bytes()));
+        }
+        Logins(all.into())
+    }
+
+    /// Reads the file of `--credentials`.
+    pub fn load(path: PathBuf) -> Result<HotReload<Logins>, SecretError> {
+        let files = vec![path.clone()];
+        let read = move || read_list("credentials", &path).map(|all| Logins::new(&all));
+        HotReload::load("logins for libmesos", move || files.clone(), read)
+    }
+
+    /// Checks the response to a challenge. RFC 2195: the principal, a blank, and the digest in hexadecimal.
+    pub fn verify(&self, challenge: &str, response: &str) -> Option<Login> {
+        let (principal, digest) = response.rsplit_once(' ')?;
+        let byte = |at: usize| u8::from_str_radix(digest.get(at..at + 2)?, 16).ok();
+        let digest = (0..digest.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+        let login = Login { principal: principal.to_owned(), proof: (challenge.to_owned(), digest) };
+        self.accepts(&login).then_some(login)
+    }
+
+    /// Whether a login is valid with these logins. An unknown principal takes as long as a wrong secret.
+    pub fn accepts(&self, login: &Login) -> bool {
+        let (challenge, digest) = &login.proof;
+        let known = self.0.get(&login.principal);
+        let keys = known.or_else(|| self.0.values().next()).into_iter().flatten();
+        let is_right = |key: &Key| key.clone().chain_update(challenge).verify_slice(digest).is_ok();
+        keys.fold(false, |found, key| found | is_right(key)) && known.is_some()
+    }
+}
+
+impl fmt::Debug for Logins {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Logins({})", self.0.len())
+    }
+}
+
+/// Hides the proof, from which a weak secret could be guessed.
+impl fmt::Debug for Login {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Login({})", self.principal)
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use security::credentials::parse_list;
+
+    use super::*;
+
+    /// The example of RFC 2195.
+    const CHALLENGE: &str = "<1896.697170952@postoffice.reston.mci.net>";
+    const RESPONSE: &str = "tim b913a602c7eda7a495b4e6e7334d3890";
+
+    pub(crate) fn logins(list: &str) -> Logins {
+        Logins::new(&parse_list(list).unwrap())
+    }
+
+    pub(crate) fn response(principal: &str, secret: &str, challenge: &str) -> String {
+        let digest = Key::new_from_slice(secret.as_bytes()).unwrap().chain_update(challenge).finalize();
+        digest.into_bytes().iter().fold(format!("{principal} "), |text, byte| format!("{text}{byte:02x}"))
+    }
+
+    #[test]
+    fn only_the_whole_digest_with_the_own_secret_is_accepted() {
+        let logins = logins("tim old\ntim tanstaaftanstaaf\na secret");
+        assert_eq!(logins.verify(CHALLENGE, RESPONSE).unwrap().principal, "tim");
+        assert!(logins.verify("<1.2@other>", RESPONSE).is_none());
+        let unknown = response("nobody", "secret", CHALLENGE);
+        for bad in
+            ["", "tim", "tim ", "tim b9", "tim é9", &RESPONSE[..35], &RESPONSE.replace("tim", "a"), &unknown]
+        {
+            assert!(logins.verify(CHALLENGE, bad).is_none(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_login_ends_with_its_secret() {
+        let login = logins("tim tanstaaftanstaaf").verify(CHALLENGE, RESPONSE).unwrap();
+        assert!(logins("tim new\ntim tanstaaftanstaaf").accepts(&login));
+        assert!(!logins("tim new").accepts(&login) && !logins("").accepts(&login));
+    }
+}

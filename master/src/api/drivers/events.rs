@@ -1,0 +1,233 @@
+//! The session of a subscribed driver, and the task that sends it the events of its stream.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use libmesos::scheduler::{Context, error, from_event};
+use libmesos::{Link, Login, Message, Peer};
+use model::FrameworkId;
+use serving::server::ConnectionHandle;
+use tokio::time::{sleep, timeout};
+
+use super::{Drivers, lock};
+use crate::api::{messages, stream};
+use crate::logic::{SchedulerAction, SchedulerEvent};
+use crate::service::StreamReceiver;
+
+/// Longest wait for the last calls of a driver whose link has ended, and the interval of checks.
+const LAST_CALLS_TIMEOUT: Duration = Duration::from_secs(10);
+const LAST_CALLS_INTERVAL: Duration = Duration::from_millis(20);
+/// Most agents whose PIDs are remembered.
+const MAX_AGENTS: usize = 100_000;
+
+/// The result of a subscription.
+#[derive(Debug)]
+pub(super) struct SessionStart {
+    pub(super) framework: FrameworkId,
+    /// The stream id, which the driver never sees.
+    pub(super) token: String,
+    pub(super) login: Option<Login>,
+    pub(super) epoch: u64,
+}
+
+/// A subscribed driver.
+#[derive(Debug)]
+pub(super) struct Session {
+    start: SessionStart,
+    /// The connection of its latest call.
+    incoming: Mutex<ConnectionHandle>,
+    /// The handle by which its link is closed.
+    outgoing: ConnectionHandle,
+    /// Whether the same driver has subscribed again.
+    is_replaced: AtomicBool,
+    has_command_tasks: AtomicBool,
+    has_executors: AtomicBool,
+    /// The error with which the session was aborted.
+    error: OnceLock<String>,
+}
+
+impl std::ops::Deref for Session {
+    type Target = SessionStart;
+
+    fn deref(&self) -> &SessionStart {
+        &self.start
+    }
+}
+
+impl Session {
+    pub(super) fn new(
+        start: SessionStart,
+        incoming: ConnectionHandle,
+        outgoing: ConnectionHandle,
+    ) -> Session {
+        incoming.keep_when_idle();
+        Session {
+            start,
+            incoming: Mutex::new(incoming),
+            outgoing,
+            is_replaced: AtomicBool::new(false),
+            has_command_tasks: AtomicBool::new(false),
+            has_executors: AtomicBool::new(false),
+            error: OnceLock::new(),
+        }
+    }
+
+    pub(super) fn set_replaced(&self, is_replaced: bool) {
+        self.is_replaced.store(is_replaced, Ordering::SeqCst);
+    }
+
+    fn is_replaced(&self) -> bool {
+        self.is_replaced.load(Ordering::SeqCst)
+    }
+
+    /// Disconnects the framework, and sends its driver an error.
+    pub(super) fn abort(&self, why: &str) {
+        self.error.get_or_init(|| why.to_owned());
+        self.outgoing.force_close();
+    }
+
+    /// Notes the connection of a call, and the kinds of tasks that it launches.
+    pub(super) fn on_call(&self, connection: ConnectionHandle, action: &SchedulerAction) {
+        connection.keep_when_idle();
+        *lock(&self.incoming) = connection;
+        let SchedulerAction::Accept { operations, .. } = action else { return };
+        for task in
+            operations.iter().flat_map(|operation| &operation.launch).flat_map(|launch| &launch.task_infos)
+        {
+            let kind = if task.executor.is_some() { &self.has_executors } else { &self.has_command_tasks };
+            kind.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Whether offers may name this master as the receiver of messages for executors, which spares the driver's log a
+    /// warning for each offer. Mesos names the agent, which can't check the sender. The driver keeps that PID after a
+    /// change of the leader, so with several masters only a framework that runs nothing but commands gets one.
+    fn may_name_master(&self, has_standbys: bool) -> bool {
+        !has_standbys
+            || self.has_command_tasks.load(Ordering::Relaxed) && !self.has_executors.load(Ordering::Relaxed)
+    }
+
+    /// Waits for the calls that the driver sent before it closed its connections, such as TEARDOWN.
+    async fn wait_for_last_calls(&self) {
+        let ended = async {
+            loop {
+                sleep(LAST_CALLS_INTERVAL).await;
+                if lock(&self.incoming).has_ended() {
+                    return;
+                }
+            }
+        };
+        // After that time only the link has broken.
+        let _ = timeout(LAST_CALLS_TIMEOUT, ended).await;
+    }
+}
+
+/// How the sending of events has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    /// The logic has closed the stream.
+    Closed,
+    /// The driver is gone, doesn't read, or was disconnected by force.
+    Broken,
+}
+
+/// Sends the `first` messages and then the events, until the stream or the link ends. Then it ends the session.
+pub(super) async fn forward(
+    drivers: Arc<Drivers>,
+    (peer, session): (Peer, Arc<Session>),
+    mut link: Link,
+    first: Vec<Message>,
+    mut events: StreamReceiver<SchedulerEvent>,
+) {
+    let sending = async {
+        let end = send_all(&drivers, &session, &mut link, first, &mut events).await;
+        if end == End::Broken {
+            session.wait_for_last_calls().await;
+        }
+        end
+    };
+    let end = tokio::select! {
+        // First, since nothing may be sent after this master's term.
+        biased;
+        () = session.outgoing.close_requested() => End::Broken,
+        end = sending => end,
+    };
+    // This reports the stream as lost.
+    drop(events);
+    {
+        let mut sessions = lock(&drivers.sessions);
+        if sessions.get(&peer).is_some_and(|current| Arc::ptr_eq(current, &session)) {
+            sessions.remove(&peer);
+        }
+    }
+    if end == End::Closed {
+        return link.close().await;
+    }
+    drop(link);
+    // Mesos: this error, for a driver that still runs. After the term it must stay, and find the next leader.
+    if !session.is_replaced() && drivers.api.handle.epoch() == Some(session.epoch) {
+        let why = session.error.get().map_or("Framework disconnected", String::as_str);
+        // Usually the driver is gone.
+        let _ = drivers.send(&peer, &error(why)).await;
+    }
+}
+
+async fn send_all(
+    drivers: &Drivers,
+    session: &Session,
+    link: &mut Link,
+    first: Vec<Message>,
+    events: &mut StreamReceiver<SchedulerEvent>,
+) -> End {
+    for message in first {
+        if link.send(&message).await.is_err() {
+            return End::Broken;
+        }
+    }
+    loop {
+        let event = tokio::select! {
+            event = events.next() => event,
+            () = link.ended() => return End::Broken,
+        };
+        let Some(event) = event else { return End::Closed };
+        if let Some(message) = message(drivers, session, event)
+            && link.send(&message).await.is_err()
+        {
+            return End::Broken;
+        }
+    }
+}
+
+fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Option<Message> {
+    let about = &drivers.api.about;
+    let agent = match &event {
+        // The end of its own earlier stream is no failover for the driver, and the offers there are void.
+        SchedulerEvent::Error(_) | SchedulerEvent::Offers(_) if session.is_replaced() => return None,
+        SchedulerEvent::Offers(offers) => {
+            let mut agents = lock(&drivers.agents);
+            if agents.len() > MAX_AGENTS {
+                agents.clear();
+            }
+            for out in offers {
+                if !agents.contains_key(out.offer.agent.as_str()) {
+                    agents.insert(out.offer.agent.to_string(), messages::agent_pid(&out.agent).into());
+                }
+            }
+            None
+        }
+        SchedulerEvent::Update(status) => {
+            status.agent_id.as_ref().and_then(|agent| lock(&drivers.agents).get(&agent.value).cloned())
+        }
+        _ => None,
+    };
+    let own = about.pid();
+    let context = Context {
+        framework: &(&session.framework).into(),
+        message_receiver: session.may_name_master(about.config.zk.is_some()).then_some(&own),
+        // Drivers only check that there is a PID.
+        agent: agent.as_deref().unwrap_or(&own),
+    };
+    from_event(stream::message(event, about), context)
+}

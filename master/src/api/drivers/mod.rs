@@ -1,0 +1,244 @@
+//! Schedulers on libmesos: their messages become the calls of `/api/v1/scheduler`, with the same parsing and the same
+//! way into the logic. The crate [`libmesos`] describes the protocol and its protection.
+
+mod events;
+mod subscribe;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use bytes::Bytes;
+use http::{Request, Response, StatusCode};
+use libmesos::authentication::{AUTHENTICATOR, Authentications, is_authentication};
+use libmesos::scheduler::{FromScheduler, error};
+use libmesos::{Connector, Envelope, Link, Login, Logins, Message, Peer, Warnings};
+use model::FrameworkId;
+use security::{Caller, GuardError, HotReload, await_optional};
+use serving::server::{ConnectionHandle, RequestBody};
+use wire::v1::scheduler::call::Type;
+
+use super::calls::{self, ParsedCall};
+use super::routes::{self, Route};
+use super::{Api, Body, ErrorResponse, bad_request, empty, scheduler};
+use crate::logic::SchedulerAction;
+use crate::{MasterError, leader_readiness};
+use events::Session;
+
+/// Id of the master's process.
+const PROCESS: &str = "master";
+
+/// The drivers of a master.
+#[derive(Debug)]
+pub struct Drivers {
+    api: Arc<Api>,
+    connector: Connector,
+    logins: Option<Arc<HotReload<Logins>>>,
+    authentications: Mutex<Authentications>,
+    sessions: Mutex<BTreeMap<Peer, Arc<Session>>>,
+    /// Drivers whose SUBSCRIBE is being handled.
+    subscribing: Mutex<BTreeSet<Peer>>,
+    /// PIDs of the agents in recent offers, by agent id.
+    agents: Mutex<BTreeMap<String, Arc<str>>>,
+    warnings: Warnings,
+}
+
+/// No code panics while a table is locked.
+fn lock<T>(table: &Mutex<T>) -> MutexGuard<'_, T> {
+    table.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Drivers {
+    /// Reads logins and certificates.
+    pub fn load(api: Arc<Api>) -> Result<Drivers, MasterError> {
+        let config = &api.about.config;
+        let credentials = config.libmesos.credentials.clone().filter(|_| config.libmesos.is_enabled);
+        let logins = credentials.map(Logins::load).transpose().map_err(GuardError::Secret)?;
+        Ok(Drivers {
+            connector: Connector::load(config.tls.as_ref().filter(|_| config.libmesos.is_enabled))?,
+            logins: logins.map(Arc::new),
+            authentications: Mutex::default(),
+            sessions: Mutex::default(),
+            subscribing: Mutex::default(),
+            agents: Mutex::default(),
+            warnings: Warnings::default(),
+            api,
+        })
+    }
+
+    /// Reloads logins and certificates when their files change; never returns.
+    pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
+        let (logins, tls) = (self.logins.clone().map(HotReload::watch_files), self.connector.watch_files());
+        async {
+            tokio::join!(await_optional(logins), tls);
+        }
+    }
+
+    /// Handles a message. Drivers ignore responses, so the reason of each refusal is logged.
+    pub async fn handle(
+        self: &Arc<Self>,
+        envelope: Envelope,
+        request: Request<RequestBody>,
+        connection: ConnectionHandle,
+    ) -> Response<Body> {
+        let (peer, body) = match self.admit(&envelope, request, &connection).await {
+            Ok(message) => message,
+            Err(refusal) => {
+                let refusal = Response::from(refusal);
+                self.warnings.warn(connection.peer().ip(), reason(&refusal));
+                return refusal;
+            }
+        };
+        let handled = if is_authentication(&envelope.name) {
+            self.authenticate(&peer, &envelope.name, body).await
+        } else {
+            self.on_message(&peer, &envelope.name, body, connection).await
+        };
+        if let Err(why) = handled {
+            self.warnings.warn(&peer, format!("dropped {}: {why}", envelope.name));
+        }
+        // Mesos: 202 for every message to a known process.
+        empty(StatusCode::ACCEPTED)
+    }
+
+    async fn admit(
+        &self,
+        envelope: &Envelope,
+        request: Request<RequestBody>,
+        connection: &ConnectionHandle,
+    ) -> Result<(Peer, Bytes), ErrorResponse> {
+        let not_found = |why| Err(ErrorResponse::new(StatusCode::NOT_FOUND, why));
+        if !self.api.about.config.libmesos.is_enabled {
+            return not_found("This master was started with --no-libmesos");
+        }
+        if ![PROCESS, AUTHENTICATOR].contains(&&*envelope.receiver) {
+            return not_found("A message is for another process than the master");
+        }
+        // A firewall rule against schedulers is one against drivers, too.
+        self.api.guard.admit(&request, None, |listed| routes::find(listed) == Ok(Route::Scheduler))?;
+        let peer = Peer::of(request.headers(), connection).map_err(bad_request)?;
+        Ok((peer, self.api.bodies.read(request).await?))
+    }
+
+    /// Waits if this master was just elected. Mesos: a master that doesn't lead doesn't reply.
+    async fn need_leader(&self) -> Result<u64, String> {
+        let api = &self.api;
+        leader_readiness::wait(&api.about, &api.leading, &api.leader).await;
+        let epoch = api.handle.epoch().filter(|_| *api.leading.borrow());
+        epoch.ok_or_else(|| "this master doesn't lead; give the driver the masters' zk:// URL".to_owned())
+    }
+
+    fn logins(&self) -> Logins {
+        self.logins.as_ref().map(|logins| logins.now()).unwrap_or_default()
+    }
+
+    async fn authenticate(&self, helper: &Peer, name: &str, body: Bytes) -> Result<(), String> {
+        self.need_leader().await?;
+        let mut nonce = [0; 16];
+        getrandom::fill(&mut nonce).map_err(|why| why.to_string())?;
+        let (logins, nonce) = (self.logins(), u128::from_le_bytes(nonce));
+        let reply =
+            lock(&self.authentications).step((Instant::now(), nonce), &logins, helper, (name, body))?;
+        if reply.is_refusal {
+            self.warnings.warn(helper, "refused its login: principal and secret are not in --credentials");
+        }
+        let own = self.api.about.pid().replacen(PROCESS, AUTHENTICATOR, 1);
+        self.connect(helper, &own).await?.send_last(&reply.message).await.map_err(|why| why.to_string())
+    }
+
+    async fn on_message(
+        self: &Arc<Self>,
+        peer: &Peer,
+        name: &str,
+        body: Bytes,
+        connection: ConnectionHandle,
+    ) -> Result<(), String> {
+        let (call, takes_over) = match FromScheduler::decode(name, body)? {
+            FromScheduler::Call { call, takes_over } => (call, takes_over),
+            // A driver sends this after each error, when it has no session any more.
+            FromScheduler::Deactivate(_) if !lock(&self.sessions).contains_key(peer) => return Ok(()),
+            FromScheduler::Deactivate(framework) => {
+                return self.act(peer, connection, (&framework).into(), SchedulerAction::Deactivate).await;
+            }
+        };
+        let is_subscribe = call.r#type() == Type::Subscribe;
+        let why = match calls::parse_call(*call) {
+            Ok(ParsedCall::Subscribe(subscription)) => {
+                return Box::pin(subscribe::handle(self, peer, connection, *subscription, takes_over)).await;
+            }
+            Ok(ParsedCall::Act { framework, action }) => {
+                return self.act(peer, connection, framework, action).await;
+            }
+            Ok(ParsedCall::Unsupported(what)) => what.to_owned(),
+            Err(why) => why,
+        };
+        if is_subscribe {
+            self.need_leader().await?;
+            self.send(peer, &error(&why)).await?;
+        }
+        Err(why)
+    }
+
+    /// Handles a call other than SUBSCRIBE. Mesos: no reply if it is refused.
+    async fn act(
+        &self,
+        peer: &Peer,
+        connection: ConnectionHandle,
+        framework: FrameworkId,
+        mut action: SchedulerAction,
+    ) -> Result<(), String> {
+        let session = lock(&self.sessions).get(peer).cloned();
+        let session =
+            session.ok_or("the driver is not subscribed here; restart it if this master was restarted")?;
+        if session.login.as_ref().is_some_and(|login| !self.logins().accepts(login)) {
+            let why = "The secret of this framework's login is no longer in --credentials";
+            session.abort(why);
+            return Err(why.to_owned());
+        }
+        session.on_call(connection, &action);
+        let caller = caller(peer, session.login.as_ref());
+        let done = async {
+            if let SchedulerAction::UpdateFramework { info, .. } = &mut action {
+                scheduler::check_principal(caller.principal.clone(), info)?;
+            }
+            scheduler::act(&self.api, caller, framework, Some(session.token.clone()), action).await
+        };
+        let Err(refusal) = done.await.map_err(Response::from) else { return Ok(()) };
+        // Mesos: a driver that exceeds the capacity of its rate limit gets an error, since it can't repeat the call.
+        if refusal.status() == StatusCode::TOO_MANY_REQUESTS {
+            session.abort(&reason(&refusal));
+        }
+        Err(reason(&refusal))
+    }
+
+    async fn connect(&self, peer: &Peer, own: &str) -> Result<Link, String> {
+        self.connector.connect(peer, own).await.map_err(|why| {
+            format!(
+                "can't connect back to the driver at {}: {why}. It must listen at the address that its messages come \
+                 from; check LIBPROCESS_IP, LIBPROCESS_PORT and the firewall of its host",
+                peer.reply_address()
+            )
+        })
+    }
+
+    /// Sends one message on a connection of its own.
+    async fn send(&self, peer: &Peer, message: &Message) -> Result<(), String> {
+        self.connect(peer, &self.api.about.pid())
+            .await?
+            .send_last(message)
+            .await
+            .map_err(|why| why.to_string())
+    }
+}
+
+fn caller(peer: &Peer, login: Option<&Login>) -> Caller {
+    Caller::new(login.map(|login| login.principal.clone()), peer.source)
+}
+
+/// The text of an error response.
+fn reason(response: &Response<Body>) -> String {
+    match response.body() {
+        Body::Bytes(text) if !text.is_empty() => String::from_utf8_lossy(text).trim_end().to_owned(),
+        _ => response.status().to_string(),
+    }
+}

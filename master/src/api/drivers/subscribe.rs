@@ -1,0 +1,166 @@
+//! SUBSCRIBE of a driver. Drivers repeat it until they get a reply, and again whenever ZooKeeper names a leader.
+
+use std::sync::Arc;
+
+use futures_util::StreamExt as _;
+use http::Response;
+use libmesos::scheduler::{error, registered, rescind};
+use libmesos::{Login, Message, Peer};
+use model::FrameworkId;
+use serving::server::ConnectionHandle;
+
+use super::events::{Session, SessionStart, forward};
+use super::{Drivers, caller, lock, reason};
+use crate::api::calls::Subscription;
+use crate::api::scheduler;
+use crate::config::SCHEDULER;
+use crate::logic::SchedulerEvent;
+use crate::service::StreamReceiver;
+
+/// Most subscribed drivers. Each has a connection from the master, which the server's limit doesn't count.
+const MAX_SESSIONS: usize = 10_000;
+
+/// Marks a driver as subscribing until it is dropped.
+struct Subscribing<'a>(&'a Drivers, &'a Peer);
+
+impl Drop for Subscribing<'_> {
+    fn drop(&mut self) {
+        lock(&self.0.subscribing).remove(self.1);
+    }
+}
+
+/// Handles SUBSCRIBE. The error is for the log.
+pub(super) async fn handle(
+    drivers: &Arc<Drivers>,
+    peer: &Peer,
+    connection: ConnectionHandle,
+    mut subscription: Subscription,
+    takes_over: bool,
+) -> Result<(), String> {
+    let epoch = drivers.need_leader().await?;
+    if !lock(&drivers.subscribing).insert(peer.clone()) {
+        return Ok(());
+    }
+    let _subscribing = Subscribing(drivers, peer);
+    let about = &drivers.api.about;
+    let earlier = lock(&drivers.sessions).get(peer).cloned().filter(|session| session.epoch == epoch);
+    let login = match check_login(drivers, peer, earlier.as_deref(), &mut subscription) {
+        Ok(login) => login,
+        Err(why) => {
+            drivers.send(peer, &error(&why)).await?;
+            return Err(why.replace(peer.pid.id(), "…"));
+        }
+    };
+    let named = subscription.info.id.as_ref().map(FrameworkId::from);
+    match (&earlier, &named) {
+        // Mesos: the driver has not got the first reply yet.
+        (Some(session), None) => {
+            return drivers
+                .send(peer, &registered(&(&session.framework).into(), &about.master_info(), false))
+                .await;
+        }
+        (Some(session), Some(named)) if session.framework != *named => {
+            return Err("the driver is subscribed with another framework id".to_owned());
+        }
+        (None, _) if lock(&drivers.sessions).len() >= MAX_SESSIONS => {
+            return Err(format!("{MAX_SESSIONS} drivers are subscribed already"));
+        }
+        _ => {}
+    }
+    let Known { is_connected, has_subscribed, rescinds } = known(drivers, named.as_ref()).await?;
+    // Mesos: a driver that comes back doesn't get its framework back from a newer one.
+    if is_connected && earlier.is_none() && !takes_over {
+        return drivers.send(peer, &error("Framework failed over")).await;
+    }
+    // Before the subscription, so that a driver that can't be reached changes nothing.
+    let link = drivers.connect(peer, &about.pid()).await?;
+    let outgoing = ConnectionHandle::outgoing(peer.reply_address());
+    if let Some(session) = &earlier {
+        session.set_replaced(true);
+    }
+    let opened = open_stream(drivers, (peer, login.as_ref()), outgoing.clone(), subscription).await;
+    let (token, framework, events) = match opened {
+        Ok(opened) => opened,
+        Err(refusal) => {
+            earlier.inspect(|session| session.set_replaced(false));
+            let why = refusal.ok_or("this master no longer leads")?;
+            return link.send_last(&error(&why)).await.map_err(|why| why.to_string());
+        }
+    };
+    let mut first = if earlier.is_some() { rescinds } else { Vec::new() };
+    first.push(registered(&(&framework).into(), &about.master_info(), has_subscribed && !takes_over));
+    let start = SessionStart { framework, token, login, epoch };
+    let session = Arc::new(Session::new(start, connection, outgoing));
+    lock(&drivers.sessions).insert(peer.clone(), session.clone());
+    tokio::spawn(forward(drivers.clone(), (peer.clone(), session), link, first, events));
+    Ok(())
+}
+
+/// Checks the driver's login, if it has or needs one. Mesos: these texts.
+fn check_login(
+    drivers: &Drivers,
+    peer: &Peer,
+    earlier: Option<&Session>,
+    subscription: &mut Subscription,
+) -> Result<Option<Login>, String> {
+    let recent = lock(&drivers.authentications).login(std::time::Instant::now(), peer);
+    let login = recent.or_else(|| earlier?.login.clone()).filter(|login| drivers.logins().accepts(login));
+    // Mesos has a flag for each protocol. Here the one for HTTP covers both, or this protocol would be a way around it.
+    let is_required = drivers.api.about.config.libmesos.needs_login || drivers.api.guard.protects(SCHEDULER);
+    let Some(Login { principal, .. }) = &login else {
+        return if is_required {
+            Err(format!("Framework at {} is not authenticated", peer.pid))
+        } else {
+            Ok(None)
+        };
+    };
+    scheduler::check_principal(Some(principal.clone()), &mut subscription.info).map_err(|_| {
+        let named = subscription.info.principal();
+        format!("Framework principal '{named}' does not match authenticated principal '{principal}'")
+    })?;
+    Ok(login)
+}
+
+/// The state of a framework before a subscription with its id.
+#[derive(Default)]
+struct Known {
+    is_connected: bool,
+    /// Whether it has subscribed to this leader before.
+    has_subscribed: bool,
+    /// Messages about its offers. The logic drops offers without events, since a v1 scheduler forgets them by itself.
+    rescinds: Vec<Message>,
+}
+
+async fn known(drivers: &Drivers, framework: Option<&FrameworkId>) -> Result<Known, String> {
+    let Some(framework) = framework else { return Ok(Known::default()) };
+    let view = drivers.api.handle.view().await.map_err(|_| "this master is ending")?;
+    let Some(row) = view.frameworks.get(framework) else { return Ok(Known::default()) };
+    let offers = view.offers.values().filter(|offer| offer.framework == *framework);
+    Ok(Known {
+        is_connected: row.stream.is_some(),
+        has_subscribed: !row.recovered,
+        rescinds: offers.map(|offer| rescind((&offer.id).into())).collect(),
+    })
+}
+
+/// Subscribes, and waits for the first event. The error is the reason of a refusal; none if the driver may try again.
+async fn open_stream(
+    drivers: &Drivers,
+    (peer, login): (&Peer, Option<&Login>),
+    outgoing: ConnectionHandle,
+    subscription: Subscription,
+) -> Result<(String, FrameworkId, StreamReceiver<SchedulerEvent>), Option<String>> {
+    let opened =
+        scheduler::open_stream(&drivers.api, (caller(peer, login), outgoing.clone()), subscription).await;
+    let (token, mut events) = opened
+        .map_err(|refusal| refusal.status().is_client_error().then(|| reason(&Response::from(refusal))))?;
+    let first = tokio::select! {
+        first = events.next() => first,
+        () = outgoing.close_requested() => None,
+    };
+    match first {
+        Some(SchedulerEvent::Subscribed { framework }) => Ok((token, framework, events)),
+        Some(SchedulerEvent::Error(why)) => Err(Some(why)),
+        _ => Err(None),
+    }
+}

@@ -1,0 +1,67 @@
+//! Connections of clients that don't wait for responses. Programs on libmesos send their requests and may close the
+//! connection at once. The HTTP library would then drop the running request, and all that follow it in the buffer.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::connection::ConnectionHandle;
+
+/// A client's socket. If the connection is one-way, its end is hidden until all requests are handled.
+pub(super) struct ClientSocket<S> {
+    pub(super) stream: S,
+    pub(super) connection: ConnectionHandle,
+}
+
+impl<S> ClientSocket<S> {
+    /// Replaces the failure of a write to a one-way connection with success.
+    fn written<T>(&self, result: io::Result<T>, all: impl FnOnce() -> T) -> Poll<io::Result<T>> {
+        Poll::Ready(if result.is_err() && self.connection.is_one_way() { Ok(all()) } else { result })
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for ClientSocket<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = into.filled().len();
+        let result = ready!(Pin::new(&mut self.stream).poll_read(cx, into));
+        if into.filled().len() == before && self.connection.is_one_way() {
+            ready!(self.connection.poll_requests_handled(cx));
+        }
+        Poll::Ready(result)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for ClientSocket<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let result = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes));
+        self.written(result, || bytes.len())
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let result = ready!(Pin::new(&mut self.stream).poll_write_vectored(cx, parts));
+        self.written(result, || parts.iter().map(|part| part.len()).sum())
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let result = ready!(Pin::new(&mut self.stream).poll_flush(cx));
+        self.written(result, || ())
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
