@@ -16,7 +16,8 @@ pub const SHORT: &[(&str, &str)] = &[
     ("kill", "kill"),
 ];
 /// Commands whose plural alone means `list`, as in `tepui apps`.
-const LISTED: [&str; 7] = ["agents", "apps", "frameworks", "images", "jobs", "networks", "tasks"];
+const LISTED: [&str; 8] =
+    ["agents", "apps", "frameworks", "images", "jobs", "networks", "reservations", "tasks"];
 const HELP: [&str; 4] = ["-h", "--help", "-V", "--version"];
 
 /// A command with its alternative names.
@@ -27,6 +28,7 @@ pub fn command(name: &'static str) -> Command {
         "task" => "tasks",
         "image" => "images",
         "network" => "networks",
+        "reservation" => "reservations",
         "frameworks" => "framework",
         "list" => "ls",
         "remove" | "delete" => "rm",

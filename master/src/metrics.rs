@@ -8,6 +8,7 @@ use serving::metrics::{MetricKind, Snapshot, add_process};
 
 mod descriptions;
 mod frameworks;
+mod operations;
 
 pub use descriptions::DESCRIPTIONS;
 
@@ -27,32 +28,6 @@ pub struct MetricInputs {
     pub service_metrics: Arc<ServiceMetrics>,
 }
 
-/// Types of operations that Mesos counts. This version has none of them, so all counters are zero.
-const OPERATIONS: [&str; 9] = [
-    "",
-    "reserve/",
-    "unreserve/",
-    "create/",
-    "destroy/",
-    "grow_volume/",
-    "shrink_volume/",
-    "create_disk/",
-    "destroy_disk/",
-];
-
-/// States of operations that Mesos counts.
-const OPERATION_STATES: [&str; 9] = [
-    "total",
-    "pending",
-    "recovering",
-    "unreachable",
-    "finished",
-    "failed",
-    "error",
-    "dropped",
-    "gone_by_operator",
-];
-
 /// Returns all metrics. Those of the cluster need a view, which a standby master doesn't have.
 pub fn snapshot(about: &ServerInfo, inputs: &MetricInputs, view: Option<&View>) -> Snapshot {
     let mut snapshot = Snapshot::default();
@@ -66,11 +41,7 @@ pub fn snapshot(about: &ServerInfo, inputs: &MetricInputs, view: Option<&View>) 
     resources(&mut snapshot, view);
     allocator(&mut snapshot, inputs, view);
     registrar(&mut snapshot, inputs, view);
-    for operation in OPERATIONS {
-        OPERATION_STATES
-            .iter()
-            .for_each(|state| snapshot.gauge_count(format!("master/operations/{operation}{state}"), 0));
-    }
+    operations::add(&mut snapshot, view);
     if about.config.publish_per_framework_metrics {
         frameworks::add(&mut snapshot, view);
     }

@@ -32,6 +32,7 @@ pub struct View {
     pub unreachable_tasks: CowMap<(FrameworkId, TaskId), Task>,
     pub executors: CowMap<ExecutorKey, Executor>,
     pub offers: CowMap<OfferId, Offer>,
+    pub operations: CowMap<crate::logic::OperationKey, crate::logic::Operation>,
     pub networks: Arc<NetworkTable>,
     pub network_needs: CowMap<AgentId, AgentNeeds>,
     pub virtual_addresses: Arc<VirtualAddressTable>,
@@ -59,6 +60,7 @@ impl View {
             unreachable_tasks: state.unreachable_tasks.clone(),
             executors: state.executors.clone(),
             offers: state.offers.clone(),
+            operations: state.operations.clone(),
             networks: state.networks.clone(),
             network_needs: state.network_needs.clone(),
             virtual_addresses: state.virtual_addresses.clone(),
@@ -88,6 +90,7 @@ impl View {
             || self.unreachable_tasks.reclaim_chunk()
             || self.executors.reclaim_chunk()
             || self.offers.reclaim_chunk()
+            || self.operations.reclaim_chunk()
             || self.network_needs.reclaim_chunk()
             || self.virtual_ports.reclaim_chunk()
             || self.recovered.reclaim_chunk()

@@ -120,6 +120,9 @@ pub struct ContainerSpec {
     /// Gives the existing content of the sandbox to the command's user as well.
     #[serde(default)]
     pub owns_sandbox_content: bool,
+    /// Folders among the volumes of the host that are given to the command's user, without their content.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub owned_volumes: Vec<PathBuf>,
     /// Without an image: a folder of the host that appears empty but for the sandbox, if that is in it, and that every
     /// user may enter. `None`: the sandbox's parent folder.
     #[serde(default)]
@@ -219,6 +222,7 @@ impl ContainerSpec {
             rootfs: Rootfs::Host,
             sandbox: None,
             owns_sandbox_content: false,
+            owned_volumes: Vec::new(),
             hidden: None,
             volumes: Vec::new(),
             folders: Vec::new(),

@@ -9,6 +9,9 @@ use crate::world::{SimEvent, World};
 
 impl World {
     pub(crate) fn write_to_disk(&mut self, index: usize, ticket: Ticket, write: Write) {
+        if let Write::Resources { .. } = write {
+            self.plan_fault_at_write(index);
+        }
         let now = self.now;
         let longest = if self.agents[index].disk_slow_until > now { 10_000_000 } else { 5000 };
         let pause = Duration::from_micros(self.random.below(longest));

@@ -41,7 +41,8 @@ pub struct AgentNode {
     pub disk_broken_until: Timestamp,
     /// A write takes seconds until this time.
     pub disk_slow_until: Timestamp,
-    total: Resources,
+    /// All resources by the agent's flags.
+    pub total: Resources,
     /// Whether the host may get more resources while the agent is down.
     growing: bool,
     tick: Option<Timestamp>,
@@ -90,6 +91,11 @@ impl AgentNode {
         self.total.clone()
     }
 
+    /// All resources of the host, with the reservations and volumes on its disk.
+    pub fn converted_total(&self) -> Resources {
+        self.total.with_checkpointed(&self.host.resources.checkpointed).expect("they fit into the host")
+    }
+
     fn settings(&self) -> Settings {
         let mut settings = settings(self.index, self.process, &self.total);
         settings.info.attributes.clone_from(&self.attributes);
@@ -124,7 +130,7 @@ pub fn settings(index: usize, process: u64, total: &Resources) -> Settings {
         address: format!("{ip}:5051"),
         host_ip: ip,
         version: "1.12.0".to_owned(),
-        capabilities: vec!["TASK_RESOURCE_LIMITS".to_owned()],
+        capabilities: ["TASK_RESOURCE_LIMITS", "AGENT_OPERATION_FEEDBACK"].map(str::to_owned).into(),
         incarnation: format!("{index}.{process}"),
         reconfiguration: Reconfiguration::Equal,
         registration_backoff: Duration::from_secs(1),

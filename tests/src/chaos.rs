@@ -176,6 +176,7 @@ impl World {
         for agent in &mut self.agents {
             (agent.partitioned_until, agent.disk_slow_until) = (now, now);
         }
+        self.check_ledgers()?;
         self.check_progress()?;
         for index in 0..self.schedulers.len() {
             self.schedulers[index].ending = true;
@@ -270,6 +271,7 @@ impl World {
                 return Err(format!("host {index} still has {instance}"));
             }
         }
+        self.check_final_resources(master)?;
         if let Some((executor, _)) = master.executors.iter().next() {
             return Err(format!("the master still has executor {executor:?}"));
         }

@@ -39,6 +39,7 @@ impl World {
         if is_task && !self.started.insert(key.clone()) {
             self.report_violation(format!("task {key:?} is started twice"));
         }
+        self.check_volumes_of(index, &launch);
         let node = &mut self.agents[index];
         node.host.create_container(launch);
         let update_checker = &node.update_checker;
@@ -281,6 +282,7 @@ impl Host {
         }
         let mut sum = Resources::none();
         used.values().for_each(|used| sum.add(&used.allocated_to(None)));
+        let sum: Resources = sum.iter().cloned().map(model::Resource::as_configured).collect();
         if total.contains(&sum) {
             return Ok(());
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use agent::logic::{
     ContainerExit, ContainerState, LaunchFailure, Program, Recovered, RecoveredFramework, RecoveredRun,
-    RecoveredTask, RunId, Ticket, Write,
+    RecoveredTask, RunId, SavedResources, Ticket, Write,
 };
 use agent::service::MemoryStore;
 use model::{AgentId, ContainerId, FrameworkId, Resources, TaskId, TaskState, Timestamp};
@@ -54,6 +54,9 @@ impl Container {
 pub struct Host {
     agent: Option<v1::AgentInfo>,
     frameworks: BTreeMap<FrameworkId, RecoveredFramework>,
+    /// Reservations, volumes and operations on disk.
+    pub resources: SavedResources,
+    pub ledger: crate::ledger::Ledger,
     /// Whether the host was rebooted, and the consequences are not on disk yet.
     pub rebooted: bool,
     /// The last write of a recovery. The disk is up to date with a reboot after it.
@@ -88,13 +91,14 @@ impl Host {
             frameworks: self.frameworks.clone(),
             containers: self.containers.iter().map(|(id, c)| (id.clone(), found(c))).collect(),
             strays: Vec::new(),
+            resources: self.resources.clone(),
             errors: 0,
         }
     }
 
     /// Wipes the disk, and ends all containers.
     pub fn wipe(&mut self) {
-        *self = Host::default();
+        *self = Host { ledger: std::mem::take(&mut self.ledger).wiped(), ..Host::default() };
     }
 
     /// Reboots the host: the containers end, and the disk stays.
@@ -151,6 +155,10 @@ impl Host {
     pub fn apply(&mut self, now: Timestamp, write: &Write) {
         match write {
             Write::Agent(info) => self.agent = Some((**info).clone()),
+            Write::Resources { saved, volumes } => {
+                self.ledger.record(saved, volumes);
+                self.resources = (**saved).clone();
+            }
             Write::Acknowledged { run, .. } | Write::Done { run } => {
                 self.unwritten_acknowledgements.remove(&key_of(run));
             }
@@ -168,7 +176,7 @@ impl Host {
             | Write::Acknowledged { run, .. }
             | Write::Forget { run }
             | Write::Done { run } => self.find_run(run).is_none_or(|found| found.executor.is_none()),
-            Write::Agent(_) | Write::Framework { .. } | Write::Task { .. } => true,
+            Write::Agent(_) | Write::Resources { .. } | Write::Framework { .. } | Write::Task { .. } => true,
         }
     }
 

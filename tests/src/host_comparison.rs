@@ -37,8 +37,8 @@ impl World {
             && node.update_checker.has_delivered_all()
             && !state.view().tasks().any(|task| matches!(task.stage, Stage::Saving | Stage::Queued));
         is_idle.then(|| {
-            if row.total != node.total() {
-                return Err(format!("the master believes in {} of {}", row.total, node.total()));
+            if row.total != node.converted_total() {
+                return Err(format!("the master believes in {} of {}", row.total, node.converted_total()));
             }
             let (mut believed, mut runs) = (row.used.clone(), node.host.used_resources());
             // Mesos: the resources of a framework that was shut down are free before its last commands have ended. A

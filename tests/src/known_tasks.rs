@@ -40,6 +40,9 @@ pub struct KnownTask {
 impl World {
     /// Launches a few tasks with offers of one agent.
     pub(crate) fn use_offers(&mut self, index: usize, offers: Vec<OfferOut>) {
+        if self.outcomes.is_some() && !self.schedulers[index].info.roles.is_empty() {
+            return self.use_offers_for_operations(index, offers);
+        }
         let agent = offers[0].offer.agent.clone();
         let count = self.random.below(3) + 1;
         let operations: Vec<Operation> = if self.schedulers[index].runs_executors {

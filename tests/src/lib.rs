@@ -33,6 +33,8 @@
 //! - No address of a named network belongs to containers on two hosts, also after failovers, and while an agent is
 //!   lost: `named_networks`.
 //! - Without faults, all agents have exactly the running tasks behind virtual addresses: `virtual_addresses`.
+//! - An operation on reservations or volumes is on disk exactly once if it is confirmed, and never if it is denied. A
+//!   container has only resources that are on disk, and shares only shared volumes: `ledger`, in worlds with `operations`.
 //! - Each call is answered, and time advances: `scheduler`, `world`.
 //!
 //! At the end of each seed all faults stop. After a minute everything requested must be done (`progress`), and once all
@@ -79,6 +81,8 @@ mod large;
 #[cfg(test)]
 mod launches;
 #[cfg(test)]
+mod ledger;
+#[cfg(test)]
 mod marathon;
 #[cfg(test)]
 mod master_fuzzer;
@@ -92,6 +96,8 @@ mod multi_master;
 mod named_networks;
 #[cfg(test)]
 mod network;
+#[cfg(test)]
+mod operations;
 #[cfg(test)]
 mod progress;
 #[cfg(test)]

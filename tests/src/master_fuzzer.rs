@@ -233,6 +233,7 @@ impl MasterFuzzer {
                     executors: (0..self.random.below(3)).map(|_| self.reported_executor()).collect(),
                     frameworks: infos.into_iter().map(Into::into).collect(),
                     completed: (0..self.random.below(3)).map(|_| self.reported(&agent).0).collect(),
+                    operations: Vec::new(),
                 };
                 Event::AgentReregisters { link, agent, report: report.into() }
             }

@@ -18,6 +18,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let info = m.agent.expect("agents send their description");
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
             (registration.problem, registration.runs_executors) = (m.problem, m.runs_executors);
+            add_checkpointed(&mut registration, &m.checkpointed_resources);
             Event::AgentRegisters { link, registration: registration.into() }
         }
         Body::Reregister(m) => {
@@ -25,12 +26,14 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let agent = AgentId::from(info.id.as_ref().expect("an agent that comes back has an id"));
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
             (registration.problem, registration.runs_executors) = (m.problem, m.runs_executors);
+            add_checkpointed(&mut registration, &m.checkpointed_resources);
             let report = AgentReport {
                 registration,
                 tasks: reported(m.tasks, m.launch_ids),
                 executors: m.executors.into_iter().map(reported_executor).collect(),
                 frameworks: m.frameworks.into_iter().map(Arc::new).collect(),
                 completed: reported(m.completed, m.completed_launch_ids),
+                operations: m.operations,
             };
             Event::AgentReregisters { link, agent, report: report.into() }
         }
@@ -55,7 +58,15 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
         }
         Body::NetworkNeeds(m) => Event::NetworkNeeds { link, needs: m.into() },
         Body::Pong(m) => Event::Pong { link, problem: m.problem },
-        Body::Heartbeat(_) | Body::OperationDone(_) => Event::LinkSilence { link, since: None },
+        Body::OperationDone(m) => {
+            let uuid = (*m.operation_uuid).try_into().expect("a uuid has 16 bytes");
+            Event::OperationDone {
+                link,
+                uuid,
+                status: Box::new(m.status.expect("an operation ends with a status")),
+            }
+        }
+        Body::Heartbeat(_) => Event::LinkSilence { link, since: None },
         Body::Unregister(_) => Event::AgentUnregisters { link },
     }
 }
@@ -81,6 +92,12 @@ fn registration(
         proof: Default::default(),
         problem: None,
     }
+}
+
+fn add_checkpointed(registration: &mut AgentRegistration, messages: &[v1::Resource]) {
+    let checkpointed = Resources::from_wire(messages).expect("agents have valid resources");
+    registration.total =
+        registration.total.with_checkpointed(&checkpointed).expect("they fit into the total");
 }
 
 /// Converts tasks with their launch ids, which older agents don't send.

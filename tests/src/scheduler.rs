@@ -186,8 +186,8 @@ impl World {
             SchedulerEvent::Rescind(offer) => drop(self.schedulers[index].offers.remove(&offer)),
             SchedulerEvent::Update(status) => self.on_update(index, instance, &status),
             SchedulerEvent::Error(why) if why.contains("removed") => self.on_removed(index, instance),
+            SchedulerEvent::UpdateOperation(status) => self.on_operation_status(index, &status),
             SchedulerEvent::Error(_)
-            | SchedulerEvent::UpdateOperation(_)
             | SchedulerEvent::Message(_)
             | SchedulerEvent::Failure { .. }
             | SchedulerEvent::Heartbeat => {}

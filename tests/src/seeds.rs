@@ -1,7 +1,8 @@
 //! Simulates whole clusters with random faults, one per seed. `SIM_SEEDS` sets the number of seeds, and `SIM_SECONDS`
 //! (default 10) the time; the first limit that is reached ends the run. `SIM_FIRST` is the first seed, and
-//! `SIM_THREADS` the number of threads. There are two kinds of worlds: with one master at a time, and with three that
-//! contend in an ensemble. `SIM_AUDIT` is the number of events between two audits of the master (default 1). Audits are
+//! `SIM_THREADS` the number of threads. There are three kinds of worlds: with one master at a time, with three that
+//! contend in an ensemble, and with operations on reservations and volumes.
+//! `SIM_AUDIT` is the number of events between two audits of the master (default 1). Audits are
 //! half of the work; in very long runs fewer are enough, because what one misses another finds.
 
 use std::sync::{Mutex, MutexGuard};
@@ -28,12 +29,15 @@ enum Masters {
     Single,
     /// Three that contend for leadership in an ensemble.
     Contending,
+    /// One at a time, with operations on reservations and volumes.
+    WithOperations,
 }
 
 impl Masters {
     fn test(self) -> &'static str {
         match self {
             Masters::Single => "seeds::seeds",
+            Masters::WithOperations => "seeds::no_operation_is_lost_or_done_twice",
             Masters::Contending => "seeds::whatever_happens_to_masters_and_ensemble_no_task_is_lost",
         }
     }
@@ -42,14 +46,14 @@ impl Masters {
     fn seeds_with_all(self) -> u64 {
         match self {
             Masters::Single => 30,
-            Masters::Contending => 400,
+            Masters::Contending | Masters::WithOperations => 400,
         }
     }
 
     /// The faults that must have happened in enough seeds.
     fn faults(self) -> Vec<Fault> {
         match self {
-            Masters::Single => Fault::ALL.to_vec(),
+            Masters::Single | Masters::WithOperations => Fault::ALL.to_vec(),
             Masters::Contending => Fault::ALL.into_iter().chain(Fault::AMONG_MASTERS).collect(),
         }
     }
@@ -57,8 +61,10 @@ impl Masters {
 
 fn simulate(masters: Masters, world: &mut World) -> Result<(), String> {
     world.populate();
-    if masters == Masters::Contending {
-        world.contend();
+    match masters {
+        Masters::Single => {}
+        Masters::Contending => world.contend(),
+        Masters::WithOperations => world.add_operations(),
     }
     let end = world.now + fault_duration(world);
     world.run(end)?;
@@ -112,6 +118,8 @@ struct Run {
     done: u64,
     /// See [`World::counts`].
     sums: [u64; 4],
+    /// See [`crate::ledger::Outcomes::counts`].
+    operations: [u64; 4],
     faults: Faults,
     failure: Option<String>,
 }
@@ -130,6 +138,7 @@ impl Run {
             last_progress: Instant::now(),
             done: 0,
             sums: [0; 4],
+            operations: [0; 4],
             faults: Faults::default(),
             failure: None,
         }
@@ -151,6 +160,8 @@ impl Run {
             Ok(world) => {
                 self.done += 1;
                 self.sums.iter_mut().zip(world.counts()).for_each(|(sum, count)| *sum += count);
+                let counts = world.outcomes.iter().flat_map(|outcomes| outcomes.counts);
+                self.operations.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
                 self.faults.merge(&world.all_faults());
             }
             Err(trace) => drop(self.failure.get_or_insert(trace)),
@@ -182,6 +193,13 @@ impl Run {
         );
         // A simulation without these events proves nothing.
         assert!(tasks > 0 && repeated > 0 && compared > 0, "too little happened");
+        if masters == Masters::WithOperations {
+            let [finished, failed, dropped, volumes] = self.operations;
+            println!(
+                "operations: {finished} finished, {failed} failed, {dropped} dropped; {volumes} tasks with a volume"
+            );
+            assert!(self.done < 10 || !self.operations.contains(&0), "too little happened");
+        }
         let missing: Vec<Fault> =
             masters.faults().into_iter().filter(|fault| self.faults.of(*fault) == 0).collect();
         assert!(self.done < masters.seeds_with_all() || missing.is_empty(), "never happened: {missing:?}");
@@ -196,6 +214,11 @@ fn seeds() {
 #[test]
 fn whatever_happens_to_masters_and_ensemble_no_task_is_lost() {
     run(Masters::Contending);
+}
+
+#[test]
+fn no_operation_is_lost_or_done_twice() {
+    run(Masters::WithOperations);
 }
 
 fn run(masters: Masters) {

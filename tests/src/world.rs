@@ -85,6 +85,8 @@ pub enum SimEvent {
     LinksBreak(usize),
     /// All streams of a scheduler break.
     StreamsBreak(usize),
+    /// An event of a world with operations on reservations and volumes.
+    Operation(crate::operations::OperationEvent),
     /// A fault is injected.
     Chaos,
     /// An event for the only framework.
@@ -128,6 +130,8 @@ pub struct World {
     pub started: BTreeSet<(FrameworkId, TaskId, String)>,
     /// All launches of tasks, and what became of them.
     pub launches: Launches,
+    /// What clients were told about operations; none in worlds without operations.
+    pub outcomes: Option<crate::ledger::Outcomes>,
     /// Number of handled events.
     pub steps: u64,
     /// Number of events between two audits of the master.
@@ -170,6 +174,7 @@ impl World {
             last_connection: 0,
             started: BTreeSet::new(),
             launches: Launches::default(),
+            outcomes: None,
             steps: 0,
             audit_every: 1,
             repeated: 0,
@@ -293,6 +298,7 @@ impl World {
             SimEvent::Refusal(call) => self.on_refusal(&call),
             SimEvent::LinksBreak(agent) => self.break_links(agent),
             SimEvent::StreamsBreak(scheduler) => self.break_streams(scheduler),
+            SimEvent::Operation(event) => self.on_operation_event(&event),
             SimEvent::Chaos => self.chaos(),
             SimEvent::Framework(event) => self.framework_events.push(*event),
         }

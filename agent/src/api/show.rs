@@ -29,8 +29,10 @@ pub(super) fn fill_in(message: &mut Message, kind: Type, view: &ClientView) -> R
             info.id = view.agent.as_ref().map(Into::into);
             message.get_agent = Some(response::GetAgent { agent_info: Some(info), ..Default::default() });
         }
-        // Operations on reservations and volumes are not supported yet, so the list is always empty.
-        Type::GetOperations => message.get_operations = Some(response::GetOperations::default()),
+        Type::GetOperations => {
+            let operations = view.ended_operations.iter().chain(&view.pending_operations).cloned().collect();
+            message.get_operations = Some(response::GetOperations { operations });
+        }
         Type::GetResourceProviders => {
             message.get_resource_providers = Some(response::GetResourceProviders::default());
         }

@@ -22,9 +22,9 @@ pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master:
         o.text("pid", &about.pid);
         o.text("hostname", &settings.info.hostname);
         o.texts("capabilities", &settings.capabilities);
-        o.resources("resources", &settings.total);
-        o.resources_by_role("", &settings.total, |o, name, resources| o.resources(name, resources));
-        o.resources_by_role("_full", &settings.total, |o, name, resources| o.full_resources(name, resources));
+        o.resources("resources", &*view.total);
+        o.resources_by_role("", &view.total, |o, name, resources| o.resources(name, resources));
+        o.resources_by_role("_full", &view.total, |o, name, resources| o.full_resources(name, resources));
         o.resources_by_role("_allocated", &view.used_resources(), |o, name, resources| {
             o.resources(name, resources);
         });

@@ -74,6 +74,9 @@ impl State {
         let executor = self.executor_mut(run)?;
         // Limits above these resources are set with the first task.
         executor.size = Some((resources.clone(), BTreeMap::new()));
+        if executor.kind.is_custom() {
+            executor.mounted = resources.volumes().cloned().collect();
+        }
         let program = match &executor.kind {
             ExecutorKind::Command(_) => return None,
             ExecutorKind::Custom(info) => Program::Executor(info.clone()),
@@ -84,15 +87,15 @@ impl State {
     }
 
     /// Takes the front of the queue if it can be handed out. Tasks that have ended are left out. All others wait for the
-    /// disk, and until the containers of an earlier process are gone.
+    /// disk, for their resources, and until the containers of an earlier process are gone.
     fn next_delivery(&mut self, run: &RunId) -> Option<Delivery> {
-        let has_leftovers = self.has_leftovers();
+        let is_held = self.has_leftovers() || self.holds_tasks_of(run);
         let framework = self.frameworks.get_mut(&run.framework)?;
         let executor = Arc::make_mut(framework.executors.get_mut(&run.key())?);
         let stage = |key: &LaunchKey| framework.tasks.get(key).map_or(Stage::Ended, |task| task.stage);
         let waits = |key: &LaunchKey| match stage(key) {
             Stage::Ended => false,
-            stage => has_leftovers || stage == Stage::Saving,
+            stage => is_held || stage == Stage::Saving,
         };
         loop {
             if let Delivery::Tasks(tasks) = executor.queue.front()?

@@ -9,6 +9,7 @@ use model::{AgentId, ContainerId, ExecutorId, FrameworkId, Resources, TaskId};
 use wire::{link, v1};
 
 use super::event::{ConnectionId, LinkId, Ticket};
+use super::operations::{SavedResources, VolumeChange};
 use super::state::{LaunchId, LaunchKey};
 
 /// Identifies one run of an executor, or a task in it, and so all its folders.
@@ -145,6 +146,8 @@ pub enum Effect {
 pub enum Write {
     /// The agent's info as registered, `id` set.
     Agent(Box<v1::AgentInfo>),
+    /// The agent's reservations, volumes and operations, replaced as a whole.
+    Resources { saved: Arc<SavedResources>, volumes: Vec<VolumeChange> },
     /// A framework's changed info.
     Framework {
         agent: AgentId,

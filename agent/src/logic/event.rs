@@ -207,6 +207,8 @@ pub struct Recovered {
     pub frameworks: BTreeMap<FrameworkId, RecoveredFramework>,
     /// All containers that were found, also of tasks without checkpoints.
     pub containers: BTreeMap<ContainerId, ContainerState>,
+    /// Reservations, volumes and operations.
+    pub resources: super::SavedResources,
     /// Damaged checkpoints that were skipped.
     pub errors: u64,
     /// Sandboxes without a checkpoint, and when they were last modified.

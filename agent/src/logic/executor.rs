@@ -77,6 +77,7 @@ impl Executor {
             recovered: false,
             queue: VecDeque::new(),
             size: None,
+            mounted: Resources::none(),
             received: ReceivedUpdates::default(),
             end_reason: None,
             exit_status: None,

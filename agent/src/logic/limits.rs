@@ -46,9 +46,17 @@ pub fn disk_quota(resources: &Resources) -> Option<u64> {
     let plain = resources.iter().filter(|r| &*r.name == "disk" && r.kind.disk.is_none());
     let amounts =
         plain.filter_map(|r| if let Amount::Scalar(amount) = r.amount { Some(amount) } else { None });
-    let total = amounts.reduce(|a, b| a + b)?;
-    let bytes = u128::try_from(total.millis()).unwrap_or(0) * (1 << 20) / 1000;
-    Some(u64::try_from(bytes).unwrap_or(u64::MAX))
+    amounts.reduce(|a, b| a + b).map(to_bytes)
+}
+
+/// The quota of a persistent volume in bytes. Mesos: one on a MOUNT disk has none but the size of its filesystem.
+pub fn volume_quota(volume: &model::Resource) -> Option<u64> {
+    (!volume.is_on_mount_disk()).then(|| to_bytes(volume.size()))
+}
+
+fn to_bytes(megabytes: Milli) -> u64 {
+    let bytes = u128::try_from(megabytes.millis()).unwrap_or(0) * (1 << 20) / 1000;
+    u64::try_from(bytes).unwrap_or(u64::MAX)
 }
 
 impl State {

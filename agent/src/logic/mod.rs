@@ -14,12 +14,14 @@ mod executor;
 mod executor_updates;
 mod executors;
 mod garbage;
+mod held_tasks;
 mod history;
 mod identity;
 mod kills;
 mod leftovers;
 mod limits;
 mod networks;
+mod operations;
 mod permissions;
 mod problem;
 mod reconfiguration;
@@ -55,7 +57,8 @@ pub use event::{
     Shortage, Ticket,
 };
 pub use kills::DEFAULT_GRACE;
-pub use limits::disk_quota;
+pub use limits::{disk_quota, volume_quota};
+pub use operations::{SavedResources, VolumeChange};
 pub use permissions::ContainerOwner;
 pub use reconfiguration::Reconfiguration;
 pub use state::{
@@ -73,6 +76,8 @@ impl State {
         State {
             now: Timestamp::ZERO,
             effects: Vec::new(),
+            operations: operations::Operations::new(settings.total.clone()),
+            held: Default::default(),
             settings: Arc::new(settings),
             acls: None,
             random: SeededRng::new(seed),
@@ -169,6 +174,7 @@ impl State {
     /// Runs all timers that are due.
     fn tick(&mut self) {
         self.check_registration();
+        self.resume_held_tasks();
         self.check_deadlines();
         self.check_leftovers();
         self.retry_updates();
@@ -240,6 +246,9 @@ impl State {
             Some(AfterCheckpoint::Done(run)) => {
                 self.completion_checkpointed(run, outcome.is_ok());
                 self.warn_of(outcome);
+            }
+            Some(AfterCheckpoint::Resources(applied)) => {
+                self.resources_checkpointed(applied.map(|applied| *applied), outcome);
             }
             Some(AfterCheckpoint::Nothing) => self.warn_of(outcome),
             None => {}

@@ -30,6 +30,9 @@ impl State {
             return;
         }
         self.counts.recovery_errors = found.errors;
+        if let Err(why) = self.recover_resources(&found.resources.checkpointed) {
+            return self.exit(false, why);
+        }
         let mut containers = found.containers;
         let identity = match found.id_without_info {
             None => self.take_identity(found.agent, found.rebooted),
@@ -58,6 +61,7 @@ impl State {
                 }
             }
         }
+        self.recover_operations(found.resources.operations);
         self.recovered = true;
         for id in self.frameworks.keys().cloned().collect::<Vec<_>>() {
             self.complete_framework(&id);
@@ -311,6 +315,10 @@ fn restore_executor(found: &RecoveredRun) -> Executor {
     if executor.kind.is_custom() {
         // Unknown: it is set with the next change.
         executor.size = Some(Default::default());
+        let of_tasks = found.tasks.iter().filter_map(|task| Resources::from_wire(&task.info.resources).ok());
+        for resources in of_tasks.chain([executor.own_resources()]) {
+            executor.mounted.add(&resources.volumes().cloned().collect());
+        }
         let earlier = found.tasks.iter().flat_map(|task| &task.earlier);
         earlier.for_each(|uuid| executor.received.insert(uuid));
         let own = updates().filter(|update| update.status.source() == Source::Executor);

@@ -48,7 +48,7 @@ impl State {
     }
 
     /// Disconnects from the master, and pauses all retries of updates.
-    fn disconnect(&mut self) {
+    pub(super) fn disconnect(&mut self) {
         self.registration = RegistrationState::Disconnected;
         self.streams.values_mut().for_each(super::updates::UpdateStream::pause);
     }
@@ -103,7 +103,8 @@ impl State {
             Body::VirtualAddresses(message) => {
                 self.effects.push(Effect::SetVirtualAddresses(Box::new(message)));
             }
-            Body::ApplyOperation(_) | Body::AcknowledgeOperation(_) => {}
+            Body::ApplyOperation(message) => self.apply_operation(*message),
+            Body::AcknowledgeOperation(message) => self.acknowledge_operation(&message),
             Body::TellHistory(_) => self.send_history(),
             Body::Drain(_) => {}
             Body::NetworkAssignments(assignments) => self.networks_assigned(assignments),
@@ -167,6 +168,8 @@ impl State {
     /// Registers when the back-off is over, and reconnects when no ping has come for too long.
     pub(super) fn check_registration(&mut self) {
         match self.registration {
+            // The registration has to contain the results of all operations that the agent has received.
+            RegistrationState::Connected { .. } if !self.operations.queue.is_empty() => {}
             RegistrationState::Connected { link, tries, next } if next <= self.now => {
                 let next = self.now + self.backoff(tries + 1);
                 self.registration = RegistrationState::Connected { link, tries: tries + 1, next };
@@ -187,7 +190,7 @@ impl State {
     pub(super) fn registration_due(&self) -> Option<Timestamp> {
         match self.registration {
             RegistrationState::Disconnected => None,
-            RegistrationState::Connected { next, .. } => Some(next),
+            RegistrationState::Connected { next, .. } => self.operations.queue.is_empty().then_some(next),
             RegistrationState::Registered { ping_timeout, pinged, .. } => Some(pinged + ping_timeout),
         }
     }
@@ -202,7 +205,7 @@ impl State {
                 agent: Some(info),
                 address: settings.address.clone(),
                 capabilities: settings.capabilities.clone(),
-                checkpointed_resources: Vec::new(),
+                checkpointed_resources: self.operations.checkpointed(),
                 incarnation: settings.incarnation.clone(),
                 protocol: link::PROTOCOL_VERSION,
                 problem: self.problem.clone(),
@@ -221,7 +224,7 @@ impl State {
             agent: Some(info),
             address: settings.address.clone(),
             capabilities: settings.capabilities.clone(),
-            checkpointed_resources: Vec::new(),
+            checkpointed_resources: self.operations.checkpointed(),
             incarnation: settings.incarnation.clone(),
             tasks: tasks().map(|task| self.reported(task)).collect(),
             frameworks: frameworks().map(|f| (*f.info).clone()).collect(),
@@ -233,7 +236,7 @@ impl State {
             executors: executors.filter_map(|executor| reported_executor(executor)).collect(),
             launch_ids: tasks().map(|task| task.launch.as_str().to_owned()).collect(),
             completed_launch_ids,
-            operations: Vec::new(),
+            operations: (*self.operations.ended).clone(),
         }
         .into()
     }

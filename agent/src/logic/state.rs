@@ -16,8 +16,10 @@ use super::counts::Counts;
 use super::effect::{Effect, RunId};
 use super::event::{ConnectionId, LinkId, Ticket};
 use super::executor_updates::ReceivedUpdates;
+use super::held_tasks::HeldTasks;
 use super::history::RecentlyCompleted;
 use super::leftovers::Leftovers;
+use super::operations::{Applied, Operations};
 use super::reconfiguration::Reconfiguration;
 use super::status::StatusDraft;
 use super::updates::UpdateStream;
@@ -27,7 +29,7 @@ use super::updates::UpdateStream;
 pub struct Settings {
     /// The agent's info, `id` unset.
     pub info: v1::AgentInfo,
-    /// All resources, as in `info`.
+    /// All resources as in `info`, without dynamic reservations and persistent volumes.
     pub total: Resources,
     /// `ip:port` of its HTTP API.
     pub address: String,
@@ -178,6 +180,8 @@ pub struct Executor {
     pub(super) queue: VecDeque<Delivery>,
     /// The present size of its container.
     pub(super) size: Option<ContainerSize>,
+    /// The persistent volumes in the container of a custom executor.
+    pub(super) mounted: Resources,
     /// Updates that a custom executor has sent.
     pub(super) received: ReceivedUpdates,
     /// The last update of the tasks that are left when its container ends, if the agent has ended it.
@@ -273,6 +277,8 @@ pub(super) enum AfterCheckpoint {
     LateUpdate(Arc<RunId>, Bytes),
     /// The end of a run was recorded; retried until it succeeds.
     Done(Arc<RunId>),
+    /// The resources were written: with the result of an operation, or without acknowledged operations.
+    Resources(Option<Box<Applied>>),
     /// Only warn if it fails.
     Nothing,
 }
@@ -320,6 +326,8 @@ pub struct State {
     /// Ends of executors since the present link was made, while the agent isn't registered on it. A master handles only
     /// the first registration message on a link, which may name these executors.
     pub(super) unsent_ends: Vec<link::ExecutorEnded>,
+    pub(super) operations: Operations,
+    pub(super) held: HeldTasks,
     pub(super) streams: BTreeMap<TaskKey, UpdateStream>,
     pub(super) tickets: BTreeMap<Ticket, AfterCheckpoint>,
     pub(super) next_ticket: u64,

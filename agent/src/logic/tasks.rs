@@ -10,6 +10,7 @@ use super::checks;
 use super::containers::Container;
 use super::effect::{RunId, Write};
 use super::event::{ContainerExit, ContainerState, ExitStatus, KillCause, LaunchFailureKind};
+use super::held_tasks::unmounted_volume;
 use super::limits;
 use super::state::{
     AfterCheckpoint, Delivery, Executor, ExecutorKind, ExecutorStage, LaunchId, LaunchKey, Stage, State,
@@ -79,7 +80,10 @@ impl State {
                 None if !message.new_executor => {
                     "No executor is expected to launch and there is none running"
                 }
-                _ => return None,
+                _ => {
+                    let running = self.current_run(&framework, &id)?;
+                    return tasks.iter().find_map(|(task, _)| unmounted_volume(running, task));
+                }
             };
             Some(why.to_owned())
         });
@@ -162,7 +166,9 @@ impl State {
             executor.queue.push_back(Delivery::Tasks(keys.clone()));
         }
         for key in keys {
-            self.save_task(run, &(run.framework.clone(), key), framework.clone());
+            let key = (run.framework.clone(), key);
+            self.hold_for_operations(&key);
+            self.save_task(run, &key, framework.clone());
         }
         self.advance(run);
     }

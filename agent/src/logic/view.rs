@@ -18,6 +18,12 @@ use super::state::{Executor, ExecutorStage, Framework, Settings, Stage, State, T
 #[derive(Clone, Debug)]
 pub struct View {
     pub settings: Arc<Settings>,
+    /// All resources, with dynamic reservations and persistent volumes.
+    pub total: Arc<Resources>,
+    /// Ended operations whose status is not acknowledged yet.
+    pub ended_operations: Arc<Vec<v1::Operation>>,
+    /// Operations whose results are not on disk yet.
+    pub pending_operations: VecDeque<v1::Operation>,
     /// The agent's id, once registered.
     pub agent: Option<AgentId>,
     /// Whether it is registered now.
@@ -41,6 +47,9 @@ impl State {
     pub fn view(&self) -> View {
         View {
             settings: self.settings.clone(),
+            total: self.operations.total.clone(),
+            ended_operations: self.operations.ended.clone(),
+            pending_operations: self.operations.queue.clone(),
             agent: self.agent.clone(),
             registered: self.registered_link().is_some(),
             problem: self.problem.clone(),

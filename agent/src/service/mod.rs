@@ -15,6 +15,7 @@ mod port;
 mod sessions;
 mod start;
 mod tunnels;
+mod volume_folders;
 mod waiters;
 
 pub use checkpoint::{CheckpointError, CheckpointStore, FileStore, MemoryStore};

@@ -5,7 +5,9 @@
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/containers/<container>   that of a task within one
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/tasks/<task>   link to the latter
 //! containers/<container>                                           sandbox of a container that an API call launched
+//! volumes/roles/<role>/<id>                                        persistent volume, see `volume_folders`
 //! meta/boot_id
+//! meta/resources/reservations.info                                 reservations, volumes and operations
 //! meta/slaves/latest -> <agent>
 //! meta/slaves/<agent>/slave.info
 //! meta/slaves/<agent>/frameworks/<fw>/framework.info

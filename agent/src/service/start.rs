@@ -35,10 +35,15 @@ use crate::containerizer::{Containerizer, EventSink};
 use crate::logic::{Event, Recovered, Settings, State};
 use crate::{AgentError, Running, VERSION};
 
-/// Capabilities of Mesos' agents that this one has. RESOURCE_PROVIDER, RESIZE_VOLUME, AGENT_OPERATION_FEEDBACK and
-/// AGENT_DRAINING are not supported yet.
-const CAPABILITIES: [&str; 4] =
-    ["MULTI_ROLE", "HIERARCHICAL_ROLE", "RESERVATION_REFINEMENT", "TASK_RESOURCE_LIMITS"];
+/// Capabilities of Mesos' agents that this one has. RESOURCE_PROVIDER and AGENT_DRAINING are not supported yet.
+const CAPABILITIES: [&str; 6] = [
+    "MULTI_ROLE",
+    "HIERARCHICAL_ROLE",
+    "RESERVATION_REFINEMENT",
+    "RESIZE_VOLUME",
+    "AGENT_OPERATION_FEEDBACK",
+    "TASK_RESOURCE_LIMITS",
+];
 /// Most inputs that wait for the event loop; further senders have to wait.
 const MAX_QUEUED: usize = 1024;
 /// Finished frameworks kept in memory. Mesos: 50, no flag.

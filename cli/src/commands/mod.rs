@@ -22,6 +22,7 @@ mod marathon;
 mod master;
 mod network;
 mod registry;
+mod reservation;
 mod run;
 mod scheduler;
 mod service;
@@ -56,6 +57,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "agents", describe: agents::describe, run: agents::run },
     Entry { name: "network", describe: network::describe, run: network::run },
     Entry { name: "access", describe: access::describe, run: access::run },
+    Entry { name: "reservation", describe: reservation::describe, run: reservation::run },
     Entry { name: "frameworks", describe: frameworks::describe, run: frameworks::run },
     Entry { name: "image", describe: image::describe, run: image::run },
     Entry { name: "registry", describe: registry::describe, run: registry::run },

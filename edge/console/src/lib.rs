@@ -77,7 +77,7 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/jobs", get(pages::jobs::show))
         .route("/ui/job/{name}", get(pages::job::show).post(pages::job::act))
         .route("/ui/agents", get(pages::agents::show))
-        .route("/ui/agent/{id}", get(pages::agent::show))
+        .route("/ui/agent/{id}", get(pages::agent::show).post(pages::agent::release))
         .route("/ui/networks", get(pages::networks::show))
         .route("/ui/frameworks", get(pages::frameworks::show))
         .route("/ui/task/{framework}/{task}", get(pages::task::show))

@@ -5,6 +5,7 @@
 //! - [`session`] is the session's state machine, without I/O.
 //! - [`client`] sends single requests of the scheduler API.
 //! - [`operator`] subscribes to events about the whole cluster.
+//! - [`operations`] reserves resources and creates persistent volumes.
 //! - [`explanation`] explains why apps wait or fail.
 //! - [`grants`] keeps a copy of the cluster's permissions.
 //! - [`http`] is the HTTP client beneath. It can also read `/state` or a file of a sandbox.
@@ -20,6 +21,7 @@ pub mod fit;
 pub mod grants;
 pub mod http;
 pub mod launch;
+pub mod operations;
 pub mod operator;
 pub mod scheduler;
 pub mod session;

@@ -58,6 +58,7 @@ mod reconfiguration;
 mod released;
 mod released_interfaces;
 mod renewed_logins;
+mod reservations;
 mod restart;
 mod rolling_upgrade;
 mod rules;

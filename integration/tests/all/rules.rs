@@ -60,7 +60,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "simulation",
-        &["wire", "model", "coordination", "agent", "master", "marathon", "chronos", "scheduling"],
+        &["wire", "model", "coordination", "agent", "master", "marathon", "chronos", "sdk", "scheduling"],
     ),
     ("integration", &["wire", "model"]),
     (

@@ -130,7 +130,7 @@ fn action(kind: Type, call: Call) -> Result<SchedulerAction, String> {
             let list = require(call.reconcile_operations, "reconcile_operations")?;
             SchedulerAction::ReconcileOperations { operations: list.operations }
         }
-        // This master never sends inverse offers or statuses of operations, so the ids in these calls are unknown.
+        // This master never sends inverse offers, so the ids in these calls are unknown.
         Type::AcceptInverseOffers => {
             require(call.accept_inverse_offers, "accept_inverse_offers")?;
             SchedulerAction::Ignored(kind)
@@ -139,10 +139,10 @@ fn action(kind: Type, call: Call) -> Result<SchedulerAction, String> {
             require(call.decline_inverse_offers, "decline_inverse_offers")?;
             SchedulerAction::Ignored(kind)
         }
-        Type::AcknowledgeOperationStatus => {
-            check_uuid(&require(call.acknowledge_operation_status, "acknowledge_operation_status")?.uuid)?;
-            SchedulerAction::Ignored(kind)
-        }
+        Type::AcknowledgeOperationStatus => acknowledge_operation(require(
+            call.acknowledge_operation_status,
+            "acknowledge_operation_status",
+        )?)?,
         // Mesos: refused like any other call if the framework is unknown or the stream is another one.
         Type::Unknown => SchedulerAction::Ignored(kind),
         Type::Subscribe | Type::UpdateFramework => {
@@ -184,6 +184,12 @@ fn acknowledge(acknowledge: call::Acknowledge) -> Result<SchedulerAction, String
         task: checked_id(&acknowledge.task_id.value, "acknowledge.task_id")?,
         uuid: acknowledge.uuid.to_vec(),
     })
+}
+
+fn acknowledge_operation(call: call::AcknowledgeOperationStatus) -> Result<SchedulerAction, String> {
+    check_uuid(&call.uuid)?;
+    let agent = AgentId::from(&require(call.agent_id, "agent_id")?);
+    Ok(SchedulerAction::AcknowledgeOperation { agent, id: call.operation_id, uuid: call.uuid.to_vec() })
 }
 
 fn reconcile(reconcile: &call::Reconcile) -> Result<SchedulerAction, String> {

@@ -6,6 +6,7 @@ use security::Caller;
 use security::access::{Action, Check, Policy};
 use serving::refusals::{self, METRICS_ENDPOINT};
 use wire::v1::master::call::Type;
+use wire::v1::offer::operation;
 
 use super::access::AccessPage;
 use super::networks::is_read;
@@ -34,6 +35,12 @@ impl Route {
             Route::Operator | Route::Scheduler => Check::ByCall,
             Route::Teardown => TEARDOWN,
             Route::Empty(_) | Route::Absent => Check::Gate(&[Action::ViewCluster]),
+            Route::Operation(kind) => call_check(match kind {
+                operation::Type::Reserve => Type::ReserveResources,
+                operation::Type::Unreserve => Type::UnreserveResources,
+                operation::Type::Create => Type::CreateVolumes,
+                _ => Type::DestroyVolumes,
+            }),
             Route::Process(page) => page.check(uri, LOG),
             Route::Prometheus => Check::Gate(&[Action::GetEndpoint]),
             Route::Legacy(page) => match page {
@@ -44,6 +51,7 @@ impl Route {
             },
             Route::Overview(page) => match page {
                 OverviewPage::Cluster | OverviewPage::Agents | OverviewPage::Frameworks => STATE,
+                OverviewPage::Reservations => STATE,
                 OverviewPage::Tasks | OverviewPage::Task => TASKS,
             },
             Route::Networks => {

@@ -96,6 +96,11 @@ fn sum<'a>(parts: impl Iterator<Item = &'a Resources>) -> Resources {
     all
 }
 
+/// Mesos: the sums of agents and frameworks also have `role` and `reservation`.
+fn in_both_formats(resources: &Resources) -> Vec<v1::Resource> {
+    resources.iter().map(Resource::to_wire_in_both_formats).collect()
+}
+
 /// Builds an agent of GET_AGENTS.
 pub fn agent(agent: &Agent) -> get_agents::Agent {
     let facts = &agent.facts;
@@ -111,9 +116,9 @@ pub fn agent(agent: &Agent) -> get_agents::Agent {
         pid: Some(agent_pid(facts)),
         registered_time: Some(time_info(agent.registered)),
         reregistered_time: agent.reregistered.map(time_info),
-        total_resources: agent.total.to_wire(),
-        allocated_resources: used(agent).to_wire(),
-        offered_resources: offered(agent).to_wire(),
+        total_resources: in_both_formats(&agent.total),
+        allocated_resources: in_both_formats(&used(agent)),
+        offered_resources: in_both_formats(&offered(agent)),
         capabilities: facts.capabilities.iter().filter_map(capability).collect(),
         ..get_agents::Agent::default()
     }
@@ -137,8 +142,8 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
         unregistered_time: framework.unregistered.map(time_info),
         offers: offers.collect(),
         inverse_offers: Vec::new(),
-        allocated_resources: index.used(&framework.id).to_wire(),
-        offered_resources: index.offered(&framework.id).to_wire(),
+        allocated_resources: in_both_formats(&index.used(&framework.id)),
+        offered_resources: in_both_formats(&index.offered(&framework.id)),
         offer_constraints: None,
     }
 }

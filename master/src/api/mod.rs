@@ -15,6 +15,7 @@ mod networks;
 mod operator;
 mod overview;
 mod process;
+mod reservations;
 mod routes;
 mod scheduler;
 mod stream;
@@ -158,6 +159,7 @@ impl Api {
             Ok(Route::Scheduler) => scheduler::handle(self, request, caller, connection).await,
             Ok(Route::Operator) => operator::handle(self, request, caller, connection).await,
             Ok(Route::Teardown) => legacy::teardown(self, request, caller).await,
+            Ok(Route::Operation(kind)) => Box::pin(reservations::route(self, kind, request, caller)).await,
             Ok(Route::Agent { may_write }) => {
                 Box::pin(agent_proxy::handle(self, request, (may_write, caller), &connection)).await
             }

@@ -40,6 +40,9 @@ pub async fn handle(
     }
     match kind {
         Type::Teardown | Type::MarkAgentGone => change(api, call, caller).await,
+        kind if super::reservations::is_call(kind) => {
+            Box::pin(super::reservations::call(api, call, caller)).await
+        }
         Type::Subscribe => subscribe(api, media, caller, connection).await,
         Type::Unknown => Err(not_implemented()),
         kind => {
@@ -141,8 +144,11 @@ fn response_to(kind: Type, about: &ServerInfo, view: &ClientView<'_>) -> Option<
         Type::GetRoles => message.get_roles = Some(response::GetRoles { roles: roles::messages(view) }),
         Type::GetMaster => message.get_master = Some(master(about, view)),
         Type::GetExecutors => message.get_executors = Some(executors(view)),
-        // This version has no operations, weights, maintenance or quotas, so these lists are empty.
-        Type::GetOperations => message.get_operations = Some(Default::default()),
+        Type::GetOperations => {
+            let operations = view.operations.values().map(|row| row.message.clone()).collect();
+            message.get_operations = Some(response::GetOperations { operations });
+        }
+        // This version has no weights, maintenance or quotas, so these lists are empty.
         Type::GetWeights => message.get_weights = Some(Default::default()),
         Type::GetMaintenanceStatus => message.get_maintenance_status = Some(Default::default()),
         Type::GetMaintenanceSchedule => message.get_maintenance_schedule = Some(Default::default()),

@@ -6,6 +6,7 @@ use super::overview::OverviewPage;
 use crate::config::{READONLY, READWRITE, SCHEDULER};
 use serving::process_api::ProcessPage;
 use serving::routes::NoRoute;
+use wire::v1::offer::operation;
 
 /// Destination of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,6 +17,8 @@ pub enum Route {
     Scheduler,
     /// `/teardown`
     Teardown,
+    /// `/reserve`, `/unreserve`, `/create-volumes` and `/destroy-volumes`
+    Operation(operation::Type),
     /// `/health`
     Health,
     /// `/redirect`
@@ -88,6 +91,7 @@ impl Route {
             Route::Operator | Route::Teardown | Route::Absent | Route::Process(ProcessPage::Logging) => {
                 Some(READWRITE)
             }
+            Route::Operation(_) => Some(READWRITE),
             Route::Agent { may_write: true } => Some(READWRITE),
             Route::Agent { may_write: false } => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
@@ -111,8 +115,8 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("access/tokens", Route::Access(AccessPage::Tokens)),
     ("api/v1", Route::Operator),
     ("api/v1/scheduler", Route::Scheduler),
-    ("create-volumes", Route::Absent),
-    ("destroy-volumes", Route::Absent),
+    ("create-volumes", Route::Operation(operation::Type::Create)),
+    ("destroy-volumes", Route::Operation(operation::Type::Destroy)),
     ("files/browse", Route::Process(ProcessPage::Browse)),
     ("files/debug", Route::Process(ProcessPage::Debug)),
     ("files/download", Route::Process(ProcessPage::Download)),
@@ -131,12 +135,13 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("overview", Route::Overview(OverviewPage::Cluster)),
     ("overview/agents", Route::Overview(OverviewPage::Agents)),
     ("overview/frameworks", Route::Overview(OverviewPage::Frameworks)),
+    ("overview/reservations", Route::Overview(OverviewPage::Reservations)),
     ("overview/task", Route::Overview(OverviewPage::Task)),
     ("overview/tasks", Route::Overview(OverviewPage::Tasks)),
     ("quota", Route::Empty(EmptyPage::Object)),
     ("redirect", Route::Redirect),
     ("registrar(1)/registry", Route::Legacy(LegacyEndpoint::Registry)),
-    ("reserve", Route::Absent),
+    ("reserve", Route::Operation(operation::Type::Reserve)),
     ("roles", Route::Legacy(LegacyEndpoint::Roles)),
     ("slaves", Route::Legacy(LegacyEndpoint::Slaves)),
     ("state", Route::Legacy(LegacyEndpoint::State)),
@@ -144,7 +149,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("system/stats.json", Route::Process(ProcessPage::System)),
     ("tasks", Route::Legacy(LegacyEndpoint::Tasks)),
     ("teardown", Route::Teardown),
-    ("unreserve", Route::Absent),
+    ("unreserve", Route::Operation(operation::Type::Unreserve)),
     ("version", Route::Process(ProcessPage::Version)),
     ("virtual_addresses", Route::VirtualAddresses),
     ("weights", Route::Empty(EmptyPage::List)),

@@ -8,11 +8,10 @@ use wire::v1::offer::Operation;
 use wire::v1::offer::operation::Type;
 use wire::v1::task_status::Reason;
 
-use super::effect::SchedulerEvent;
 use super::event::Offer;
 use super::state::State;
 use super::status::{StatusUpdate, master_status};
-use super::{launch, offers};
+use super::{launch, offers, operations};
 
 /// Executes an ACCEPT call.
 pub(super) fn accept(
@@ -33,11 +32,16 @@ pub(super) fn accept(
     };
     let mut resources = Resources::none();
     taken.iter().for_each(|offer| resources.add(&offer.resources));
-    // Contains the resources of all offers that no operation has used yet.
+    let offered = resources.clone();
+    // Contains the resources of all offers that no operation has used yet, and the results of operations.
     let mut rest = Offer { id: OfferId::from(""), framework: framework.clone(), agent, role, resources };
     for operation in operations {
         execute(state, framework, &mut rest, operation);
     }
+    // Mesos: the filter is not for the results of operations.
+    let mut results = rest.resources.clone();
+    results.subtract_up_to(&offered);
+    rest.resources.subtract_up_to(&results);
     offers::refuse(state, rest, refuse_seconds);
 }
 
@@ -61,14 +65,18 @@ fn common_agent_and_role(
             return Err(format!("Offer {shown} is not one of framework {framework}"));
         }
         let (agent, role) = found.get_or_insert_with(|| (offer.agent.clone(), offer.role.clone()));
-        if offer.agent != *agent {
+        if offer.role != *role {
+            // Mesos: without closing quotes.
             return Err(format!(
-                "Aggregated offers must belong to one single agent. Offer {shown} is of another"
+                "Aggregated offers must be allocated to the same role. Offer {shown} uses role '{} but another is using \
+                 role '{role}",
+                offer.role
             ));
         }
-        if offer.role != *role {
+        if offer.agent != *agent {
             return Err(format!(
-                "Aggregated offers must be allocated to the same role. Offer {shown} is to another"
+                "Aggregated offers must belong to one single agent. Offer {shown} uses agent {} and agent {agent}",
+                offer.agent
             ));
         }
     }
@@ -82,7 +90,7 @@ fn drop_all(state: &mut State, framework: &FrameworkId, operations: &[Operation]
         fail_tasks(state, framework, operation, &(TaskState::Dropped, Reason::InvalidOffers, message));
         if !matches!(operation.r#type(), Type::Launch | Type::LaunchGroup) {
             let message = format!("Operation attempted with invalid offers: {why}");
-            fail_operation(state, framework, operation, message);
+            operations::refuse(state, framework, operation, message);
         }
     }
 }
@@ -108,9 +116,17 @@ fn execute(state: &mut State, framework: &FrameworkId, offer: &mut Offer, operat
                 launch::group(state, framework, offer, group);
             }
         }
-        other => {
-            let why = format!("{} is not supported by this version", other.as_str_name());
-            fail_operation(state, framework, &operation, why);
+        Type::Reserve
+        | Type::Unreserve
+        | Type::Create
+        | Type::Destroy
+        | Type::GrowVolume
+        | Type::ShrinkVolume => {
+            operations::of_framework(state, framework, offer, operation);
+        }
+        Type::CreateDisk | Type::DestroyDisk | Type::Unknown => {
+            let why = format!("{} is not supported by this version", kind.as_str_name());
+            operations::refuse(state, framework, &operation, why);
         }
     }
 }
@@ -135,18 +151,4 @@ pub(super) fn fail_task(
     let status = master_status(state.now, row, &task, Some(&agent), update);
     state.send_status(framework, status.clone());
     state.counters.status(framework, &status);
-}
-
-/// Sends the status of a dropped operation. Mesos: only if the operation has an id.
-fn fail_operation(state: &mut State, framework: &FrameworkId, operation: &Operation, message: String) {
-    tracing::warn!(framework_id = %framework, "operation dropped: {message}");
-    if let Some(id) = &operation.id {
-        let mut status = v1::OperationStatus {
-            operation_id: Some(id.clone()),
-            message: Some(message),
-            ..Default::default()
-        };
-        status.set_state(v1::OperationState::OperationError);
-        state.send_to_framework(framework, SchedulerEvent::UpdateOperation(Box::new(status)));
-    }
 }

@@ -18,7 +18,7 @@ use super::report::AgentRegistration;
 use super::state::{LostAgent, State, Task};
 use super::status::StatusUpdate;
 use super::watch::OperatorEvent;
-use super::{agents, executors, networks, offers};
+use super::{agents, executors, networks, offers, operations};
 
 /// Kind of a removal.
 #[derive(Clone, Copy, Debug)]
@@ -172,6 +172,7 @@ fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
         executors::keep_shutdowns(state, agent);
     }
     state.drop_executors_on(agent);
+    operations::on_agent_removed(state, agent);
     let hostname = state.agents.get(agent).map(|row| row.facts.info.hostname.clone()).unwrap_or_default();
     for key in state.tasks_on(agent) {
         if let Some(task) = state.drop_task(&key) {

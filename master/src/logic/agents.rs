@@ -426,7 +426,7 @@ impl State {
             let mut taken = Resources::none();
             let parts = row.used.values().chain(row.offers.values());
             parts.for_each(|part| taken.add(&part.allocated_to(None)));
-            row.total.contains(&taken)
+            row.total.contains(&taken.without_copies())
         })
     }
 }

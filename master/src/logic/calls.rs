@@ -12,7 +12,7 @@ use super::effect::Effect;
 use super::event::{CallId, OperatorAction, SchedulerAction};
 use super::state::State;
 use super::update_framework_info::update_framework_info;
-use super::{agent_removal, executors, frameworks, networks, offers, reconcile, tasks};
+use super::{agent_removal, executors, frameworks, networks, offers, operations, reconcile, tasks};
 
 /// Handles a call of a scheduler other than SUBSCRIBE.
 pub(super) fn scheduler(
@@ -131,8 +131,11 @@ fn execute(state: &mut State, framework: &FrameworkId, action: SchedulerAction) 
         SchedulerAction::Shutdown { agent, executor } => {
             executors::shut_down(state, framework, &agent, &executor);
         }
+        SchedulerAction::AcknowledgeOperation { agent, id, uuid } => {
+            operations::acknowledge(state, framework, &agent, (&id, &uuid));
+        }
         SchedulerAction::ReconcileOperations { operations } => {
-            reconcile::operations(state, framework, operations);
+            operations::reconcile(state, framework, operations);
         }
         // UPDATE_FRAMEWORK was executed above; the others have no effect.
         SchedulerAction::UpdateFramework { .. } | SchedulerAction::Request | SchedulerAction::Ignored(_) => {}
@@ -152,6 +155,9 @@ pub(super) fn operator(state: &mut State, (call, caller): (CallId, &Caller), act
             if known {
                 frameworks::remove(state, &framework, &format!("torn down by {}", caller.name));
             }
+        }
+        OperatorAction::Operation { agent, operation } => {
+            operations::of_operator(state, (call, caller), &agent, *operation);
         }
         OperatorAction::MarkAgentGone { agent } => {
             agent_removal::mark_gone(state, (call, caller), agent);

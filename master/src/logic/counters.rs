@@ -94,6 +94,8 @@ pub struct MasterCounters {
     counts: [u64; CounterName::ALL.len()],
     /// Task transitions by state, source and reason.
     pub transitions: BTreeMap<TransitionKey, u64>,
+    /// Ended operations by type and state.
+    pub operations: BTreeMap<(operation::Type, v1::OperationState), u64>,
     /// Counters of the frameworks in the table.
     pub frameworks: CowMap<FrameworkId, FrameworkCounters>,
 }
@@ -122,6 +124,7 @@ impl Default for MasterCounters {
         MasterCounters {
             counts: [0; CounterName::ALL.len()],
             transitions: BTreeMap::new(),
+            operations: BTreeMap::new(),
             frameworks: CowMap::new(),
         }
     }
@@ -135,6 +138,11 @@ impl MasterCounters {
 
     pub fn get(&self, count: CounterName) -> u64 {
         self.counts[count as usize]
+    }
+
+    /// Counts the end of an operation.
+    pub(super) fn operation(&mut self, kind: operation::Type, state: v1::OperationState) {
+        *self.operations.entry((kind, state)).or_default() += 1;
     }
 
     /// Counts a status that is sent for the first time, if it ends its task.

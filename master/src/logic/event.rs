@@ -69,6 +69,8 @@ pub enum Event {
     },
     /// An executor sends data to its framework.
     ExecutorMessage { link: LinkId, framework: FrameworkId, executor: ExecutorId, data: Bytes },
+    /// An operation has ended on its agent.
+    OperationDone { link: LinkId, uuid: [u8; 16], status: Box<v1::OperationStatus> },
     /// An agent responds to the request for its history.
     AgentHistory {
         link: LinkId,
@@ -183,12 +185,14 @@ pub enum SchedulerAction {
     Message { agent: AgentId, executor: ExecutorId, data: Vec<u8> },
     /// Shut down an executor.
     Shutdown { agent: AgentId, executor: ExecutorId },
+    /// Acknowledge the status of an operation.
+    AcknowledgeOperation { agent: AgentId, id: v1::OperationId, uuid: Vec<u8> },
     /// Send the state of these operations or, if empty, of all operations.
     ReconcileOperations {
         /// Operations with the agents that the scheduler expects them on.
         operations: Vec<v1::scheduler::call::reconcile_operations::Operation>,
     },
-    /// A call about objects that this master never has (inverse offers, statuses of operations). Ignored, as Mesos
+    /// A call about objects that this master never has (inverse offers). Ignored, as Mesos
     /// ignores unknown ones.
     Ignored(call::Type),
 }
@@ -210,6 +214,7 @@ impl SchedulerAction {
             SchedulerAction::UpdateFramework { .. } => Type::UpdateFramework,
             SchedulerAction::Message { .. } => Type::Message,
             SchedulerAction::Shutdown { .. } => Type::Shutdown,
+            SchedulerAction::AcknowledgeOperation { .. } => Type::AcknowledgeOperationStatus,
             SchedulerAction::ReconcileOperations { .. } => Type::ReconcileOperations,
             SchedulerAction::Ignored(kind) => *kind,
         }
@@ -221,6 +226,8 @@ impl SchedulerAction {
 pub enum OperatorAction {
     /// Remove a framework and end its tasks.
     Teardown { framework: FrameworkId },
+    /// Change the reservations or volumes of an agent.
+    Operation { agent: AgentId, operation: Box<v1::offer::Operation> },
     /// Mark an agent gone for ever.
     MarkAgentGone { agent: AgentId },
     /// Create or remove a named network.

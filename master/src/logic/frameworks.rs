@@ -21,7 +21,7 @@ use super::state::{Framework, State, Task, TaskKey};
 use super::subscription::{self, ValidSubscription};
 use super::timers::Timer;
 use super::watch::OperatorEvent;
-use super::{history, offers, permissions};
+use super::{history, offers, operations, permissions};
 
 impl Framework {
     /// Whether the framework has a capability.
@@ -167,6 +167,7 @@ fn connect(state: &mut State, id: &FrameworkId, stream: StreamId, token: Arc<str
     let subscribed = SchedulerEvent::Subscribed { framework: id.clone() };
     state.effects.push(Effect::ToFramework { stream, event: subscribed });
     heartbeat(state, stream);
+    operations::on_subscribed(state, id);
     offers::start_offers(state, id);
 }
 
@@ -228,6 +229,7 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
     end_tasks(state, id);
     state.drop_stale_tasks_of(id);
     state.drop_executors_of(id);
+    operations::on_framework_removed(state, id);
     state.allocator.remove_framework(id);
     cancel_failover_timer(state, id);
     if let Some(stream) = stream {

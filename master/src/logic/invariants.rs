@@ -104,6 +104,7 @@ impl State {
                 .values()
                 .chain(agent.offers.values())
                 .for_each(|part| sum.add(&part.allocated_to(None)));
+            let sum = sum.without_copies();
             if !(sum.contains(&agent.total) && agent.total.contains(&sum)) {
                 return Err(format!("free, used and offered are {sum} of {}", agent.total));
             }
@@ -128,6 +129,11 @@ impl State {
         let stale_tasks = stale_tasks.map(|((key, _), resources)| (&key.0, resources));
         let keys = self.executors_of_agent.get(id).into_iter().flatten();
         let executors = keys.filter_map(|key| Some((&key.0, &self.executors.get(key)?.resources)));
+        for (_, row) in super::operations_on(&self.operations, id).filter(|(_, row)| !row.held.is_empty()) {
+            row.framework()
+                .into_iter()
+                .for_each(|framework| used.entry(framework).or_default().add(&row.held));
+        }
         for (framework, resources) in stale_tasks.chain(executors) {
             if !resources.is_empty() {
                 used.entry(framework.clone()).or_default().add(resources);

@@ -53,7 +53,7 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
     }
     // An older agent chooses the id itself.
     let launch = agent.facts.runs_executors.then(|| LaunchId::random(&mut state.launch_id_random));
-    offer.resources.subtract_up_to(&resources);
+    take(offer, &resources);
     complete(&mut info, &resources);
     let task = new_task((id, &framework_info), &info, launch, resources);
     let message = link::RunTask {
@@ -107,7 +107,7 @@ fn into_executor(
     let ExecutorLaunch { mut info, executor: LaunchExecutor { resources, is_new }, tasks, group } = launch;
     info.resources = resources.to_wire();
     if is_new {
-        offer.resources.subtract_up_to(&resources);
+        take(offer, &resources);
         let key = (framework.clone(), offer.agent.clone(), ExecutorId::from(&info.executor_id));
         let launched_over = state.agents.get(&offer.agent).and_then(|row| row.link);
         state.add_executor(key, Executor { launched_over, ..Executor::new(info.clone(), resources) });
@@ -115,7 +115,7 @@ fn into_executor(
     let (mut rows, mut infos, mut launch_ids) = (Vec::new(), Vec::new(), Vec::new());
     for (mut task, resources) in tasks {
         let launch = LaunchId::random(&mut state.launch_id_random);
-        offer.resources.subtract_up_to(&resources);
+        take(offer, &resources);
         complete(&mut task, &resources);
         task.executor = Some(info.clone());
         rows.push(new_task((framework.clone(), framework_info), &task, Some(launch), resources));
@@ -132,6 +132,15 @@ fn into_executor(
     };
     state.send_to_agent(&offer.agent, Body::RunTasks(Box::new(message)));
     rows.into_iter().for_each(|task| add(state, task));
+}
+
+/// Takes resources out of an offer. A shared volume stays there for further tasks.
+fn take(offer: &mut Offer, resources: &Resources) {
+    if resources.iter().any(|resource| resource.kind.shared) {
+        offer.resources.subtract_up_to(&resources.filter(|resource| !resource.kind.shared));
+    } else {
+        offer.resources.subtract_up_to(resources);
+    }
 }
 
 /// Adds what the scheduler may leave out: the role of the resources and the type of a health check.

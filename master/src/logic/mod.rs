@@ -25,6 +25,7 @@ mod launch;
 mod launch_id;
 mod networks;
 mod offers;
+mod operations;
 mod pending_writes;
 mod permissions;
 mod pings;
@@ -67,6 +68,8 @@ pub use networks::{
     AgentNeeds, Network, NetworkAction, NetworkChange, NetworkMember, NetworkTable, NewNetwork,
 };
 pub(crate) use networks::{MAX_NETWORKS, check_subnet};
+pub(crate) use operations::valid_resource;
+pub use operations::{Operation, OperationKey, operations_on};
 pub use problems::AgentProblem;
 pub use registry::{RegistryOperation, RegistryState};
 pub use report::{AgentRegistration, AgentReport, ReportedExecutor, ReportedTask};
@@ -98,6 +101,7 @@ impl State {
             unreachable_tasks: CowMap::new(),
             executors: CowMap::new(),
             offers: CowMap::new(),
+            operations: CowMap::new(),
             networks: Default::default(),
             network_needs: CowMap::new(),
             virtual_addresses: Default::default(),
@@ -193,6 +197,7 @@ impl State {
             Event::ExecutorMessage { link, framework, executor, data } => {
                 executors::on_message(self, link, (&framework, &executor), data);
             }
+            Event::OperationDone { link, uuid, status } => operations::on_done(self, link, uuid, *status),
             Event::AgentHistory { link, agent, completed } => {
                 history::on_history(self, link, &agent, completed);
             }
@@ -228,6 +233,7 @@ impl State {
                 Timer::RecoveryOver => recovery::on_recovery_timeout(self),
                 Timer::Missing(after) => recovery::mark_missing(self, Some(after)),
                 Timer::OfferExpires(offer) => offers::rescind(self, &offer),
+                Timer::Operation(key) => operations::on_timer(self, &key),
                 Timer::TaskLog => self.log_omitted_lines(),
                 Timer::Prune => {
                     recovery::prune(self);

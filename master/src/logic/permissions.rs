@@ -160,6 +160,7 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
             require_control(state, &rights, row)
         }
         OperatorAction::MarkAgentGone { .. } => in_cluster(Action::MarkAgentGone),
+        OperatorAction::Operation { .. } => in_cluster(Action::ManageServers),
         OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
         OperatorAction::Grants(request) => {
             rights.require(Action::ChangeGrants, &Object::at(request.change.path()))

@@ -2,12 +2,9 @@
 
 use model::{AgentId, FrameworkId, TaskId, TaskState, Timestamp};
 use wire::v1;
-use wire::v1::OperationState;
-use wire::v1::scheduler::call;
 use wire::v1::task_status::Reason;
 
 use super::accounting::tasks_of;
-use super::effect::SchedulerEvent;
 use super::state::{Framework, State, Task};
 use super::status::{master_status, task_status, time_info};
 
@@ -27,47 +24,6 @@ pub(super) fn explicit(state: &mut State, framework: &FrameworkId, tasks: &[(Tas
         if let Some(status) = current_status(state, framework, task, agent.as_ref()) {
             state.send_status(framework, status);
         }
-    }
-}
-
-/// Sends one status per requested operation. This version has no operations, so an empty list has no effect.
-pub(super) fn operations(
-    state: &mut State,
-    framework: &FrameworkId,
-    operations: Vec<call::reconcile_operations::Operation>,
-) {
-    for operation in operations {
-        let agent = operation.agent_id.as_ref().map(AgentId::from);
-        let (found, message) = operation_state(state, agent.as_ref());
-        let mut status = v1::OperationStatus {
-            operation_id: Some(operation.operation_id),
-            agent_id: operation.agent_id,
-            resource_provider_id: operation.resource_provider_id,
-            message: Some(message.to_owned()),
-            ..Default::default()
-        };
-        status.set_state(found);
-        state.send_to_framework(framework, SchedulerEvent::UpdateOperation(Box::new(status)));
-    }
-}
-
-/// State of an unknown operation, depending on its agent. As in Mesos.
-fn operation_state(state: &State, agent: Option<&AgentId>) -> (OperationState, &'static str) {
-    match agent {
-        Some(agent) if state.recovered.contains(agent) => (
-            OperationState::OperationRecovering,
-            "Reconciliation: Agent is recovered but has not re-registered",
-        ),
-        Some(agent) if state.agents.contains(agent) => {
-            (OperationState::OperationUnknown, "Reconciliation: Operation is unknown to its agent")
-        }
-        Some(agent) if state.unreachable.contains(agent) => {
-            (OperationState::OperationUnreachable, "Reconciliation: Agent is unreachable")
-        }
-        Some(agent) if state.gone.contains_key(agent) => {
-            (OperationState::OperationGoneByOperator, "Reconciliation: Agent was marked gone by an operator")
-        }
-        _ => (OperationState::OperationUnknown, "Reconciliation: Operation and agent are unknown"),
     }
 }
 

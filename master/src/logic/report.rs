@@ -16,7 +16,7 @@ pub struct AgentRegistration {
     pub version: String,
     /// The agent's info as sent. Its `id` is ignored, because the id is passed separately.
     pub info: v1::AgentInfo,
-    /// Total resources of the agent, validated.
+    /// Total resources of the agent with its dynamic reservations and persistent volumes, validated.
     pub total: Resources,
     /// `ip:port` of its HTTP API.
     pub address: String,
@@ -46,6 +46,8 @@ pub struct AgentReport {
     pub frameworks: Vec<Arc<v1::FrameworkInfo>>,
     /// Recently ended tasks whose end was acknowledged.
     pub completed: Vec<ReportedTask>,
+    /// Ended operations whose status is not acknowledged yet.
+    pub operations: Vec<v1::Operation>,
 }
 
 impl AgentReport {
@@ -57,6 +59,7 @@ impl AgentReport {
             executors: Vec::new(),
             frameworks: Vec::new(),
             completed: Vec::new(),
+            operations: Vec::new(),
         }
     }
 }

@@ -17,21 +17,34 @@ use super::launch_id::{LaunchId, LaunchKey, launch_field};
 use super::report::{AgentReport, ReportedTask};
 use super::state::{State, Task, TaskKey};
 use super::status::{StatusUpdate, task_status};
-use super::{agents, executors, frameworks, history, offers, pings, tasks, unreachable_queue};
+use super::{agents, executors, frameworks, history, offers, operations, pings, tasks, unreachable_queue};
 
 /// Continues when the registry has stored a re-registration. `link` is none if it was lost during the write.
 pub(super) fn readmit(state: &mut State, agent: &AgentId, link: Option<LinkId>, report: AgentReport) {
     match link {
         Some(link) if state.agents.contains(agent) => reconnect_agent(state, agent, link, report),
-        None if state.agents.contains(agent) => agents::refresh(state, agent, &report.registration),
+        None if state.agents.contains(agent) => {
+            agents::refresh(state, agent, &report.registration);
+            operations::on_report(state, agent, report.operations);
+        }
         _ => restore_agent(state, agent, link, report),
     }
 }
 
 /// Connects a registered agent over a new link.
-pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, report: AgentReport) {
+pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, mut report: AgentReport) {
     tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent re-registered");
     state.counters.increment(CounterName::Reregistrations);
+    // A report that is repeated on the same link lacks the operations that are on their way to the agent.
+    let resources = &report.registration.info.resources;
+    let same = state
+        .agents
+        .get(agent)
+        .filter(|row| row.link == Some(link) && row.facts.info.resources == *resources);
+    let is_repeated = same.is_some();
+    if let Some(row) = same {
+        report.registration.total = row.total.clone();
+    }
     agents::refresh(state, agent, &report.registration);
     let Some(row) = state.agents.get_mut(agent) else { return };
     let before = row.link.replace(link).filter(|before| *before != link);
@@ -49,6 +62,9 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     let named = report.tasks.iter().map(|task| (task.key.clone(), task.launch)).collect();
     add_reported_tasks(state, agent, (&report.frameworks, report.tasks), true);
     executors::update_reported(state, agent, report.executors);
+    if !is_repeated {
+        operations::on_report(state, agent, report.operations);
+    }
     if !state.fits(agent) {
         offers::rescind_of_agent(state, agent);
     }
@@ -73,6 +89,7 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     }
     add_reported_tasks(state, agent, (&report.frameworks, report.tasks), was_unreachable);
     executors::update_reported(state, agent, report.executors);
+    operations::on_report(state, agent, report.operations);
     let ends = ReportedEnds::of(&report.completed);
     for key in state.unreachable_of_agent.get(agent).cloned().unwrap_or_default() {
         let Some(task) = state.drop_unreachable_task(&key) else { continue };

@@ -22,6 +22,7 @@ use super::history::{HistoryRequests, OrphanTasks};
 use super::identity::Identity;
 use super::launch_id::{LaunchId, LaunchKey};
 use super::networks::{AgentNeeds, NetworkQueue, NetworkTable};
+use super::operations::{Operation, OperationKey};
 use super::pending_writes::PendingWrite;
 use super::problems::AgentProblem;
 use super::task_log::TaskLog;
@@ -101,7 +102,7 @@ pub struct AgentFacts {
 #[derive(Clone, Debug)]
 pub struct Agent {
     pub facts: Arc<AgentFacts>,
-    /// Total resources.
+    /// Total resources, with dynamic reservations and persistent volumes.
     pub total: Resources,
     /// Resources used by tasks and executors, by framework, allocated to their roles.
     pub used: BTreeMap<FrameworkId, Resources>,
@@ -230,6 +231,8 @@ pub struct State {
     pub executors: CowMap<ExecutorKey, Executor>,
     /// Outstanding offers.
     pub offers: CowMap<OfferId, Offer>,
+    /// Operations on reservations and volumes that are pending, or whose status is not acknowledged yet.
+    pub operations: CowMap<OperationKey, Operation>,
     /// Named networks, as the registry has them.
     pub networks: Arc<NetworkTable>,
     /// What registered agents need in named networks, as far as they have stated it.

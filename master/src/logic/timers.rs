@@ -26,6 +26,8 @@ pub enum Timer {
     RecoveryOver,
     /// An offer was not used for `offer_timeout`.
     OfferExpires(OfferId),
+    /// Answer the operator who waits for an operation, or send its status again.
+    Operation(super::OperationKey),
     /// Mark further agents that did not come back, after this one.
     Missing(AgentId),
     /// Prune the registry.

@@ -114,7 +114,7 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
             ));
         }
     }
-    if offered.contains(&total) {
+    if offered.contains(&total.without_copies()) {
         return Ok(());
     }
     let (total, offered) = (total.mesos_text(), offered.mesos_text());
@@ -200,6 +200,8 @@ fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Reso
         ));
     }
     distinct_volumes(owner, &all)?;
+    let disks = all.iter().try_for_each(super::operations::disk_info);
+    disks.map_err(|why| format!("{owner} uses invalid resources: {why}"))?;
     let used: Resources = all.into_iter().map(|resource| resource.allocated_to(Some(role))).collect();
     if used.scalar("gpus").millis() % 1000 != 0 {
         return Err("The 'gpus' resource must be an unsigned integer".to_owned());

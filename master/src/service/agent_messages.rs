@@ -37,7 +37,12 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> 
             check_needs(&needs).map_err(|why| format!("the agent's needs in networks: {why}"))?;
             Event::NetworkNeeds { link, needs: needs.into() }
         }
-        Some(Body::OperationDone(_)) => return Ok(None),
+        Some(Body::OperationDone(done)) => {
+            let uuid =
+                (*done.operation_uuid).try_into().map_err(|_| "an operation without a UUID of 16 bytes")?;
+            let status = registration::operation_status(done.status.unwrap_or_default())?;
+            Event::OperationDone { link, uuid, status: Box::new(status) }
+        }
         Some(Body::Register(_) | Body::Reregister(_) | Body::Heartbeat(_)) => return Ok(None),
         None => return Err("a message of an unknown kind".to_owned()),
     }))

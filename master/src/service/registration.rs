@@ -97,10 +97,10 @@ pub fn locate(registration: &mut AgentRegistration, from: IpAddr, own: impl Fn(I
 
 fn register(message: Register) -> Result<RegistrationMessage, RegistrationError> {
     link::check_protocol(message.protocol)?;
-    no_checkpointed(&message.checkpointed_resources)?;
     let info = message.agent.ok_or(RegistrationError::Missing("agent info"))?;
     let mut registration =
         new_registration(message.version, info, message.address, message.capabilities, message.incarnation)?;
+    add_checkpointed(&mut registration, &message.checkpointed_resources)?;
     registration.runs_executors = message.runs_executors;
     registration.problem = message.problem.map(shorten);
     Ok(RegistrationMessage { agent: None, report: AgentReport::new(registration).into(), epoch: 0 })
@@ -108,12 +108,12 @@ fn register(message: Register) -> Result<RegistrationMessage, RegistrationError>
 
 fn reregister(message: Reregister) -> Result<RegistrationMessage, RegistrationError> {
     link::check_protocol(message.protocol)?;
-    no_checkpointed(&message.checkpointed_resources)?;
     let info = message.agent.ok_or(RegistrationError::Missing("agent info"))?;
     let id: AgentId = info.id.as_ref().ok_or(RegistrationError::Missing("agent id"))?.into();
     id.check().map_err(|why| invalid("agent id", why))?;
     let mut registration =
         new_registration(message.version, info, message.address, message.capabilities, message.incarnation)?;
+    add_checkpointed(&mut registration, &message.checkpointed_resources)?;
     registration.runs_executors = message.runs_executors;
     registration.problem = message.problem.map(shorten);
     let launches = launch_ids(message.launch_ids);
@@ -124,6 +124,7 @@ fn reregister(message: Reregister) -> Result<RegistrationMessage, RegistrationEr
         executors: message.executors.into_iter().map(executor).collect::<Result<_, _>>()?,
         frameworks: message.frameworks.into_iter().map(framework).collect::<Result<_, _>>()?,
         completed: ended(message.completed, message.completed_launch_ids, &id),
+        operations: message.operations.into_iter().map(|it| operation(it, &id)).collect::<Result<_, _>>()?,
     };
     Ok(RegistrationMessage { agent: Some(id), report: report.into(), epoch: message.epoch })
 }
@@ -148,16 +149,44 @@ fn ended(tasks: Vec<v1::Task>, launches: Vec<String>, agent: &AgentId) -> Vec<Re
     tasks.filter_map(|(task, launch)| reported(task, launch, agent).ok()).collect()
 }
 
-/// Refuses agents with dynamic reservations or volumes. These are not supported yet, and ignoring them silently could
-/// lose data.
-fn no_checkpointed(resources: &[v1::Resource]) -> Result<(), RegistrationError> {
-    match resources {
-        [] => Ok(()),
-        _ => Err(invalid(
-            "checkpointed resources",
-            "dynamic reservations and volumes are not supported by this master",
-        )),
+/// Gives the total of an agent its dynamic reservations and persistent volumes.
+fn add_checkpointed(
+    registration: &mut AgentRegistration,
+    messages: &[v1::Resource],
+) -> Result<(), RegistrationError> {
+    let what = "checkpointed resources";
+    let checkpointed = Resources::from_wire(messages).map_err(|why| invalid(what, why))?;
+    let total = registration.total.with_checkpointed(&checkpointed);
+    registration.total = total.map_err(|resource| {
+        invalid(
+            what,
+            format!("{} is no reservation or volume within the agent's resources", resource.mesos_text()),
+        )
+    })?;
+    Ok(())
+}
+
+/// Validates an ended operation, and copies it out of the received message.
+fn operation(message: v1::Operation, agent: &AgentId) -> Result<v1::Operation, RegistrationError> {
+    let what = "operation";
+    if message.uuid.value.len() != 16 || message.agent_id.as_ref().map(AgentId::from).as_ref() != Some(agent)
+    {
+        return Err(invalid(what, "it has no UUID of 16 bytes, or names another agent"));
     }
+    let status = operation_status(message.latest_status).map_err(|why| invalid(what, why))?;
+    let uuid = v1::Uuid { value: Bytes::copy_from_slice(&message.uuid.value) };
+    Ok(v1::Operation { uuid, statuses: vec![status.clone()], latest_status: status, ..message })
+}
+
+/// Validates the status with which an operation has ended on its agent.
+pub(super) fn operation_status(mut status: v1::OperationStatus) -> Result<v1::OperationStatus, &'static str> {
+    use v1::OperationState::{OperationFailed, OperationFinished};
+    let has_ended = matches!(status.state(), OperationFinished | OperationFailed);
+    let uuid = status.uuid.as_mut().filter(|uuid| has_ended && uuid.value.len() == 16);
+    let uuid = uuid.ok_or("a status of an operation that has not ended, or without a UUID of 16 bytes")?;
+    uuid.value = Bytes::copy_from_slice(&uuid.value);
+    status.message = status.message.map(shorten);
+    Ok(status)
 }
 
 fn new_registration(

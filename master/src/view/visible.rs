@@ -134,6 +134,11 @@ impl View {
             view.frameworks.contains(&offer.framework)
                 && offer.resources.iter().all(|one| visible.resource(one))
         });
+        view.operations = filtered(&self.operations, |_, row| {
+            let mut info = row.message.info.clone();
+            let resources = model::resources::resources_of_operation(&mut info).unwrap_or_default();
+            resources.into_iter().all(|one| visible.wire_resource(one))
+        });
         view.agents = self.agents.iter().map(|(id, row)| (id.clone(), visible.agent_row(row))).collect();
         let recovered = self.recovered.iter().map(|(id, info)| {
             let mut info = (**info).clone();

@@ -140,6 +140,9 @@ impl VolumeMounter<'_> {
             }
         };
         if let VolumeSource::Host(path) | VolumeSource::Sandbox(path) = &volume.source {
+            if self.spec.owned_volumes.contains(path) {
+                chown(&mount, "", (self.identity.uid, self.identity.gid)).map_err(failed)?;
+            }
             if !self.spec.exposes_host {
                 self.mounts.restrict(mount.as_fd(), NO_DEVICES | NO_SETUID).map_err(failed)?;
             }

@@ -97,6 +97,9 @@ pub(super) fn describe_event(event: &v1::executor::Event) -> String {
 pub(super) fn describe_write(write: &Write) -> String {
     match write {
         Write::Agent(info) => format!("agent {}", info.id.as_ref().map_or("-", |id| id.value.as_str())),
+        Write::Resources { saved, .. } => {
+            format!("resources [{}] with {} operations", saved.checkpointed, saved.operations.len())
+        }
         Write::Framework { info, .. } => format!("framework {}", info.name),
         Write::Task { run, .. } => format!("task {}", run.task),
         Write::LateUpdate { run, status } => {

@@ -24,13 +24,13 @@ pub(super) const EXECUTOR_INFO: &str = "executor.info";
 
 /// Folders whose entries changed and are not synced yet.
 #[derive(Default)]
-pub(super) struct Folders {
-    pub(super) changed: BTreeSet<PathBuf>,
+pub(crate) struct Folders {
+    pub(crate) changed: BTreeSet<PathBuf>,
 }
 
 impl Folders {
     /// Creates a folder and its parents, accessible only to the agent's user.
-    pub(super) fn make(&mut self, folder: &Path) -> Result<(), CheckpointError> {
+    pub(crate) fn make(&mut self, folder: &Path) -> Result<(), CheckpointError> {
         if folder.is_dir() {
             return Ok(());
         }
@@ -46,7 +46,7 @@ impl Folders {
     }
 
     /// Syncs the changed folders, the innermost first.
-    pub(super) fn sync(self) -> Result<(), CheckpointError> {
+    pub(crate) fn sync(self) -> Result<(), CheckpointError> {
         self.changed.iter().rev().try_for_each(|folder| {
             File::open(folder).and_then(|open| open.sync_all()).map_err(|e| failed("write", folder, e))
         })

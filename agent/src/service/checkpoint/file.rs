@@ -18,6 +18,7 @@ use super::disk::{
     replace_bytes, replace_link, touched,
 };
 use super::record::{self, UpdateRecord};
+use super::resources::ResourcesFile;
 use super::runs::{self, NewTask, TASK_UPDATES};
 use super::{CheckpointError, CheckpointStore, insert, updates};
 use crate::logic::{Recovered, RecoveredFramework, RunId, Write};
@@ -36,12 +37,14 @@ pub struct FileStore {
     boot_id: String,
     /// The boot id still has to be written, before anything else.
     is_boot_id_unsaved: bool,
+    resources: ResourcesFile,
 }
 
 impl FileStore {
     /// Checkpoints below this work folder. `boot_id` identifies this boot of the host.
     pub fn new(paths: Paths, strict: bool, boot_id: impl Into<String>) -> FileStore {
-        FileStore { paths, strict, boot_id: boot_id.into(), is_boot_id_unsaved: false }
+        let resources = ResourcesFile::new(paths.clone());
+        FileStore { paths, strict, boot_id: boot_id.into(), is_boot_id_unsaved: false, resources }
     }
 
     /// The id of this boot of the host.
@@ -252,6 +255,8 @@ impl CheckpointStore for FileStore {
         // next one has to detect the reboot again.
         let before = fs::read_to_string(meta.join(BOOT_ID)).ok();
         recovered.rebooted = before.as_deref().is_some_and(|before| before.trim() != self.boot_id);
+        let resources = self.resources.load();
+        recovered.resources = self.warn_unless_strict(resources, warn)?.unwrap_or_default();
         let agent = self.load_agent(warn);
         if let Some((id, info)) = self.warn_unless_strict(agent, warn)?.flatten() {
             recovered.id_without_info = info.is_none().then(|| id.clone());
@@ -296,6 +301,7 @@ impl CheckpointStore for FileStore {
                 folders.changed.insert(slaves);
                 folders.sync()
             }
+            Write::Resources { saved, volumes } => self.resources.write(saved, volumes),
             Write::Framework { agent, info } => {
                 let mut folders = Folders::default();
                 self.write_framework(agent, info, &mut folders)?;

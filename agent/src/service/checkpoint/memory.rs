@@ -8,7 +8,7 @@ use wire::v1;
 
 use super::{CheckpointError, CheckpointStore};
 use crate::logic::{
-    Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate, RunId, Write,
+    Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate, RunId, SavedResources, Write,
 };
 
 /// Clones share their content, so that a restarted agent finds the checkpoints of its predecessor.
@@ -20,6 +20,7 @@ struct Content {
     agent: Option<v1::AgentInfo>,
     frameworks: BTreeMap<FrameworkId, RecoveredFramework>,
     full: bool,
+    resources: SavedResources,
 }
 
 impl MemoryStore {
@@ -28,10 +29,10 @@ impl MemoryStore {
         self.content().full = full;
     }
 
-    /// Applies a write to what a restarted agent will find. The agent's own info is not part of that.
+    /// Applies a write to what a restarted agent will find. The agent's own info and resources are not part of that.
     pub fn apply(frameworks: &mut Frameworks, now: Timestamp, write: &Write) {
         match write {
-            Write::Agent(_) => {}
+            Write::Agent(_) | Write::Resources { .. } => {}
             Write::Framework { info, .. } => {
                 let id = info.id.as_ref().map(FrameworkId::from);
                 if let Some(framework) = id.and_then(|id| frameworks.get_mut(&id)) {
@@ -98,7 +99,7 @@ impl CheckpointStore for MemoryStore {
     fn load(&mut self, _: &mut dyn FnMut(String)) -> Result<Recovered, CheckpointError> {
         let content = self.content();
         let (agent, frameworks) = (content.agent.clone(), content.frameworks.clone());
-        Ok(Recovered { agent, frameworks, ..Default::default() })
+        Ok(Recovered { agent, frameworks, resources: content.resources.clone(), ..Default::default() })
     }
 
     fn save_boot_id(&mut self) -> Result<(), CheckpointError> {
@@ -109,6 +110,7 @@ impl CheckpointStore for MemoryStore {
         let mut content = self.content();
         match write {
             Write::Agent(info) => content.agent = Some((**info).clone()),
+            Write::Resources { saved, .. } => content.resources = (**saved).clone(),
             Write::Task { run, .. } if content.full => {
                 return Err(CheckpointError::Io {
                     operation: "write",
@@ -129,7 +131,8 @@ impl CheckpointStore for MemoryStore {
     }
 
     fn forget_agent(&mut self) -> Result<(), CheckpointError> {
-        *self.content() = Content::default();
+        let mut content = self.content();
+        *content = Content { resources: std::mem::take(&mut content.resources), ..Content::default() };
         Ok(())
     }
 }

@@ -4,6 +4,7 @@ mod disk;
 mod file;
 mod memory;
 mod record;
+mod resources;
 mod retry;
 mod runs;
 mod updates;
@@ -13,7 +14,7 @@ use std::sync::mpsc;
 
 use crate::logic::{Recovered, RecoveredFramework, RunId, Ticket, Write};
 
-pub(crate) use disk::{failed, remove_run};
+pub(crate) use disk::{Folders, failed, remove_run};
 pub use file::FileStore;
 pub use memory::MemoryStore;
 

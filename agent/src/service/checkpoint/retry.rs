@@ -102,7 +102,7 @@ fn run_of(write: &Write) -> Option<&Arc<RunId>> {
         | Write::Acknowledged { run, .. }
         | Write::Forget { run }
         | Write::Done { run } => Some(run),
-        Write::Agent(_) | Write::Framework { .. } => None,
+        Write::Agent(_) | Write::Resources { .. } | Write::Framework { .. } => None,
     }
 }
 

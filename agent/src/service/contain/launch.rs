@@ -40,6 +40,7 @@ impl Step for LaunchStep {
         Box::pin(async move {
             let mut spec = spec_of(start).map_err(invalid)?;
             spec.volumes = std::mem::take(&mut start.volumes);
+            spec.owned_volumes = std::mem::take(&mut start.owned_volumes);
             start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
             let launched = start.containerizer.blocking(move |shared| shared.runtime.launch(&spec)).await?;
             let handle = launched.map_err(|error| match error {

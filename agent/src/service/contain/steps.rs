@@ -77,6 +77,8 @@ pub(super) struct Start {
     pub(super) image: Option<(ImageConfig, Rootfs)>,
     /// The volumes, with real paths of the host.
     pub(super) volumes: Vec<Volume>,
+    /// The sources among them that the user of the command gets.
+    pub(super) owned_volumes: Vec<PathBuf>,
     pub(super) network: Network,
     /// The container's address, unless it is the host's.
     pub(super) address: Option<IpAddr>,
@@ -104,6 +106,7 @@ impl Start {
             sandbox: PathBuf::new(),
             image: None,
             volumes: Vec::new(),
+            owned_volumes: Vec::new(),
             network: Network::Host,
             address: None,
             agent_port: None,

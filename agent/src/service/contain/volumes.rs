@@ -2,6 +2,7 @@
 //! runtime mounts the volumes.
 
 mod parse;
+mod persistent;
 
 use std::fs::{Permissions, canonicalize, set_permissions};
 use std::io;
@@ -25,6 +26,7 @@ use crate::containerizer::Pending;
 use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
 use parse::WantedVolume;
+use persistent::PersistentVolumes;
 
 /// Mode of a folder that tasks share: they may have different users.
 const SHARED_MODE: u32 = 0o777;
@@ -55,12 +57,16 @@ impl Step for VolumesStep {
     fn run<'a>(&'a self, start: &'a mut Start) -> Pending<'a, Result<(), LaunchFailure>> {
         Box::pin(async move {
             let volumes = parse::volumes(&start.task).map_err(invalid)?;
-            if !volumes.is_empty() {
-                let launch = start.launch.clone();
+            if !volumes.is_empty() || persistent::has_any(&start.launch) {
+                let (launch, has_image) = (start.launch.clone(), start.image.is_some());
                 let found = start.containerizer.blocking(move |shared| {
-                    resolve(volumes, &shared.config.host_volumes, &shared.paths, &launch)
+                    let mut persistent = PersistentVolumes::find(&shared.paths, &launch, has_image)?;
+                    let allowed = &shared.config.host_volumes;
+                    let mut mounts = resolve(volumes, allowed, (&shared.paths, &mut persistent), &launch)?;
+                    persistent.add_mounts(&mut mounts);
+                    Ok::<_, LaunchFailure>((mounts, persistent.owned))
                 });
-                start.volumes = found.await??;
+                (start.volumes, start.owned_volumes) = found.await??;
             }
             Ok(())
         })
@@ -71,14 +77,18 @@ impl Step for VolumesStep {
 fn resolve(
     volumes: Vec<WantedVolume>,
     allowed: &HostVolumes,
-    paths: &Paths,
+    (paths, persistent): (&Paths, &mut PersistentVolumes),
     launch: &Launch,
 ) -> Result<Vec<Volume>, LaunchFailure> {
     // `docker run -v` creates missing folders.
     let created_in =
         if is_docker(launch.task().container.as_ref()) { &allowed.dirs } else { &allowed.created_in };
     let parent = launch.parent();
-    let resolve = |WantedVolume { mut volume, is_in_parent }: WantedVolume| -> Result<Volume, LaunchFailure> {
+    let resolve = |wanted: WantedVolume| -> Result<Volume, LaunchFailure> {
+        if let Some(redirected) = persistent.redirect(&wanted)? {
+            return Ok(redirected);
+        }
+        let WantedVolume { mut volume, is_in_parent } = wanted;
         match (&mut volume.source, &parent) {
             (VolumeSource::Sandbox(path), Some(parent)) if is_in_parent => {
                 let folder = shared_folder(&paths.sandbox_of(parent), path).map_err(failed)?;

@@ -2,6 +2,7 @@
 //!
 //! Mesos' isolator `disk/du`: every 15 s, one task at a time. The root filesystem's writable layer counts as well as
 //! the sandbox, as with `disk/xfs`: otherwise a task could evade its quota. All tasks of an executor share a quota.
+//! Each persistent volume has a quota of its own.
 
 mod free_space;
 mod measure;
@@ -16,8 +17,9 @@ use tokio::task::spawn_blocking;
 
 use crate::api::AgentContext;
 use crate::config::DiskQuota;
-use crate::logic::{Event, RunId, View, disk_quota};
+use crate::logic::{Event, RunId, View, disk_quota, volume_quota};
 use crate::service::paths::Paths;
+use crate::service::volume_folders::VolumeFolder;
 use measure::{MeasureError, is_folder, measure};
 
 pub(crate) use free_space::watch_free_space;
@@ -56,6 +58,7 @@ impl DiskWatch {
                 .retain(|container, _| sandboxes.iter().any(|used| used.run.container == *container));
             for sandbox in sandboxes {
                 self.measure_sandbox(&sandbox).await;
+                self.measure_volumes(&sandbox).await;
             }
         }
     }
@@ -67,7 +70,28 @@ impl DiskWatch {
         if let Ok(bytes) = measured {
             self.context.disk.lock().insert(run.container.clone(), bytes);
         }
-        let Some(why) = disk_quota(resources).and_then(|quota| excess(measured, quota)) else { return };
+        if let Some(why) = disk_quota(resources).and_then(|quota| excess(measured, quota)) {
+            self.report_excess(run, why).await;
+        }
+    }
+
+    async fn measure_volumes(&self, UsedSandbox { run, resources, .. }: &UsedSandbox) {
+        for volume in resources.volumes() {
+            let (Some(quota), Ok(folder)) =
+                (volume_quota(volume), VolumeFolder::of(&self.context.paths, volume))
+            else {
+                continue;
+            };
+            // A database may have more files than are counted. That is no reason to kill it at each start.
+            let Ok(Ok(used)) = spawn_blocking(move || measure(&folder.path)).await else { continue };
+            if let Some(why) = excess(Ok(used), quota) {
+                let id = volume.volume_id().unwrap_or_default();
+                self.report_excess(run, format!("{why} in the persistent volume '{id}'")).await;
+            }
+        }
+    }
+
+    async fn report_excess(&self, run: &RunId, why: String) {
         if self.quota.enforced {
             self.context
                 .reader

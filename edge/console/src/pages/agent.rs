@@ -1,21 +1,25 @@
-//! `/ui/agent/{id}`: an agent with its tasks and the resources that they wait for.
+//! `/ui/agent/{id}`: an agent with its tasks, reservations and volumes, and the resources that tasks wait for.
 
 use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
+use bytes::Bytes;
 use http::StatusCode;
+use wire::query::Query;
 
 use super::task::{STATISTICS_TIMEOUT, TaskRow, memory_use};
 use super::{Pager, agent_link, agents, link};
 use crate::amounts::number;
-use crate::data::{Agent, Agents, Container, Pressure, Tasks};
-use crate::frame::{Frame, NavItem, error_page, page};
+use crate::data::{Agent, Agents, Container, Pressure, Reservations, Tasks};
+use crate::frame::{Frame, NavItem, change_error, error_page, go_to, page};
 use crate::parts::{Status, Time, UsageBar};
 use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
+
+const RESERVATIONS: &str = "/overview/reservations";
 
 struct PressureRow {
     what: &'static str,
@@ -33,6 +37,7 @@ pub struct AgentPage {
     tasks: Vec<TaskRow>,
     pager: Pager,
     pressure: Vec<PressureRow>,
+    reserved: Reservations,
 }
 
 pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
@@ -43,7 +48,9 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
         link("/overview/tasks", &[("agent_id", &id), ("offset", offset)]),
     );
     let containers = format!("/agent/{}/containers", encode(&id));
-    let (agent, tasks, containers) = tokio::join!(
+    let of_reservations = link(RESERVATIONS, &[("agent_id", &id)]);
+    let (reserved, agent, tasks, containers) = tokio::join!(
+        master.get::<Reservations>(&of_reservations),
         master.get::<Agents>(&of_agent),
         master.get::<Tasks>(&of_tasks),
         master.get_within::<Vec<Container>>(&containers, STATISTICS_TIMEOUT),
@@ -53,9 +60,32 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
         Ok((agent, tasks)) => {
             let (name, data) = (agent.hostname.clone(), format!("GET {of_agent}"));
             let frame = Frame::load(&request, NavItem::Agents, name, data).await;
-            page(StatusCode::OK, &AgentPage::new(frame, agent, &tasks, containers, time::now()))
+            // Older masters have no such list.
+            let reserved = reserved.unwrap_or_default();
+            let shown =
+                AgentPage { reserved, ..AgentPage::new(frame, agent, &tasks, containers, time::now()) };
+            page(StatusCode::OK, &shown)
         }
         Err(why) => error_page(&request, NavItem::Agents, "agent", &why),
+    }
+}
+
+/// Releases a reservation or destroys a volume. The master checks the user's permission.
+pub async fn release(request: PageRequest, Path(agent): Path<String>, body: Bytes) -> Response {
+    let (master, form) = (request.master(), Query::parse(&String::from_utf8_lossy(&body)));
+    let id = form.get("release").unwrap_or_default();
+    let done = async {
+        let found: Reservations =
+            master.get(&link(RESERVATIONS, &[("agent_id", &agent), ("id", id)])).await?;
+        let row = found.reservations.iter().find(|row| row.id == id).ok_or("it no longer exists".to_owned());
+        let call = row.and_then(sdk::operations::release);
+        let refused =
+            |why| RequestError::Refused(StatusCode::CONFLICT, format!("It can't be released: {why}."));
+        master.send(call.map_err(refused)?).await
+    };
+    match done.await {
+        Ok(_) => go_to(&agent_link(&agent)),
+        Err(why) => change_error(&request, NavItem::Agents, &why),
     }
 }
 
@@ -97,6 +127,7 @@ impl AgentPage {
             tasks: rows.collect(),
             pager: Pager::new(tasks.offset, tasks.tasks.len(), tasks.found, &agent_link(&agent.id)),
             pressure: pressure(&containers),
+            reserved: Reservations::default(),
             agent,
         }
     }

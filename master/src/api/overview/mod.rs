@@ -6,6 +6,7 @@
 mod agents;
 mod cluster;
 mod frameworks;
+mod reservations;
 mod tasks;
 
 use http::{Response, StatusCode, Uri};
@@ -28,6 +29,8 @@ pub enum OverviewPage {
     Agents,
     /// `/overview/frameworks`: with roles and outstanding offers.
     Frameworks,
+    /// `/overview/reservations`: `q`, `agent_id`, `id`, `offset`, `limit`.
+    Reservations,
     /// `/overview/tasks`: `q`, `state`, `framework_id`, `agent_id`, `offset`, `limit`; newest first.
     Tasks,
     /// `/overview/task`: all details of the task `task_id`, of `framework_id` if that is given.
@@ -49,6 +52,7 @@ pub async fn page(
             OverviewPage::Cluster => Some(json!(cluster::overview(about, view, now))),
             OverviewPage::Agents => Some(json!(agents::list(view, &query))),
             OverviewPage::Frameworks => Some(json!(frameworks::list(view))),
+            OverviewPage::Reservations => Some(json!(reservations::list(view, &query))),
             OverviewPage::Tasks => Some(json!(tasks::list(view, &query))),
             OverviewPage::Task => tasks::one(view, &query).map(|task| json!(task)),
         };

@@ -1,0 +1,134 @@
+//! Tasks that wait for their resources: for operations that came before them, or for a volume that is still in use.
+//!
+//! The master offers the resources of a removed framework at once, while its tasks may still be ending here. So only
+//! the agent can make sure that a volume that isn't shared has one user at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use model::{Resource, Resources, TaskState};
+use wire::v1;
+use wire::v1::task_status::Reason;
+
+use super::effect::RunId;
+use super::state::{Executor, ExecutorStage, Stage, State, Task, TaskKey};
+use super::status::StatusDraft;
+
+/// Tasks that wait for their resources.
+#[derive(Clone, Debug, Default)]
+pub(super) struct HeldTasks {
+    /// For each task that came after pending operations, the value of `Operations::dequeued` after these.
+    after_operations: BTreeMap<TaskKey, u64>,
+    /// Runs of executors whose next tasks wait.
+    runs: BTreeSet<Arc<RunId>>,
+}
+
+impl State {
+    /// Makes a new task wait for the operations that came before it.
+    pub(super) fn hold_for_operations(&mut self, key: &TaskKey) {
+        let operations = &self.operations;
+        if !operations.queue.is_empty() {
+            let count = operations.dequeued + operations.queue.len() as u64;
+            self.held.after_operations.insert(key.clone(), count);
+        }
+    }
+
+    /// Whether an executor's next tasks wait for their resources. If so, it is advanced again after each event.
+    pub(super) fn holds_tasks_of(&mut self, run: &RunId) -> bool {
+        let Some(executor) = self.executor(run).cloned() else { return false };
+        let is_held = self.undelivered(&executor).any(|(key, task)| {
+            let needed = needed(&executor, task);
+            self.awaits_operations(&key) || self.lacks(&needed) || self.is_in_use(&needed, &key)
+        });
+        if is_held {
+            self.held.runs.insert(executor.run.clone());
+        }
+        is_held
+    }
+
+    /// Starts the tasks that no longer have to wait, and drops those whose resources don't exist.
+    pub(super) fn resume_held_tasks(&mut self) {
+        let dequeued = self.operations.dequeued;
+        self.held.after_operations.retain(|_, count| *count > dequeued);
+        for run in std::mem::take(&mut self.held.runs) {
+            let Some(executor) = self.executor(&run).cloned() else { continue };
+            let is_hopeless = |(key, task): &(TaskKey, &Task)| {
+                task.stage == Stage::Queued
+                    && !self.awaits_operations(key)
+                    && self.lacks(&needed(&executor, task))
+            };
+            let hopeless: Vec<TaskKey> =
+                self.undelivered(&executor).filter(is_hopeless).map(|it| it.0).collect();
+            for key in hopeless {
+                let why = "The agent doesn't have the task's reservations or volumes: an operation before it has failed";
+                self.end(&key, StatusDraft::agent(TaskState::Dropped, Reason::ResourcesUnknown, why));
+            }
+            self.advance(&run);
+        }
+    }
+
+    fn awaits_operations(&self, key: &TaskKey) -> bool {
+        self.held.after_operations.get(key).is_some_and(|count| *count > self.operations.dequeued)
+    }
+
+    fn lacks(&self, needed: &Resources) -> bool {
+        !self.operations.total.contains(needed)
+    }
+
+    /// The tasks of an executor that it has not got yet.
+    fn undelivered<'a>(&'a self, executor: &'a Executor) -> impl Iterator<Item = (TaskKey, &'a Task)> {
+        let framework = self.frameworks.get(&executor.run.framework);
+        executor.tasks.iter().filter_map(move |key| {
+            let task = framework?
+                .tasks
+                .get(key)
+                .filter(|task| matches!(task.stage, Stage::Saving | Stage::Queued))?;
+            Some(((executor.run.framework.clone(), key.clone()), &**task))
+        })
+    }
+
+    /// Whether a started executor, or another task than `own`, uses one of these volumes that isn't shared.
+    fn is_in_use(&self, needed: &Resources, own: &TaskKey) -> bool {
+        let uses = |volume: &Resource, executor: &Executor| {
+            let framework = self.frameworks.get(&executor.run.framework);
+            let others =
+                executor.tasks.iter().filter(|key| (&executor.run.framework, *key) != (&own.0, &own.1));
+            let mut tasks = others.filter_map(|key| framework?.tasks.get(key));
+            // A custom executor has the volumes of its first tasks before it gets the tasks.
+            let has_it = |task: &Task| {
+                task.stage.is_delivered() || task.stage != Stage::Ended && executor.mounted.has_volume(volume)
+            };
+            executor.own_resources().has_volume(volume)
+                || tasks.any(|task| has_it(task) && task.resources.has_volume(volume))
+        };
+        needed.volumes().filter(|volume| !volume.kind.shared).any(|volume| {
+            let executors = self.frameworks.values().flat_map(|framework| framework.executors.values());
+            let mut started =
+                executors.filter(|it| !matches!(it.stage, ExecutorStage::Saving | ExecutorStage::Ended));
+            started.any(|executor| uses(volume, executor))
+        })
+    }
+}
+
+/// The dynamic reservations and volumes of a task, and of its executor if that starts with it.
+fn needed(executor: &Executor, task: &Task) -> Resources {
+    let mut needed = task.resources.filter(Resource::is_checkpointed);
+    if executor.stage == ExecutorStage::Saving {
+        needed.add(&executor.own_resources().filter(Resource::is_checkpointed));
+    }
+    needed.allocated_to(None).without_copies()
+}
+
+/// Why a running custom executor can't get a task: volumes are mounted only when a container starts.
+pub(super) fn unmounted_volume(executor: &Executor, task: &v1::TaskInfo) -> Option<String> {
+    if !executor.kind.is_custom() || executor.stage == ExecutorStage::Saving {
+        return None;
+    }
+    let resources = Resources::from_wire(&task.resources).ok()?;
+    let id = resources.volumes().find(|volume| !executor.mounted.has_volume(volume))?.volume_id()?;
+    Some(format!(
+        "Executor '{}' runs without the volume '{id}', and volumes are mounted only when an executor starts: put the \
+         volume into the resources of the executor or of its first task",
+        executor.run.executor
+    ))
+}

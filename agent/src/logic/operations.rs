@@ -1,0 +1,212 @@
+//! Operations on reservations and persistent volumes.
+//!
+//! They are applied one at a time. The new resources and the operation's status are one write, and the status is sent
+//! after it. Registrations and tasks that came after an operation wait for that write; other messages don't.
+//!
+//! The master has counted on an operation since it sent it. So after a failure the agent ends its link: its next
+//! registration has the true resources and the failed operation, and lacks those that were to follow.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use model::resources::Conversion;
+use model::{AgentId, Resource, Resources};
+use wire::v1::OperationState;
+use wire::{link, v1};
+
+use super::effect::{Effect, Write};
+use super::state::{AfterCheckpoint, State};
+
+/// The checkpoint of an agent's resources. It outlives the agent's id.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SavedResources {
+    /// Dynamic reservations and persistent volumes.
+    pub checkpointed: Resources,
+    /// Ended operations whose status is not acknowledged yet.
+    pub operations: Vec<v1::Operation>,
+}
+
+/// What an operation does to the files of a volume.
+#[derive(Clone, Debug, PartialEq)]
+pub enum VolumeChange {
+    /// Create its folder, before the checkpoint is written.
+    Create(Resource),
+    /// Delete its files, after the checkpoint is written.
+    Destroy(Resource),
+    /// Move its files to the folder of another role, after the checkpoint is written.
+    Move { from: Resource, to: Resource },
+}
+
+/// The agent's resources, and the operations on them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Operations {
+    /// All resources, with the reservations and volumes that are on disk.
+    pub(super) total: Arc<Resources>,
+    /// Ended operations whose status is not acknowledged yet.
+    pub(super) ended: Arc<Vec<v1::Operation>>,
+    /// Operations that have not ended, in order.
+    pub(super) queue: VecDeque<v1::Operation>,
+    /// Number of operations that have left the queue.
+    pub(super) dequeued: u64,
+    is_writing: bool,
+    /// Whether the checkpoint has operations that were acknowledged since.
+    is_outdated: bool,
+}
+
+impl Operations {
+    pub(super) fn new(total: Resources) -> Operations {
+        Operations { total: total.into(), ..Operations::default() }
+    }
+
+    /// The dynamic reservations and persistent volumes, for a registration.
+    pub(super) fn checkpointed(&self) -> Vec<v1::Resource> {
+        self.total.filter(Resource::is_checkpointed).to_wire()
+    }
+}
+
+/// The result of the first operation in the queue, while it is being written.
+#[derive(Clone, Debug)]
+pub(super) struct Applied {
+    total: Resources,
+    operation: v1::Operation,
+}
+
+impl State {
+    /// Takes over the reservations and volumes on disk. The error says why the agent's flags don't allow that.
+    pub(super) fn recover_resources(&mut self, checkpointed: &Resources) -> Result<(), String> {
+        let configured = &self.settings.total;
+        let total = configured.with_checkpointed(checkpointed).map_err(|missing| {
+            format!(
+                "The resources of this agent ({}) have no room for {}. All its reservations and volumes are: \
+                 {checkpointed}. Start it with its earlier --resources, and release them first (tepui reservation \
+                 release). To give up all of them, remove meta/resources/reservations.info from its work folder; the \
+                 files of volumes stay",
+                configured.mesos_text(),
+                missing.mesos_text()
+            )
+        })?;
+        self.operations.total = total.into();
+        Ok(())
+    }
+
+    /// Takes over the operations on disk, unless they belong to an earlier id of the agent.
+    pub(super) fn recover_operations(&mut self, mut operations: Vec<v1::Operation>) {
+        operations.retain(|operation| operation.agent_id.as_ref().map(AgentId::from) == self.agent);
+        self.operations.ended = operations.into();
+    }
+
+    pub(super) fn apply_operation(&mut self, message: link::ApplyOperation) {
+        let Some(operation) = message.operation.filter(|_| self.is_registered()) else { return };
+        let mut known = self.operations.queue.iter().chain(self.operations.ended.iter());
+        if !known.any(|other| other.uuid == operation.uuid) {
+            self.operations.queue.push_back(operation);
+            self.write_resources();
+        }
+    }
+
+    pub(super) fn acknowledge_operation(&mut self, message: &link::AcknowledgeOperation) {
+        let ended = &mut self.operations.ended;
+        if let Some(at) = ended.iter().position(|operation| operation.uuid.value == message.operation_uuid) {
+            Arc::make_mut(ended).remove(at);
+            self.operations.is_outdated = true;
+            self.write_resources();
+        }
+    }
+
+    /// Starts the next write, unless one is in progress.
+    fn write_resources(&mut self) {
+        if self.operations.is_writing {
+            return;
+        }
+        let before = self.operations.total.clone();
+        let (applied, volumes) = match self.operations.queue.front().cloned() {
+            Some(operation) => match convert(&before, &operation) {
+                Ok((total, volumes)) => {
+                    let operation = self.with_status(operation, None);
+                    (Some(Box::new(Applied { total, operation })), volumes)
+                }
+                Err(why) => return self.fail_operation(why),
+            },
+            None if self.operations.is_outdated => (None, Vec::new()),
+            None => return,
+        };
+        let total = applied.as_ref().map_or(&*before, |applied| &applied.total);
+        let mut operations = (*self.operations.ended).clone();
+        operations.extend(applied.as_ref().map(|applied| applied.operation.clone()));
+        let saved =
+            Arc::new(SavedResources { checkpointed: total.filter(Resource::is_checkpointed), operations });
+        (self.operations.is_writing, self.operations.is_outdated) = (true, false);
+        self.checkpoint(AfterCheckpoint::Resources(applied), Write::Resources { saved, volumes });
+    }
+
+    pub(super) fn resources_checkpointed(&mut self, applied: Option<Applied>, outcome: Result<(), String>) {
+        self.operations.is_writing = false;
+        match (applied, outcome) {
+            (Some(Applied { total, operation }), Ok(())) => {
+                self.operations.total = total.into();
+                self.operations.queue.pop_front();
+                self.operations.dequeued += 1;
+                if let Some(link) = self.registered_link() {
+                    let status = Some(operation.latest_status.clone());
+                    self.send_to_master(
+                        link,
+                        link::OperationDone { operation_uuid: operation.uuid.value.clone(), status },
+                    );
+                }
+                Arc::make_mut(&mut self.operations.ended).push(operation);
+            }
+            (Some(_), Err(why)) => {
+                self.fail_operation(format!("The agent could not write the result: {why}"))
+            }
+            // After a restart the master gets the acknowledged operations once more.
+            (None, outcome) => self.warn_of(outcome),
+        }
+        self.write_resources();
+    }
+
+    /// Fails the first operation of the queue, discards the others, and ends the link.
+    fn fail_operation(&mut self, why: String) {
+        let queue = std::mem::take(&mut self.operations.queue);
+        self.operations.dequeued += queue.len() as u64;
+        let Some(operation) = queue.into_iter().next() else { return };
+        self.warn(format!("{} failed: {why}", operation.info.r#type().as_str_name()));
+        let operation = self.with_status(operation, Some(why));
+        Arc::make_mut(&mut self.operations.ended).push(operation);
+        if let Some(link) = self.registered_link() {
+            self.disconnect();
+            self.effects.push(Effect::Reconnect { link });
+        }
+    }
+
+    fn with_status(&mut self, operation: v1::Operation, failure: Option<String>) -> v1::Operation {
+        let state = if failure.is_some() {
+            OperationState::OperationFailed
+        } else {
+            OperationState::OperationFinished
+        };
+        let status = v1::OperationStatus {
+            operation_id: operation.info.id.clone(),
+            state: state.into(),
+            message: failure,
+            uuid: Some(v1::Uuid { value: self.random.uuid().to_vec().into() }),
+            agent_id: operation.agent_id.clone(),
+            ..Default::default()
+        };
+        v1::Operation { statuses: vec![status.clone()], latest_status: status, ..operation }
+    }
+}
+
+/// The total after an operation, and what it does to the files of volumes.
+fn convert(before: &Resources, operation: &v1::Operation) -> Result<(Resources, Vec<VolumeChange>), String> {
+    let after = before.converted(&Conversion::of(&operation.info, None)?)?;
+    let mut added: Vec<&Resource> = after.volumes().filter(|volume| !before.has_volume(volume)).collect();
+    let mut changes = Vec::new();
+    for from in before.volumes().filter(|volume| !after.has_volume(volume)).cloned() {
+        changes.push(match added.iter().position(|to| to.volume_id() == from.volume_id()) {
+            Some(at) => VolumeChange::Move { from, to: added.remove(at).clone() },
+            None => VolumeChange::Destroy(from),
+        });
+    }
+    changes.extend(added.into_iter().cloned().map(VolumeChange::Create));
+    Ok((after, changes))
+}

@@ -1,0 +1,102 @@
+//! Tests of the checkpoint of resources, and of the files of volumes.
+
+use std::fs;
+
+use super::*;
+
+fn volume(role: &str, id: &str) -> Resource {
+    let text = format!(
+        r#"{{"name":"disk","type":"SCALAR","scalar":{{"value":1}},"reservations":[{{"type":"DYNAMIC","role":"{role}"}}],
+        "disk":{{"persistence":{{"id":"{id}"}}}}}}"#
+    );
+    Resource::from_wire(&wire::json::from_slice(text.as_bytes()).unwrap()).unwrap()
+}
+
+fn saved(volumes: &[&Resource]) -> SavedResources {
+    SavedResources { checkpointed: volumes.iter().copied().cloned().collect(), operations: Vec::new() }
+}
+
+/// A work folder with the volume `v` of the role `db/a`, and a file in it.
+fn with_volume() -> (tempfile::TempDir, ResourcesFile, Resource, PathBuf) {
+    let work = tempfile::tempdir().unwrap();
+    let (mut file, one) = (ResourcesFile::new(Paths::new(work.path())), volume("db/a", "v"));
+    file.write(&saved(&[&one]), &[VolumeChange::Create(one.clone())]).unwrap();
+    let data = work.path().join("volumes/roles/db a/v/data");
+    fs::write(&data, "rows").unwrap();
+    (work, file, one, data)
+}
+
+fn restart(work: &tempfile::TempDir) -> Result<SavedResources, CheckpointError> {
+    ResourcesFile::new(Paths::new(work.path())).load()
+}
+
+#[test]
+fn a_volume_that_is_created_again_is_empty() {
+    let (work, mut file, one, data) = with_volume();
+    assert_eq!(restart(&work).unwrap(), saved(&[&one]));
+    file.write(&saved(&[]), &[VolumeChange::Destroy(one.clone())]).unwrap();
+    assert_eq!(restart(&work).unwrap(), saved(&[]));
+    file.write(&saved(&[&one]), &[VolumeChange::Create(one.clone())]).unwrap();
+    assert_eq!(fs::read_dir(data.parent().unwrap()).unwrap().count(), 0);
+}
+
+#[test]
+fn files_stay_if_the_end_of_their_volume_is_not_written() {
+    let (work, mut file, one, data) = with_volume();
+    // The temporary file can't be created.
+    fs::create_dir(work.path().join("meta/resources/reservations.info.tmp")).unwrap();
+    file.write(&saved(&[]), &[VolumeChange::Destroy(one.clone())]).unwrap_err();
+    assert_eq!(restart(&work).unwrap(), saved(&[&one]));
+    assert!(data.exists());
+}
+
+#[test]
+fn a_restart_completes_what_the_checkpoint_names() {
+    for to in [None, Some(volume("web", "v"))] {
+        let (work, file, one, data) = with_volume();
+        let departures = vec![Departure { from: one.to_wire(), to: to.as_ref().map(Resource::to_wire) }];
+        file.store(&ResourcesRecord { is_present: true, departures, ..Default::default() }).unwrap();
+        restart(&work).unwrap();
+        assert!(!data.exists());
+        assert_eq!(work.path().join("volumes/roles/web/v/data").exists(), to.is_some());
+        // It is done once: files that an operator restores are not deleted.
+        fs::create_dir_all(&data).unwrap();
+        restart(&work).unwrap();
+        assert!(data.exists());
+    }
+}
+
+#[test]
+fn a_volume_does_not_move_over_other_files() {
+    let (work, mut file, from, data) = with_volume();
+    fs::create_dir_all(work.path().join("volumes/roles/web/v/old")).unwrap();
+    let to = volume("web", "v");
+    let error = file.write(&saved(&[&to]), &[VolumeChange::Move { from, to: to.clone() }]).unwrap_err();
+    assert!(error.chain().contains("not empty") && data.exists(), "{}", error.chain());
+}
+
+#[test]
+fn files_outlive_a_damaged_checkpoint_and_come_back_with_their_volume() {
+    let (work, _, one, data) = with_volume();
+    fs::write(work.path().join("meta/resources/reservations.info"), "rubbish").unwrap();
+    assert!(matches!(restart(&work), Err(CheckpointError::Damaged { .. })));
+    let mut file = ResourcesFile::new(Paths::new(work.path()));
+    file.write(&saved(&[&one]), &[VolumeChange::Create(one.clone())]).unwrap();
+    assert!(data.exists());
+}
+
+#[test]
+fn a_mount_disk_must_be_mounted_and_apart_from_the_work_folder() {
+    let (work, mut file, ..) = with_volume();
+    let empty = tempfile::tempdir().unwrap();
+    for (root, why) in
+        [(empty.path(), "no filesystem is mounted"), (work.path().parent().unwrap(), "--work_dir")]
+    {
+        let mut message = volume("db", "m").to_wire();
+        let source = format!(r#"{{"type":"MOUNT","mount":{{"root":"{}"}}}}"#, root.display());
+        message.disk.as_mut().unwrap().source = Some(wire::json::from_slice(source.as_bytes()).unwrap());
+        let one = Resource::from_wire(&message).unwrap();
+        let error = file.write(&saved(&[&one]), &[VolumeChange::Create(one.clone())]).unwrap_err();
+        assert!(error.chain().contains(why), "{}", error.chain());
+    }
+}

@@ -1,0 +1,137 @@
+//! Persistent volumes of a container.
+//!
+//! Mesos mounts them in the sandbox on the host, where other volumes can have them as their source. Here no mount is on
+//! the host, so such a volume gets the folder of the persistent one as its source.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Component, Path, PathBuf};
+
+use images::host_files::real_path;
+use images::open_dir_below;
+use model::{Resource, Resources};
+use runtime::{Volume, VolumeSource};
+use wire::v1;
+
+use super::super::{failed, invalid};
+use super::parse::WantedVolume;
+use crate::logic::{Launch, LaunchFailure, Program};
+use crate::service::paths::Paths;
+use crate::service::volume_folders::VolumeFolder;
+
+/// A persistent volume that exists.
+struct PersistentVolume {
+    /// Its folder on the host, without links.
+    folder: PathBuf,
+    /// Its `container_path`.
+    target: PathBuf,
+    read_only: bool,
+    /// Whether it keeps its owner: a shared one belongs to the first user other than root.
+    keeps_owner: bool,
+}
+
+/// The persistent volumes that a container can mount.
+#[derive(Default)]
+pub(super) struct PersistentVolumes {
+    own: Vec<PersistentVolume>,
+    /// Those of the default executor around a task.
+    of_parent: Vec<PersistentVolume>,
+    /// Folders that are given to the user of the container's command.
+    pub(super) owned: Vec<PathBuf>,
+}
+
+/// The resources of a container whose volumes it mounts, and those of its default executor.
+fn resources_of(launch: &Launch) -> (Resources, Resources) {
+    match &launch.program {
+        Program::Task(_) | Program::Executor(_) => (launch.resources.clone(), Resources::none()),
+        Program::GroupTask { executor, .. } => {
+            (launch.resources.clone(), Resources::from_wire(&executor.resources).unwrap_or_default())
+        }
+        Program::Shared(_) | Program::Client { .. } => Default::default(),
+    }
+}
+
+/// Whether a container has persistent volumes of its own.
+pub(super) fn has_any(launch: &Launch) -> bool {
+    launch.resources.volumes().next().is_some()
+}
+
+impl PersistentVolumes {
+    /// Finds the folders. Blocks.
+    pub(super) fn find(paths: &Paths, launch: &Launch, has_image: bool) -> Result<Self, LaunchFailure> {
+        let find_all =
+            |all: Resources| all.volumes().map(|it| find(paths, it)).collect::<Result<Vec<_>, _>>();
+        let (own, of_parent) = resources_of(launch);
+        let (own, of_parent) = (find_all(own)?, find_all(of_parent)?);
+        if let Some(volume) = own.iter().find(|volume| volume.target.is_absolute() && !has_image) {
+            return Err(invalid(format!(
+                "A persistent volume can't be mounted at {}: without an image its container_path must be relative to \
+                 the sandbox",
+                volume.target.display()
+            )));
+        }
+        Ok(PersistentVolumes { own, of_parent, owned: Vec::new() })
+    }
+
+    /// Redirects a volume whose source is in a persistent one; none for other volumes. Blocks.
+    pub(super) fn redirect(&mut self, wanted: &WantedVolume) -> Result<Option<Volume>, LaunchFailure> {
+        let VolumeSource::Sandbox(path) = &wanted.volume.source else { return Ok(None) };
+        // Mesos: the volumes of a task in a group are in the sandbox of its executor, too.
+        let of_parent = self.of_parent.iter().filter(|_| wanted.is_in_parent);
+        let path = without_dots(path);
+        let mut around =
+            of_parent.chain(&self.own).filter_map(|it| Some((it, path.strip_prefix(&it.target).ok()?)));
+        let Some((persistent, inner)) = around.next() else { return Ok(None) };
+        let folder = folder_below(&persistent.folder, inner).map_err(|why| {
+            failed(format!("Can't mount '{}' of a persistent volume: {why}", path.display()))
+        })?;
+        if !persistent.keeps_owner {
+            self.owned.push(folder.clone());
+        }
+        let read_only = wanted.volume.read_only || persistent.read_only;
+        Ok(Some(Volume {
+            target: wanted.volume.target.clone(),
+            source: VolumeSource::Host(folder),
+            read_only,
+        }))
+    }
+
+    /// Adds the mounts of the container's own persistent volumes.
+    pub(super) fn add_mounts(&mut self, mounts: &mut Vec<Volume>) {
+        for PersistentVolume { folder, target, read_only, keeps_owner } in self.own.drain(..) {
+            self.owned.extend((!keeps_owner).then(|| folder.clone()));
+            let source = VolumeSource::Host(folder);
+            if !mounts.iter().any(|have| have.target == target && have.source == source) {
+                mounts.push(Volume { target, source, read_only });
+            }
+        }
+    }
+}
+
+fn find(paths: &Paths, volume: &Resource) -> Result<PersistentVolume, LaunchFailure> {
+    let folder = VolumeFolder::of(paths, volume).and_then(|folder| folder.find()).map_err(|error| {
+        let (id, why) = (volume.volume_id().unwrap_or_default(), error.chain());
+        failed(format!("The persistent volume '{id}' is missing: {why}. Restore it, or destroy the volume"))
+    })?;
+    let mount = volume.kind.disk.as_ref().and_then(|disk| disk.volume.as_ref());
+    Ok(PersistentVolume {
+        target: without_dots(Path::new(mount.map_or("", |mount| &mount.container_path))),
+        read_only: mount.is_some_and(|mount| mount.mode() == v1::volume::Mode::Ro),
+        keeps_owner: volume.kind.shared && fs::metadata(&folder).is_ok_and(|found| found.uid() != 0),
+        folder,
+    })
+}
+
+fn without_dots(path: &Path) -> PathBuf {
+    path.components().filter(|part| *part != Component::CurDir).collect()
+}
+
+/// A folder in a volume, which is created if it is missing. Tasks may have made links there.
+fn folder_below(volume: &Path, inner: &Path) -> Result<PathBuf, String> {
+    if inner.as_os_str().is_empty() {
+        return Ok(volume.to_owned());
+    }
+    let opened = open_dir_below(volume, inner).map_err(|error| model::error_chain(&error))?;
+    let real = real_path(&opened).map_err(|error| error.to_string())?;
+    if real == volume.join(inner) { Ok(real) } else { Err("there is a link or .. in the path".to_owned()) }
+}

@@ -1,0 +1,58 @@
+//! `tepui reservation list`: lists reservations and persistent volumes.
+
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use model::overview::Reservation;
+use serde_json::json;
+
+use super::fetch;
+use crate::api;
+use crate::commands::task::with_cluster;
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags};
+use crate::print::{self, TextTable};
+
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    let words = Arg::new("words").num_args(0..).value_name("WORD");
+    command
+        .about("List reservations and persistent volumes")
+        .arg(words.help("Only rows with all these words in their host, role, principal, labels or volume"))
+        .after_help(
+            "A row is a volume, or all other resources of an agent with the same role, principal and labels.",
+        )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let as_json = flags.values.bool("json")?;
+    let words: Vec<&str> =
+        matches.get_many::<String>("words").into_iter().flatten().map(String::as_str).collect();
+    let rows = with_cluster(flags, async |cluster| fetch(&cluster, "q", &words.join(" ")).await)?;
+    let printed = if as_json { print::json(&json!({"reservations": rows})) } else { table(rows).print() };
+    printed.map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn table(rows: Vec<Reservation>) -> TextTable {
+    let mut table = TextTable::new(&["ID", "HOST", "ROLE", "KIND", "RESOURCES", "USED BY", "LABELS"]);
+    let or_dash = |list: &[String]| if list.is_empty() { "-".to_owned() } else { list.join(",") };
+    for row in rows {
+        let kind = match &row.volume {
+            Some(volume) if row.is_shared => format!("shared volume {volume}"),
+            Some(volume) => format!("volume {volume}"),
+            None => row.kind,
+        };
+        table.row([
+            row.id,
+            row.hostname,
+            row.role,
+            kind,
+            row.amounts,
+            or_dash(&row.used_by),
+            or_dash(&row.labels),
+        ]);
+    }
+    table
+}

@@ -1,0 +1,50 @@
+//! `tepui reservation …`: shows and releases reservations and persistent volumes, one file for each command.
+
+mod list;
+mod release;
+
+use anyhow::Context as _;
+use clap::{ArgMatches, Command};
+use model::overview::{Reservation, Reservations};
+
+use super::group::{self, Member, members};
+use super::task::Cluster;
+use crate::api;
+use crate::context::{CommandResult, Invocation};
+
+const COMMANDS: &[Member] = members![list, release];
+const PATH: &str = "/overview/reservations";
+
+pub fn describe(command: Command) -> Command {
+    group::describe(
+        command,
+        "Show reservations and persistent volumes, and release those that are left over",
+        COMMANDS,
+    )
+}
+
+pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
+    group::run(invocation, matches, COMMANDS)
+}
+
+/// Fetches all rows for which a parameter has this value.
+async fn fetch(cluster: &Cluster, parameter: &str, value: &str) -> anyhow::Result<Vec<Reservation>> {
+    let mut all = Vec::new();
+    loop {
+        let path = format!("{PATH}?{parameter}={}&limit=1000&offset={}", api::escape(value), all.len());
+        let answer = api::get(&cluster.http, &cluster.master, &path).await?;
+        // Older masters answer with `/overview`.
+        anyhow::ensure!(
+            answer.get("reservations").is_some(),
+            "the master at {} is older than this command and has no reservations; upgrade it",
+            cluster.master
+        );
+        let page: Reservations =
+            serde_json::from_value(answer).with_context(|| format!("{PATH}: unexpected JSON"))?;
+        let is_last = page.reservations.is_empty() || all.len() + page.reservations.len() >= page.found;
+        all.extend(page.reservations);
+        if is_last {
+            return Ok(all);
+        }
+    }
+}

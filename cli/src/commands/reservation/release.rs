@@ -1,0 +1,62 @@
+//! `tepui reservation release`: removes a reservation, or destroys a persistent volume.
+
+use std::process::ExitCode;
+
+use anyhow::{anyhow, bail};
+use clap::{Arg, ArgMatches, Command};
+use model::overview::Reservation;
+use serde_json::json;
+
+use super::fetch;
+use crate::api::{self, master_error};
+use crate::commands::task::{Cluster, with_cluster};
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags, switch};
+use crate::print::{self, visible};
+
+pub(super) const FLAGS: FlagSet = FlagSet {
+    flags: &[
+        api::MASTER,
+        api::JSON,
+        switch("delete_files", "Destroy a persistent volume with all its files."),
+    ],
+    ..api::CONNECTED
+};
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Release a reservation or destroy a persistent volume that no task uses")
+        .arg(Arg::new("id").required(true).value_name("ID").help("Id from `tepui reservation list`"))
+        .after_help("The disk of a destroyed volume stays reserved, and becomes a part of the row of its reservation.")
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (as_json, deletes_files) = (flags.values.bool("json")?, flags.values.bool("delete_files")?);
+    let id = matches.get_one::<String>("id").map_or("", String::as_str).trim().to_lowercase();
+    let row = with_cluster(flags, async |cluster| release(&cluster, &id, deletes_files).await)?;
+    let text = match &row.volume {
+        Some(volume) => format!("{id}: volume {volume} on {} destroyed", row.hostname),
+        None => format!("{id}: {} of {} on {} released", row.amounts, row.role, row.hostname),
+    };
+    print::result(as_json, &json!({"released": row}), &visible(&text)).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn release(cluster: &Cluster, id: &str, deletes_files: bool) -> anyhow::Result<Reservation> {
+    let Some(row) = fetch(cluster, "id", id).await?.into_iter().find(|row| row.id == id) else {
+        bail!(
+            "there is no reservation or volume with the id '{}'; see `tepui reservation list`",
+            visible(id)
+        );
+    };
+    let refusal = |why: &str| anyhow!("{id} can't be released: {}", visible(why));
+    let request = sdk::operations::release(&row).map_err(|why| refusal(&why))?;
+    if let Some(volume) = row.volume.as_ref().filter(|_| !deletes_files) {
+        return Err(refusal(&format!(
+            "it is the volume {volume}; add --delete_files to delete all its files"
+        )));
+    }
+    let answer = cluster.http.send_request(&cluster.master, &request).await;
+    let answer = answer.map_err(|error| master_error(&cluster.master, &error))?;
+    if answer.status.is_success() { Ok(row) } else { Err(refusal(&answer.message())) }
+}

@@ -1,0 +1,127 @@
+//! `/overview/reservations`: the reservations and persistent volumes of registered agents.
+
+use std::collections::BTreeMap;
+
+use model::overview::{ListQuery, Reservation, Reservations};
+use model::{AgentId, Resource, Resources};
+use wire::query::Query;
+
+use crate::logic::{Agent, operations_on};
+use crate::view::ClientView;
+
+/// A volume, or all other resources of an agent with the same reservation.
+struct Group<'a> {
+    id: String,
+    agent: &'a Agent,
+    /// Never empty.
+    resources: Vec<&'a Resource>,
+}
+
+impl Group<'_> {
+    fn has(&self, resource: &Resource) -> bool {
+        let first = self.resources[0];
+        first.volume_id() == resource.volume_id() && first.kind.reservations == resource.kind.reservations
+    }
+}
+
+/// Lists those of all agents or of `agent_id`, or the one with an `id`.
+pub fn list(view: &ClientView<'_>, query: &Query) -> Reservations {
+    let list = ListQuery::new(|name| query.get(name));
+    let is_wanted = |name: &str, value: &str| query.get(name).is_none_or(|it| it.is_empty() || it == value);
+    let agents = view.agents.values().filter(|agent| is_wanted("agent_id", agent.facts.id.as_str()));
+    let mut all: Vec<Group<'_>> = agents.flat_map(|agent| groups(agent)).collect();
+    all.retain(|group| {
+        let (first, host) = (group.resources[0], &group.agent.facts.info.hostname);
+        is_wanted("id", &group.id) && list.matches(|| format!("{host} {}", first.mesos_text()))
+    });
+    all.sort_by_cached_key(|group| {
+        let first = group.resources[0];
+        (&group.agent.facts.info.hostname, first.reserved_for(), first.volume_id(), group.id.clone())
+    });
+    let (offset, page) = list.page(&all);
+    let users = users(view, page);
+    let row = |group: &Group<'_>| {
+        let users = users.get(&group.agent.facts.id).into_iter().flatten();
+        let users = users.filter(|(_, resources)| resources.iter().any(|resource| group.has(resource)));
+        Reservation { used_by: users.map(|(id, _)| (*id).to_owned()).collect(), ..row(view, group) }
+    };
+    Reservations { found: all.len(), offset, reservations: page.iter().map(row).collect() }
+}
+
+fn groups(agent: &Agent) -> Vec<Group<'_>> {
+    let mut groups: BTreeMap<String, Vec<&Resource>> = BTreeMap::new();
+    for resource in agent.total.iter().filter(|resource| !resource.kind.reservations.is_empty()) {
+        groups.entry(id_of(&agent.facts.id, resource)).or_default().push(resource);
+    }
+    groups.into_iter().map(|(id, resources)| Group { id, agent, resources }).collect()
+}
+
+/// Twelve hexadecimal digits of a hash (FNV-1a) over agent, reservations and volume, the same under each leader.
+fn id_of(agent: &AgentId, resource: &Resource) -> String {
+    let mut parts = vec![agent.to_string(), resource.volume_id().unwrap_or_default().to_owned()];
+    for reservation in &resource.kind.reservations {
+        let (role, principal) = (&reservation.role, &reservation.principal);
+        let mut labels = labels(reservation);
+        labels.sort();
+        parts.push(format!(
+            "{} {role} {principal:?} {} {labels:?}",
+            reservation.dynamic,
+            reservation.labels.is_some()
+        ));
+    }
+    let mix = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = parts.join("\n").bytes().fold(0xcbf2_9ce4_8422_2325, mix);
+    format!("{:012x}", (hash ^ hash >> 48) & 0xffff_ffff_ffff)
+}
+
+fn labels(reservation: &model::resources::Reservation) -> Vec<String> {
+    let labels = reservation.labels.iter().flat_map(|labels| &labels.labels);
+    labels.map(|label| format!("{}={}", label.key, label.value())).collect()
+}
+
+/// Ids and resources of the live tasks and executors on the agents of some groups.
+fn users<'a>(
+    view: &'a ClientView<'_>,
+    groups: &[Group<'_>],
+) -> BTreeMap<AgentId, Vec<(&'a str, &'a Resources)>> {
+    let mut users: BTreeMap<AgentId, Vec<_>> =
+        groups.iter().map(|group| (group.agent.facts.id.clone(), Vec::new())).collect();
+    if users.is_empty() {
+        return users;
+    }
+    let tasks = view.tasks.values().filter(|task| !task.latest_state.is_terminal());
+    let tasks = tasks.map(|task| (&task.agent, task.id.as_str(), &task.resources));
+    let executors = view.executors.iter().map(|((_, agent, id), row)| (agent, id.as_str(), &row.resources));
+    for (agent, id, resources) in tasks.chain(executors) {
+        users.get_mut(agent).into_iter().for_each(|list| list.push((id, resources)));
+    }
+    users
+}
+
+fn row(view: &ClientView<'_>, Group { id, agent, resources }: &Group<'_>) -> Reservation {
+    let first = resources[0];
+    let last = first.kind.reservations.last();
+    let kind = match first.volume_id() {
+        Some(_) => "volume",
+        None if first.is_dynamically_reserved() => "dynamic",
+        None => "static",
+    };
+    let amounts = resources.iter().map(|resource| format!("{}:{}", resource.name, resource.amount));
+    let json = |resource: &&Resource| wire::json::to_string(&resource.to_wire());
+    let mut operations = operations_on(&view.whole.operations, &agent.facts.id);
+    Reservation {
+        id: id.clone(),
+        agent: agent.facts.id.to_string(),
+        hostname: agent.facts.info.hostname.clone(),
+        role: first.reserved_for().to_string(),
+        kind: kind.to_owned(),
+        principal: last.and_then(|last| last.principal.clone()),
+        labels: last.map(labels).unwrap_or_default(),
+        amounts: amounts.collect::<Vec<_>>().join("; "),
+        volume: first.volume_id().map(str::to_owned),
+        is_shared: first.kind.shared,
+        used_by: Vec::new(),
+        is_pending: agent.link.is_none() || operations.any(|(_, operation)| operation.is_pending()),
+        resources: format!("[{}]", resources.iter().map(json).collect::<Vec<_>>().join(",")),
+    }
+}

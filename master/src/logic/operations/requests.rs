@@ -1,0 +1,178 @@
+//! Requests for operations: those in an ACCEPT of a framework, and calls of operators.
+
+use std::time::Duration;
+
+use model::resources::Conversion;
+use model::{AgentId, FrameworkId, OfferId, Resources};
+use security::Caller;
+use wire::v1;
+use wire::v1::OperationState;
+use wire::v1::offer::Operation;
+use wire::v1::offer::operation::Type;
+
+use super::validate::{Refusal, Requester, validate};
+use super::{feedback, start};
+use crate::logic::call_error::CallError;
+use crate::logic::effect::{Effect, SchedulerEvent};
+use crate::logic::event::{CallId, Offer};
+use crate::logic::offers;
+use crate::logic::state::{Agent, State};
+
+/// Longest time that an operator's call waits for the agent's confirmation. Mesos: it doesn't wait.
+const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Executes an operation of an ACCEPT with resources of `offer`, which gets its results.
+pub(in crate::logic) fn of_framework(
+    state: &mut State,
+    framework: &FrameworkId,
+    offer: &mut Offer,
+    mut operation: Operation,
+) {
+    let (Some(row), Some(agent)) = (state.frameworks.get(framework), state.agents.get(&offer.agent)) else {
+        return;
+    };
+    let kind = operation.r#type();
+    let requester = Requester::Framework { framework: row, role: &offer.role };
+    let converted = validate(state, agent, requester, &mut operation).and_then(|steps| {
+        let offered = Conversion::of(&operation, Some(&offer.role)).map_err(Refusal::Invalid)?;
+        let rest = offer.resources.converted(&offered).map_err(Refusal::Missing)?;
+        Ok((rest, agent.total.converted(&steps).map_err(Refusal::Missing)?, offered))
+    });
+    let (rest, total, steps) = match converted {
+        Ok(converted) => converted,
+        Err(refusal) => {
+            let why = match refusal {
+                Refusal::Malformed(why) => format!("Operation attempted with invalid resources: {why}"),
+                Refusal::Invalid(why) => format!("{why}; on agent {}", describe(agent)),
+                Refusal::Missing(why) if matches!(kind, Type::GrowVolume | Type::ShrinkVolume) => {
+                    format!("Invalid {} operation: {why}", kind.as_str_name())
+                }
+                Refusal::Missing(why) => why,
+            };
+            return refuse(state, framework, &operation, why);
+        }
+    };
+    tracing::info!(framework_id = %framework, agent_id = %offer.agent, "{}", summary(kind, &steps));
+    offer.resources = rest;
+    rescind_shared(state, &offer.agent, &steps);
+    let key = start(state, &offer.agent, Some(framework), (operation, total));
+    if let (Type::GrowVolume | Type::ShrinkVolume, [step]) = (kind, steps.as_slice()) {
+        // Mesos: the same ACCEPT can't use a resized volume, and the next offer lacks the disk that it has freed.
+        offer.resources.subtract_up_to(&step.given);
+        let freed = step.given.filter(|resource| resource.volume_id().is_none());
+        state.use_resources(&offer.agent, framework, &freed);
+        state.operations.get_mut(&key).into_iter().for_each(|row| row.held = freed.clone());
+    }
+    state.allocator.request_round();
+}
+
+/// Sends the status of a refused operation. Mesos: only if the operation has an id.
+pub(in crate::logic) fn refuse(
+    state: &mut State,
+    framework: &FrameworkId,
+    operation: &Operation,
+    message: String,
+) {
+    tracing::warn!(framework_id = %framework, "{} refused: {message}", operation.r#type().as_str_name());
+    state.counters.operation(operation.r#type(), OperationState::OperationError);
+    if let Some(id) = &operation.id {
+        let status = v1::OperationStatus {
+            operation_id: Some(id.clone()),
+            state: OperationState::OperationError.into(),
+            message: Some(message),
+            ..Default::default()
+        };
+        state.send_to_framework(framework, SchedulerEvent::UpdateOperation(Box::new(status)));
+    }
+}
+
+/// Executes an operator's call. It is answered when the agent has the result on disk, at once if the agent is away.
+pub(in crate::logic) fn of_operator(
+    state: &mut State,
+    (call, caller): (CallId, &Caller),
+    agent: &AgentId,
+    mut operation: Operation,
+) {
+    let (steps, total) = match check_call(state, caller, agent, &mut operation) {
+        Ok(valid) => valid,
+        Err(error) => return state.effects.push(Effect::Answer { call, outcome: Err(error) }),
+    };
+    tracing::info!(agent_id = %agent, "{} by {}", summary(operation.r#type(), &steps), caller.name);
+    rescind_needed(state, agent, &total);
+    rescind_shared(state, agent, &steps);
+    let key = start(state, agent, None, (operation, total));
+    let is_connected = state.agents.get(agent).is_some_and(|row| row.link.is_some());
+    match state.operations.get_mut(&key).filter(|_| is_connected) {
+        Some(row) => {
+            row.call = Some(call);
+            feedback::set_timer(state, &key, CONFIRMATION_TIMEOUT);
+        }
+        None => state.effects.push(Effect::Answer { call, outcome: Ok(()) }),
+    }
+}
+
+/// Returns the steps of an operator's operation and the agent's total after it. The errors are Mesos' messages.
+fn check_call(
+    state: &State,
+    caller: &Caller,
+    agent: &AgentId,
+    operation: &mut Operation,
+) -> Result<(Vec<Conversion>, Resources), CallError> {
+    let Some(agent) = state.agents.get(agent) else {
+        return Err(CallError::Invalid("No agent found with specified ID".to_owned()));
+    };
+    let kind = operation.r#type();
+    let converted = validate(state, agent, Requester::Operator(caller), operation).and_then(|steps| {
+        let mut unused = agent.total.clone();
+        agent.used.values().for_each(|used| unused.subtract_up_to(&used.allocated_to(None)));
+        unused.converted(&steps).map_err(Refusal::Missing)?;
+        let total = agent.total.converted(&steps).map_err(Refusal::Missing)?;
+        Ok((steps, total))
+    });
+    let name = kind.as_str_name();
+    converted.map_err(|refusal| match (refusal, kind) {
+        (Refusal::Malformed(why), _) => CallError::Invalid(why),
+        (Refusal::Invalid(why), Type::Unreserve | Type::Destroy) => {
+            CallError::Invalid(format!("Invalid {name} operation: {why}"))
+        }
+        (Refusal::Invalid(why), _) => {
+            CallError::Invalid(format!("Invalid {name} operation on agent {}: {why}", describe(agent)))
+        }
+        (Refusal::Missing(why), _) => CallError::Conflict(why),
+    })
+}
+
+/// Rescinds offers until they have given back all that an agent loses by its new total. Mesos: also if enough is free.
+fn rescind_needed(state: &mut State, agent: &AgentId, total: &Resources) {
+    let Some(row) = state.agents.get(agent).cloned() else { return };
+    let mut needed = row.total.clone();
+    needed.subtract_up_to(total);
+    for (id, offered) in &row.offers {
+        let before = needed.clone();
+        needed.subtract_up_to(&offered.allocated_to(None));
+        if needed != before {
+            offers::rescind(state, id);
+        }
+    }
+}
+
+/// Rescinds all offers with a copy of a shared volume that an operation takes.
+fn rescind_shared(state: &mut State, agent: &AgentId, steps: &[Conversion]) {
+    let shared = || steps.iter().flat_map(|step| step.taken.volumes()).filter(|volume| volume.kind.shared);
+    let offers = state.agents.get(agent).into_iter().flat_map(|row| &row.offers);
+    let holding = offers.filter(|(_, offered)| shared().any(|volume| offered.has_volume(volume)));
+    for id in holding.map(|(id, _)| id.clone()).collect::<Vec<OfferId>>() {
+        offers::rescind(state, &id);
+    }
+}
+
+/// Names an agent as Mesos' messages do.
+fn describe(agent: &Agent) -> String {
+    format!("{} at slave(1)@{} ({})", agent.facts.id, agent.facts.address, agent.facts.info.hostname)
+}
+
+/// Describes an operation for the log.
+fn summary(kind: Type, steps: &[Conversion]) -> String {
+    let step = |step: &Conversion| format!("{} becomes {}", step.taken, step.given);
+    format!("{}: {}", kind.as_str_name(), steps.iter().map(step).collect::<Vec<_>>().join(", "))
+}
