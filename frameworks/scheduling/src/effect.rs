@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use model::{AgentId, OfferId, TaskId};
 
+use crate::reservation::Operation;
+
 /// How often missing statuses are requested from the master.
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the state of all tasks is requested from the master.
@@ -26,8 +28,8 @@ const MAX_RECONCILED_TASKS: usize = 10_000;
 pub enum Effect<Launch, Record, Answer, Notice> {
     /// Write or remove a record.
     Store(Record),
-    /// Launch tasks on an offer. The master offers the remaining resources again.
-    Accept { offer: OfferId, launches: Vec<Launch> },
+    /// Make operations on an offer, and launch tasks on it. The master offers the remaining resources again.
+    Accept { offer: OfferId, operations: Vec<Operation>, launches: Vec<Launch> },
     /// Decline offers.
     Decline {
         offers: Vec<OfferId>,
@@ -40,6 +42,8 @@ pub enum Effect<Launch, Record, Answer, Notice> {
     Revive,
     /// Stop receiving offers.
     Suppress,
+    /// Stop receiving offers for these roles.
+    SuppressRoles(Vec<String>),
     Kill {
         task: TaskId,
         agent: Option<AgentId>,

@@ -1,8 +1,8 @@
 //! Events: all inputs of a scheduler's logic.
 
-use model::{AgentId, FrameworkId, TaskId};
+use model::{AgentId, FrameworkId, OfferId, TaskId};
 
-use crate::{Offer, Status};
+use crate::{InverseOffer, Offer, Status};
 
 /// An input of a scheduler's logic.
 #[derive(Clone, Debug)]
@@ -17,6 +17,10 @@ pub enum Event<Stored, Request, Check> {
     Disconnected,
     /// The master offers resources.
     Offers(Vec<Offer>),
+    /// The master requests that tasks leave agents.
+    InverseOffers(Vec<InverseOffer>),
+    /// Such a request is over.
+    InverseOfferRescinded(OfferId),
     /// The master removed an agent.
     AgentLost(AgentId),
     /// A status update, or the answer to a reconciliation.

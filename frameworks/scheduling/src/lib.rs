@@ -39,6 +39,7 @@ mod permissions;
 mod process;
 pub mod records;
 mod refused_calls;
+pub mod reservation;
 mod term;
 pub mod time;
 mod warning;
@@ -56,7 +57,10 @@ pub use leader_proxy::{LeaderProxy, ProxyError, with_body};
 pub use leadership::{LeadershipHandle, LeadershipState, RequestTarget};
 pub use logic::{EffectOf, EventOf, LaunchInfo, PreparedCall, SchedulerLogic};
 pub use master_link::capabilities;
-pub use offer::{Agent, AgentIdText, NetworkAddresses, Offer, Status, Text, read_offer, read_status};
+pub use offer::{
+    Agent, AgentIdText, InverseOffer, NetworkAddresses, Offer, Status, Text, read_inverse_offer, read_offer,
+    read_status,
+};
 pub use offer_demand::OfferDemand;
 pub use outbox::{Outbox, Outgoing};
 pub use permissions::{NotAllowed, Permissions, filtered, subject_of, task_labels};

@@ -8,6 +8,7 @@ use sdk::launch;
 use wire::v1::scheduler::{Call, call};
 use wire::v1::{ExecutorInfo, FrameworkInfo, Offer, TaskInfo};
 
+use crate::reservation::Operation;
 use crate::{Effect, Event};
 
 /// The decisions of a scheduler, without I/O: events come in, effects go out.
@@ -57,8 +58,9 @@ pub trait SchedulerLogic: Send + Sized + 'static {
     fn prepare(effect: EffectOf<Self>, now: Timestamp) -> PreparedCall {
         let mut late = Vec::new();
         let call = match effect {
-            Effect::Accept { offer, launches } => {
-                let (mut single, mut operations) = (Vec::new(), Vec::new());
+            Effect::Accept { offer, operations, launches } => {
+                let mut operations: Vec<_> = operations.iter().map(Operation::to_wire).collect();
+                let mut single = Vec::new();
                 for launch in &launches {
                     let LaunchInfo { executor, tasks } = Self::launch_info(launch);
                     if Self::is_too_late(launch, now) {
@@ -92,6 +94,9 @@ pub trait SchedulerLogic: Send + Sized + 'static {
             },
             Effect::Revive => launch::call_of_type(call::Type::Revive),
             Effect::Suppress => launch::call_of_type(call::Type::Suppress),
+            Effect::SuppressRoles(roles) => {
+                Call { suppress: Some(call::Suppress { roles }), ..launch::call_of_type(call::Type::Suppress) }
+            }
             Effect::Kill { task, agent, grace } => {
                 launch::kill((&task).into(), agent.as_ref().map(Into::into), grace)
             }

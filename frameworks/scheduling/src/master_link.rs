@@ -17,7 +17,7 @@ use crate::master_connection::MasterConnection;
 use crate::refused_calls::RefusedCalls;
 use crate::{
     EffectOf, Event, EventOf, Input, PreparedCall, SchedulerClock, SchedulerError, SchedulerLogic, TermEnd,
-    read_offer, read_status,
+    read_inverse_offer, read_offer, read_status,
 };
 
 /// How long the master withholds resources whose offers can't be parsed.
@@ -177,6 +177,16 @@ impl<L: SchedulerLogic> MasterLink<L> {
                     }
                 }
                 self.send_event(Event::Offers(offers)).await;
+            }
+            event::Type::InverseOffers => {
+                let offers = message.inverse_offers.unwrap_or_default().inverse_offers;
+                let offers = offers.iter().filter_map(read_inverse_offer).collect();
+                self.send_event(Event::InverseOffers(offers)).await;
+            }
+            event::Type::RescindInverseOffer => {
+                if let Some(rescind) = message.rescind_inverse_offer {
+                    self.send_event(Event::InverseOfferRescinded((&rescind.inverse_offer_id).into())).await;
+                }
             }
             event::Type::Update => {
                 if let Some(update) = message.update {

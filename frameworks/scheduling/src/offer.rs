@@ -80,6 +80,16 @@ pub struct Offer {
     pub maintenance: Option<Timestamp>,
 }
 
+/// The master's request to leave an agent, which is drained or goes into maintenance. It holds until it is rescinded
+/// or the session ends.
+#[derive(Clone, Debug)]
+pub struct InverseOffer {
+    pub id: OfferId,
+    pub agent: AgentId,
+    /// When the agent becomes unavailable.
+    pub start: Timestamp,
+}
+
 /// A status update of a task.
 #[derive(Clone, Debug)]
 pub struct Status {
@@ -124,6 +134,12 @@ pub fn read_offer(offer: &v1::Offer) -> Result<Offer, BadResource> {
         resources: Resources::from_wire(&offer.resources)?,
         maintenance: start.map(Timestamp::from_micros),
     })
+}
+
+/// Converts an inverse offer; `None` if it names no agent.
+pub fn read_inverse_offer(offer: &v1::InverseOffer) -> Option<InverseOffer> {
+    let start = Timestamp::from_micros(offer.unavailability.start.nanoseconds / 1000);
+    Some(InverseOffer { id: (&offer.id).into(), agent: offer.agent_id.as_ref()?.into(), start })
 }
 
 /// Attributes in the form that constraints compare. Marathon: numbers have three decimals at most, ranges and sets are

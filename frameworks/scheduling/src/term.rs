@@ -6,7 +6,7 @@ use coordination::{FencedStore, Leader, LeaderDetector, Lease, StoreContents};
 use sdk::Client;
 use sdk::grants::GrantsCopy;
 use sdk::http::HttpClient;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use wire::media::ContentType;
 use wire::v1::FrameworkInfo;
@@ -51,6 +51,11 @@ impl Term {
     /// A seed for random choices, which must differ from that of any other leader.
     pub fn seed(&self) -> Result<u64, TermEnd> {
         getrandom::u64().map_err(|why| TermEnd::Failed(SchedulerError::Random(why.to_string())))
+    }
+
+    /// The leading master, and each change of it.
+    pub fn master(&self) -> watch::Receiver<Option<Leader>> {
+        self.detector.leader()
     }
 
     /// Starts the event loop, its outbox and the session with the master. They end with the set.

@@ -62,6 +62,38 @@ answers! {
         deployment: Option<Deployment>,
         /// For consoles of earlier versions: why the next instance can't be launched.
         why: Value,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        volumes: Vec<VolumeRow>,
+    }
+
+    /// A persistent volume of an instance.
+    struct VolumeRow {
+        name: String,
+        /// The id by which master and agent know it.
+        persistence_id: String,
+        size: f64,
+        agent_id: String,
+        host: String,
+        /// The instance that uses it, or that used it last.
+        instance: String,
+        /// `being created`, `in use`, `waiting` for its instance, `kept` after scaling down, or `lost` with its agent.
+        state: String,
+    }
+
+    /// `/v2/agents/{id}/moves`: the instances on an agent that is being drained.
+    struct AgentMoves {
+        instances: Vec<InstanceMove>,
+    }
+
+    /// How far an instance is with leaving its agent.
+    #[derive(PartialEq, Eq)]
+    struct InstanceMove {
+        app: String,
+        task: String,
+        /// `moving`, `waiting` if it can't move for now, or `stuck` if it never can.
+        state: String,
+        /// The cause and the remedy, in one sentence.
+        reason: String,
     }
 
     /// Explains why instances of an app wait, fail or are unhealthy. Marathon's queue, `tepui app explain` and the web

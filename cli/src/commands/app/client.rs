@@ -4,6 +4,7 @@ use anyhow::{anyhow, bail};
 use http::{Method, StatusCode};
 use marathon::logic::PathId;
 use model::flags::{Flag, FlagType};
+use model::overview::VolumeRow;
 use sdk::explanation::Explanation;
 use sdk::http::HttpResponse;
 use serde_json::Value;
@@ -62,9 +63,20 @@ impl Marathon {
 
     /// The state of an app and its cause; none from a Marathon other than tepui's, which doesn't explain it.
     pub async fn explanation(&self, id: &PathId) -> Option<Explanation> {
+        serde_json::from_value(self.detail(id, "explanation").await?).ok()
+    }
+
+    /// The persistent volumes of an app; none from a Marathon other than tepui's.
+    pub async fn volumes(&self, id: &PathId) -> Vec<VolumeRow> {
+        let volumes = self.detail(id, "volumes").await;
+        volumes.and_then(|volumes| serde_json::from_value(volumes).ok()).unwrap_or_default()
+    }
+
+    /// A key of an app's overview.
+    async fn detail(&self, id: &PathId, key: &str) -> Option<Value> {
         let path = format!("/overview/apps?id={}", api::escape(id.as_str()));
         let mut overview = self.read(&self.0.send(Method::GET, &path, None).await.ok()?).ok()?;
-        serde_json::from_value(overview.get_mut("explanation")?.take()).ok()
+        Some(overview.get_mut(key)?.take())
     }
 
     /// Sends a pod's definition. The answer is the new definition; here it also has the deployment, as answers about

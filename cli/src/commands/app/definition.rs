@@ -8,6 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::expose::{self, HostNames};
 use super::ports::{self, Ports};
+use super::volumes::{self, Volume};
 use crate::commands::run::options::{ARGUMENTS, COMMAND, IMAGE};
 use crate::commands::scheduler::definition::{amount, program_arguments, variables};
 use crate::context::{CommandError, usage};
@@ -49,6 +50,7 @@ pub fn describe(command: Command) -> Command {
     program_arguments(command, "Environment variable of the instances; repeatable.")
         .mut_arg("mem", |mem| mem.short('m'))
         .arg(repeatable("expose", "HOST", expose::HELP))
+        .arg(repeatable("volume", volumes::FORM, volumes::HELP))
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -71,6 +73,7 @@ pub struct Changes {
     networks: Option<Value>,
     ports: Option<Ports>,
     host_names: Option<HostNames>,
+    volumes: Vec<Volume>,
     auto_rollback: bool,
 }
 
@@ -92,6 +95,7 @@ impl Changes {
             networks,
             ports,
             host_names: HostNames::read(&all_values(matches, "expose"))?,
+            volumes: all_values(matches, "volume").iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
             auto_rollback: values.bool("auto_rollback")?,
         })
     }
@@ -136,6 +140,7 @@ impl Changes {
             container.remove("image");
             object(container, &Value::Null, "docker").insert("image".to_owned(), json!(image));
         }
+        self.volumes.iter().for_each(|volume| volume.apply(definition, current));
         if let Some(networks) = &self.networks {
             ports::join(definition, networks);
         }

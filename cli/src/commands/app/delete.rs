@@ -19,7 +19,7 @@ pub(super) const FLAGS: FlagSet = FlagSet {
 };
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("Delete an app and end its instances").arg(app_argument())
+    command.about("Delete an app, end its instances and destroy their persistent volumes").arg(app_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {

@@ -40,6 +40,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(300);
 const UNCHECKED_APP_DELAY: Duration = Duration::from_millis(500);
 /// Failing health checks are reported only after this time, because many programs need it to start.
 const CHECK_REPORT_DELAY: Duration = Duration::from_secs(5);
+/// Offers arrive within this time, and Marathon has read the quotas.
+const OFFER_DELAY: Duration = Duration::from_secs(3);
 /// Marathon may be unreachable for this long.
 const MAX_OUTAGE: Duration = Duration::from_secs(60);
 
@@ -217,7 +219,15 @@ impl Change {
             // Without the offers, of which a large cluster has many.
             let queue = marathon.get("/v2/queue").await?;
             for id in waits {
-                if let Some(why) = offers::queued(&queue, &id).and_then(offers::summary) {
+                let queued = offers::queued(&queue, &id);
+                // Offers don't show that an instance waits for its quota, or for the agent with its volumes.
+                let explained = match queued.is_some() && notes.began.elapsed() > OFFER_DELAY {
+                    true => marathon.explanation(&id).await,
+                    false => None,
+                };
+                let is_hidden = |why: &String| ["for quota", "volumes"].iter().any(|cause| why.contains(cause));
+                let why = explained.map(|explained| explained.headline).filter(is_hidden);
+                if let Some(why) = why.or_else(|| queued.and_then(offers::summary)) {
                     notes.print_new(
                         NoteKind::Reason,
                         &id,

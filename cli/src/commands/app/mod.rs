@@ -21,6 +21,8 @@ mod show;
 mod status;
 mod stuck;
 mod update;
+mod volumes;
+mod wipe;
 
 use clap::{Arg, ArgMatches, Command};
 use marathon::logic::PathId;
@@ -29,7 +31,7 @@ use super::group::{self, Member, members};
 use crate::context::{CommandError, CommandResult, Invocation, usage};
 
 const COMMANDS: &[Member] =
-    members![list, create, show, scale, restart, update, rollback, delete, logs, explain];
+    members![list, create, show, scale, restart, update, rollback, wipe, delete, logs, explain];
 
 pub fn describe(command: Command) -> Command {
     group::describe(

@@ -1,6 +1,7 @@
 //! Why agents' offers don't fit an app, from Marathon's `/v2/queue`.
 
 use marathon::logic::PathId;
+use marathon::logic::view::NO_RESERVATION;
 use sdk::explanation::Mismatch;
 use serde_json::Value;
 
@@ -25,6 +26,10 @@ pub fn summary(queued: &Value) -> Option<String> {
     }
     let reasons =
         list(summary, "rejectSummaryLastOffers").iter().filter(|reason| number(reason, "declined") > 0);
+    // Only Marathon's explanation tells new volumes from those on a missing agent.
+    if reasons.clone().any(|reason| text(reason, "reason") == NO_RESERVATION) {
+        return None;
+    }
     let words = reasons.map(|one| {
         let name = text(one, "reason");
         Mismatch::from_name(name).map_or(name, |mismatch| mismatch.text())

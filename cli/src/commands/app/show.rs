@@ -4,7 +4,7 @@ use clap::{ArgMatches, Command};
 use serde_json::Value;
 
 use super::client::{MARATHON, Marathon, path};
-use super::{app_argument, app_of, expose, status};
+use super::{app_argument, app_of, expose, status, volumes};
 use crate::api::{self, list, text};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
@@ -16,7 +16,7 @@ const MAX_VERSIONS: usize = 6;
 pub(super) fn describe(command: Command) -> Command {
     command
         .alias("status")
-        .about("Show an app with its instances and versions")
+        .about("Show an app with its instances, volumes and versions")
         .after_help("--json prints its whole definition, which `tepui app update` takes back.")
         .arg(app_argument())
 }
@@ -37,6 +37,11 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             print::line("")?;
             instances(&app, tasks).print()?;
         }
+        let volumes = marathon.volumes(&id).await;
+        if !volumes.is_empty() {
+            print::line("")?;
+            volumes::table(&volumes).print()?;
+        }
         print::line("")?;
         Ok(changes(&versions).print()?)
     })
@@ -52,6 +57,7 @@ fn about(app: &Value, problem: Option<String>, addresses: &[String]) -> TextTabl
         ("image", status::image(app)),
         ("command", status::command(app)),
         ("resources", status::resources(app)),
+        ("role", text(app, "role").to_owned()),
         ("constraints", status::constraints(app).join(", ")),
         ("deployment", list(app, "deployments").first().map_or("", |one| text(one, "id")).to_owned()),
         ("last failure", status::failure_since(app, "").unwrap_or_default()),

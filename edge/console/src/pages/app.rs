@@ -6,6 +6,7 @@ use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
 use http::StatusCode;
+use model::overview::VolumeRow;
 use serde_json::Value;
 
 use super::app_state::{self, State, ticks};
@@ -75,6 +76,7 @@ pub struct AppPage {
     instances: Vec<InstanceRow>,
     /// Number of instances that are not listed.
     more: usize,
+    volumes: Vec<VolumeRow>,
     failure: Option<LastFailure>,
     versions: Vec<VersionRow>,
     addresses: Vec<Address>,
@@ -150,6 +152,14 @@ impl AppPage {
         agent_link(id)
     }
 
+    fn size(&self, volume: &VolumeRow) -> String {
+        megabytes(volume.size)
+    }
+
+    fn user(&self, volume: &VolumeRow) -> String {
+        short_id(&volume.instance)
+    }
+
     pub fn new(frame: Frame, data: AppData, now: f64) -> AppPage {
         let AppData { app, overview, versions, addresses } = data;
         let Apps { framework_id, apps, problem, details, .. } = overview;
@@ -187,6 +197,7 @@ impl AppPage {
             why: needs_reason.then_some(details.explanation),
             instances: instances.collect(),
             more: app.tasks.len().saturating_sub(MAX_INSTANCES),
+            volumes: details.volumes.into_iter().take(MAX_INSTANCES).collect(),
             failure,
             versions: versions.collect(),
             addresses: addresses.addresses.into_iter().map(checked).collect(),
@@ -286,7 +297,8 @@ mod tests {
         let deployment =
             json!({"id": evil, "step": 1, "steps": 2, "actions": [{"action": "x", "app": evil}]});
         let overview =
-            json!({"framework_id": "F", "apps": [row], "explanation": explanation, "deployment": deployment});
+            json!({"framework_id": "F", "apps": [row], "explanation": explanation, "deployment": deployment,
+                "volumes": [{"name": evil, "size": 2048, "host": evil, "agent_id": "S9", "instance": evil, "state": "kept"}]});
         let data = AppData {
             app: serde_json::from_value(app).unwrap(),
             overview: serde_json::from_value(overview).unwrap(),
@@ -304,6 +316,7 @@ mod tests {
         let html = AppPage::new(frame(), data, 0.0).render().unwrap();
         assert!(!html.contains("<script>"), "{html}");
         assert!(html.contains("<li>Ask for less.</li>") && html.contains("/ui/agent/S6"));
+        assert!(html.contains("/ui/agent/S9") && html.contains("<td>kept</td>") && html.contains("volumes are destroyed"));
         assert!(html.contains("Step 1 of 2: replacing the instances of"));
         assert!(html.contains("href=\"http://shop.example/\"") && !html.contains("javascript:"));
     }

@@ -85,6 +85,8 @@ impl State {
                 out.push(Effect::Respond(id, answer));
             }
             Event::ClusterEnds => self.cluster_ends = true,
+            // Runs end by themselves, or when their agent is drained.
+            Event::InverseOffers(_) | Event::InverseOfferRescinded(_) => {}
             Event::Connected(_) | Event::AgentLost(_) | Event::Check(()) | Event::Tick => {}
         }
     }

@@ -87,7 +87,7 @@ impl State {
             if launches.is_empty() {
                 unused.push(offer.id);
             } else {
-                out.push(Effect::Accept { offer: offer.id, launches });
+                out.push(Effect::Accept { offer: offer.id, operations: Vec::new(), launches });
             }
         }
         out.extend(Effect::decline(unused, self.waiting.is_empty()));

@@ -149,7 +149,16 @@ impl ApiRequest {
     pub(super) fn show_app(&self, id: &PathId) -> Result<Response, Refusal> {
         let embed = self.parameters.embed(Embed::SINGLE);
         let app = self.view().app_json(self.now, id, embed).ok_or_else(|| Refusal::no_app(id, None))?;
-        Ok(ok(&json!({"app": app})))
+        Ok(self.one_app(app))
+    }
+
+    /// The response with an app. Commands and console, which treat pods as apps, get the volumes of ended tasks from
+    /// the overview, and would take these tasks for instances.
+    pub(super) fn one_app(&self, mut app: Value) -> Response {
+        if let Some(Value::Array(tasks)) = app.get_mut("tasks").filter(|_| self.treats_pods_as_apps()) {
+            tasks.retain(|task| task.get("stagedAt").is_some());
+        }
+        ok(&json!({"app": app}))
     }
 
     /// `GET /v2/apps/{group}/*`: all apps of a group and of those in it.

@@ -333,8 +333,10 @@ fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
     };
     let has_apps = change.apps.iter().any(|(path, app)| id.contains(path) && app.target.is_some());
     let known = view.groups.get(&id).map(|group| Group::clone(group));
-    let is_known = known.is_some();
-    let known = known.unwrap_or_default();
+    let is_new_top = id.segments().count() == 1 && !view.has_group(&id);
+    let by_default = is_new_top && view.settings.new_groups_enforce_role;
+    let is_known = known.is_some() || by_default;
+    let known = known.unwrap_or_else(|| Group { enforce_role: by_default, ..Group::default() });
     let group = Group {
         dependencies: dependencies.unwrap_or(known.dependencies),
         enforce_role: enforce_role.unwrap_or(known.enforce_role),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::response::{IntoResponse as _, Response};
 use http::{Method, StatusCode};
+use model::AgentId;
 use serde_json::json;
 use tokio::runtime::Handle;
 
@@ -96,6 +97,7 @@ impl Api {
             ("GET", Route::Addresses) => self.addresses(request).await,
             ("GET", Route::Queue) => Ok(request.queue()),
             ("DELETE", Route::Delay(id)) => request.reset_delay(id).await,
+            ("GET", Route::Moves(agent)) => Ok(ok(&request.view().moves(request.now, &AgentId::new(agent.as_str())))),
             ("GET", Route::Deployments) => Ok(ok(&request.view().deployments_json())),
             ("DELETE", Route::Deployment(id)) => request.end_deployment(id).await,
 

@@ -40,6 +40,7 @@ impl DryRun {
         let accepted = result.transpose()?.and_then(|accepted| accepted.deployment);
         let mut after = copy.view();
         (after.last_offers, after.agents_known_at) = (view.last_offers.clone(), view.agents_known_at);
+        (after.reservations, after.quotas) = (view.reservations.clone(), view.quotas.clone());
         let deployment = accepted.and_then(|id| after.deployments.get(&id));
         let steps = deployment.map_or_else(Vec::new, |deployment| steps_json(&deployment.plan));
         Ok(DryRun { after, steps })

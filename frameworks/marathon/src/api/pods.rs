@@ -144,8 +144,11 @@ impl ApiRequest {
     ) -> Result<(Vec<InstanceId>, Vec<Value>), Refusal> {
         let view = self.view();
         view.pod(id).ok_or_else(|| Refusal::no_pod(id, None))?;
-        instances.retain(|instance| instance.app == *id && view.instances.contains(instance));
-        let json = |id: &InstanceId| Some(view.killed_instance(id, view.instances.get(id)?));
+        let json = |id: &InstanceId| match view.instances.get(id) {
+            Some(instance) => Some(view.killed_instance(id, instance)),
+            None => view.idle_reservation(id).map(|_| json!({"instanceId": id.name()})),
+        };
+        instances.retain(|instance| instance.app == *id && json(instance).is_some());
         let killed = instances.iter().filter_map(json).collect();
         Ok((instances, killed))
     }

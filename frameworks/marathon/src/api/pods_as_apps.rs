@@ -74,7 +74,7 @@ impl ApiRequest {
 
     fn show_as_app(&self, id: &PathId) -> Response {
         let embed = self.parameters.embed(Embed::SINGLE);
-        ok(&json!({"app": self.view().as_app_json(self.now, id, embed)}))
+        self.one_app(self.view().as_app_json(self.now, id, embed).unwrap_or_default())
     }
 
     fn versions_as_app(&self, id: &PathId) -> Response {

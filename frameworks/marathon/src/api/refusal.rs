@@ -133,6 +133,7 @@ impl From<RequestError> for Refusal {
             RequestError::WrongRole { role, group } => {
                 Refusal::rule("/role", format!("'{role}' is not the role of all apps in the group {group}"))
             }
+            RequestError::Resident { path, rule } => Refusal::rule(&path, rule),
             RequestError::NoServicePort => Refusal::rule("/", "all service ports are already in use"),
         }
     }

@@ -42,6 +42,8 @@ pub(super) enum Route {
     Queue,
     /// An app's delay before its next launch.
     Delay(PathId),
+    /// The instances on an agent, and how far they are with leaving it.
+    Moves(String),
     Deployments,
     Deployment(String),
     Pods,
@@ -86,6 +88,7 @@ impl Route {
             ["v2", "tasks", "delete"] => Route::KillTasks,
             ["v2", "queue"] => Route::Queue,
             ["v2", "queue", app @ .., "delay"] => Route::Delay(id(app)),
+            ["v2", "agents", id, "moves"] => Route::Moves((*id).to_owned()),
             ["v2", "deployments"] => Route::Deployments,
             ["v2", "deployments", id] => Route::Deployment((*id).to_owned()),
             ["v2", "pods", rest @ ..] => pod(rest)?,

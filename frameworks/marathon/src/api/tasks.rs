@@ -75,7 +75,10 @@ impl ApiRequest {
         let listed = view.instances.iter().filter(|(_, instance)| with_pods || !instance.spec.is_pod());
         let shown = listed.filter(|(_, instance)| instance.is_shown(self.now));
         let tasks = shown.filter(|(_, instance)| is_wanted(instance));
-        let tasks: Vec<Value> = tasks.map(|(id, instance)| view.task_json(id, instance)).collect();
+        let mut tasks: Vec<Value> = tasks.map(|(id, instance)| view.task_json(id, instance)).collect();
+        if is_unfiltered && !with_pods && !view.reservations.is_empty() {
+            tasks.extend(view.apps_below(&PathId::root()).flat_map(|(id, ..)| view.ended_tasks_json(id)));
+        }
         ok(&json!({"tasks": tasks}))
     }
 
@@ -90,11 +93,10 @@ impl ApiRequest {
         let view = self.view();
         view.app(id).ok_or_else(|| Refusal::no_app(id, None))?;
         let host = self.parameters.get("host").filter(|host| !host.is_empty() && *host != "*");
-        let is_there = |instance: &InstanceState| {
-            host.is_none_or(|host| instance.record.agent.host.eq_ignore_ascii_case(host))
-        };
-        let chosen = view.instances_of(id).filter(|(_, instance)| is_there(instance));
-        let chosen: Vec<InstanceId> = chosen.map(|(id, _)| id.clone()).collect();
+        let running = view.instances_of(id).map(|(id, instance)| (id.clone(), &instance.record.agent));
+        let ended = view.idle_reservations(id).map(|(id, one)| (one.instance_id(id), &one.agent));
+        let chosen = running.chain(ended).filter(|(_, at)| host.is_none_or(|host| at.host.eq_ignore_ascii_case(host)));
+        let chosen: Vec<InstanceId> = chosen.map(|(id, _)| id).collect();
         let killed = json!({"tasks": tasks_json(&view, &chosen)});
         self.kill(chosen, &killed).await
     }
@@ -104,7 +106,7 @@ impl ApiRequest {
         let view = self.view();
         view.app(id).ok_or_else(|| Refusal::no_app(id, None))?;
         let instance = instance_of(task).filter(|instance| instance.app == *id);
-        let instance = instance.filter(|instance| view.instances.contains(instance));
+        let instance = instance.filter(|instance| task_json(&view, instance).is_some());
         let missing = || Refusal::new(404, format!("Task '{task}' does not exist"));
         let chosen = vec![instance.ok_or_else(missing)?];
         let killed = json!({"task": tasks_json(&view, &chosen).pop()});
@@ -124,7 +126,9 @@ impl ApiRequest {
                     format!("Invalid task id '{id}'. [no id that a task can have]"),
                 ));
             }
-            let is_of_app = |id: &InstanceId| view.instances.get(id).is_some_and(|one| !one.spec.is_pod());
+            let is_of_app = |id: &InstanceId| {
+                view.instances.get(id).map_or_else(|| view.app(&id.app).is_some(), |one| !one.spec.is_pod())
+            };
             chosen.extend(instance_of(&id).filter(is_of_app));
         }
         let killed = json!({"tasks": tasks_json(&view, &chosen)});
@@ -139,18 +143,30 @@ impl ApiRequest {
     }
 
     /// Kills instances. Their apps replace them unless `scale` reduces the number of instances. Without that, `killed`
-    /// is the response.
+    /// is the response. `wipe` destroys their persistent volumes.
     pub(super) async fn kill(&self, instances: Vec<InstanceId>, killed: &Value) -> Result<Response, Refusal> {
         self.check_scale_and_wipe()?;
         let scale = self.parameters.is_set("scale", false);
         let force = self.parameters.is_set("force", false);
-        let accepted = self.submit(Request::Kill { instances, scale, force }).await?;
+        let request = match self.parameters.is_set("wipe", false) {
+            true => Request::Wipe(instances),
+            false => Request::Kill { instances, scale, force },
+        };
+        let accepted = self.submit(request).await?;
         Ok(if scale { deployment(StatusCode::OK, &accepted) } else { ok(killed) })
     }
 }
 
 fn tasks_json(view: &View, instances: &[InstanceId]) -> Vec<Value> {
-    instances.iter().filter_map(|id| Some(view.task_json(id, view.instances.get(id)?))).collect()
+    instances.iter().filter_map(|id| task_json(view, id)).collect()
+}
+
+/// The task of an instance, also of a resident one that has ended.
+fn task_json(view: &View, id: &InstanceId) -> Option<Value> {
+    match view.instances.get(id) {
+        Some(instance) => Some(view.task_json(id, instance)),
+        None => view.idle_reservation(id).map(|(id, reservation)| view.ended_task_json(id, reservation)),
+    }
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use super::state::{Goal, LastOffer, Phase, Settings, State, instances_of};
 
 impl State {
     /// Remembers the size of agents. Apps that run on all agents are reconciled when there are new ones.
-    pub(super) fn learn_agents(&mut self, now: Timestamp, offers: &[Offer]) {
+    pub(super) fn learn_agents<'a>(&mut self, now: Timestamp, offers: impl Iterator<Item = &'a Offer>) {
         let (mut first, mut larger) = (BTreeMap::new(), Vec::new());
         for offer in offers {
             let (id, size) = (&offer.agent.id.0, AgentSize::of(&offer.resources));
@@ -49,11 +49,11 @@ impl State {
         }
     }
 
-    /// The number of agents for an app that has an instance on each. Lost agents don't count.
+    /// The number of agents for an app that has an instance on each. Lost and drained agents don't count.
     pub(super) fn matching_agents(&self, now: Timestamp, app: &PathId, goal: &Goal) -> u32 {
         let fits = |known: &LastOffer| known.unfit(now, &self.settings, &goal.spec).is_none();
         let instances = instances_of(&self.instances, app).map(|(_, instance)| instance);
-        let reachable = instances.filter(|instance| !matches!(instance.phase, Phase::Unreachable(_)));
+        let reachable = instances.filter(|one| !one.is_leaving && !matches!(one.phase, Phase::Unreachable(_)));
         // An agent where the app runs already has enough resources for it. A full agent sends no offers.
         let remaining = reachable.filter(|instance| {
             let known = self.last_offers.get(&instance.record.agent.id.0);

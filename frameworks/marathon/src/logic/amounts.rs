@@ -45,7 +45,7 @@ impl Amounts {
         Amounts {
             cpus: spec.cpus,
             mem: spec.mem,
-            disk: spec.disk,
+            disk: spec.root_disk(),
             gpus: whole(spec.gpus),
             ports: Ranges::from_pairs(ports.collect()),
         }
@@ -82,7 +82,7 @@ impl Amounts {
             Some(Mismatch::Cpus)
         } else if self.mem < spec.mem {
             Some(Mismatch::Mem)
-        } else if self.disk < spec.disk {
+        } else if self.disk < spec.root_disk() {
             Some(Mismatch::Disk)
         } else if self.gpus < whole(spec.gpus) {
             Some(Mismatch::Gpus)

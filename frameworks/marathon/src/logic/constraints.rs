@@ -6,6 +6,7 @@ use model::CowMap;
 
 use super::event::Agent;
 use super::ids::{InstanceId, PathId};
+use super::reservations::{Reservations, reservations_of};
 use super::spec::{Constraint, Operator, Spec};
 use super::state::{App, Goal, InstanceState, instances_of};
 
@@ -30,17 +31,24 @@ impl Spread {
     }
 
     /// Counts the instances that have a record, also stopping and unreachable ones. Marathon: instances of an earlier
-    /// config don't count for constraints, so their replacements may run in the same place.
+    /// config don't count for constraints, so their replacements may run in the same place. Nor do those that leave
+    /// their agent. For a resident app its reservations count.
     pub(super) fn new(
         instances: &CowMap<InstanceId, InstanceState>,
+        reservations: &Reservations,
         id: &PathId,
         app: &App,
         goal: &Goal,
     ) -> Spread {
         let mut spread = Spread::empty(goal);
+        if goal.spec.is_resident() {
+            let usable = reservations_of(reservations, id).filter(|(_, one)| one.is_usable(&goal.spec));
+            usable.for_each(|(_, reservation)| spread.add(&goal.spec, &reservation.agent, true));
+            return spread;
+        }
         for (_, instance) in instances_of(instances, id) {
             let record = &instance.record;
-            if app.any_config || record.config == goal.config {
+            if (app.any_config || record.config == goal.config) && !instance.is_leaving {
                 spread.add(&goal.spec, &record.agent, !record.is_stopping());
             } else {
                 spread.add_to_agent(&record.agent);

@@ -1,5 +1,6 @@
 //! Requests offers from the master: REVIVE when an app needs some, SUPPRESS when none does.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use model::Timestamp;
@@ -8,13 +9,18 @@ use super::Effect;
 use super::ids::PathId;
 use super::state::{PendingLaunch, State, Timer};
 
-/// Offers are not suppressed for this long after a session has begun, to learn which agents there are.
+/// Offers are not suppressed for this long after a session has begun, to learn which agents there are, nor during a
+/// search for left-over reservations.
 const SUPPRESS_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct OfferDemand {
     pub requests: scheduling::OfferDemand,
     pub session_began: Timestamp,
+    /// All roles get offers until this time.
+    suppress_from: Timestamp,
+    /// Offers are needed until then, to find left-over reservations.
+    is_searching: bool,
     /// Offers have arrived since they were requested. From then on the master offers each new agent.
     answered: bool,
     /// All agents that existed at this time are known.
@@ -25,7 +31,8 @@ impl OfferDemand {
     /// A new session begins.
     pub(super) fn reset(&mut self, now: Timestamp) {
         let requests = scheduling::OfferDemand::new(now);
-        *self = OfferDemand { requests, session_began: now, ..OfferDemand::default() };
+        let suppress_from = now + SUPPRESS_DELAY;
+        *self = OfferDemand { requests, session_began: now, suppress_from, ..OfferDemand::default() };
     }
 
     /// Offers have arrived. After a SUPPRESS they are late ones and don't count.
@@ -45,20 +52,54 @@ impl State {
         self.pending.insert(app.clone(), launch);
     }
 
+    /// Whether launches wait for an offer.
+    pub(super) fn awaits_offers(&self) -> bool {
+        !(self.pending.is_empty() && self.reserved_launches.is_empty() && self.moves.awaiting_room.is_empty())
+    }
+
+    /// Requests the offers of all roles for a moment, since only offers show left-over reservations.
+    pub(super) fn search_reservations(&mut self, now: Timestamp) {
+        if self.all_roles().any(|role| role != "*") {
+            self.offer_demand.suppress_from = now + SUPPRESS_DELAY;
+            self.offer_demand.is_searching = true;
+            self.offer_demand.requests.increase();
+        }
+    }
+
+    /// The roles that need no offers. An agent is offered to one role at a time, so they would hold up the others.
+    fn idle_roles(&self) -> Vec<String> {
+        let apps = self.pending.keys().chain(&self.apps_on_all_agents).chain(&self.moves.awaiting_room);
+        let goals = apps.filter_map(|id| self.apps.get(id)?.record.active.as_ref());
+        let mut needed: BTreeSet<&String> = goals.map(|goal| self.settings.role_of(&goal.spec)).collect();
+        let reservations = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);
+        let reservations = reservations.chain(&self.released).filter_map(|id| self.reservations.get(id));
+        needed.extend(reservations.map(|reservation| &reservation.record.role));
+        self.all_roles().filter(|role| !needed.contains(role)).cloned().collect()
+    }
+
     pub(super) fn update_offer_demand(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
-        let demand = &mut self.offer_demand;
+        let suppress_from = self.offer_demand.suppress_from;
+        let is_searching = self.offer_demand.is_searching && now < suppress_from;
+        // Apps that run on all agents need offers to learn of new agents.
+        let needs_offers = self.awaits_offers()
+            || !self.apps_on_all_agents.is_empty()
+            || self.released.iter().any(|id| !self.is_in_use(id))
+            || is_searching;
+        let (demand, before) = (&mut self.offer_demand, out.len());
         if demand.answered {
             demand.agents_known_at = now;
         }
-        // Apps that run on all agents need offers to learn of new agents.
-        let needs_offers = !self.pending.is_empty() || !self.apps_on_all_agents.is_empty();
-        let suppress_from = demand.session_began + SUPPRESS_DELAY;
         let again = if needs_offers || now >= suppress_from {
             demand.requests.update(now, needs_offers, out)
         } else {
             Some(suppress_from)
         };
         demand.answered &= !demand.requests.is_suppressed();
-        self.timers.extend(again.map(|when| (when, Timer::OfferDemand)));
+        let times = again.into_iter().chain(is_searching.then_some(suppress_from));
+        self.timers.extend(times.map(|when| (when, Timer::OfferDemand)));
+        let has_revived = needs_offers && out.len() > before;
+        if has_revived && now >= suppress_from && !self.roles.is_empty() {
+            out.extend(Some(self.idle_roles()).filter(|roles| !roles.is_empty()).map(Effect::SuppressRoles));
+        }
     }
 }

@@ -11,6 +11,7 @@ use model::{CowMap, Timestamp};
 use super::event::{AppChange, Change, Limits, Target};
 use super::ids::{DeploymentId, PathId, Version};
 use super::records::RecordChange;
+use super::resident_changes::check_change;
 use super::spec::{OnFailure, SharedSpec, Spec};
 use super::state::{
     AppState, Deployment, Goal, Group, MAX_VERSIONS, PastGoal, Replaced, Rollout, RolloutLimit, State, Timer,
@@ -48,13 +49,17 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
         self.check_unchanged(&change)?;
-        let Change { apps, groups, whole_group, force, limits } = change;
+        let Change { apps, mut groups, whole_group, force, limits } = change;
+        self.add_new_groups(&apps, &mut groups);
         let version = self.last_version.next(now);
         let (mut goals, mut assigned) = (Goals::new(), BTreeSet::new());
         for (app, AppChange { target, .. }) in apps {
             let goal = target
                 .map(|target| self.new_goal(&app, target, version, &groups, &mut assigned))
                 .transpose()?;
+            if let (Some(old), Some(new)) = (self.desired(&app), &goal) {
+                check_change(&self.settings, &old.spec, &new.spec, force)?;
+            }
             if self.differs(&app, goal.as_ref()) {
                 goals.insert(app, goal);
             }
@@ -64,6 +69,10 @@ impl State {
         self.check_locks(goals.keys(), force)?;
         let deleted: Vec<PathId> =
             goals.iter().filter(|(_, goal)| goal.is_none()).map(|(id, _)| id.clone()).collect();
+        // An app that takes the place of a deleted one doesn't get its data.
+        for app in goals.keys().filter(|app| self.desired(app).is_none()).cloned().collect::<Vec<_>>() {
+            self.release_reservations(now, &app, out);
+        }
         let groups = self.set_groups(groups, out);
         let new = NewDeployment { groups, limits, ..NewDeployment::of(version, goals) };
         let deployment = self.start_deployment(now, new, out);

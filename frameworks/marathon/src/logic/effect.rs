@@ -52,5 +52,11 @@ pub enum RequestError {
         /// The group, which is also the name of its role.
         group: String,
     },
+    /// A change that the reservations of a resident app can't follow.
+    Resident {
+        /// The field of the definition.
+        path: String,
+        rule: String,
+    },
     NoServicePort,
 }

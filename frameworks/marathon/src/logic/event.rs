@@ -4,18 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use scheduling::{Agent, AgentIdText, NetworkAddresses, Offer, Status};
+pub use scheduling::{Agent, AgentIdText, InverseOffer, NetworkAddresses, Offer, Status};
 
 use super::health::CheckResponse;
 use super::ids::{DeploymentId, InstanceId, PathId, Version};
 use super::records::StoredState;
+use super::roles::Quotas;
 use super::spec::{Count, Spec};
 use super::state::Group;
 
 /// An event of this scheduler.
 pub type Event = scheduling::Event<StoredState, Request, CheckEvent>;
 
-/// A result of the health and readiness checks that Marathon makes itself.
+/// A result of the checks that Marathon makes itself.
 #[derive(Clone, Debug)]
 pub enum CheckEvent {
     Health {
@@ -29,6 +30,8 @@ pub enum CheckEvent {
     ReadinessResponse(InstanceId, Arc<CheckResponse>),
     /// Result of a readiness check: true if the instance is ready.
     Readiness(InstanceId, bool),
+    /// The quotas of roles, as the master reports them while instances wait.
+    Quotas(Arc<Quotas>),
 }
 
 #[derive(Clone, Debug)]
@@ -44,6 +47,9 @@ pub enum Request {
         /// Remove the apps from other deployments.
         force: bool,
     },
+    /// Kill some instances and destroy their persistent volumes. They are replaced by instances with empty ones. An
+    /// instance that has ended names the volumes that it had last.
+    Wipe(Vec<InstanceId>),
     /// Stop a deployment and keep the instances as they are.
     Cancel(DeploymentId),
     /// Return the deployment's apps to their goals before it.

@@ -41,6 +41,9 @@ impl State {
         for id in &instances {
             self.dirty.insert(id.app.clone());
             self.stop(now, id, out);
+            if scale && let Some(reservation) = self.reservation_of(id) {
+                self.update_reservation(&reservation, out, |record| record.suspended = true);
+            }
         }
         Ok(Accepted { deployment, version })
     }

@@ -22,6 +22,7 @@ mod health;
 mod ids;
 mod instance_tasks;
 mod kill;
+mod moves;
 mod notice;
 mod orphans;
 mod overdue;
@@ -31,6 +32,9 @@ mod ports;
 mod progress;
 mod reconcile;
 pub mod records;
+mod reservations;
+mod reserved_offers;
+mod resident_changes;
 mod roles;
 mod rollback;
 mod service_ports;
@@ -50,7 +54,7 @@ pub use addresses::HeldAddresses;
 pub use backoff::Backoff;
 pub use effect::{Accepted, Effect, Launch, RequestError};
 pub use event::{
-    Agent, AgentIdText, AppChange, Change, CheckEvent, Event, Limits, NetworkAddresses, Offer, Request,
+    Agent, AgentIdText, AppChange, Change, CheckEvent, Event, InverseOffer, Limits, NetworkAddresses, Offer, Request,
     Status, Target,
 };
 pub use health::{CheckResponse, CheckState, Health};
@@ -61,6 +65,8 @@ pub use place::Mismatch;
 pub use ports::PortRequest;
 pub use progress::{Action, ActionKind, DeploymentPlan};
 pub use records::{BadRecord, RecordChange, StoredState};
+pub use reservations::{Reservation, ReservationId, ReservationState, Stage};
+pub use roles::{QuotaLimit, Quotas, RESIDENT_ROLE};
 pub use spec::{Count, SharedSpec, Spec};
 pub use state::{
     App, AppState, ConfigId, Deployment, Failure, Goal, Group, Instance, InstanceState, LastOffer, PastGoal,
@@ -81,10 +87,16 @@ impl State {
             groups: CowMap::new(),
             apps: CowMap::new(),
             instances: CowMap::new(),
+            reservations: CowMap::new(),
             epoch: 0,
             deployments: CowMap::new(),
             progress: Default::default(),
             pending: Default::default(),
+            reserved_launches: Default::default(),
+            released: Default::default(),
+            last_releases: Default::default(),
+            moves: Default::default(),
+            quotas: Default::default(),
             last_offers: CowMap::new(),
             failing_agents: Default::default(),
             timers: Default::default(),
@@ -120,13 +132,9 @@ impl State {
                 self.publish(now, NoticeKind::Connected { framework, master, again }, out);
             }
             Event::Disconnected => self.publish(now, NoticeKind::Disconnected, out),
-            Event::Offers(offers) => {
-                self.offer_demand.on_offers();
-                self.learn_agents(now, &offers);
-                // Earlier events may have changed the pending launches.
-                self.reconcile_dirty(now, out);
-                self.match_offers(now, offers, out);
-            }
+            Event::Offers(offers) => self.on_offers(now, offers, out),
+            Event::InverseOffers(offers) => self.on_inverse_offers(now, offers),
+            Event::InverseOfferRescinded(id) => self.end_inverse_offers(now, Some(&id)),
             Event::AgentLost(agent) => self.on_agent_lost(&agent),
             Event::Status(status) => self.on_status(now, status, out),
             Event::Check(CheckEvent::Health { instance, check, result }) => {
@@ -138,6 +146,7 @@ impl State {
                 }
             }
             Event::Check(CheckEvent::Readiness(instance, ready)) => self.on_readiness_check(&instance, ready),
+            Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
             Event::Request(id, request) => {
                 let result = self.on_request(now, request, out);
                 out.push(Effect::Respond(id, result));
@@ -145,6 +154,7 @@ impl State {
             Event::ClusterEnds => {
                 self.cluster_ends = true;
                 self.pending.clear();
+                self.reserved_launches.clear();
             }
             Event::Tick => self.on_tick(now, out),
             // Launches of apps have no latest start.
@@ -175,6 +185,8 @@ impl State {
             groups: self.groups.clone(),
             apps: self.apps.clone(),
             instances: self.instances.clone(),
+            reservations: self.reservations.clone(),
+            quotas: self.quotas.clone(),
             deployments: self.deployments.clone(),
             last_offers: self.last_offers.clone(),
             failing_agents: self.failing_agents.clone(),
@@ -190,6 +202,7 @@ impl State {
                 Timer::ReconcileApp(app) => drop(self.dirty.insert(app)),
                 Timer::Deadline(deployment) => self.on_deadline(now, deployment, out),
                 Timer::Kill(instance) => self.kill_if_due(now, &instance, out),
+                Timer::Leave => self.update_leaving(now),
                 Timer::Sweep => self.sweep(now, out),
                 // Every step ends with `update_offer_demand`.
                 Timer::OfferDemand => {}
@@ -206,6 +219,7 @@ impl State {
         match request {
             Request::Change(change) => self.change(now, change, out),
             Request::Kill { instances, scale, force } => self.kill_chosen(now, instances, scale, force, out),
+            Request::Wipe(instances) => Ok(self.wipe(now, instances, out)),
             Request::Cancel(id) => self.cancel(now, id, "It was cancelled", out),
             Request::RollBack(id) => self.roll_back(now, id, out),
             Request::ResetDelay(app) => self.reset_delay(&app),

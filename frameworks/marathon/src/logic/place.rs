@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use model::resources::{Amount, Ranges};
 use model::{Milli, Resource, Resources, Timestamp};
+use scheduling::reservation::Operation;
 use scheduling::{MAX_ACCEPT_SIZE, MAX_LAUNCHES};
 pub use sdk::explanation::Mismatch;
 
@@ -18,8 +19,9 @@ use super::failing_agents::AvoidedAgents;
 use super::ids::{InstanceId, PathId, Uuid, Version};
 use super::ports;
 use super::records::RecordChange;
+use super::reserved_offers::{Reserved, pick_disks};
 use super::spec::{PodContainer, Spec};
-use super::state::{Instance, InstanceState, LastOffer, PendingLaunch, Settings, State};
+use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, Settings, State};
 use super::{Effect, Launch};
 
 /// Matching offers that are compared for each app: enough for a good spread at a cost that doesn't grow with the
@@ -30,11 +32,15 @@ const SPREAD_TIME: Duration = Duration::from_secs(2);
 
 /// Whether an offer is made to an app's role.
 pub(super) fn has_role(offer: &Offer, settings: &Settings, spec: &Spec) -> bool {
-    offer.role == *spec.role.as_ref().unwrap_or(&settings.role)
+    offer.role == *settings.role_of(spec)
 }
 
 /// The roles whose resources an app may use; `None` means all that are offered.
 pub(super) fn accepted_roles<'a>(settings: &'a Settings, spec: &'a Spec) -> Option<Vec<&'a str>> {
+    // Marathon: reservations are made of unreserved resources.
+    if spec.is_resident() {
+        return Some(vec!["*"]);
+    }
     if let Some(roles) = &spec.accepted_resource_roles {
         return Some(roles.iter().map(String::as_str).collect());
     }
@@ -78,7 +84,9 @@ pub(super) fn mismatch(
     if offer.maintenance.is_some_and(|start| start <= now) {
         return Some(Mismatch::Maintenance);
     }
-    Amounts::of(accepted.as_ref().unwrap_or(&offer.resources)).mismatch(spec)
+    let from = accepted.as_ref().unwrap_or(&offer.resources);
+    let lacks_disks = || (spec.is_resident() && pick_disks(from, spec).is_none()).then_some(Mismatch::Disk);
+    Amounts::of(from).mismatch(spec).or_else(lacks_disks)
 }
 
 /// How many instances of an app fit into one ACCEPT.
@@ -97,24 +105,53 @@ fn max_launches(spec: &Spec) -> usize {
 }
 
 /// The resources and addresses that an instance gets.
-struct Allocation {
-    resources: Resources,
-    ports: Vec<u16>,
+pub(super) struct Allocation {
+    pub resources: Resources,
+    pub ports: Vec<u16>,
     /// Its chosen addresses, by network.
-    addresses: BTreeMap<String, Ipv4Addr>,
+    pub addresses: BTreeMap<String, Ipv4Addr>,
+    pub reservation: Option<Uuid>,
+}
+
+/// Picks the resources of an instance with these ports, without its volumes.
+pub(super) fn pick_resources(from: &Resources, spec: &Spec, ports: &[u16]) -> Option<Resources> {
+    let scalars = [("cpus", spec.cpus), ("mem", spec.mem), ("disk", spec.disk), ("gpus", whole(spec.gpus))];
+    let wanted: Resources = scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
+    let mut given = sdk::fit::pick(from, &wanted)?;
+    // One by one, since some may be reserved and others not.
+    for port in ports.iter().filter(|port| **port > 0).map(|port| u64::from(*port)) {
+        let amount = Amount::Ranges(Ranges::one(port, port));
+        let wanted = Resource { name: "ports".into(), amount, kind: Default::default() };
+        given.add(&sdk::fit::pick(from, &std::iter::once(wanted).collect())?);
+    }
+    Some(given)
 }
 
 /// An offer from which instances are being launched.
-struct Candidate {
-    offer: Offer,
+pub(super) struct Candidate {
+    /// The offer without the resources of reservations.
+    pub offer: Offer,
+    pub reserved: Reserved,
     /// The remaining resources.
     free: Amounts,
-    launches: Vec<Launch>,
+    pub operations: Vec<Operation>,
+    pub launches: Vec<Launch>,
 }
 
 impl Candidate {
-    fn new(offer: Offer) -> Candidate {
-        Candidate { free: Amounts::of(&offer.resources), offer, launches: Vec::new() }
+    fn new(offer: Offer, reserved: Reserved) -> Candidate {
+        let free = Amounts::of(&offer.resources);
+        Candidate { offer, reserved, free, operations: Vec::new(), launches: Vec::new() }
+    }
+
+    /// Whether its ACCEPT has no room for another instance of an app.
+    pub(super) fn is_full(&self, spec: &Spec) -> bool {
+        self.launches.len() >= max_launches(spec)
+    }
+
+    /// Takes resources from the offer; `None` if it doesn't have them.
+    pub(super) fn take(&mut self, resources: &Resources) -> Option<()> {
+        self.offer.resources.try_subtract(resources).then(|| self.free = Amounts::of(&self.offer.resources))
     }
 
     /// Allocates an instance's resources from the offer, and returns them with its ports.
@@ -128,21 +165,8 @@ impl Candidate {
         let from = accepted.as_ref().unwrap_or(&self.offer.resources);
         let preferred = settings.random_ports.as_ref();
         let ports = ports::choose(spec, &Amounts::of(from).ports, preferred, random)?;
-        let scalars =
-            [("cpus", spec.cpus), ("mem", spec.mem), ("disk", spec.disk), ("gpus", whole(spec.gpus))];
-        let wanted: Resources =
-            scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
-        let mut given = sdk::fit::pick(from, &wanted)?;
-        // One by one, since some may be reserved and others not.
-        for port in ports.iter().filter(|port| **port > 0).map(|port| u64::from(*port)) {
-            let amount = Amount::Ranges(Ranges::one(port, port));
-            let wanted = Resource { name: "ports".into(), amount, kind: Default::default() };
-            given.add(&sdk::fit::pick(from, &std::iter::once(wanted).collect())?);
-        }
-        if !self.offer.resources.try_subtract(&given) {
-            return None;
-        }
-        self.free = Amounts::of(&self.offer.resources);
+        let given = pick_resources(from, spec, &ports)?;
+        self.take(&given)?;
         Some((given, ports))
     }
 }
@@ -175,13 +199,29 @@ impl Round {
 type Rank = (u32, u32, Reverse<Milli>, u32, u32, Reverse<Milli>, usize);
 
 impl State {
+    pub(super) fn on_offers(&mut self, now: Timestamp, offers: Vec<Offer>, out: &mut Vec<Effect>) {
+        let candidate = |mut offer: Offer| {
+            self.set_maintenance(&mut offer);
+            let reserved = self.take_reserved(&mut offer);
+            Candidate::new(offer, reserved)
+        };
+        let mut candidates: Vec<Candidate> = offers.into_iter().map(candidate).collect();
+        self.offer_demand.on_offers();
+        self.learn_agents(now, candidates.iter().map(|candidate| &candidate.offer));
+        self.observe_reservations(now, &candidates, out);
+        // Earlier events may have changed the pending launches.
+        self.reconcile_dirty(now, out);
+        candidates.iter_mut().for_each(|candidate| self.use_reservations(now, candidate, out));
+        self.match_offers(now, candidates, out);
+        self.dirty.extend(self.moves.awaiting_room.iter().cloned());
+    }
+
     /// Launches pending instances on the best of some matching offers, and declines unused offers.
-    pub(super) fn match_offers(&mut self, now: Timestamp, offers: Vec<Offer>, out: &mut Vec<Effect>) {
+    fn match_offers(&mut self, now: Timestamp, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
         let mut pending = std::mem::take(&mut self.pending);
         let free = |last: &Arc<LastOffer>| (last.offer.resources.cpus(), last.offer.resources.mem());
-        let is_partial = !pending.is_empty() && offers.len() < self.last_offers.len();
+        let is_partial = !pending.is_empty() && candidates.len() < self.last_offers.len();
         let known = if is_partial { self.last_offers.values().map(free).collect() } else { Vec::new() };
-        let candidates: Vec<Candidate> = offers.into_iter().map(Candidate::new).collect();
         let avoided = self.failing_agents.avoided(now, &self.instances);
         let mut round = Round { candidates, start: 0, known, avoided };
         let largest = |offers: &[Candidate]| {
@@ -205,20 +245,20 @@ impl State {
         }
         self.pending = pending;
         let mut unused = Vec::new();
-        for Candidate { offer, launches, .. } in round.candidates {
-            if launches.is_empty() {
+        for Candidate { offer, operations, launches, .. } in round.candidates {
+            if operations.is_empty() && launches.is_empty() {
                 unused.push(offer.id.clone());
             } else {
-                out.push(Effect::Accept { offer: offer.id.clone(), launches });
+                out.push(Effect::Accept { offer: offer.id.clone(), operations, launches });
             }
             let id = offer.agent.id.0.clone();
             let size = self.last_offers.get(&id).map(|known| known.size.clone()).unwrap_or_default();
             self.last_offers.insert(id, LastOffer { offer, at: now, size });
         }
-        out.extend(Effect::decline(unused, self.pending.is_empty()));
+        out.extend(Effect::decline(unused, !self.awaits_offers()));
     }
 
-    /// Launches instances of one app. Returns whether there were any.
+    /// Launches instances of one app, or makes their reservations. Returns whether there were any.
     fn place(
         &mut self,
         now: Timestamp,
@@ -242,10 +282,11 @@ impl State {
         // Don't wait for an agent where launches fail.
         let has_failed = || round.candidates.iter().any(|one| failures(&one.offer.agent) > 0);
         let share = if is_new && launch.count > 1 && !has_failed() { round.share(launch) } else { u32::MAX };
-        let mut spread = Spread::new(&self.instances, id, &app.record, &goal);
+        let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
         let (settings, most, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
         let matches = |spread: &Spread, candidate: &Candidate| {
             candidate.launches.len() < most
+                && candidate.operations.len() < MAX_LAUNCHES
                 && candidate.free.mismatch(spec).is_none()
                 && mismatch(now, &settings, spec, spread, &candidate.offer).is_none()
                 && !avoided.has(&candidate.offer.agent.id.0, id)
@@ -282,12 +323,17 @@ impl State {
                 self.dirty.insert(id.clone());
                 break;
             };
-            let Some((resources, ports)) = offers[i].allocate(spec, &settings, &mut self.random) else {
-                continue;
-            };
-            let given = Allocation { resources, ports, addresses };
-            let launched = self.launch(now, id, launch, &offers[i].offer, given, out);
-            offers[i].launches.push(launched);
+            if spec.is_resident() {
+                let Some(()) = self.reserve(now, id, &goal, &mut offers[i], out) else { continue };
+            } else {
+                let Some((resources, ports)) = offers[i].allocate(spec, &settings, &mut self.random) else {
+                    continue;
+                };
+                let (instance, reservation) = (self.new_instance_id(id), None);
+                let given = Allocation { resources, ports, addresses, reservation };
+                let launched = self.launch(now, instance, &goal, &offers[i].offer, given, out);
+                offers[i].launches.push(launched);
+            }
             spread.add(spec, &offers[i].offer.agent, true);
             launch.count -= 1;
             best.push(Reverse(rank(&spread, offers, i)));
@@ -295,25 +341,28 @@ impl State {
         launch.count < before
     }
 
+    /// The id ends with the leader's epoch, so that two leaders never create the same one.
+    pub(super) fn new_instance_id(&mut self, app: &PathId) -> InstanceId {
+        let mut uuid = self.random.uuid();
+        uuid[12..].copy_from_slice(&self.epoch.to_be_bytes()[4..]);
+        InstanceId { app: app.clone(), uuid: Uuid::from_bytes(uuid) }
+    }
+
     /// Creates an instance and stores its record. The caller adds it to the ACCEPT.
-    fn launch(
+    pub(super) fn launch(
         &mut self,
         now: Timestamp,
-        app: &PathId,
-        launch: &PendingLaunch,
+        id: InstanceId,
+        goal: &Goal,
         offer: &Offer,
         given: Allocation,
         out: &mut Vec<Effect>,
     ) -> Launch {
-        // The id ends with the leader's epoch, so that two leaders never create the same one.
-        let mut uuid = self.random.uuid();
-        uuid[12..].copy_from_slice(&self.epoch.to_be_bytes()[4..]);
-        let id = InstanceId { app: app.clone(), uuid: Uuid::from_bytes(uuid) };
-        let spec = launch.goal.spec.clone();
-        let in_deployment = self.deployment_of(app).is_some();
-        let Allocation { resources, ports, addresses } = given;
+        let (app, spec) = (&id.app, goal.spec.clone());
+        let in_deployment = self.deployment_of(app).is_some() || self.moves.apps.contains(app);
+        let Allocation { resources, ports, addresses, reservation } = given;
         let record = Instance {
-            config: launch.goal.config,
+            config: goal.config,
             agent: offer.agent.clone(),
             ports,
             launched: Version::default().next(now),
@@ -324,10 +373,12 @@ impl State {
             finished: Vec::new(),
             chosen_addresses: addresses,
             delegated_check: spec.delegated_check(),
+            reservation,
         };
         out.push(Effect::Store(RecordChange::Instance(id.clone(), Some(Box::new(record.clone())))));
         self.dirty.insert(app.clone());
-        let instance = InstanceState::new(record.clone(), spec.clone(), self.session, false);
+        let mut instance = InstanceState::new(record.clone(), spec.clone(), self.session, false);
+        instance.is_leaving = self.moves.is_leaving(&offer.agent.id.0);
         self.instances.insert(id.clone(), instance);
         self.hold_addresses(&id, &record);
         let enforces_role =

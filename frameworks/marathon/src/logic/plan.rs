@@ -28,6 +28,8 @@ pub struct InstanceView {
     pub availability: Availability,
     /// Whether it has the config of the active goal.
     pub up_to_date: bool,
+    /// It is up to date, but leaves its agent: it is killed once `count` others serve.
+    pub moving: bool,
     pub stopping: bool,
     pub reachable: bool,
     /// Unreachable for so long that it is replaced. It no longer counts towards the maximum number of instances.
@@ -95,6 +97,16 @@ impl Budget {
         }
     }
 
+    /// Removes a moving instance from the budget if the app doesn't need it. A move is no reason to have fewer
+    /// instances.
+    fn allows_move(&mut self, availability: Availability, count: usize) -> bool {
+        match availability {
+            Availability::Serving if self.serving <= count => false,
+            Availability::Starting | Availability::Unknown if self.serving < count => false,
+            availability => self.allows(availability),
+        }
+    }
+
     /// Removes an instance from the budget if enough others remain. All kills share this budget, whatever their reason.
     fn allows(&mut self, availability: Availability) -> bool {
         let enough = self.serving >= self.floor;
@@ -123,7 +135,7 @@ impl Budget {
 /// Compares an app's instances with its goal.
 pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let (PlanGoal { count, spec, .. }, (floor, ceiling)) = (wanted, wanted.capacity_bounds());
-    let replacing = instances.iter().any(|i| !i.up_to_date && !i.inactive);
+    let replacing = instances.iter().any(|i| (!i.up_to_date || i.moving) && !i.inactive);
     let ceiling = if replacing { ceiling } else { count };
     // The smallest value is kept longest among equals.
     let age = |i: usize| match spec.kill_selection {
@@ -132,7 +144,7 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     };
     let is_current = |i: &usize| {
         let instance = &instances[*i];
-        instance.up_to_date && !instance.stopping && !instance.inactive
+        instance.up_to_date && !instance.moving && !instance.stopping && !instance.inactive
     };
     let mut keep: Vec<usize> = (0..instances.len()).filter(is_current).collect();
     keep.sort_by_key(|i| (Reverse(instances[*i].availability), age(*i)));
@@ -151,6 +163,9 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
 
     let mut budget = Budget::new(count, floor, instances);
     kill.retain(|i| budget.allows(instances[*i].availability));
+    let mut moving: Vec<usize> = (0..instances.len()).filter(|i| instances[*i].moving).collect();
+    moving.sort_by_key(|i| (instances[*i].availability, Reverse(age(*i))));
+    kill.extend(moving.iter().filter(|i| budget.allows_move(instances[**i].availability, count as usize)));
 
     let mut is_killed = vec![false; instances.len()];
     kill.iter().for_each(|i| is_killed[*i] = true);
@@ -161,8 +176,9 @@ pub fn plan(wanted: PlanGoal<'_>, instances: &[InstanceView]) -> Plan {
     let is_gone = |i: &InstanceView| i.inactive || i.stopping && !i.reachable;
     let serves_goal =
         |i: &InstanceView| i.up_to_date && !i.stopping && i.availability == Availability::Serving;
-    let converged =
-        kill.is_empty() && kept == count && instances.iter().all(|i| is_gone(i) || serves_goal(i));
+    // A deployment doesn't wait for instances that have no place to move to.
+    let is_complete = kept + number(moving.len()) == count;
+    let converged = kill.is_empty() && is_complete && instances.iter().all(|i| is_gone(i) || serves_goal(i));
     Plan { kill, launch, converged }
 }
 
@@ -188,18 +204,20 @@ mod tests {
     use crate::logic::spec::Share;
 
     /// Each letter is an instance: `S` serving, `-` not started, `r` running but not checked yet, `i` unhealthy,
-    /// `?` unknown, `x` stopping, `u` unreachable and replaced. Instances after `|` have an old config.
+    /// `?` unknown, `x` stopping, `u` unreachable and replaced, `M` serving and moving. Instances after `|` have an old
+    /// config.
     fn views(instances: &str) -> Vec<InstanceView> {
         let (new, old) = instances.split_once('|').unwrap_or((instances, ""));
         let view = |(n, (letter, up_to_date)): (usize, (char, bool))| InstanceView {
             availability: match letter {
-                'S' => Availability::Serving,
+                'S' | 'M' => Availability::Serving,
                 'i' => Availability::Unhealthy,
                 'r' => Availability::Starting,
                 '?' => Availability::Unknown,
                 _ => Availability::Down,
             },
             up_to_date,
+            moving: letter == 'M',
             stopping: letter == 'x',
             reachable: letter != 'u',
             inactive: letter == 'u',
@@ -280,6 +298,15 @@ mod tests {
         check(4, (100, 100), "rrrr", (0, 0));
         // While all checks fail, a change doesn't kill new instances that never became healthy all at once.
         check(4, (100, 100), "|rrrr", (1, 4));
+    }
+
+    #[test]
+    fn moving_instances_end_after_their_replacements_serve() {
+        check(2, (0, 100), "SM", (0, 1));
+        check(2, (0, 100), "SMr", (0, 0));
+        check(2, (0, 100), "SMS", (1, 0));
+        check(4, (100, 0), "SMMM", (0, 1));
+        check(1, (100, 100), "MMM", (2, 0));
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(40);
 impl State {
     /// Kills instances, and sets the pending launches.
     pub(super) fn reconcile_app(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
+        self.check_reservations(now, id, out);
         let Some(app) = self.apps.get(id).cloned() else { return };
         let goal = app.record.active.as_ref();
         let no_spec = Spec::default();
@@ -33,8 +34,9 @@ impl State {
             Count::Number(count) => count,
             Count::All => self.matching_agents(now, id, goal),
         });
-        let (ids, views, wakeup) = self.views_of(now, id, &app, spec);
-        let old_ends_first = in_place || spec.has_chosen_addresses();
+        let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
+        self.plan_moves(now, id, &app.record, &mut views);
+        let old_ends_first = in_place || spec.has_chosen_addresses() || spec.is_resident();
         let mut plan = plan(PlanGoal { count, spec, in_place: old_ends_first }, &views);
         // Before the first offer the number of agents is unknown.
         plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
@@ -50,7 +52,12 @@ impl State {
         self.timers.extend(wakeup.map(|when| (when, Timer::ReconcileApp(id.clone()))));
         let possible = self.limit_to_places(id, spec, count, plan.launch);
         let may_launch = possible > 0 && until <= now && !self.cluster_ends;
-        let launch = goal.filter(|_| may_launch);
+        let mut possible = if may_launch { possible } else { 0 };
+        match goal.filter(|goal| goal.spec.is_resident()) {
+            Some(goal) => possible = self.plan_reservations(id, goal, (count, possible), out),
+            None => drop(self.reserved_launches.remove(id)),
+        }
+        let launch = goal.filter(|_| possible > 0);
         self.set_pending(id, launch.map(|goal| PendingLaunch::new(goal, possible, count)));
 
         let since = app.missing.map_or(now, |(_, since)| since);
@@ -61,10 +68,10 @@ impl State {
         {
             (app.converged, app.missing, app.agents) = (plan.converged, missing, agents);
         }
-        if in_place {
-            self.apps_on_all_agents.insert(id.clone());
-        } else {
+        if !in_place {
             self.apps_on_all_agents.remove(id);
+        } else if self.apps_on_all_agents.insert(id.clone()) {
+            self.offer_demand.requests.increase();
         }
         self.remove_unused_specs(id, &app, out);
         // Last, since it may roll the app back. Instances that fail together count as one failure.
@@ -87,7 +94,7 @@ impl State {
         spec: &Spec,
     ) -> (Vec<InstanceId>, Vec<InstanceView>, Option<Timestamp>) {
         let on_all_agents = app.record.active.as_ref().is_some_and(|goal| goal.count == Count::All);
-        let in_deployment = app.record.rollout.is_some();
+        let in_deployment = app.record.rollout.is_some() || self.moves.apps.contains(id);
         let mut trial = self.trial(id, app);
         let (mut ids, mut views, mut wakeup) = (Vec::new(), Vec::new(), None);
         let mut groups: BTreeMap<&str, usize> = BTreeMap::new();
@@ -108,13 +115,15 @@ impl State {
             let record = &instance.record;
             let next = groups.len() + 1;
             let value = group_value(spec, &record.agent);
+            let up_to_date = app.record.is_up_to_date(record.config);
             views.push(InstanceView {
                 availability,
-                up_to_date: app.record.is_up_to_date(record.config),
+                up_to_date,
+                moving: instance.is_leaving && up_to_date && is_reachable && !record.is_stopping(),
                 stopping: record.is_stopping(),
                 reachable: is_reachable,
-                // For an app on all agents, a lost agent no longer counts.
-                inactive: is_overdue || on_all_agents && !is_reachable,
+                // For an app on all agents, a lost agent no longer counts. Nor does one with wiped volumes.
+                inactive: is_overdue || !is_reachable && (on_all_agents || self.is_wiped(id, record)),
                 launched: record.launched,
                 group: value.map_or(0, |value| *groups.entry(value).or_insert(next)),
             });
@@ -184,6 +193,7 @@ impl State {
     }
 
     fn remove_app(&mut self, now: Timestamp, id: &PathId, out: &mut Vec<Effect>) {
+        self.release_reservations(now, id, out);
         let Some(app) = self.apps.remove(id) else { return };
         out.push(Effect::Store(RecordChange::App(id.clone(), None)));
         for config in app.specs.keys() {

@@ -7,6 +7,7 @@
 //! | `app/prod_db_pg` | an [`App`] |
 //! | `spec/prod_db_pg/1498235975297` | one of its definitions |
 //! | `instance/prod_db_pg.<uuid>` | an [`Instance`] |
+//! | `reservation/prod_db_pg.<uuid>` | a [`Reservation`] |
 //!
 //! Contents are JSON. Keys that are not known yet are ignored, and missing ones have their defaults.
 
@@ -19,6 +20,7 @@ pub use scheduling::{BadRecord, Text};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::ids::{InstanceId, PathId, Version};
+use super::reservations::{Reservation, ReservationId};
 use super::spec::SharedSpec;
 use super::state::{App, ConfigId, Goal, Group, Instance};
 
@@ -31,6 +33,7 @@ pub enum RecordChange {
     Spec(PathId, ConfigId, Option<SharedSpec>),
     App(PathId, Option<Box<App>>),
     Instance(InstanceId, Option<Box<Instance>>),
+    Reservation(ReservationId, Option<Box<Reservation>>),
 }
 
 impl RecordChange {
@@ -41,6 +44,7 @@ impl RecordChange {
             RecordChange::Spec(id, config, _) => format!("spec/{}/{}", id.flat(), config.millis()),
             RecordChange::App(id, _) => format!("app/{}", id.flat()),
             RecordChange::Instance(id, _) => format!("instance/{id}"),
+            RecordChange::Reservation(id, _) => format!("reservation/{id}"),
         }
     }
 
@@ -52,6 +56,7 @@ impl RecordChange {
             RecordChange::Spec(_, _, spec) => spec.as_deref().map(encode),
             RecordChange::App(_, app) => app.as_deref().map(encode),
             RecordChange::Instance(_, instance) => instance.as_deref().map(encode),
+            RecordChange::Reservation(_, reservation) => reservation.as_deref().map(encode),
         }
     }
 }
@@ -66,6 +71,7 @@ pub struct StoredState {
     pub specs: BTreeMap<(PathId, ConfigId), SharedSpec>,
     pub apps: BTreeMap<PathId, App>,
     pub instances: BTreeMap<InstanceId, Instance>,
+    pub reservations: BTreeMap<ReservationId, Reservation>,
 }
 
 impl StoredState {
@@ -112,13 +118,19 @@ impl StoredState {
                 let id = InstanceId::of_task(name).ok_or("its key names no instance")?;
                 self.instances.insert(id, decode(content)?);
             }
+            "reservation" => {
+                let id = ReservationId::of_task(name).ok_or("its key names no reservation")?;
+                self.reservations.insert(id, decode(content)?);
+            }
             _ => {}
         }
         Ok(())
     }
 
+    /// The roles that definitions and reservations name.
     pub fn roles(&self) -> BTreeSet<String> {
-        self.specs.values().filter_map(|spec| spec.role.clone()).collect()
+        let reserved = self.reservations.values().map(|reservation| reservation.role.clone());
+        self.specs.values().filter_map(|spec| spec.role.clone()).chain(reserved).collect()
     }
 
     pub fn apply(&mut self, change: RecordChange) {
@@ -128,6 +140,7 @@ impl StoredState {
             RecordChange::Spec(id, config, spec) => set(&mut self.specs, (id, config), spec),
             RecordChange::App(id, app) => set(&mut self.apps, id, app.map(|app| *app)),
             RecordChange::Instance(id, instance) => set(&mut self.instances, id, instance.map(|i| *i)),
+            RecordChange::Reservation(id, one) => set(&mut self.reservations, id, one.map(|one| *one)),
         }
     }
 }

@@ -1,15 +1,72 @@
 //! Roles of apps: the scheduler's role, or the role named after their top-level group.
 
+use std::collections::BTreeMap;
+
+use model::Milli;
+
 use super::deploy::Groups;
+use super::event::AppChange;
 use super::ids::PathId;
 use super::spec::Spec;
-use super::state::{Goal, Group, State};
+use super::state::{Goal, Group, Settings, State};
 use super::{Effect, RequestError};
 
+/// The role of resident apps that would have `*`, for which nothing can be reserved.
+pub const RESIDENT_ROLE: &str = "marathon";
+
+/// The limit of a resource in a role's quota, and how much of it the role and those below it use or have reserved.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct QuotaLimit {
+    pub limit: Milli,
+    pub consumed: Milli,
+}
+
+/// The limits of roles that have some, by role and name of the resource.
+pub type Quotas = BTreeMap<String, BTreeMap<String, QuotaLimit>>;
+
+impl Settings {
+    /// The role to which the resources of an app's new instances are offered.
+    pub fn role_of<'a>(&'a self, spec: &'a Spec) -> &'a String {
+        spec.role.as_ref().unwrap_or(&self.role)
+    }
+}
+
 impl State {
+    /// Lets the top-level groups that a change creates along the way enforce their roles, if that is the default.
+    pub(super) fn add_new_groups(&self, apps: &BTreeMap<PathId, AppChange>, groups: &mut Groups) {
+        if !self.settings.new_groups_enforce_role {
+            return;
+        }
+        let apps = apps.iter().filter(|(_, app)| app.target.is_some()).map(|(id, _)| id);
+        let inner = groups.iter().filter(|(_, group)| group.is_some()).map(|(id, _)| id);
+        let view = self.view();
+        let new: Vec<PathId> = apps.chain(inner).filter_map(PathId::top).filter(|id| !view.has_group(id)).collect();
+        for id in new {
+            groups.entry(id).or_insert(Some(Group { enforce_role: true, ..Group::default() }));
+        }
+    }
+
+    /// Gives an app the role that follows from its group and its volumes.
+    pub(super) fn assign_role(
+        &self,
+        app: &PathId,
+        spec: &mut Spec,
+        current: Option<&Spec>,
+        groups: &Groups,
+    ) -> Result<(), RequestError> {
+        if spec.is_resident() && spec.role.is_none() {
+            spec.role = current.and_then(|current| current.role.clone());
+        }
+        self.enforce_group_role(app, spec, current, groups)?;
+        if spec.is_resident() && self.settings.role_of(spec) == "*" {
+            spec.role = Some(RESIDENT_ROLE.to_owned());
+        }
+        Ok(())
+    }
+
     /// Gives new apps the role of their group if the group enforces that, and refuses another one. Existing apps keep
     /// their role: a new one would restart them.
-    pub(super) fn assign_role(
+    fn enforce_group_role(
         &self,
         app: &PathId,
         spec: &mut Spec,
@@ -39,8 +96,14 @@ impl State {
     pub(super) fn use_role_of(&mut self, goal: Option<&Goal>, out: &mut Vec<Effect>) {
         let Some(role) = goal.and_then(|goal| goal.spec.role.as_ref()) else { return };
         if *role != self.settings.role && self.roles.insert(role.clone()) {
-            let all = std::iter::once(&self.settings.role).chain(&self.roles).cloned();
-            out.push(Effect::UseRoles(all.collect()));
+            out.push(Effect::UseRoles(self.all_roles().cloned().collect()));
+            // That ends the suppression of all roles.
+            self.offer_demand.requests.increase();
         }
+    }
+
+    /// The roles that the scheduler is subscribed with.
+    pub(super) fn all_roles(&self) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.settings.role).chain(&self.roles)
     }
 }

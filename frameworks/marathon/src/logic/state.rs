@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::random::SeededRng;
-use model::{AgentId, CowMap, FrameworkId, Milli, TaskState, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Milli, Resources, TaskState, Timestamp};
 use serde::{Deserialize, Serialize};
 
 use super::addresses::HeldAddresses;
@@ -19,8 +19,11 @@ use super::failing_agents::FailingAgents;
 use super::health::{CheckResponse, CheckState};
 use super::ids::{DeploymentId, InstanceId, PathId, Uuid, Version};
 use super::instance_tasks::InstanceTask;
+use super::moves::Moves;
 use super::orphans::Orphans;
 use super::progress::{DeploymentPlan, Progress};
+use super::reservations::{ReservationId, Reservations, ReservedLaunches};
+use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
 
 /// A version of an app's definition without its instance count. Scaling keeps the config, a change or a restart creates
@@ -34,6 +37,10 @@ pub const MAX_VERSIONS: usize = 25;
 pub struct Settings {
     /// The role that the scheduler is subscribed with.
     pub role: String,
+    /// The scheduler's principal, which its reservations and volumes must name.
+    pub principal: Option<String>,
+    /// Whether new top-level groups have `enforceRole` by default.
+    pub new_groups_enforce_role: bool,
     /// The roles whose resources apps use by default; `None` means all that are offered.
     pub accepted_roles: Option<Vec<String>>,
     /// Service ports that are assigned to apps without fixed ones.
@@ -47,6 +54,10 @@ pub struct Settings {
     pub ready_delay: Duration,
     /// How long an instance may take to run, once its image is pulled.
     pub launch_timeout: Duration,
+    /// How long it may take until an offer shows the result of an operation.
+    pub reservation_timeout: Duration,
+    /// How long before its maintenance an agent is left.
+    pub maintenance_lead: Duration,
     /// Prefix of the environment variables with a task's host and ports.
     pub env_vars_prefix: Option<String>,
 }
@@ -55,12 +66,16 @@ impl Default for Settings {
     fn default() -> Settings {
         Settings {
             role: "*".to_owned(),
+            principal: None,
+            new_groups_enforce_role: false,
             accepted_roles: None,
             service_ports: 10_000..=19_999,
             random_ports: None,
             drain_delay: Duration::from_secs(5),
             ready_delay: Duration::from_secs(10),
             launch_timeout: Duration::from_secs(300),
+            reservation_timeout: Duration::from_secs(20),
+            maintenance_lead: Duration::ZERO,
             env_vars_prefix: None,
         }
     }
@@ -210,6 +225,9 @@ pub struct Instance {
     /// The health check that its agent makes although Marathon could, by its index.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delegated_check: Option<usize>,
+    /// The reservation with its persistent volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reservation: Option<Uuid>,
 }
 
 impl Instance {
@@ -262,6 +280,8 @@ pub struct InstanceState {
     /// Whether this process has a result of its readiness check.
     pub(super) readiness_observed: bool,
     pub(super) last_kill: Option<Timestamp>,
+    /// Its agent is being drained, or is in maintenance.
+    pub(super) is_leaving: bool,
     /// The record has a change that is written with a delay.
     pub(super) unsaved: bool,
 }
@@ -280,6 +300,8 @@ pub struct AppState {
     /// The number of its agents, if it runs on all.
     pub agents: u32,
     pub last_failure: Option<Failure>,
+    /// The agent where its last reservation was requested in vain.
+    pub(super) failed_reservation: Option<Arc<Agent>>,
 }
 
 #[derive(Clone, Debug)]
@@ -350,13 +372,15 @@ pub(super) enum Timer {
     Deadline(DeploymentId),
     /// The drain time of an instance is over.
     Kill(InstanceId),
+    /// The maintenance of an agent begins.
+    Leave,
     Sweep,
     /// REVIVE or SUPPRESS may be due.
     OfferDemand,
 }
 
-/// The scheduler's state. `framework`, `groups`, `apps` and `instances` hold the stored records; all other fields are
-/// derived. The tables are cheap to clone, see [`State::view`].
+/// The scheduler's state. `framework`, `groups`, `apps`, `instances` and `reservations` hold the stored records; all
+/// other fields are derived. The tables are cheap to clone, see [`State::view`].
 #[derive(Debug)]
 pub struct State {
     pub(super) settings: Arc<Settings>,
@@ -366,11 +390,19 @@ pub struct State {
     pub(super) groups: CowMap<PathId, Group>,
     pub(super) apps: CowMap<PathId, AppState>,
     pub(super) instances: CowMap<InstanceId, InstanceState>,
+    pub(super) reservations: Reservations,
     pub(super) epoch: u64,
 
     pub(super) deployments: CowMap<DeploymentId, Deployment>,
     pub(super) progress: BTreeMap<DeploymentId, Progress>,
     pub(super) pending: BTreeMap<PathId, PendingLaunch>,
+    pub(super) reserved_launches: BTreeMap<PathId, ReservedLaunches>,
+    /// The reservations that are to be destroyed.
+    pub(super) released: BTreeSet<ReservationId>,
+    /// The resources that were released recently, and when.
+    pub(super) last_releases: BTreeMap<ReservationId, (Timestamp, Resources)>,
+    pub(super) moves: Moves,
+    pub(super) quotas: Arc<Quotas>,
     /// The last offer of each agent, used to explain why instances wait.
     pub(super) last_offers: CowMap<AgentId, LastOffer>,
     pub(super) failing_agents: FailingAgents,
@@ -407,6 +439,8 @@ pub struct View {
     /// All apps, including deleted ones whose instances are still ending.
     pub apps: CowMap<PathId, AppState>,
     pub instances: CowMap<InstanceId, InstanceState>,
+    pub reservations: Reservations,
+    pub quotas: Arc<Quotas>,
     pub deployments: CowMap<DeploymentId, Deployment>,
     pub last_offers: CowMap<AgentId, LastOffer>,
     pub(super) failing_agents: FailingAgents,

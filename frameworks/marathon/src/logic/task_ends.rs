@@ -33,6 +33,7 @@ impl State {
         if is_over {
             self.instances.remove(id);
             self.release_addresses(id, &instance.record);
+            self.on_resident_end(now, id, &instance.record);
             out.push(Effect::Store(RecordChange::Instance(id.clone(), None)));
         } else if status.state == TaskState::Finished {
             // Stored before the status is acknowledged: the master then forgets the task, and the next leader would

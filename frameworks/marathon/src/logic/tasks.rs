@@ -11,6 +11,7 @@ use super::ids::{InstanceId, Version};
 use super::instance_tasks::InstanceTask;
 use super::notice::{InstanceInfo, Notice, NoticeKind};
 use super::records::{RecordChange, StoredState};
+use super::reservations::ReservationState;
 use super::state::{App, AppState, Instance, InstanceState, Phase, State, Timer};
 use super::{Effect, SharedSpec};
 
@@ -53,7 +54,8 @@ impl Condition {
 impl State {
     pub(super) fn on_elected(&mut self, now: Timestamp, stored: StoredState, out: &mut Vec<Effect>) {
         self.roles = stored.roles();
-        let StoredState { epoch, framework, groups, specs, apps, instances } = stored;
+        self.roles.remove(&self.settings.role);
+        let StoredState { epoch, framework, groups, specs, apps, instances, reservations } = stored;
         (self.epoch, self.framework, self.session) = (epoch, framework, 1);
         self.groups = groups.into_iter().map(|(id, group)| (id, Arc::new(group))).collect();
         for (id, record) in apps {
@@ -75,6 +77,10 @@ impl State {
             self.hold_addresses(&id, &instance.record);
             self.instances.insert(id, instance);
         }
+        for (id, record) in reservations {
+            self.released.extend(record.released.map(|_| id.clone()));
+            self.reservations.insert(id, ReservationState { record, since: now });
+        }
         self.join_stored_deployments(now + DEADLINE_GRACE_PERIOD);
         for id in self.deployments.keys().copied().collect::<Vec<_>>() {
             self.begin_steps(now, id, out);
@@ -90,6 +96,11 @@ impl State {
         }
         self.session += 1;
         self.offer_demand.reset(now);
+        self.end_inverse_offers(now, None);
+        if !self.roles.is_empty() {
+            // The last change of the roles may have been lost.
+            out.push(Effect::UseRoles(self.all_roles().cloned().collect()));
+        }
         // Agents may be gone. The others send offers again.
         self.last_offers = CowMap::new();
         self.dirty.extend(self.apps.keys().cloned());
@@ -130,11 +141,14 @@ impl State {
                 || instance.record.is_stopping()
         };
         let waiting = self.instances.iter().filter(|(_, instance)| awaits_status(instance));
-        let tasks: Vec<_> = waiting.flat_map(tasks_and_agent).chain(self.orphans_to_reconcile()).collect();
+        let others = self.orphans_to_reconcile().chain(self.reserved_agents_to_reconcile());
+        let tasks: Vec<_> = waiting.flat_map(tasks_and_agent).chain(others).collect();
         out.extend(Effect::reconcile(&tasks));
         if now >= self.last_full_reconciliation + FULL_RECONCILIATION_INTERVAL {
             self.reconcile_all(now, out);
             self.forget_old_offers(now);
+            self.forget_old_reservations(now, out);
+            self.search_reservations(now);
         }
         let unsaved = self.instances.iter().filter(|(_, instance)| instance.unsaved);
         for id in unsaved.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
@@ -153,6 +167,9 @@ impl State {
     }
 
     pub(super) fn on_status(&mut self, now: Timestamp, status: Status, out: &mut Vec<Effect>) {
+        if !self.reservations.is_empty() && self.on_resident_status(&status, out) {
+            return;
+        }
         let known = InstanceId::read_task_id(status.task.as_str()).and_then(|(id, container)| {
             let task = self.instances.get(&id)?.spec.task_index(container)?;
             Some((id, task))
@@ -284,6 +301,7 @@ impl InstanceState {
             last_response: None,
             readiness_observed: false,
             last_kill: None,
+            is_leaving: false,
             unsaved: false,
         }
     }

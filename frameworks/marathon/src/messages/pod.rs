@@ -16,7 +16,7 @@ use super::container::networks;
 use super::environment::{Port, container_variables, ports};
 use super::task::{discovery, health_check, limits, uri};
 use crate::logic::Launch;
-use crate::logic::spec::{ContainerType, Pod, PodCommand, PodContainer, PodResources, VolumeMount};
+use crate::logic::spec::{ContainerType, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount};
 
 /// Marathon: the folder in the executor's sandbox with the volumes that aren't on the host.
 const VOLUMES: &str = "volumes";
@@ -32,7 +32,7 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
         description.into_task_info(&(&instance.agent.id.0).into(), &given)
     };
     let tasks = pod.containers.iter().enumerate().map(task).collect();
-    // Marathon: the ports belong to the executor.
+    // Marathon: the ports and the persistent volumes belong to the executor.
     resources.add(&rest);
     let network_infos = networks(launch, ContainerType::Mesos, &ports);
     let container = (!network_infos.is_empty()).then(|| v1::ContainerInfo {
@@ -115,7 +115,9 @@ fn command(container: &PodContainer) -> Command {
 }
 
 fn mount(pod: &Pod, mount: &VolumeMount) -> v1::Volume {
-    let host = pod.volumes.iter().find(|one| one.name == mount.name).and_then(|one| one.host.clone());
+    // A persistent volume is in the executor's sandbox under its name.
+    let path_of = |one: &PodVolume| one.host.clone().or_else(|| one.persistent.as_ref().map(|_| one.name.clone()));
+    let host = pod.volumes.iter().find(|one| one.name == mount.name).and_then(path_of);
     let (on_host, in_sandbox) = (host.clone().filter(|path| path.starts_with('/')), host);
     let is_on_host = on_host.is_some();
     let plain = volume(&mount.mount_path, on_host, !mount.read_only);

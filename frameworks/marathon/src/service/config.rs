@@ -60,6 +60,12 @@ impl Config {
         let default = Settings::default();
         let settings = Settings {
             role: service.role.clone(),
+            principal: service.principal.clone(),
+            new_groups_enforce_role: new_groups_enforce_role(values)?,
+            reservation_timeout: duration_flag(values, "task_reservation_timeout", Duration::from_millis(1))?
+                .unwrap_or(default.reservation_timeout)
+                .max(Duration::from_secs(1)),
+            maintenance_lead: duration_flag(values, "draining_seconds", Duration::from_secs(1))?.unwrap_or_default(),
             accepted_roles: accepted_roles(values, &service.role)?,
             drain_delay: delay(values, "drain_delay", default.drain_delay, MAX_DRAIN_DELAY)?,
             ready_delay: delay(values, "ready_delay", default.ready_delay, MAX_READY_DELAY)?,
@@ -78,6 +84,16 @@ impl Config {
             console: None,
             gateway: Arc::default(),
         })
+    }
+}
+
+fn new_groups_enforce_role(values: &FlagValues) -> Result<bool, BadFlag> {
+    let name = "new_group_enforce_role";
+    match values.non_empty(name).map(str::trim) {
+        None => Ok(false),
+        Some(text) if text.eq_ignore_ascii_case("off") => Ok(false),
+        Some(text) if text.eq_ignore_ascii_case("top") => Ok(true),
+        Some(text) => Err(invalid_flag(name, text, "expected top or off")),
     }
 }
 
@@ -164,6 +180,7 @@ mod tests {
             ("failover_timeout", "long"),
             ("drain_delay", "2days"),
             ("ready_delay", "2days"),
+            ("new_group_enforce_role", "all"),
             ("plugin_conf", "/x"),
             ("default_accepted_resource_roles", "public"),
             ("accepted_resource_roles_default_behavior", "some"),

@@ -23,7 +23,13 @@ pub const FLAGS: &[Flag] = &[
     HOSTNAME,
     JWT_SECRET_KEY,
     Flag::new("framework_name", Text, Some("marathon"), "Name of the framework."),
-    Flag::new("mesos_role", Text, Some("*"), "Role whose resources the apps get."),
+    Flag::new("mesos_role", Text, Some("*"), "Role whose resources the apps get. With *, apps with persistent volumes get the role marathon."),
+    Flag::new(
+        "new_group_enforce_role",
+        Text,
+        Some("off"),
+        "With top, new top-level groups have enforceRole: their apps get the role that is named like the group.",
+    ),
     option(
         "default_accepted_resource_roles",
         Text,
@@ -69,6 +75,19 @@ pub const FLAGS: &[Flag] = &[
         Some("5mins"),
         "How long an instance may take to run before it is killed and replaced. While its image is pulled, the time doesn't \
          count. A number alone is in milliseconds.",
+    ),
+    Flag::new(
+        "task_reservation_timeout",
+        Duration,
+        Some("20secs"),
+        "How long it may take until new persistent volumes are offered; then they are requested again. A number alone is \
+         in milliseconds.",
+    ),
+    Flag::new(
+        "draining_seconds",
+        Duration,
+        Some("0secs"),
+        "How long before an agent's maintenance instances leave it. A number alone is in seconds.",
     ),
     Flag::new(
         "local_port_min",
@@ -136,7 +155,6 @@ pub const IGNORED: &[&str] = &[
     "disable_suppress_offers",
     "disable_tracing",
     "disable_zk_compression",
-    "draining_seconds",
     "enable_features",
     "enable_metrics",
     "enable_tracing",
@@ -222,7 +240,6 @@ pub const IGNORED: &[&str] = &[
     "min_mesos_offer_constraints_update_interval",
     "min_revive_offers_interval",
     "minimum_viable_task_execution_duration",
-    "new_group_enforce_role",
     "offer_matching_timeout",
     "on_elected_prepare_timeout",
     "reconciliation_frequency",
@@ -251,7 +268,6 @@ pub const IGNORED: &[&str] = &[
     "task_lost_expunge_interval",
     "task_operation_notification_timeout",
     "task_rate_limit",
-    "task_reservation_timeout",
     "task_tracker_request_timeout",
     "task_update_request_timeout",
     "tracing",

@@ -9,6 +9,7 @@ mod effects;
 mod flags;
 mod host_names;
 mod probe;
+mod quotas;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +30,9 @@ pub use flags::{FLAGS, HTTP_FLAGS, IGNORED};
 
 /// Heartbeat interval of event streams. Marathon: 10 s; nixy gives up after 15.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// With this label of the framework, the master drains an agent only after its instances have left.
+const MOVES_TASKS: &str = "TEPUI_MOVES_TASKS";
 
 /// Starts a scheduler. When this returns, its address is bound; it answers requests as soon as a leader is elected.
 pub async fn start(config: Config) -> Result<SchedulerProcess, SchedulerError> {
@@ -71,13 +75,17 @@ impl Service for MarathonService {
             instances = stored.instances.len(),
             "leading"
         );
-        let info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
+        let mut info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
+        let moves_tasks = wire::v1::Label { key: MOVES_TASKS.to_owned(), value: Some("true".to_owned()) };
+        info.labels.get_or_insert_default().labels.push(moves_tasks);
+        let master = term.master();
         let logic = State::new(config.settings.clone(), term.seed()?);
         let (events, clock) = (EventHub::new(HEARTBEAT_INTERVAL), SchedulerClock::Steady(self.clock));
         let hub = events.clone();
         let publish = Box::new(move |notice| publish(&hub, &notice));
         let (event_loop, mut parts) = term.start(TermParts { logic, stored, info, clock, publish })?;
         parts.spawn(checker::run(event_loop.views(), event_loop.inputs(), config.max_health_checks));
+        parts.spawn(quotas::run(event_loop.clone(), config.service.client.clone(), master));
         Ok((LeaderHandle { event_loop, events, since: self.clock.now() }, parts))
     }
 

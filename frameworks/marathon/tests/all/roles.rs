@@ -1,6 +1,6 @@
 //! Tests the roles whose resources apps use.
 
-use marathon::logic::{Event, Settings, State, StoredState};
+use marathon::logic::{Effect, Event, PathId, Settings, State, StoredState};
 use model::FrameworkId;
 use serde_json::json;
 
@@ -21,4 +21,29 @@ fn apps_that_name_no_roles_get_the_resources_of_the_default_ones() {
     assert_eq!(launched(Some("*"), json!(null)), 1);
     assert_eq!(launched(Some("public"), json!(null)), 0);
     assert_eq!(launched(Some("public"), json!(["*"])), 1);
+}
+
+#[test]
+fn new_top_level_groups_may_enforce_their_roles_by_default() {
+    let mut scheduler = Scheduler::with(Settings { new_groups_enforce_role: true, ..Settings::default() });
+    let app = json!({"id": "web", "cmd": "serve"});
+    scheduler.put("/web", app.clone());
+    scheduler.put("/shop/front/web", app.clone());
+    scheduler.put_group(json!({"id": "/blog", "apps": [app]})).unwrap();
+    scheduler.put_group(json!({"id": "/open", "enforceRole": false, "apps": [app]})).unwrap();
+    scheduler.put("/open/later", app);
+    let view = scheduler.view();
+    let role = |id| view.app(&PathId::new(id)).unwrap().1.spec.role.as_deref();
+    let roles = ["/web", "/shop/front/web", "/blog/web", "/open/web", "/open/later"].map(role);
+    assert_eq!(roles, [None, Some("shop"), Some("blog"), None, None]);
+}
+
+#[test]
+fn roles_without_waiting_instances_get_no_offers() {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/blog/web", json!({"cmd": "serve", "role": "blog", "instances": 0}));
+    scheduler.wait(20);
+    let effects = scheduler.put("/shop/web", json!({"cmd": "serve", "role": "shop"}));
+    let last = &effects[effects.len() - 2..];
+    assert!(matches!(last, [Effect::Revive, Effect::SuppressRoles(idle)] if *idle == ["*", "blog"]), "{last:?}");
 }

@@ -441,10 +441,6 @@ fn what_agents_cant_do_is_refused_at_its_path() {
     let volume = |volume: Value| json!({"container": {"type": "MESOS", "volumes": [volume]}});
     for (fields, path) in [
         (
-            volume(json!({"containerPath": "a", "mode": "RW", "persistent": {"size": 1}})),
-            "/container/volumes(0)",
-        ),
-        (
             volume(json!({"containerPath": "a", "mode": "RW", "external": {"name": "b"}})),
             "/container/volumes(0)",
         ),

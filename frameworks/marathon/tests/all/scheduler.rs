@@ -139,7 +139,7 @@ impl Scheduler {
         self.step(Event::Offers(offers))
     }
 
-    fn one_offer(&mut self, agent: usize, resources: &str) -> Offer {
+    pub fn one_offer(&mut self, agent: usize, resources: &str) -> Offer {
         self.last_offer += 1;
         let facts = Agent {
             id: AgentIdText::from(AgentId::new(format!("a{agent}"))),
@@ -230,13 +230,14 @@ impl Scheduler {
 }
 
 fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
-    let StoredState { framework, groups, specs, apps, instances, .. } = stored.clone();
+    let StoredState { framework, groups, specs, apps, instances, reservations, .. } = stored.clone();
     let framework = framework.into_iter().map(RecordChange::Framework);
     let groups = groups.into_iter().map(|(id, group)| RecordChange::Group(id, Some(group)));
     let specs = specs.into_iter().map(|((id, config), spec)| RecordChange::Spec(id, config, Some(spec)));
     let apps = apps.into_iter().map(|(id, app)| RecordChange::App(id, Some(Box::new(app))));
     let instances = instances.into_iter().map(|(id, i)| RecordChange::Instance(id, Some(Box::new(i))));
-    let all = framework.chain(groups).chain(specs).chain(apps).chain(instances);
+    let reservations = reservations.into_iter().map(|(id, one)| RecordChange::Reservation(id, Some(one.into())));
+    let all = framework.chain(groups).chain(specs).chain(apps).chain(instances).chain(reservations);
     all.map(|change| (change.key(), change.content().unwrap())).collect()
 }
 

@@ -69,6 +69,9 @@ struct SpecJson<'a> {
     ports: Vec<u16>,
     /// The URIs in `fetch`, for the same clients.
     uris: Vec<&'a str>,
+    /// Marathon: resident apps have these values, whatever was sent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    residency: Option<Value>,
     #[serde(flatten)]
     spec: Cow<'a, Spec>,
 }
@@ -92,7 +95,8 @@ impl<'a> SpecJson<'a> {
         if count == Count::All {
             spec.to_mut().labels.insert(INSTANCES_LABEL.to_owned(), count.to_string());
         }
-        SpecJson { ports, uris, spec }
+        let residency = || json!({"relaunchEscalationTimeoutSeconds": 3600, "taskLostBehavior": "WAIT_FOREVER"});
+        SpecJson { ports, uris, residency: spec.is_resident().then(residency), spec }
     }
 }
 

@@ -10,7 +10,7 @@ use model::Timestamp;
 use model::overview::{Action, AppCounts, AppDetails, AppRow, Apps, Deployment, ListQuery};
 use serde_json::{Value, json};
 
-use crate::logic::{AppState, Goal, LastOffer, Mismatch, PathId, View};
+use crate::logic::{AppState, Goal, InstanceState, LastOffer, Mismatch, PathId, Phase, View};
 
 /// An app counts as waiting only after this time: offers arrive sooner, unless no agent has enough resources.
 const OFFER_DELAY: Duration = Duration::from_secs(10);
@@ -68,6 +68,7 @@ impl View {
             details: id.map(|id| AppDetails {
                 deployment: self.deployment_of(id),
                 why: self.why(now, id),
+                volumes: self.volumes(id),
                 ..AppDetails::default()
             }),
             ..Apps::default()
@@ -79,11 +80,14 @@ impl View {
         let instances = goal.count.number().unwrap_or(app.agents);
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let (delay, is_deploying) = (app.backoff.until.since(now), app.record.rollout.is_some());
+        // A resident instance on a lost agent isn't replaced.
+        let is_lost = |instance: &InstanceState| matches!(instance.phase, Phase::Unreachable(_)) && !instance.record.is_stopping();
+        let lost = if spec.is_resident() { self.instances_of(id).filter(|(_, one)| is_lost(one)).count() } else { 0 };
         let state = if counts.tasks_unhealthy > 0 {
             "unhealthy"
         } else if waiting > 0 && !delay.is_zero() {
             "delayed"
-        } else if waiting > 0 && now.since(since) > OFFER_DELAY {
+        } else if lost > 0 || waiting > 0 && now.since(since) > OFFER_DELAY {
             "waiting"
         } else if is_deploying {
             "deploying"
@@ -105,7 +109,7 @@ impl View {
             staged: counts.tasks_staged as usize,
             running: counts.tasks_running as usize,
             unhealthy: counts.tasks_unhealthy as usize,
-            waiting: waiting as usize,
+            waiting: waiting as usize + lost,
             since: since.as_secs_f64(),
             delay: delay.as_secs(),
             cpus: spec.cpus.as_f64(),

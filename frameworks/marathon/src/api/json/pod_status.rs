@@ -5,9 +5,9 @@ use scheduling::time;
 use serde_json::{Value, json};
 
 use super::events::condition;
-use super::tasks::with_given;
+use super::tasks::{local_volumes, with_given};
 use crate::logic::spec::{Endpoint, Pod, PodContainer};
-use crate::logic::{AppState, CheckState, Failure, Goal, InstanceId, InstanceState, PathId, View};
+use crate::logic::{AppState, CheckState, Failure, Goal, InstanceId, InstanceState, PathId, Reservation, ReservationId, View};
 
 const STABLE: &str = "STABLE";
 const DEGRADED: &str = "DEGRADED";
@@ -21,7 +21,8 @@ impl View {
 
     pub(super) fn pod_status_of(&self, now: Timestamp, id: &PathId, app: &AppState, goal: &Goal) -> Value {
         let shown = self.instances_of(id).filter(|(_, instance)| instance.is_shown(now));
-        let instances: Vec<Value> = shown.map(|(id, instance)| self.pod_instance(id, instance)).collect();
+        let ended = self.idle_reservations(id).map(|(id, reservation)| ended_instance(id, reservation));
+        let instances: Vec<Value> = shown.map(|(id, one)| self.pod_instance(id, one)).chain(ended).collect();
         let wanted = goal.count.number().unwrap_or(app.agents) as usize;
         let stable = instances.iter().filter(|instance| instance["status"] == STABLE).count();
         let now = time::format(now);
@@ -61,11 +62,11 @@ impl View {
             "resources": pod.total(),
             "networks": networks.collect::<Vec<Value>>(),
             "containers": containers,
-            "localVolumes": [],
+            "localVolumes": self.volumes_json(id, instance),
             "specReference": format!("/v2/pods{}::versions/{}", id.app, record.config),
             "lastUpdated": since,
             "lastChanged": since,
-            "role": spec.role.as_ref().unwrap_or(&self.settings.role),
+            "role": self.instance_role(id, instance),
         });
         with_given(
             status,
@@ -100,6 +101,24 @@ impl View {
             "unreachableStrategy": strategy,
         })
     }
+}
+
+/// The last instance of a reservation that has none now.
+fn ended_instance(id: &ReservationId, reservation: &Reservation) -> Value {
+    json!({
+        "id": reservation.instance_id(id).name(),
+        "status": "TERMINAL",
+        "statusSince": reservation.created,
+        "agentId": reservation.agent.id,
+        "agentHostname": reservation.agent.host,
+        "networks": [],
+        "containers": [],
+        "localVolumes": local_volumes(id, reservation),
+        "specReference": format!("/v2/pods{}::versions/{}", id.app, reservation.config),
+        "lastUpdated": reservation.created,
+        "lastChanged": reservation.created,
+        "role": reservation.role,
+    })
 }
 
 /// When the instance started, or was launched.

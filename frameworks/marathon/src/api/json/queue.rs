@@ -6,14 +6,14 @@ use scheduling::{milli, time};
 use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
-use crate::logic::view::{QueuedApp, UnusedOffers};
+use crate::logic::view::{NO_RESERVATION, QueuedApp, UnusedOffers};
 use crate::logic::{LastOffer, Mismatch, View};
 
 /// Marathon's names of the reasons, in the order in which they are checked.
 const REASONS: [&str; 10] = [
     "UnfulfilledRole",
     "UnfulfilledConstraint",
-    "NoCorrespondingReservationFound",
+    NO_RESERVATION,
     "AgentMaintenance",
     "InsufficientCpus",
     "InsufficientMemory",

@@ -1,16 +1,45 @@
 //! The JSON of tasks.
 
-use model::Timestamp;
+use model::{TaskState, Timestamp};
 use scheduling::time;
 use serde_json::{Value, json};
 
 use crate::logic::spec::{Pod, PodContainer};
-use crate::logic::{CheckState, InstanceId, InstanceState, InstanceTask, PathId, View};
+use crate::logic::{CheckState, InstanceId, InstanceState, InstanceTask, PathId, Reservation, ReservationId, View};
 
 impl View {
     pub fn tasks_json(&self, now: Timestamp, app: &PathId) -> Vec<Value> {
         let shown = self.instances_of(app).filter(|(_, instance)| instance.is_shown(now));
-        shown.map(|(id, instance)| self.task_json(id, instance)).collect()
+        shown.map(|(id, instance)| self.task_json(id, instance)).chain(self.ended_tasks_json(app)).collect()
+    }
+
+    /// Marathon: a resident instance is listed after its task has ended, so that clients can wipe it.
+    pub fn ended_tasks_json<'a>(&'a self, app: &PathId) -> impl Iterator<Item = Value> + use<'a> {
+        self.idle_reservations(app).map(|(id, reservation)| self.ended_task_json(id, reservation))
+    }
+
+    /// The last task of a reservation that has no instance.
+    pub fn ended_task_json(&self, id: &ReservationId, reservation: &Reservation) -> Value {
+        let state = if reservation.lost { TaskState::Gone } else { TaskState::Killed };
+        json!({
+            "id": self.shown_id(&reservation.instance_id(id)),
+            "appId": id.app,
+            "host": reservation.agent.host,
+            "slaveId": reservation.agent.id,
+            "ipAddresses": [],
+            "ports": [],
+            "servicePorts": [],
+            "healthCheckResults": [],
+            "state": state.name(),
+            "version": reservation.config,
+            "localVolumes": local_volumes(id, reservation),
+            "role": reservation.role,
+        })
+    }
+
+    /// The persistent volumes of an instance.
+    pub(super) fn volumes_json(&self, id: &InstanceId, instance: &InstanceState) -> Vec<Value> {
+        self.reservation(id, instance).map(|(id, one)| local_volumes(&id, one)).unwrap_or_default()
     }
 
     /// An app's task, or an instance of a pod in the form of a task, with its containers.
@@ -35,8 +64,8 @@ impl View {
             "state": instance.shown_state().name(),
             "stagedAt": record.launched,
             "version": record.config,
-            "localVolumes": [],
-            "role": spec.role.as_ref().unwrap_or(&self.settings.role),
+            "localVolumes": self.volumes_json(id, instance),
+            "role": self.instance_role(id, instance),
         });
         with_given(
             task,
@@ -49,6 +78,13 @@ impl View {
             ],
         )
     }
+}
+
+pub(super) fn local_volumes(id: &ReservationId, reservation: &Reservation) -> Vec<Value> {
+    let volume = |name: &String| {
+        json!({"runSpecId": id.app, "containerPath": name, "uuid": id.uuid, "persistenceId": id.volume_id(name)})
+    };
+    reservation.volumes.keys().map(volume).collect()
 }
 
 /// Shows the results that the last leader stored until this process has its own: without them load balancers would drop

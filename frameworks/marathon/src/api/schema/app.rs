@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::fields::{Field, Problems, shortened};
 use super::known_networks::KnownNetworks;
-use super::{checks, constraints, container, fetch, network, rules};
+use super::{checks, constraints, container, fetch, network, rules, volumes};
 use crate::api::Refusal;
 use crate::logic::PathId;
 use crate::logic::spec::{
@@ -89,16 +89,25 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         accepted_resource_roles: app.get("acceptedResourceRoles").texts(),
         role: app.get("role").filled_text(),
         kill_selection: kill_selection(&app.get("killSelection")),
-        unreachable_strategy: unreachable_strategy(&app.get("unreachableStrategy")),
+        unreachable_strategy: default.unreachable_strategy,
         task_kill_grace_period_seconds: app.get("taskKillGracePeriodSeconds").whole(),
         resource_limits: resource_limits(&app.get("resourceLimits")),
     };
     spec.upgrade_strategy = upgrade_strategy(&app.get("upgradeStrategy"), &spec);
+    spec.unreachable_strategy = unreachable_strategy(&app.get("unreachableStrategy"), &spec);
     spec.health_checks = checks::health(app, &spec);
     spec.readiness_checks = checks::readiness(app, &spec);
     let count = app.get("instances");
     let instances = instances(app, &count, &mut spec.labels);
     rules::check(app, &id, &spec, instances, cluster);
+    let fields = volumes::Fields {
+        volumes: app.below("/container/volumes"),
+        upgrade: app.below("/upgradeStrategy"),
+        accepted_roles: app.below("/acceptedResourceRoles"),
+        instances: count.clone(),
+    };
+    volumes::check_resident(app, &fields, id.as_str().len(), &spec, instances);
+    volumes::check_residency(&app.get("residency"), &spec);
     let definition = Definition { id, spec, instances };
     network::check_known(app, &count, &definition, cluster);
     definition
@@ -191,9 +200,12 @@ pub(super) fn kill_selection(field: &Field<'_>) -> KillSelection {
 }
 
 pub(super) fn upgrade_strategy(field: &Field<'_>, spec: &Spec) -> UpgradeStrategy {
-    let old_ends_first = rules::is_single_instance(spec) || spec.has_chosen_addresses();
+    let old_ends_first = spec.is_single_instance() || spec.has_chosen_addresses();
     let default = match old_ends_first && !field.is_given() {
         true => UpgradeStrategy { minimum_health_capacity: Share::NONE, maximum_over_capacity: Share::NONE },
+        false if spec.is_resident() => {
+            UpgradeStrategy { minimum_health_capacity: Share::percent(50), maximum_over_capacity: Share::NONE }
+        }
         false => UpgradeStrategy::default(),
     };
     field.expect_object();
@@ -212,7 +224,10 @@ pub(super) fn upgrade_strategy(field: &Field<'_>, spec: &Spec) -> UpgradeStrateg
     }
 }
 
-pub(super) fn unreachable_strategy(field: &Field<'_>) -> UnreachableStrategy {
+pub(super) fn unreachable_strategy(field: &Field<'_>, spec: &Spec) -> UnreachableStrategy {
+    if spec.is_resident() && !field.is_given() {
+        return UnreachableStrategy::Disabled;
+    }
     if field.is_text() {
         return field.word(&[("disabled", UnreachableStrategy::Disabled)]).unwrap_or_default();
     }

@@ -3,6 +3,7 @@
 use model::docker::RunOptions;
 
 use super::fields::{Field, shortened};
+use super::volumes;
 use crate::logic::spec::{Container, ContainerType, Docker, Parameter, PortMapping, Volume, VolumeMode};
 
 pub(super) fn kind(container: &Field<'_>) -> ContainerType {
@@ -112,9 +113,7 @@ fn read_parameters(field: &Field<'_>, kind: ContainerType) -> Vec<Parameter> {
 }
 
 fn read_volume(field: &Field<'_>) -> Option<Volume> {
-    for (kind, name) in
-        [("persistent", "persistent"), ("external", "external"), ("csi", "CSI"), ("secret", "secret")]
-    {
+    for (kind, name) in [("external", "external"), ("csi", "CSI"), ("secret", "secret")] {
         if field.get(kind).is_given() {
             field.refuse(&format!("{name} volumes are not supported yet"));
             return None;
@@ -128,7 +127,12 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
         field
     };
     let container_path = needed("containerPath", "where the container sees the directory").filled_text();
-    let host_path = needed("hostPath", "the directory of the host").filled_text();
+    let persistent = volumes::read(&field.get("persistent"));
+    let host_path = persistent.is_none().then(|| needed("hostPath", "the directory of the host").filled_text()).flatten();
     let mode = needed("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
-    Some(Volume { container_path: container_path?, host_path: host_path?, mode: mode? })
+    let volume = Volume { container_path: container_path?, host_path, mode: mode?, persistent };
+    if volume.persistent.is_some() {
+        volumes::check_mount(field, &volume.container_path, volume.mode);
+    }
+    Some(volume)
 }

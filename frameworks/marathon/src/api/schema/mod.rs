@@ -18,6 +18,7 @@ mod pod_container;
 mod ports;
 mod rules;
 mod task_ids;
+mod volumes;
 
 use scheduling::json as fields;
 use serde_json::Value;

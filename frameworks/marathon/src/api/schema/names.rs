@@ -89,6 +89,7 @@ pub static APP: ObjectNames = ObjectNames {
         ("networks", &plain(&["name", "mode", "labels"])),
         ("portDefinitions", &plain(&["port", "labels", "name", "protocol"])),
         ("readinessChecks", &READINESS_CHECK),
+        ("residency", &plain(&["relaunchEscalationTimeoutSeconds", "taskLostBehavior"])),
         ("resourceLimits", &plain(&["cpus", "mem"])),
         ("unreachableStrategy", &plain(&["inactiveAfterSeconds", "expungeAfterSeconds"])),
         ("upgradeStrategy", &plain(&["minimumHealthCapacity", "maximumOverCapacity"])),
@@ -114,12 +115,16 @@ static CONTAINER: ObjectNames = ObjectNames {
             &plain(&["networkName", "interfaceName", "bootproto", "ipAddress", "netmask", "gateway"]),
         ),
         ("portMappings", &PORT_MAPPING),
-        (
-            "volumes",
-            &plain(&["containerPath", "hostPath", "mode", "persistent", "external", "csi", "secret"]),
-        ),
+        ("volumes", &VOLUME),
     ],
 };
+
+static VOLUME: ObjectNames = ObjectNames {
+    fields: &["containerPath", "hostPath", "mode", "persistent", "external", "csi", "secret"],
+    objects: &[("persistent", &PERSISTENT)],
+};
+
+static PERSISTENT: ObjectNames = plain(&["type", "size", "maxSize", "profileName", "constraints"]);
 
 static DOCKER: ObjectNames = ObjectNames {
     fields: &[
@@ -201,9 +206,12 @@ pub static POD: ObjectNames = ObjectNames {
         ("networks", &plain(&["name", "mode", "labels"])),
         ("scaling", &plain(&["kind", "instances", "maxInstances"])),
         ("scheduling", &SCHEDULING),
-        ("volumes", &plain(&["name", "host", "persistent", "secret"])),
+        ("volumes", &POD_VOLUME),
     ],
 };
+
+static POD_VOLUME: ObjectNames =
+    ObjectNames { fields: &["name", "host", "persistent", "secret"], objects: &[("persistent", &PERSISTENT)] };
 
 static SCHEDULING: ObjectNames = ObjectNames {
     fields: &["backoff", "killSelection", "placement", "unreachableStrategy", "upgrade"],

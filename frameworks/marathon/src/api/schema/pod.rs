@@ -12,7 +12,7 @@ use super::app::{
 use super::fields::{Field, Problems};
 use super::group::version;
 use super::pod_container::{self, Surroundings, name};
-use super::{constraints, network, rules};
+use super::{constraints, network, rules, volumes};
 use crate::api::Refusal;
 use crate::logic::spec::{Count, HealthCheck, Pod, PodContainer, PodResources, PodVolume, Spec};
 use crate::logic::{InstanceId, PathId, Uuid, Version};
@@ -82,10 +82,10 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
             .filter(|roles| !roles.is_empty()),
         role: pod.get("role").filled_text(),
         kill_selection: kill_selection(&scheduling.get("killSelection")),
-        unreachable_strategy: unreachable_strategy(&scheduling.get("unreachableStrategy")),
         ..default
     };
     spec.upgrade_strategy = upgrade_strategy(&scheduling.get("upgrade"), &spec);
+    spec.unreachable_strategy = unreachable_strategy(&scheduling.get("unreachableStrategy"), &spec);
     scaling.get("kind").word(&[("fixed", ())]);
     let count = scaling.get("instances");
     let instances = instances(pod, &count, &mut spec.labels);
@@ -95,6 +95,13 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     }
     rules::check_labels(pod, &spec);
     rules::check_roles(pod, &placement.get("acceptedResourceRoles"), &id, &spec, cluster);
+    let fields = volumes::Fields {
+        volumes: pod.below("/volumes"),
+        upgrade: scheduling.below("/upgrade"),
+        accepted_roles: placement.below("/acceptedResourceRoles"),
+        instances: count.clone(),
+    };
+    volumes::check_resident(pod, &fields, id.as_str().len(), &spec, instances);
     pod.refuse_given(&["secrets"], "secrets are not supported yet");
     pod.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
     let definition = Definition { id, spec, instances };
@@ -161,13 +168,15 @@ fn executor_resources(field: &Field<'_>) -> PodResources {
 }
 
 fn read_volume(field: &Field<'_>) -> Option<PodVolume> {
-    for kind in ["persistent", "secret"] {
-        if field.get(kind).is_given() {
-            field.refuse(&format!("{kind} volumes are not supported yet"));
-            return None;
-        }
+    if field.get("secret").is_given() {
+        field.refuse("secret volumes are not supported yet");
+        return None;
     }
-    Some(PodVolume { name: name(&field.get("name")), host: field.get("host").filled_text() })
+    let persistent = volumes::read(&field.get("persistent"));
+    if persistent.is_some() {
+        field.refuse_given(&["host"], "a persistent volume has no path on the host");
+    }
+    Some(PodVolume { name: name(&field.get("name")), host: field.get("host").filled_text(), persistent })
 }
 
 /// Checks that volumes and their mounts belong together.

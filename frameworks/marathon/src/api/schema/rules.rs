@@ -4,8 +4,8 @@ use model::Milli;
 
 use super::app::Cluster;
 use super::fields::{Field, shortened};
-use crate::logic::PathId;
 use crate::logic::spec::{ContainerType, Count, Limit, Options, ResourceLimits, Share, Spec};
+use crate::logic::{PathId, RESIDENT_ROLE};
 
 /// The longest path. Task ids add 37 characters, and are limited to 255.
 const MAX_PATH_LENGTH: usize = 200;
@@ -42,11 +42,6 @@ pub(super) fn path(field: &Field<'_>, group: &PathId, text: &str) -> PathId {
     path
 }
 
-/// Whether the definition forbids two instances at the same time.
-pub(super) fn is_single_instance(spec: &Spec) -> bool {
-    spec.labels.get("MARATHON_SINGLE_INSTANCE_APP").is_some_and(|value| value.eq_ignore_ascii_case("true"))
-}
-
 pub(super) fn check(app: &Field<'_>, id: &PathId, spec: &Spec, instances: Count, cluster: &Cluster) {
     check_command(app, spec);
     check_labels(app, spec);
@@ -64,7 +59,6 @@ pub(super) fn check(app: &Field<'_>, id: &PathId, spec: &Spec, instances: Count,
     }
     app.refuse_given(&["secrets"], "secrets are not supported yet");
     app.refuse_given(&["check"], "checks of agents are not supported yet; use healthChecks");
-    app.refuse_given(&["residency"], "persistent volumes are not supported yet");
     app.refuse_given(&["storeUrls"], "there is no artifact store; use fetch");
     app.refuse_given(&["tty"], "terminals are not supported yet");
     app.refuse_given(
@@ -107,7 +101,7 @@ pub(super) fn check_labels(app: &Field<'_>, spec: &Spec) {
 }
 
 fn check_single_instance(app: &Field<'_>, spec: &Spec, instances: Count) {
-    if !is_single_instance(spec) {
+    if !spec.is_single_instance() {
         return;
     }
     if instances.number().is_none_or(|number| number > 1) {
@@ -130,6 +124,7 @@ pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec:
     let group = id.top();
     let mut known = vec![cluster.role.as_str()];
     known.extend(group.as_ref().map(|group| &group.as_str()[1..]));
+    known.extend(spec.is_resident().then_some(RESIDENT_ROLE));
     if let Some(role) = spec.role.as_ref().filter(|role| !known.contains(&role.as_str())) {
         let rule = format!("got {}, expected one of: [{}]", shortened(role), known.join(", "));
         let why = format!("the role of the scheduler is {} (--mesos_role)", cluster.role);

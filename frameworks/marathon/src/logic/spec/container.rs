@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::PersistentVolume;
+
 /// A file that is downloaded into the sandbox before the task starts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
@@ -68,13 +70,17 @@ pub enum VolumeMode {
     Ro,
 }
 
-/// A host directory that is mounted in the container.
+/// A host directory or a persistent volume that is mounted in the container.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume {
     pub container_path: String,
-    pub host_path: String,
+    /// A path on the host, or one in the sandbox if it is relative. `None` for a persistent volume.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_path: Option<String>,
     pub mode: VolumeMode,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub persistent: Option<PersistentVolume>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ mod options;
 mod pod;
 mod shared;
 mod strategy;
+mod volumes;
 
 use std::collections::BTreeMap;
 
@@ -37,6 +38,7 @@ pub use pod::{
 };
 pub use shared::SharedSpec;
 pub use strategy::{KillSelection, Limit, ResourceLimits, UnreachableStrategy, UpgradeStrategy};
+pub use volumes::{DiskType, PersistentVolume, PersistentVolumes};
 
 use super::ids::PathId;
 
@@ -155,6 +157,11 @@ impl Default for Spec {
 impl Spec {
     pub fn is_on_host_network(&self) -> bool {
         self.networks.iter().all(|network| network.mode == NetworkMode::Host)
+    }
+
+    /// Whether the definition forbids two instances at the same time.
+    pub fn is_single_instance(&self) -> bool {
+        self.labels.get("MARATHON_SINGLE_INSTANCE_APP").is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// The image with its options, if the app has one.

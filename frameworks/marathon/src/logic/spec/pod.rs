@@ -8,7 +8,7 @@ use std::time::Duration;
 use model::Milli;
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Fetch, HealthCheck, ResourceLimits, Spec, milli};
+use super::{Command, Fetch, HealthCheck, PersistentVolume, ResourceLimits, Spec, milli};
 
 /// A pod's containers, each of which is a task, with what they share.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -134,13 +134,16 @@ pub enum ImageKind {
     Docker,
 }
 
-/// A directory for the containers of an instance. Without `host` it is created with the instance and removed after it.
+/// A directory for the containers of an instance. Without `host` or `persistent` it is created with the instance and
+/// removed after it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PodVolume {
     pub name: String,
     /// A path on the host, or a path in the executor's sandbox if it is relative.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub persistent: Option<PersistentVolume>,
 }
 
 /// Where a container sees a volume.

@@ -2,6 +2,7 @@
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use model::{Milli, Timestamp};
 use sdk::explanation::{Explanation, ExplanationRow, Mismatch};
@@ -13,12 +14,14 @@ use crate::logic::place::accepted_amounts;
 use crate::logic::spec::{Constraint, Spec};
 use crate::logic::state::{AppState, Goal, InstanceState, LastOffer, Phase, View};
 
+/// Offers arrive within this time, unless the master withholds them.
+const OFFER_DELAY: Duration = Duration::from_secs(10);
 /// Up to this number agents are listed one by one, otherwise counted by reason.
 const MAX_AGENTS: usize = 60;
-const MAX_INSTANCES: usize = 20;
+pub(super) const MAX_INSTANCES: usize = 20;
 
 /// `1 instance waits`, `2 instances wait`.
-fn instances(count: u32, one: &str, more: &str) -> String {
+pub(super) fn instances(count: u32, one: &str, more: &str) -> String {
     if count == 1 { format!("1 instance {one}") } else { format!("{count} instances {more}") }
 }
 
@@ -29,17 +32,16 @@ impl View {
         let Some((app, goal)) = self.run_spec(id) else { return Explanation::default() };
         let counts = self.task_counts(now, id);
         let (waiting, delay) = (app.missing.map_or(0, |(count, _)| count), app.backoff.until.since(now));
+        let active = app.record.active.as_ref().unwrap_or(goal);
         let explained = if counts.tasks_unhealthy > 0 {
             self.unhealthy(id, counts.tasks_unhealthy)
         } else if waiting > 0 && !delay.is_zero() {
             delayed(id, app, waiting, delay.as_secs())
+        } else if let Some(explained) = self.without_agent(now, id, &active.spec) {
+            explained
         } else if waiting > 0 {
-            let goal = app.record.active.as_ref().unwrap_or(goal);
-            self.without_address(id, app, goal, waiting).unwrap_or_else(|| {
-                let waits = instances(waiting, "waits", "wait");
-                let waits = Explanation::new(format!("{waits} for an agent that fits"));
-                if with_offers { self.add_agents(now, id, &goal.spec, waits) } else { waits }
-            })
+            let without_address = self.without_address(id, app, active, waiting);
+            without_address.unwrap_or_else(|| self.unplaced(now, id, app, &active.spec, with_offers))
         } else if let Some(others) = self.held_back_by(id, app) {
             Explanation::new(format!("waits until the apps that it depends on run: {others}"))
         } else if counts.tasks_staged > 0 {
@@ -59,6 +61,38 @@ impl View {
         }
         let avoided = self.failing_agents.avoided(now, &self.instances);
         avoided.texts(id).fold(explained, Explanation::with_remedy)
+    }
+
+    /// Explains why instances have no agent yet.
+    fn unplaced(&self, now: Timestamp, id: &PathId, app: &AppState, spec: &Spec, with_offers: bool) -> Explanation {
+        let (waiting, since) = app.missing.unwrap_or((0, now));
+        let (waits, role) = (instances(waiting, "waits", "wait"), self.settings.role_of(spec));
+        if self.awaited_reservations(id, spec).count() >= waiting as usize {
+            let explained = Explanation::new(format!("{waits} until persistent volumes are created"));
+            let failure = app.failed_reservation.iter().map(|agent| {
+                format!(
+                    "The last attempt, on {}, had no effect. The master's log has the cause: this Marathon may lack the \
+                     permission to reserve resources and create volumes for the role {role}.",
+                    agent.host
+                )
+            });
+            return failure.fold(explained, Explanation::with_remedy);
+        }
+        if let Some(why) = self.quota_obstacle(spec) {
+            let remedy = "Raise the limit with `tepui quota`, or stop other tasks of the role. Volumes that are kept count, too.";
+            return Explanation::new(format!("{waits} for quota: {why}")).with_remedy(remedy);
+        }
+        let mut explained = Explanation::new(format!("{waits} for an agent that fits"));
+        if with_offers {
+            explained = self.add_agents(now, id, spec, explained);
+        }
+        if self.instances_of(id).any(|(_, instance)| instance.is_leaving && instance.record.reservation.is_none()) {
+            explained = explained.with_remedy("Instances on agents that are being drained run on until they are replaced.");
+        }
+        if role != "*" && explained.rows.is_empty() && now.since(since) > OFFER_DELAY {
+            explained = explained.with_remedy(format!("`tepui explain {role}` says why the master offers its role nothing."));
+        }
+        explained
     }
 
     fn unhealthy(&self, id: &PathId, count: u32) -> Explanation {
@@ -162,7 +196,8 @@ impl View {
         match why {
             Mismatch::Cpus => lack(free.cpus, "cpus", spec.cpus),
             Mismatch::Mem => lack(free.mem, "MB of memory", spec.mem),
-            Mismatch::Disk => lack(free.disk, "MB of disk", spec.disk),
+            Mismatch::Disk if free.disk >= spec.root_disk() => "no free disk fits its persistent volumes".to_owned(),
+            Mismatch::Disk => lack(free.disk, "MB of disk", spec.root_disk()),
             Mismatch::Gpus => lack(free.gpus, "gpus", whole(spec.gpus)),
             Mismatch::Ports => {
                 let fixed = spec.fixed_ports().map(|port| port.to_string());
@@ -207,7 +242,7 @@ fn logs(id: &PathId) -> String {
     format!("`tepui app logs {id}` shows what it printed.")
 }
 
-fn columns(place: &str, reason: &str) -> [String; 2] {
+pub(super) fn columns(place: &str, reason: &str) -> [String; 2] {
     [place, reason].map(str::to_owned)
 }
 

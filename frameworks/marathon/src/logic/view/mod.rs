@@ -2,14 +2,16 @@
 
 mod explanation;
 mod groups;
+mod moves;
 mod queue;
 mod tasks;
 mod versions;
+mod volumes;
 mod warning;
 
 use std::sync::Arc;
 
-pub use queue::{CheckedOffer, QueuedApp, UnusedOffers};
+pub use queue::{CheckedOffer, NO_RESERVATION, QueuedApp, UnusedOffers};
 pub use tasks::TaskCounts;
 
 use super::ids::{InstanceId, PathId};

@@ -12,6 +12,9 @@ use crate::logic::place::{Mismatch, mismatch};
 use crate::logic::ports::PortRequest;
 use crate::logic::state::{Goal, LastOffer, View};
 
+/// Marathon's name of the reason that an offer lacks the reservation of an instance.
+pub const NO_RESERVATION: &str = "NoCorrespondingReservationFound";
+
 /// The last offer of an agent, and why the next instance of an app can't be launched there; `None` if it can.
 pub type CheckedOffer<'a> = (&'a LastOffer, Option<Mismatch>);
 
@@ -65,7 +68,7 @@ struct Needs<'a> {
 impl<'a> Needs<'a> {
     fn of(goal: &'a Goal, avoided: Vec<AgentId>) -> Option<Needs<'a>> {
         let spec = &*goal.spec;
-        (spec.constraints.is_empty() && goal.count.number().is_some()).then(|| Needs {
+        (spec.constraints.is_empty() && !spec.is_resident() && goal.count.number().is_some()).then(|| Needs {
             role: spec.role.as_deref(),
             accepted_roles: spec.accepted_resource_roles.as_deref(),
             amounts: [spec.cpus, spec.mem, spec.disk],
@@ -83,13 +86,23 @@ impl View {
         else {
             return Vec::new();
         };
-        let spread = Spread::new(&self.instances, id, &app.record, goal);
+        let spread = Spread::new(&self.instances, &self.reservations, id, &app.record, goal);
         let avoided = self.failing_agents.avoided(now, &self.instances);
         let why = |offer: &Offer| {
             let is_avoided = || avoided.has(&offer.agent.id.0, id).then_some(Mismatch::LaunchesFail);
-            mismatch(now, &self.settings, &goal.spec, &spread, offer).or_else(is_avoided)
+            // The unreserved resources of an offer to another role of this scheduler are offered to this one next.
+            let role = self.settings.role_of(&goal.spec);
+            let next = || Offer { role: role.clone(), resources: offer.resources.unreserved(), ..offer.clone() };
+            let next = (offer.role != *role).then(next).filter(|next| !next.resources.is_empty());
+            mismatch(now, &self.settings, &goal.spec, &spread, next.as_ref().unwrap_or(offer)).or_else(is_avoided)
         };
         self.last_offers.values().map(|last| (&**last, why(&last.offer))).collect()
+    }
+
+    /// The offers for an app that only waits for its reservations.
+    fn without_reservation(&self) -> UnusedOffers {
+        let (agents, last) = (self.last_offers.len(), self.last_offers.values().map(|last| last.at).max());
+        UnusedOffers { agents, reasons: [(NO_RESERVATION, agents)].into(), last }
     }
 
     /// Apps with pending launches whose ids contain `id_part`, which is in lower case. `with_offers` requests the last
@@ -107,6 +120,9 @@ impl View {
         apps.filter_map(move |(id, app)| {
             let ((count, since), goal) = (app.missing?, app.record.active.as_ref()?);
             let (unused, offers) = match Needs::of(goal, avoided.agents(id)).filter(|_| !with_offers) {
+                _ if self.awaited_reservations(id, &goal.spec).count() >= count as usize => {
+                    (self.without_reservation(), Vec::new())
+                }
                 Some(needs) => {
                     let unused = || UnusedOffers::of(&self.check_offers(now, id));
                     (known.entry(needs).or_insert_with(unused).clone(), Vec::new())

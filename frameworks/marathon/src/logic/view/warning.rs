@@ -19,7 +19,10 @@ impl View {
         let (_, goal) = self.run_spec(id)?;
         let (spec, empty) = (&*goal.spec, Spread::empty(goal));
         let count = goal.count.number().unwrap_or(1);
-        if self.last_offers.is_empty() || count == 0 {
+        let reserved = self.reservations_of(id).filter(|(_, one)| one.is_usable(spec)).count();
+        // Offers don't exceed the limits of a role, so they may be much smaller than their agents.
+        let has_limits = self.quotas.contains_key(self.settings.role_of(spec));
+        if self.last_offers.is_empty() || count as usize <= reserved || has_limits {
             return None;
         }
         let why = |known: &LastOffer| {

@@ -1,0 +1,41 @@
+//! `tepui app wipe`: destroys the persistent volumes of an instance.
+
+use anyhow::bail;
+use clap::{Arg, ArgMatches, Command};
+use http::Method;
+use serde_json::json;
+
+use super::client::{MARATHON, Marathon, path};
+use super::{app_argument, app_of};
+use crate::api::{self, escape};
+use crate::context::{CommandResult, run_async};
+use crate::flags::{FlagSet, Flags};
+use crate::print::{self, visible};
+
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[MARATHON, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    let help = "Id of the instance, as `tepui app show` lists it with its volumes";
+    command
+        .about("End an instance and destroy its persistent volumes; its replacement starts with empty ones")
+        .arg(app_argument())
+        .arg(Arg::new("instance").required(true).value_name("INSTANCE").help(help))
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
+    let instance = matches.get_one::<String>("instance").map_or("", |text| text.trim());
+    let as_json = flags.values.bool("json")?;
+    run_async(async {
+        marathon.app(&id).await?;
+        let mut volumes = marathon.volumes(&id).await;
+        volumes.retain(|volume| volume.instance == instance);
+        let Some(first) = volumes.first() else {
+            bail!("{id} has no instance '{}' with persistent volumes; `tepui app show {id}` lists them", visible(instance));
+        };
+        marathon.send(Method::DELETE, &format!("{}/tasks/{}?wipe=true", path(&id), escape(instance)), None).await?;
+        let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
+        let text = format!("{id}: wiped {} on {}", names.join(", "), first.host);
+        Ok(print::result(as_json, &json!({"wiped": volumes}), &visible(&text))?)
+    })
+}

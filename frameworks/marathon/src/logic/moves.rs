@@ -1,0 +1,149 @@
+//! Moves instances away from agents that are drained or in maintenance, for as long as the master requests it with an
+//! inverse offer. Nothing of this is stored: each session gets the inverse offers again.
+//!
+//! The replacement starts first, and the instance ends once that serves (see [`plan`](mod@super::plan)). An app that
+//! allows no extra instance loses one at a time, and only if another agent has room for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use model::{AgentId, OfferId, Timestamp};
+
+use super::constraints::Spread;
+use super::event::{InverseOffer, Offer};
+use super::ids::PathId;
+use super::place::mismatch;
+use super::plan::{Availability, InstanceView, capacity_bounds};
+use super::spec::{Count, Spec};
+use super::state::{App, Goal, State, Timer};
+
+/// Only offers of this age show that an agent has room.
+const MAX_OFFER_AGE: Duration = Duration::from_secs(10);
+
+/// The master's requests to leave agents.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    offers: BTreeMap<OfferId, InverseOffer>,
+    /// The agents whose time has come.
+    agents: BTreeSet<AgentId>,
+    /// Apps with instances that are being replaced elsewhere.
+    pub apps: BTreeSet<PathId>,
+    /// Apps that end an instance as soon as an offer shows room for its replacement.
+    pub awaiting_room: BTreeSet<PathId>,
+}
+
+impl Moves {
+    pub(super) fn is_leaving(&self, agent: &AgentId) -> bool {
+        self.agents.contains(agent)
+    }
+}
+
+/// Whether an instance must end before its replacement starts.
+pub(super) fn ends_first(spec: &Spec, count: u32) -> bool {
+    let (_, ceiling) = capacity_bounds(count, &spec.upgrade_strategy);
+    ceiling <= count || spec.has_chosen_addresses() || spec.is_single_instance()
+}
+
+impl State {
+    pub(super) fn on_inverse_offers(&mut self, now: Timestamp, offers: Vec<InverseOffer>) {
+        for mut offer in offers {
+            offer.start = self.leave_from(offer.start);
+            if offer.start > now {
+                self.timers.insert((offer.start, Timer::Leave));
+            }
+            self.moves.offers.insert(offer.id.clone(), offer);
+        }
+        self.update_leaving(now);
+    }
+
+    /// Ends the request of an inverse offer, or all requests.
+    pub(super) fn end_inverse_offers(&mut self, now: Timestamp, id: Option<&OfferId>) {
+        self.moves.offers.retain(|known, _| id.is_some_and(|id| id != known));
+        self.update_leaving(now);
+    }
+
+    /// When an agent is left whose maintenance begins at this time.
+    fn leave_from(&self, start: Timestamp) -> Timestamp {
+        let lead = i64::try_from(self.settings.maintenance_lead.as_micros()).unwrap_or(i64::MAX);
+        Timestamp::from_micros(start.micros().saturating_sub(lead))
+    }
+
+    /// Sets from when an offer can't be used. It may have been made before its agent was drained.
+    pub(super) fn set_maintenance(&self, offer: &mut Offer) {
+        let is_leaving = self.moves.is_leaving(&offer.agent.id.0).then_some(Timestamp::ZERO);
+        offer.maintenance = is_leaving.or(offer.maintenance.map(|start| self.leave_from(start)));
+    }
+
+    /// Marks the instances on agents that are to be left now.
+    pub(super) fn update_leaving(&mut self, now: Timestamp) {
+        let due = self.moves.offers.values().filter(|offer| offer.start <= now);
+        let agents: BTreeSet<AgentId> = due.map(|offer| offer.agent.clone()).collect();
+        if agents == self.moves.agents {
+            return;
+        }
+        for agent in self.moves.agents.difference(&agents) {
+            // Only a new offer shows whether it can be used again.
+            self.last_offers.remove(agent);
+            self.offer_demand.requests.increase();
+        }
+        for agent in agents.difference(&self.moves.agents) {
+            if let Some(last) = self.last_offers.get_mut(agent) {
+                last.offer.maintenance = Some(Timestamp::ZERO);
+            }
+        }
+        let changed = self.instances.iter();
+        let changed = changed.filter(|(_, one)| one.is_leaving != agents.contains(&one.record.agent.id.0));
+        for id in changed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            if let Some(instance) = self.instances.get_mut(&id) {
+                instance.is_leaving = !instance.is_leaving;
+            }
+            self.dirty.insert(id.app);
+        }
+        self.dirty.extend(self.apps_on_all_agents.iter().cloned());
+        self.moves.agents = agents;
+    }
+
+    /// Decides how the instances leave that `views` has as moving. Those that end first become outdated, and those that
+    /// stay for now are no longer moving.
+    pub(super) fn plan_moves(&mut self, now: Timestamp, id: &PathId, app: &App, views: &mut [InstanceView]) {
+        let was_waiting = self.moves.awaiting_room.remove(id);
+        self.moves.apps.remove(id);
+        let leaving: Vec<usize> = (0..views.len()).filter(|i| views[*i].moving).collect();
+        let (Some(goal), Some(first)) = (&app.active, leaving.first()) else { return };
+        let count = match goal.count {
+            Count::Number(count) if !goal.spec.is_resident() && !ends_first(&goal.spec, count) => {
+                self.moves.apps.insert(id.clone());
+                return;
+            }
+            count => count,
+        };
+        for i in &leaving {
+            (views[*i].moving, views[*i].up_to_date) = (false, count != Count::All);
+        }
+        let Some(count) = count.number().filter(|_| !goal.spec.is_resident()) else { return };
+        self.moves.apps.insert(id.clone());
+        let present = || views.iter().filter(|view| !view.inactive);
+        let is_steady = present().count() == count as usize && present().all(|one| one.up_to_date && !one.stopping);
+        let others = views.iter().enumerate().filter(|(i, _)| i != first);
+        let serving = others.filter(|(_, view)| view.availability == Availability::Serving).count();
+        let (floor, _) = capacity_bounds(count, &goal.spec.upgrade_strategy);
+        if !is_steady || serving < floor as usize {
+            return;
+        }
+        if self.has_room(now, id, app, goal) {
+            views[*first].up_to_date = false;
+        } else {
+            self.moves.awaiting_room.insert(id.clone());
+            if !was_waiting {
+                self.offer_demand.requests.increase();
+            }
+        }
+    }
+
+    /// Whether a recent offer fits another instance of an app.
+    fn has_room(&self, now: Timestamp, id: &PathId, app: &App, goal: &Goal) -> bool {
+        let spread = Spread::new(&self.instances, &self.reservations, id, app, goal);
+        let mut recent = self.last_offers.values().filter(|last| now.since(last.at) <= MAX_OFFER_AGE);
+        recent.any(|last| mismatch(now, &self.settings, &goal.spec, &spread, &last.offer).is_none())
+    }
+}

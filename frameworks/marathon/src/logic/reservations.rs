@@ -1,0 +1,316 @@
+//! Reservations of resident apps: the resources and persistent volumes of one instance on one agent.
+//!
+//! A reservation outlives its instances: each launch on it is another instance, which begins only after the one before
+//! has ended. Its record is written before the RESERVE. An instance is launched only once an offer has shown the
+//! volumes, and after that is on disk. So a reservation that is still [`Stage::Requested`] has no data, and can be given
+//! up whatever became of its operations. Any other is released only by a wipe or with its app.
+//!
+//! `reserved_offers` makes the operations and launches.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::{AgentId, CowMap, TaskId, TaskState, Timestamp};
+use serde::{Deserialize, Serialize};
+
+use super::event::{Agent, Status};
+use super::ids::{InstanceId, PathId, Uuid, Version};
+use super::records::RecordChange;
+use super::spec::{PersistentVolumes, Spec};
+use super::state::{ConfigId, Goal, Instance, InstanceState, State, Timer};
+use super::{Accepted, Effect};
+
+/// Marathon: a reservation has the id of an instance. Here no instance has the same one.
+pub type ReservationId = InstanceId;
+
+/// A released reservation is forgotten after this time if its agent sends no offer. If it is offered later, it is
+/// released as a left-over.
+const FORGET_RELEASED_AFTER: Duration = Duration::from_secs(86_400);
+
+/// How far a reservation has come. It only advances.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Stage {
+    /// RESERVE and CREATE were sent, or are about to be.
+    Requested,
+    /// An offer had its volumes. The master may have been ahead of the agent.
+    Created,
+    /// A task has run with its volumes.
+    Used,
+}
+
+/// Stored record of a reservation.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Reservation {
+    #[serde(with = "super::records::shared")]
+    pub agent: Arc<Agent>,
+    pub role: String,
+    pub volumes: PersistentVolumes,
+    /// The host ports of its instances, as in [`Instance::ports`].
+    pub ports: Vec<u16>,
+    pub created: Version,
+    pub stage: Stage,
+    /// Its instance, or the last one that it had. Before the first launch this is its own id.
+    pub instance: Uuid,
+    /// The config of that instance.
+    pub config: ConfigId,
+    /// The app was scaled down. The reservation is used again when it is scaled up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub suspended: bool,
+    /// Its agent was marked gone, or never got the volumes. It is replaced, but not released: it may come back.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub lost: bool,
+    /// Since when it is to be destroyed. The record stays until offers no longer have it. Never reset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub released: Option<Version>,
+}
+
+impl Reservation {
+    /// Whether instances of this definition can be launched on it, now or after scaling up.
+    pub fn is_usable(&self, spec: &Spec) -> bool {
+        self.released.is_none() && !self.lost && spec.has_volumes(&self.volumes)
+    }
+
+    /// The id of its instance, or of the last one that it had.
+    pub fn instance_id(&self, id: &ReservationId) -> InstanceId {
+        InstanceId { app: id.app.clone(), uuid: self.instance }
+    }
+}
+
+impl Instance {
+    pub fn reservation_id(&self, id: &InstanceId) -> Option<ReservationId> {
+        Some(ReservationId { app: id.app.clone(), uuid: self.reservation? })
+    }
+}
+
+impl ReservationId {
+    /// The persistence id of one of its volumes, in Marathon's format.
+    pub fn volume_id(&self, name: &str) -> String {
+        format!("{}#{name}#{}", self.app.flat(), self.uuid)
+    }
+}
+
+/// A reservation in memory.
+#[derive(Clone, Debug)]
+pub struct ReservationState {
+    pub record: Reservation,
+    /// Since when it is expected in offers: since its last operation, the end of its instance, or the session's start.
+    pub(super) since: Timestamp,
+}
+
+pub type Reservations = CowMap<ReservationId, ReservationState>;
+
+pub(super) fn reservations_of<'a>(
+    reservations: &'a Reservations,
+    app: &PathId,
+) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
+    let bound = |uuid| ReservationId { app: app.clone(), uuid };
+    reservations.range(bound(Uuid::MIN)..=bound(Uuid::MAX)).map(|(id, one)| (id, &one.record))
+}
+
+/// Launches of an app that wait for the offers of its reservations.
+#[derive(Clone, Debug)]
+pub(super) struct ReservedLaunches {
+    pub goal: Goal,
+    pub reservations: BTreeSet<ReservationId>,
+    /// How many of them may get an instance.
+    pub count: u32,
+    /// The number of all instances of the app.
+    pub instances: u32,
+}
+
+impl State {
+    fn instance_on(&self, id: &ReservationId, reservation: &Reservation) -> Option<&Arc<InstanceState>> {
+        self.instances.get(&reservation.instance_id(id))
+    }
+
+    /// Whether a reservation has an instance.
+    pub(super) fn is_in_use(&self, id: &ReservationId) -> bool {
+        self.reservations.get(id).is_some_and(|one| self.instance_on(id, &one.record).is_some())
+    }
+
+    /// Whether the volumes of an instance are to be destroyed.
+    pub(super) fn is_wiped(&self, id: &InstanceId, instance: &Instance) -> bool {
+        instance.reservation_id(id).is_some_and(|id| self.released.contains(&id))
+    }
+
+    /// Changes a reservation, and stores it if that makes a difference.
+    pub(super) fn update_reservation(
+        &mut self,
+        id: &ReservationId,
+        out: &mut Vec<Effect>,
+        change: impl FnOnce(&mut Reservation),
+    ) {
+        let Some(known) = self.reservations.get(id) else { return };
+        let mut changed = ReservationState::clone(known);
+        change(&mut changed.record);
+        if changed.record != known.record {
+            out.push(Effect::Store(RecordChange::Reservation(id.clone(), Some(changed.record.clone().into()))));
+            self.reservations.insert(id.clone(), changed);
+            self.dirty.insert(id.app.clone());
+        }
+    }
+
+    /// Expects a reservation in offers from now on.
+    pub(super) fn expect_in_offers(&mut self, now: Timestamp, id: &ReservationId) {
+        if let Some(reservation) = self.reservations.get_mut(id) {
+            reservation.since = now;
+        }
+    }
+
+    /// Marks a reservation to be destroyed with its data.
+    pub(super) fn release_reservation(&mut self, now: Timestamp, id: &ReservationId, out: &mut Vec<Effect>) {
+        if self.reservations.contains(id) && self.released.insert(id.clone()) {
+            self.update_reservation(id, out, |record| record.released = Some(Version::default().next(now)));
+            self.offer_demand.requests.increase();
+        }
+    }
+
+    /// Releases all reservations of an app.
+    pub(super) fn release_reservations(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+        let all: Vec<_> = reservations_of(&self.reservations, app).map(|(id, _)| id.clone()).collect();
+        all.iter().for_each(|id| self.release_reservation(now, id, out));
+    }
+
+    pub(super) fn forget_reservation(&mut self, id: &ReservationId, out: &mut Vec<Effect>) {
+        self.released.remove(id);
+        self.reservations.remove(id);
+        out.push(Effect::Store(RecordChange::Reservation(id.clone(), None)));
+    }
+
+    /// The reservation that an instance has, or had last.
+    pub(super) fn reservation_of(&self, instance: &InstanceId) -> Option<ReservationId> {
+        let mut all = reservations_of(&self.reservations, &instance.app);
+        all.find(|(_, reservation)| reservation.instance == instance.uuid).map(|(id, _)| id.clone())
+    }
+
+    /// Kills instances and destroys their volumes, on a user's request. They may have ended already.
+    pub(super) fn wipe(&mut self, now: Timestamp, instances: Vec<InstanceId>, out: &mut Vec<Effect>) -> Accepted {
+        let reservations: Vec<_> = instances.iter().filter_map(|id| self.reservation_of(id)).collect();
+        reservations.iter().for_each(|id| self.release_reservation(now, id, out));
+        for id in instances {
+            if self.instances.get(&id).is_some_and(|instance| !instance.record.is_stopping()) {
+                self.stop(now, &id, out);
+            }
+            self.dirty.insert(id.app);
+        }
+        Accepted { deployment: None, version: self.last_version }
+    }
+
+    /// Gives up reservations that no offer has shown in time, and stops instances whose volumes are released.
+    pub(super) fn check_reservations(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+        let all = self.reservations.clone();
+        for (id, reservation) in reservations_of(&all, app) {
+            if reservation.released.is_some() {
+                if self.instance_on(id, reservation).is_some_and(|one| !one.record.is_stopping()) {
+                    self.stop(now, &reservation.instance_id(id), out);
+                }
+            } else if reservation.stage == Stage::Requested {
+                let deadline = self.reservation_deadline(id);
+                if now < deadline {
+                    self.timers.insert((deadline, Timer::ReconcileApp(app.clone())));
+                    continue;
+                }
+                self.release_reservation(now, id, out);
+                if let Some(app) = self.apps.get_mut(app) {
+                    app.failed_reservation = Some(reservation.agent.clone());
+                }
+            }
+        }
+    }
+
+    /// When a reservation without an instance must be in the offers of its agent.
+    pub(super) fn reservation_deadline(&self, id: &ReservationId) -> Timestamp {
+        let since = self.reservations.get(id).map_or(Timestamp::ZERO, |reservation| reservation.since);
+        since.max(self.offer_demand.session_began) + self.settings.reservation_timeout
+    }
+
+    /// Sets which reservations of a resident app get the next instances, if `launches` of its `count` instances may be
+    /// launched. Returns how many of these need a new reservation.
+    pub(super) fn plan_reservations(
+        &mut self,
+        app: &PathId,
+        goal: &Goal,
+        (count, launches): (u32, u32),
+        out: &mut Vec<Effect>,
+    ) -> u32 {
+        self.suspend_surplus(app, &goal.spec, count as usize, out);
+        let active = reservations_of(&self.reservations, app);
+        let active: Vec<_> = active.filter(|(_, one)| one.is_usable(&goal.spec) && !one.suspended).collect();
+        let idle = active.iter().filter(|(id, one)| self.instance_on(id, one).is_none());
+        let reservations: BTreeSet<ReservationId> = idle.map(|(id, _)| (*id).clone()).collect();
+        let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
+        let new = launches.saturating_sub(number(reservations.len()));
+        let new = new.min(count.saturating_sub(number(active.len())));
+        let before = self.reserved_launches.remove(app);
+        if launches > 0 && !reservations.is_empty() {
+            if before.is_none_or(|before| !before.reservations.is_superset(&reservations)) {
+                self.offer_demand.requests.increase();
+            }
+            let waiting = ReservedLaunches { goal: goal.clone(), reservations, count: launches, instances: count };
+            self.reserved_launches.insert(app.clone(), waiting);
+        }
+        new
+    }
+
+    /// Suspends and resumes reservations until `count` of them aren't suspended. Otherwise an instance could come back
+    /// with the data of one that was scaled away. Those with data and older ones are preferred.
+    fn suspend_surplus(&mut self, app: &PathId, spec: &Spec, count: usize, out: &mut Vec<Effect>) {
+        let all = self.reservations.clone();
+        let mut usable: Vec<_> = reservations_of(&all, app).filter(|(_, one)| one.is_usable(spec)).collect();
+        let is_stopping = |id, one| self.instance_on(id, one).map(|instance| instance.record.is_stopping());
+        usable.sort_by_key(|(id, one)| {
+            let stopping = is_stopping(id, one);
+            (stopping != Some(false), one.suspended, stopping.is_some(), Reverse(one.stage), one.created)
+        });
+        let staying = usable.iter().filter(|(id, one)| is_stopping(id, one) == Some(false)).count();
+        for (rank, (id, reservation)) in usable.into_iter().enumerate() {
+            let suspended = rank >= count.max(staying);
+            if suspended != reservation.suspended {
+                self.update_reservation(id, out, |record| record.suspended = suspended);
+            }
+        }
+    }
+
+    /// Learns from the status of a task what became of its reservation. Returns whether it only answers a question
+    /// about the agent of a reservation, see [`State::reserved_agents_to_reconcile`].
+    pub(super) fn on_resident_status(&mut self, status: &Status, out: &mut Vec<Effect>) -> bool {
+        let Some(task) = InstanceId::of_task(status.task.as_str()) else { return false };
+        let is_question = self.reservations.contains(&task);
+        let of_instance = || self.instances.get(&task)?.record.reservation_id(&task);
+        let Some(id) = is_question.then(|| task.clone()).or_else(of_instance) else { return false };
+        self.update_reservation(&id, out, |record| match status.state {
+            TaskState::Running | TaskState::Finished if !is_question => record.stage = Stage::Used,
+            TaskState::GoneByOperator => record.lost |= status.agent.as_ref() == Some(&record.agent.id.0),
+            _ => {}
+        });
+        is_question
+    }
+
+    /// Frees the reservation of an instance that has ended.
+    pub(super) fn on_resident_end(&mut self, now: Timestamp, id: &InstanceId, instance: &Instance) {
+        let Some(reservation) = instance.reservation_id(id) else { return };
+        self.expect_in_offers(now, &reservation);
+        self.offer_demand.requests.increase();
+    }
+
+    /// The agents that launches wait for, each with the id of a task that never existed. Mesos: the state of any task
+    /// shows whether its agent was marked gone.
+    pub(super) fn reserved_agents_to_reconcile(&self) -> impl Iterator<Item = (TaskId, AgentId)> + '_ {
+        let awaited = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);
+        awaited.filter_map(|id| Some((id.task_id(), self.reservations.get(id)?.record.agent.id.0.clone())))
+    }
+
+    pub(super) fn forget_old_reservations(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
+        let is_old = |id: &&ReservationId| {
+            let released = self.reservations.get(*id).and_then(|one| one.record.released);
+            released.is_none_or(|when| now > when.time() + FORGET_RELEASED_AFTER) && !self.is_in_use(id)
+        };
+        let old: Vec<ReservationId> = self.released.iter().filter(is_old).cloned().collect();
+        old.iter().for_each(|id| self.forget_reservation(id, out));
+        let timeout = self.settings.reservation_timeout;
+        self.last_releases.retain(|_, (when, _)| now < *when + timeout);
+    }
+}

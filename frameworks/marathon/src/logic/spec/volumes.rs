@@ -1,0 +1,66 @@
+//! Persistent volumes of apps and pods. An instance with such volumes is resident: it stays on the agent that has them.
+
+use std::collections::BTreeMap;
+
+use model::Milli;
+use serde::{Deserialize, Serialize};
+
+use super::{Constraint, Spec};
+
+/// The kind of an agent's disk.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DiskType {
+    /// The disk of the agent's work directory.
+    #[default]
+    Root,
+    /// Another directory, which volumes share.
+    Path,
+    /// A file system that one volume gets as a whole.
+    Mount,
+}
+
+/// A directory on an agent that outlives the tasks of an instance.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct PersistentVolume {
+    pub r#type: DiskType,
+    /// Size in MB.
+    pub size: u32,
+    /// The largest disk of the type `mount` that it takes, in MB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub max_size: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub profile_name: Option<String>,
+    /// Constraints on the field `path`, the disk's directory on the agent.
+    pub constraints: Vec<Constraint>,
+}
+
+/// Persistent volumes by name. The name is also the volume's path in the sandbox.
+pub type PersistentVolumes = BTreeMap<String, PersistentVolume>;
+
+impl Spec {
+    /// Its persistent volumes with their names.
+    pub fn persistent_volumes(&self) -> impl Iterator<Item = (&String, &PersistentVolume)> {
+        let of_app = self.container.iter().flat_map(|container| &container.volumes);
+        let of_app = of_app.filter_map(|one| Some((&one.container_path, one.persistent.as_ref()?)));
+        let of_pod = self.pod.iter().flat_map(|pod| &pod.volumes);
+        of_app.chain(of_pod.filter_map(|one| Some((&one.name, one.persistent.as_ref()?))))
+    }
+
+    pub fn is_resident(&self) -> bool {
+        self.persistent_volumes().next().is_some()
+    }
+
+    /// Whether its persistent volumes are exactly these.
+    pub fn has_volumes(&self, volumes: &PersistentVolumes) -> bool {
+        self.persistent_volumes().count() == volumes.len()
+            && self.persistent_volumes().all(|(name, volume)| volumes.get(name) == Some(volume))
+    }
+
+    /// What an instance needs of an agent's root disk, with its volumes.
+    pub fn root_disk(&self) -> Milli {
+        let on_root = self.persistent_volumes().filter(|(_, volume)| volume.r#type == DiskType::Root);
+        on_root.fold(self.disk, |sum, (_, volume)| sum + Milli::from_millis(i64::from(volume.size) * 1000))
+    }
+}

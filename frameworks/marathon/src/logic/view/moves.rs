@@ -1,0 +1,74 @@
+//! How far the instances on a drained agent are with leaving it.
+
+use model::overview::{AgentMoves, InstanceMove};
+use model::{AgentId, Timestamp};
+
+use crate::logic::ids::InstanceId;
+use crate::logic::moves::ends_first;
+use crate::logic::plan::capacity_bounds;
+use crate::logic::spec::{Constraint, Operator, Spec};
+use crate::logic::state::{InstanceState, View};
+
+const MOVING: &str = "moving";
+const WAITING: &str = "waiting";
+const STUCK: &str = "stuck";
+
+impl View {
+    /// All instances on an agent.
+    pub fn moves(&self, now: Timestamp, agent: &AgentId) -> AgentMoves {
+        let there = self.instances.iter().filter(|(_, instance)| instance.record.agent.id.0 == *agent);
+        let instances = there.map(|(id, instance)| {
+            let (state, reason) = self.move_of(now, id, instance);
+            InstanceMove { app: id.app.to_string(), task: self.shown_id(id), state: state.to_owned(), reason }
+        });
+        AgentMoves { instances: instances.collect() }
+    }
+
+    fn move_of(&self, now: Timestamp, id: &InstanceId, instance: &InstanceState) -> (&'static str, String) {
+        let app = &id.app;
+        let known = self.apps.get(app).and_then(|known| Some((known, known.record.active.as_ref()?)));
+        let Some((known, goal)) = known.filter(|_| !instance.record.is_stopping()) else {
+            return (MOVING, "it is being stopped".to_owned());
+        };
+        let (spec, stop) = (&*goal.spec, format!("`tepui app scale {app} 0` stops the app"));
+        let Some(count) = goal.count.number() else {
+            return (MOVING, "its app runs on all agents, so it ends without a replacement".to_owned());
+        };
+        let (floor, _) = capacity_bounds(count, &spec.upgrade_strategy);
+        if instance.record.reservation.is_some() {
+            let why = "its persistent volumes are on this agent; if it is stopped, it waits until the agent is active again";
+            (STUCK, why.to_owned())
+        } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
+            (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop}"))
+        } else if ends_first(spec, count) && floor >= count {
+            let why = "it must end before its replacement starts, which minimumHealthCapacity forbids";
+            (STUCK, format!("{why}; lower that, or {stop}"))
+        } else if !instance.is_leaving {
+            (WAITING, "the master has not yet requested that it leaves".to_owned())
+        } else if known.missing.is_some() {
+            let why = self.explanation(now, app, false).headline;
+            (WAITING, format!("{why}; `tepui app explain {app}` says more"))
+        } else if self.instances_of(app).count() > count as usize {
+            (MOVING, "its replacement is starting, and it ends once that serves".to_owned())
+        } else {
+            let why = "its app allows no extra instance, so it ends once enough others serve and another agent has room";
+            (WAITING, why.to_owned())
+        }
+    }
+
+    /// A constraint on the host name that no other known agent meets.
+    fn pinning_constraint<'a>(&self, spec: &'a Spec, instance: &InstanceState) -> Option<&'a Constraint> {
+        let host = &instance.record.agent.host;
+        let others = || self.last_offers.values().map(|last| &last.offer.agent).filter(|one| one.id != instance.record.agent.id);
+        let mut on_hosts = spec.constraints.iter().filter(|one| one.field.trim_start_matches('@') == "hostname");
+        on_hosts.find(|constraint| match &constraint.operator {
+            Operator::Cluster(Some(wanted)) | Operator::Is(wanted) => {
+                wanted == host && !others().any(|agent| agent.host == *host)
+            }
+            Operator::Like(expression) => {
+                others().next().is_some() && !others().any(|agent| expression.is_match(&agent.host))
+            }
+            _ => false,
+        })
+    }
+}

@@ -1,0 +1,62 @@
+//! Reads the quotas of roles from the master while instances wait, to explain why they do.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordination::Leader;
+use model::Milli;
+use scheduling::{Input, LoopHandle, TermEnd};
+use sdk::http::{HttpClient, HttpRequest};
+use serde_json::Value;
+use tokio::sync::watch;
+
+use crate::logic::{CheckEvent, Event, QuotaLimit, Quotas, State, View};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs until the term ends. Without an answer of the master no quotas are known.
+pub(super) async fn run(
+    event_loop: LoopHandle<State>,
+    client: HttpClient,
+    master: watch::Receiver<Option<Leader>>,
+) -> TermEnd {
+    loop {
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if !has_waiting_role(&event_loop.view()) {
+            continue;
+        }
+        let Some(address) = master.borrow().as_ref().map(|leader| leader.address.clone()) else { continue };
+        let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get("/roles") };
+        let response = client.send_request(&address, &request).await.ok();
+        let roles = response.and_then(|response| serde_json::from_slice(&response.body).ok());
+        let quotas = read(&roles.unwrap_or_default());
+        if quotas != *event_loop.view().quotas {
+            let event = Event::Check(CheckEvent::Quotas(Arc::new(quotas)));
+            // Without a loop the term is over.
+            let _ = event_loop.inputs().send(Input::Event(event)).await;
+        }
+    }
+}
+
+/// Whether instances wait whose role can have a quota.
+fn has_waiting_role(view: &View) -> bool {
+    let waiting = view.apps.values().filter(|app| app.missing.is_some());
+    waiting.filter_map(|app| app.record.active.as_ref()).any(|goal| view.settings.role_of(&goal.spec) != "*")
+}
+
+/// Reads the limits in the master's `/roles`.
+fn read(answer: &Value) -> Quotas {
+    let amount = |value: &Value| value.as_f64().and_then(Milli::from_f64);
+    let role = |role: &Value| {
+        let quota = &role["quota"];
+        let limits = quota["limit"].as_object()?.iter().filter_map(|(name, limit)| {
+            let consumed = amount(&quota["consumed"][name]).unwrap_or_default();
+            Some((name.clone(), QuotaLimit { limit: amount(limit)?, consumed }))
+        });
+        let limits: BTreeMap<String, QuotaLimit> = limits.collect();
+        Some((role["name"].as_str()?.to_owned(), limits)).filter(|(_, limits)| !limits.is_empty())
+    };
+    answer["roles"].as_array().into_iter().flatten().filter_map(role).collect()
+}

@@ -1,0 +1,98 @@
+//! Tests how instances leave agents that are drained or in maintenance.
+
+use std::time::Duration;
+
+use marathon::logic::{Effect, Event, InstanceId, InverseOffer};
+use model::{AgentId, OfferId, TaskState};
+use serde_json::{Value, json};
+
+use crate::scheduler::{Scheduler, kills, launches};
+
+const ROOM: &str = "cpus:4;mem:4000;ports:[31000-32000]";
+const FULL: &str = "ports:[31000-32000]";
+
+/// An app whose instances all run on the agent `a0`.
+fn running(mut app: Value) -> (Scheduler, Vec<InstanceId>) {
+    let mut scheduler = Scheduler::new();
+    app["cmd"] = "serve".into();
+    scheduler.put("/web", app);
+    let all: Vec<InstanceId> = scheduler.offer(&[ROOM]).into_iter().map(|launch| launch.id).collect();
+    for id in &all {
+        scheduler.report(id, TaskState::Running);
+        scheduler.check(id, true);
+    }
+    (scheduler, all)
+}
+
+fn drain(scheduler: &mut Scheduler, after: u64) -> Vec<Effect> {
+    let start = scheduler.now + Duration::from_secs(after);
+    scheduler.step(Event::InverseOffers(vec![InverseOffer { id: OfferId::new("I"), agent: AgentId::new("a0"), start }]))
+}
+
+fn states(scheduler: &Scheduler) -> Vec<String> {
+    let moves = scheduler.view().moves(scheduler.now, &AgentId::new("a0"));
+    moves.instances.into_iter().map(|one| one.state).collect()
+}
+
+#[test]
+fn an_instance_ends_once_its_replacement_is_healthy() {
+    let strategy = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 1});
+    let (mut scheduler, old) = running(json!({"healthChecks": [{"protocol": "TCP"}], "upgradeStrategy": strategy}));
+    assert_eq!(kills(&drain(&mut scheduler, 0)), []);
+    assert!(scheduler.offer(&[ROOM, FULL]).is_empty(), "not on the drained agent");
+    assert_eq!(states(&scheduler), ["waiting"]);
+    let new = scheduler.offer(&[ROOM, ROOM]).remove(0);
+    assert_eq!(new.instance.agent.id.0.as_str(), "a1");
+    assert_eq!(kills(&scheduler.report(&new.id, TaskState::Running)), []);
+    assert_eq!(states(&scheduler), ["moving"]);
+    assert_eq!(kills(&scheduler.check(&new.id, true)), old);
+}
+
+#[test]
+fn maintenance_moves_instances_when_it_begins_and_a_cancelled_move_leaves_them() {
+    let (mut scheduler, _) = running(json!({}));
+    drain(&mut scheduler, 100);
+    assert!(scheduler.offer(&[FULL, ROOM]).is_empty());
+    scheduler.wait(100);
+    let new = scheduler.offer(&[FULL, ROOM]).remove(0);
+    assert_eq!(kills(&scheduler.step(Event::InverseOfferRescinded(OfferId::new("I")))), [new.id]);
+}
+
+#[test]
+fn without_extra_instances_one_ends_at_a_time_and_only_if_there_is_room() {
+    let strategy = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 0});
+    let (mut scheduler, _) = running(json!({"instances": 2, "upgradeStrategy": strategy}));
+    assert_eq!(kills(&drain(&mut scheduler, 0)), []);
+    assert_eq!(kills(&scheduler.send_offers(&[ROOM, FULL])), []);
+    let effects = scheduler.send_offers(&[ROOM, ROOM]);
+    assert_eq!((kills(&effects).len(), launches(&effects).len()), (1, 0));
+    scheduler.report(&kills(&effects)[0], TaskState::Killed);
+    let effects = scheduler.send_offers(&[ROOM, ROOM]);
+    assert_eq!((kills(&effects).len(), launches(&effects).len()), (0, 1), "the last one serves on");
+    assert_eq!(kills(&scheduler.report(&launches(&effects)[0].id, TaskState::Running)).len(), 1);
+}
+
+#[test]
+fn an_instance_that_is_bound_to_its_agent_stays_and_holds_up_no_deployment() {
+    let (mut scheduler, _) = running(json!({"instances": 2, "constraints": [["hostname", "IS", "a0.example.org"]]}));
+    drain(&mut scheduler, 0);
+    assert_eq!(kills(&scheduler.send_offers(&[ROOM, ROOM])), []);
+    assert_eq!(states(&scheduler), ["stuck", "stuck"]);
+    let killed = kills(&scheduler.put("/web", json!({"instances": 1})));
+    assert_eq!(killed.len(), 1);
+    scheduler.report(&killed[0], TaskState::Killed);
+    assert!(!scheduler.is_deploying());
+}
+
+#[test]
+fn an_app_on_all_agents_just_loses_its_instance() {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/web", json!({"cmd": "serve", "instances": "all"}));
+    assert_eq!(scheduler.run_all().len(), 4);
+    let killed = kills(&drain(&mut scheduler, 0));
+    assert_eq!(killed.len(), 1);
+    scheduler.report(&killed[0], TaskState::Killed);
+    assert!(scheduler.run_all().is_empty());
+    scheduler.step(Event::InverseOfferRescinded(OfferId::new("I")));
+    assert_eq!(scheduler.run_all().len(), 1);
+}

@@ -1,0 +1,112 @@
+//! Dynamic reservations and persistent volumes: how they appear in resources, and the operations that make them.
+
+use std::sync::Arc;
+
+use model::resources::Reservation;
+use model::{Resource, Resources, Role};
+use sdk::launch::{labels, volume};
+use wire::v1::offer::{self, operation};
+use wire::v1::resource::disk_info::{Persistence, source};
+
+/// An operation on the resources of an offer. Its result shows in later offers.
+#[derive(Clone, PartialEq, Debug)]
+pub enum Operation {
+    Reserve(Resources),
+    Create(Resources),
+    Destroy(Resources),
+    Unreserve(Resources),
+}
+
+impl Operation {
+    /// The operations that destroy the volumes among these reserved resources, and unreserve all of them.
+    pub fn release(resources: &Resources) -> impl Iterator<Item = Operation> + use<> {
+        let volumes = resources.filter(|resource| volume_id(resource).is_some());
+        let destroy = (!volumes.is_empty()).then_some(Operation::Destroy(volumes));
+        destroy.into_iter().chain([Operation::Unreserve(resources.iter().map(without_volume).collect())])
+    }
+
+    pub(crate) fn to_wire(&self) -> offer::Operation {
+        let mut message = offer::Operation::default();
+        let kind = match self {
+            Operation::Reserve(resources) => {
+                message.reserve.get_or_insert_default().resources = resources.to_wire();
+                operation::Type::Reserve
+            }
+            Operation::Create(volumes) => {
+                message.create.get_or_insert_default().volumes = volumes.to_wire();
+                operation::Type::Create
+            }
+            Operation::Destroy(volumes) => {
+                message.destroy.get_or_insert_default().volumes = volumes.to_wire();
+                operation::Type::Destroy
+            }
+            Operation::Unreserve(resources) => {
+                message.unreserve.get_or_insert_default().resources = resources.to_wire();
+                operation::Type::Unreserve
+            }
+        };
+        message.set_type(kind);
+        message
+    }
+}
+
+/// The same resource with a dynamic reservation.
+pub fn reserved(resource: &Resource, role: &Role, principal: Option<&str>, pairs: &[(&str, &str)]) -> Resource {
+    let (mut reserved, principal) = (resource.clone(), principal.map(str::to_owned));
+    let labels = labels(pairs.iter().copied());
+    let reservation = Reservation { dynamic: true, role: role.clone(), principal, labels };
+    Arc::make_mut(&mut reserved.kind).reservations.push(reservation);
+    reserved
+}
+
+/// A label of a resource's innermost reservation.
+pub fn label<'a>(resource: &'a Resource, key: &str) -> Option<&'a str> {
+    let labels = resource.kind.reservations.last()?.labels.as_ref()?;
+    labels.labels.iter().find(|label| label.key == key)?.value.as_deref()
+}
+
+/// The same disk as a writable persistent volume, which tasks find at `path` in their sandbox.
+pub fn as_volume(disk: &Resource, id: String, path: &str, principal: Option<&str>) -> Resource {
+    let mut resource = disk.clone();
+    let info = Arc::make_mut(&mut resource.kind).disk.get_or_insert_default();
+    info.persistence = Some(Persistence { id, principal: principal.map(str::to_owned) });
+    info.volume = Some(volume(path, None, true));
+    resource
+}
+
+/// The persistence id, if the resource is a volume.
+pub fn volume_id(resource: &Resource) -> Option<&str> {
+    Some(&resource.kind.disk.as_ref()?.persistence.as_ref()?.id)
+}
+
+/// The resource as it is after its volume was destroyed.
+fn without_volume(resource: &Resource) -> Resource {
+    let mut plain = resource.clone();
+    let kind = Arc::make_mut(&mut plain.kind);
+    kind.disk = kind.disk.take().filter(|disk| disk.source.is_some());
+    if let Some(disk) = &mut kind.disk {
+        (disk.persistence, disk.volume) = (None, None);
+    }
+    plain
+}
+
+/// A disk of an agent other than that of its work directory.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DiskSource<'a> {
+    /// Whether it is a file system of its own, which can only be used as a whole.
+    pub is_mount: bool,
+    /// Its directory on the agent.
+    pub root: &'a str,
+    pub profile: Option<&'a str>,
+}
+
+/// The source of a disk of the type PATH or MOUNT.
+pub fn disk_source(resource: &Resource) -> Option<DiskSource<'_>> {
+    let source = resource.kind.disk.as_ref()?.source.as_ref()?;
+    let (is_mount, root) = match source.r#type() {
+        source::Type::Path => (false, source.path.as_ref()?.root()),
+        source::Type::Mount => (true, source.mount.as_ref()?.root()),
+        _ => return None,
+    };
+    Some(DiskSource { is_mount, root, profile: source.profile.as_deref() })
+}
