@@ -93,6 +93,7 @@ pub(crate) const COMMANDS: &[&str] = &[
     "app restart",
     "app update",
     "app rollback",
+    "app wipe",
     "app delete",
     "app logs",
     "app explain",

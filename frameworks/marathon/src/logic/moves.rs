@@ -124,6 +124,10 @@ impl State {
         self.moves.apps.insert(id.clone());
         let present = || views.iter().filter(|view| !view.inactive);
         let is_steady = present().count() == count as usize && present().all(|one| one.up_to_date && !one.stopping);
+        let is_starting = |(i, view): (usize, &InstanceView)| {
+            !view.inactive && view.availability != Availability::Serving && !leaving.contains(&i)
+        };
+        let is_steady = is_steady && !views.iter().enumerate().any(is_starting);
         let others = views.iter().enumerate().filter(|(i, _)| i != first);
         let serving = others.filter(|(_, view)| view.availability == Availability::Serving).count();
         let (floor, _) = capacity_bounds(count, &goal.spec.upgrade_strategy);

@@ -459,7 +459,6 @@ fn what_agents_cant_do_is_refused_at_its_path() {
         (json!({"gpus": 1}), "/gpus"),
         (json!({"executor": "/opt/executor"}), "/executor"),
         (json!({"executorResources": {"cpus": 1}}), "/executorResources"),
-        (json!({"residency": {"taskLostBehavior": "WAIT_FOREVER"}}), "/residency"),
         (json!({"tty": true}), "/tty"),
     ] {
         let mut body = json!({"id": "/app", "cmd": "run 1"});
