@@ -56,6 +56,7 @@ fn every_command_has_help_and_a_version() {
         "app update",
         "app rollback",
         "app status",
+        "app wipe",
         "app delete",
         "app logs",
         "app explain",

@@ -328,7 +328,7 @@ fn volumes_get_the_smallest_mount_disk_that_fits() {
         json!({"name": "disk", "type": "SCALAR", "scalar": {"value": size}, "disk": source})
     });
     let mut offer = Offer { role: "marathon".to_owned(), ..scheduler.one_offer(0, TOTAL) };
-    let disks = disks.map(|disk| serde_json::from_value::<wire::v1::Resource>(disk).unwrap());
+    let disks = disks.map(|disk| wire::json::from_slice::<wire::v1::Resource>(disk.to_string().as_bytes()).unwrap());
     offer.resources.add(&Resources::from_wire(&disks).unwrap());
     let created = scheduler.step(Event::Offers(vec![offer])).into_iter().find_map(|effect| match effect {
         Effect::Accept { mut operations, .. } => operations.pop(),
