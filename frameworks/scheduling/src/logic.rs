@@ -94,9 +94,10 @@ pub trait SchedulerLogic: Send + Sized + 'static {
             },
             Effect::Revive => launch::call_of_type(call::Type::Revive),
             Effect::Suppress => launch::call_of_type(call::Type::Suppress),
-            Effect::SuppressRoles(roles) => {
-                Call { suppress: Some(call::Suppress { roles }), ..launch::call_of_type(call::Type::Suppress) }
-            }
+            Effect::SuppressRoles(roles) => Call {
+                suppress: Some(call::Suppress { roles }),
+                ..launch::call_of_type(call::Type::Suppress)
+            },
             Effect::Kill { task, agent, grace } => {
                 launch::kill((&task).into(), agent.as_ref().map(Into::into), grace)
             }

@@ -1,12 +1,8 @@
 //! Dynamic reservations and persistent volumes: how they appear in resources, and the operations that make them.
 
-use std::sync::Arc;
-
-use model::resources::Reservation;
-use model::{Resource, Resources, Role};
-use sdk::launch::{labels, volume};
+use model::{Resource, Resources};
 use wire::v1::offer::{self, operation};
-use wire::v1::resource::disk_info::{Persistence, source};
+use wire::v1::resource::disk_info::source;
 
 /// An operation on the resources of an offer. Its result shows in later offers.
 #[derive(Clone, PartialEq, Debug)]
@@ -20,9 +16,11 @@ pub enum Operation {
 impl Operation {
     /// The operations that destroy the volumes among these reserved resources, and unreserve all of them.
     pub fn release(resources: &Resources) -> impl Iterator<Item = Operation> + use<> {
-        let volumes = resources.filter(|resource| volume_id(resource).is_some());
+        let volumes = resources.filter(|resource| resource.volume_id().is_some());
         let destroy = (!volumes.is_empty()).then_some(Operation::Destroy(volumes));
-        destroy.into_iter().chain([Operation::Unreserve(resources.iter().map(without_volume).collect())])
+        destroy
+            .into_iter()
+            .chain([Operation::Unreserve(resources.iter().cloned().map(Resource::without_volume).collect())])
     }
 
     pub(crate) fn to_wire(&self) -> offer::Operation {
@@ -50,44 +48,10 @@ impl Operation {
     }
 }
 
-/// The same resource with a dynamic reservation.
-pub fn reserved(resource: &Resource, role: &Role, principal: Option<&str>, pairs: &[(&str, &str)]) -> Resource {
-    let (mut reserved, principal) = (resource.clone(), principal.map(str::to_owned));
-    let labels = labels(pairs.iter().copied());
-    let reservation = Reservation { dynamic: true, role: role.clone(), principal, labels };
-    Arc::make_mut(&mut reserved.kind).reservations.push(reservation);
-    reserved
-}
-
 /// A label of a resource's innermost reservation.
 pub fn label<'a>(resource: &'a Resource, key: &str) -> Option<&'a str> {
     let labels = resource.kind.reservations.last()?.labels.as_ref()?;
     labels.labels.iter().find(|label| label.key == key)?.value.as_deref()
-}
-
-/// The same disk as a writable persistent volume, which tasks find at `path` in their sandbox.
-pub fn as_volume(disk: &Resource, id: String, path: &str, principal: Option<&str>) -> Resource {
-    let mut resource = disk.clone();
-    let info = Arc::make_mut(&mut resource.kind).disk.get_or_insert_default();
-    info.persistence = Some(Persistence { id, principal: principal.map(str::to_owned) });
-    info.volume = Some(volume(path, None, true));
-    resource
-}
-
-/// The persistence id, if the resource is a volume.
-pub fn volume_id(resource: &Resource) -> Option<&str> {
-    Some(&resource.kind.disk.as_ref()?.persistence.as_ref()?.id)
-}
-
-/// The resource as it is after its volume was destroyed.
-fn without_volume(resource: &Resource) -> Resource {
-    let mut plain = resource.clone();
-    let kind = Arc::make_mut(&mut plain.kind);
-    kind.disk = kind.disk.take().filter(|disk| disk.source.is_some());
-    if let Some(disk) = &mut kind.disk {
-        (disk.persistence, disk.volume) = (None, None);
-    }
-    plain
 }
 
 /// A disk of an agent other than that of its work directory.

@@ -95,7 +95,10 @@ impl Changes {
             networks,
             ports,
             host_names: HostNames::read(&all_values(matches, "expose"))?,
-            volumes: all_values(matches, "volume").iter().map(|text| Volume::parse(text)).collect::<Result<_, _>>()?,
+            volumes: all_values(matches, "volume")
+                .iter()
+                .map(|text| Volume::parse(text))
+                .collect::<Result<_, _>>()?,
             auto_rollback: values.bool("auto_rollback")?,
         })
     }

@@ -225,7 +225,8 @@ impl Change {
                     true => marathon.explanation(&id).await,
                     false => None,
                 };
-                let is_hidden = |why: &String| ["for quota", "volumes"].iter().any(|cause| why.contains(cause));
+                let is_hidden =
+                    |why: &String| ["for quota", "volumes"].iter().any(|cause| why.contains(cause));
                 let why = explained.map(|explained| explained.headline).filter(is_hidden);
                 if let Some(why) = why.or_else(|| queued.and_then(offers::summary)) {
                     notes.print_new(

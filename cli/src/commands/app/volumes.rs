@@ -24,11 +24,15 @@ pub struct Volume {
 
 impl Volume {
     pub fn parse(text: &str) -> Result<Volume, BadFlag> {
-        let refuse = |why: &str| invalid_flag("volume", text, &format!("{why}; expected one such as data:/var/lib/db,1GiB"));
+        let refuse = |why: &str| {
+            invalid_flag("volume", text, &format!("{why}; expected one such as data:/var/lib/db,1GiB"))
+        };
         let (place, size) = text.rsplit_once(',').ok_or_else(|| refuse("its size is missing"))?;
         let size = parse_amount("mem", size).ok().filter(|size| *size >= 1.0);
-        let size = size.ok_or_else(|| refuse("its size must be a whole number with M, G or T, 1M at least"))?.ceil();
-        let (name, path) = place.split_once(':').map_or((place, None), |(name, path)| (name, Some(path.trim())));
+        let size =
+            size.ok_or_else(|| refuse("its size must be a whole number with M, G or T, 1M at least"))?.ceil();
+        let (name, path) =
+            place.split_once(':').map_or((place, None), |(name, path)| (name, Some(path.trim())));
         let name = name.trim();
         if name.is_empty() || name.contains('/') {
             return Err(refuse("it begins with a name, not with a path"));
@@ -48,9 +52,13 @@ impl Volume {
         }
         let mut all = container.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
         let name = self.name.as_str();
-        all.retain(|one| one["hostPath"] != name && (one["containerPath"] != name || one["persistent"].is_null()));
+        all.retain(|one| {
+            one["hostPath"] != name && (one["containerPath"] != name || one["persistent"].is_null())
+        });
         all.push(json!({"containerPath": name, "mode": "RW", "persistent": {"size": self.size}}));
-        all.extend(self.path.iter().map(|path| json!({"containerPath": path, "hostPath": name, "mode": "RW"})));
+        all.extend(
+            self.path.iter().map(|path| json!({"containerPath": path, "hostPath": name, "mode": "RW"})),
+        );
         container.insert("volumes".to_owned(), all.into());
     }
 }

@@ -31,9 +31,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let mut volumes = marathon.volumes(&id).await;
         volumes.retain(|volume| volume.instance == instance);
         let Some(first) = volumes.first() else {
-            bail!("{id} has no instance '{}' with persistent volumes; `tepui app show {id}` lists them", visible(instance));
+            bail!(
+                "{id} has no instance '{}' with persistent volumes; `tepui app show {id}` lists them",
+                visible(instance)
+            );
         };
-        marathon.send(Method::DELETE, &format!("{}/tasks/{}?wipe=true", path(&id), escape(instance)), None).await?;
+        marathon
+            .send(Method::DELETE, &format!("{}/tasks/{}?wipe=true", path(&id), escape(instance)), None)
+            .await?;
         let names: Vec<&str> = volumes.iter().map(|volume| volume.name.as_str()).collect();
         let text = format!("{id}: wiped {} on {}", names.join(", "), first.host);
         Ok(print::result(as_json, &json!({"wiped": volumes}), &visible(&text))?)

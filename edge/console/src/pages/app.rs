@@ -296,8 +296,7 @@ mod tests {
             json!({"id": "/shop/search", "state": "waiting", "waiting": 1, "instances": 2, "running": 1});
         let deployment =
             json!({"id": evil, "step": 1, "steps": 2, "actions": [{"action": "x", "app": evil}]});
-        let overview =
-            json!({"framework_id": "F", "apps": [row], "explanation": explanation, "deployment": deployment,
+        let overview = json!({"framework_id": "F", "apps": [row], "explanation": explanation, "deployment": deployment,
                 "volumes": [{"name": evil, "size": 2048, "host": evil, "agent_id": "S9", "instance": evil, "state": "kept"}]});
         let data = AppData {
             app: serde_json::from_value(app).unwrap(),
@@ -316,7 +315,11 @@ mod tests {
         let html = AppPage::new(frame(), data, 0.0).render().unwrap();
         assert!(!html.contains("<script>"), "{html}");
         assert!(html.contains("<li>Ask for less.</li>") && html.contains("/ui/agent/S6"));
-        assert!(html.contains("/ui/agent/S9") && html.contains("<td>kept</td>") && html.contains("volumes are destroyed"));
+        assert!(
+            html.contains("/ui/agent/S9")
+                && html.contains("<td>kept</td>")
+                && html.contains("volumes are destroyed")
+        );
         assert!(html.contains("Step 1 of 2: replacing the instances of"));
         assert!(html.contains("href=\"http://shop.example/\"") && !html.contains("javascript:"));
     }

@@ -97,7 +97,9 @@ impl Api {
             ("GET", Route::Addresses) => self.addresses(request).await,
             ("GET", Route::Queue) => Ok(request.queue()),
             ("DELETE", Route::Delay(id)) => request.reset_delay(id).await,
-            ("GET", Route::Moves(agent)) => Ok(ok(&request.view().moves(request.now, &AgentId::new(agent.as_str())))),
+            ("GET", Route::Moves(agent)) => {
+                Ok(ok(&request.view().moves(request.now, &AgentId::new(agent.as_str()))))
+            }
             ("GET", Route::Deployments) => Ok(ok(&request.view().deployments_json())),
             ("DELETE", Route::Deployment(id)) => request.end_deployment(id).await,
 

@@ -29,6 +29,7 @@ impl Route {
             Route::Leader => [CLUSTER, MANAGE],
             Route::Logging => [SERVERS, MANAGE],
             Route::Events | Route::Overview | Route::Addresses | Route::Queue => [LIST; 2],
+            Route::Moves(_) => [LIST; 2],
             Route::Apps | Route::AppsBelow(_) | Route::Pods | Route::PodStatuses => [LIST, EDIT],
             Route::Group(_) | Route::GroupApps(_) | Route::GroupVersions(_) | Route::GroupVersion(..) => {
                 [LIST, EDIT]
@@ -76,7 +77,7 @@ impl ApiRequest {
     pub(super) fn check_request(&self, request: &Request) -> Result<(), Refusal> {
         match request {
             Request::Change(change) => self.check_change(change),
-            Request::Kill { instances, .. } => {
+            Request::Kill { instances, .. } | Request::Wipe(instances) => {
                 instances.iter().try_for_each(|id| self.require(EditApp, &id.app))
             }
             Request::ResetDelay(id) => self.require(EditApp, id),
@@ -127,6 +128,7 @@ pub(super) fn visible(whole: Arc<View>, rights: &Rights) -> Arc<View> {
     view.groups = filtered(&whole.groups, |id, _| may_see(id));
     view.apps = filtered(&whole.apps, |id, _| may_see(id));
     view.instances = filtered(&whole.instances, |id, _| view.apps.contains(&id.app));
+    view.reservations = filtered(&whole.reservations, |id, _| view.apps.contains(&id.app));
     view.deployments = filtered(&whole.deployments, |_, deployment| {
         let planned = deployment.plan.steps.iter().flatten().map(|action| &action.app);
         deployment.apps.iter().chain(planned).all(may_see)

@@ -95,7 +95,8 @@ impl ApiRequest {
         let host = self.parameters.get("host").filter(|host| !host.is_empty() && *host != "*");
         let running = view.instances_of(id).map(|(id, instance)| (id.clone(), &instance.record.agent));
         let ended = view.idle_reservations(id).map(|(id, one)| (one.instance_id(id), &one.agent));
-        let chosen = running.chain(ended).filter(|(_, at)| host.is_none_or(|host| at.host.eq_ignore_ascii_case(host)));
+        let chosen =
+            running.chain(ended).filter(|(_, at)| host.is_none_or(|host| at.host.eq_ignore_ascii_case(host)));
         let chosen: Vec<InstanceId> = chosen.map(|(id, _)| id).collect();
         let killed = json!({"tasks": tasks_json(&view, &chosen)});
         self.kill(chosen, &killed).await

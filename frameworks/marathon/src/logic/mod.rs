@@ -54,8 +54,8 @@ pub use addresses::HeldAddresses;
 pub use backoff::Backoff;
 pub use effect::{Accepted, Effect, Launch, RequestError};
 pub use event::{
-    Agent, AgentIdText, AppChange, Change, CheckEvent, Event, InverseOffer, Limits, NetworkAddresses, Offer, Request,
-    Status, Target,
+    Agent, AgentIdText, AppChange, Change, CheckEvent, Event, InverseOffer, Limits, NetworkAddresses, Offer,
+    Request, Status, Target,
 };
 pub use health::{CheckResponse, CheckState, Health};
 pub use ids::{BadId, DeploymentId, InstanceId, PathId, Uuid, Version};

@@ -123,7 +123,8 @@ impl State {
         let Some(count) = count.number().filter(|_| !goal.spec.is_resident()) else { return };
         self.moves.apps.insert(id.clone());
         let present = || views.iter().filter(|view| !view.inactive);
-        let is_steady = present().count() == count as usize && present().all(|one| one.up_to_date && !one.stopping);
+        let is_steady =
+            present().count() == count as usize && present().all(|one| one.up_to_date && !one.stopping);
         let is_starting = |(i, view): (usize, &InstanceView)| {
             !view.inactive && view.availability != Availability::Serving && !leaving.contains(&i)
         };

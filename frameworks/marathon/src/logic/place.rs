@@ -116,7 +116,8 @@ pub(super) struct Allocation {
 /// Picks the resources of an instance with these ports, without its volumes.
 pub(super) fn pick_resources(from: &Resources, spec: &Spec, ports: &[u16]) -> Option<Resources> {
     let scalars = [("cpus", spec.cpus), ("mem", spec.mem), ("disk", spec.disk), ("gpus", whole(spec.gpus))];
-    let wanted: Resources = scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
+    let wanted: Resources =
+        scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
     let mut given = sdk::fit::pick(from, &wanted)?;
     // One by one, since some may be reserved and others not.
     for port in ports.iter().filter(|port| **port > 0).map(|port| u64::from(*port)) {

@@ -147,7 +147,10 @@ impl State {
         let mut changed = ReservationState::clone(known);
         change(&mut changed.record);
         if changed.record != known.record {
-            out.push(Effect::Store(RecordChange::Reservation(id.clone(), Some(changed.record.clone().into()))));
+            out.push(Effect::Store(RecordChange::Reservation(
+                id.clone(),
+                Some(changed.record.clone().into()),
+            )));
             self.reservations.insert(id.clone(), changed);
             self.dirty.insert(id.app.clone());
         }
@@ -187,7 +190,12 @@ impl State {
     }
 
     /// Kills instances and destroys their volumes, on a user's request. They may have ended already.
-    pub(super) fn wipe(&mut self, now: Timestamp, instances: Vec<InstanceId>, out: &mut Vec<Effect>) -> Accepted {
+    pub(super) fn wipe(
+        &mut self,
+        now: Timestamp,
+        instances: Vec<InstanceId>,
+        out: &mut Vec<Effect>,
+    ) -> Accepted {
         let reservations: Vec<_> = instances.iter().filter_map(|id| self.reservation_of(id)).collect();
         reservations.iter().for_each(|id| self.release_reservation(now, id, out));
         for id in instances {
@@ -249,7 +257,8 @@ impl State {
             if before.is_none_or(|before| !before.reservations.is_superset(&reservations)) {
                 self.offer_demand.requests.increase();
             }
-            let waiting = ReservedLaunches { goal: goal.clone(), reservations, count: launches, instances: count };
+            let waiting =
+                ReservedLaunches { goal: goal.clone(), reservations, count: launches, instances: count };
             self.reserved_launches.insert(app.clone(), waiting);
         }
         new

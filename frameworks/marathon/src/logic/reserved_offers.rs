@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 
 use model::resources::Amount;
 use model::{Milli, Resource, Resources, Role, TaskState, Timestamp};
-use scheduling::reservation::{Operation, as_volume, disk_source, label, reserved, volume_id};
+use scheduling::reservation::{Operation, disk_source, label};
+use sdk::operations::{reserved, volume};
 
 use super::Effect;
 use super::amounts::{Amounts, whole};
@@ -65,7 +66,7 @@ fn fitting_size(disk: &Resource, volume: &PersistentVolume) -> Option<Milli> {
 }
 
 fn has_volumes(id: &ReservationId, reservation: &Reservation, offered: &Resources) -> bool {
-    let is_offered = |wanted: String| offered.iter().any(|one| volume_id(one) == Some(wanted.as_str()));
+    let is_offered = |wanted: String| offered.iter().any(|one| one.volume_id() == Some(wanted.as_str()));
     reservation.volumes.keys().map(|name| id.volume_id(name)).all(is_offered)
 }
 
@@ -90,7 +91,9 @@ impl State {
         }
         let framework = self.framework.as_ref().map(|id| id.as_str());
         for resource in &offer.resources {
-            let Some(id) = label(resource, RESERVATION_LABEL).and_then(ReservationId::of_name) else { continue };
+            let Some(id) = label(resource, RESERVATION_LABEL).and_then(ReservationId::of_name) else {
+                continue;
+            };
             // The records also have reservations from before the master removed the framework.
             if self.reservations.contains(&id) || label(resource, FRAMEWORK_LABEL) == framework {
                 own.entry(id).or_default().add_one(resource);
@@ -101,7 +104,12 @@ impl State {
     }
 
     /// Compares the records with the reservations that offers have, and with those that they lack.
-    pub(super) fn observe_reservations(&mut self, now: Timestamp, offers: &[Candidate], out: &mut Vec<Effect>) {
+    pub(super) fn observe_reservations(
+        &mut self,
+        now: Timestamp,
+        offers: &[Candidate],
+        out: &mut Vec<Effect>,
+    ) {
         for Candidate { offer, reserved, .. } in offers {
             reserved.iter().for_each(|(id, offered)| self.on_offered(now, id, offered, offer, out));
         }
@@ -122,7 +130,9 @@ impl State {
                 if offered.is_none() {
                     self.forget_reservation(&id, out);
                 }
-            } else if record.stage == Stage::Created && !offered.is_some_and(|all| has_volumes(&id, record, all)) {
+            } else if record.stage == Stage::Created
+                && !offered.is_some_and(|all| has_volumes(&id, record, all))
+            {
                 // The master failed before the agent had the operations.
                 self.update_reservation(&id, out, |record| record.lost = true);
             }
@@ -184,7 +194,7 @@ impl State {
                 Some(record) if has_volumes(&id, record, &offered) => {
                     self.launch_on(now, (&id, record), offered, offer, out);
                 }
-                Some(record) if record.lost && offered.iter().all(|one| volume_id(one).is_none()) => {
+                Some(record) if record.lost && offered.iter().all(|one| one.volume_id().is_none()) => {
                     self.send_release(now, id, offered, offer);
                 }
                 Some(_) => {}
@@ -219,8 +229,9 @@ impl State {
         if waiting.count == 0 || !waiting.reservations.contains(id) || offer.is_full(&waiting.goal.spec) {
             return None;
         }
-        let (goal, addresses) = (waiting.goal.clone(), self.next_addresses(&waiting.goal.spec, waiting.instances)?);
-        let volumes = offered.filter(|resource| volume_id(resource).is_some());
+        let (goal, addresses) =
+            (waiting.goal.clone(), self.next_addresses(&waiting.goal.spec, waiting.instances)?);
+        let volumes = offered.filter(|resource| resource.volume_id().is_some());
         offered.add(&offer.offer.resources.unreserved());
         let with = |ports: Vec<u16>| Some((pick_resources(&offered, &goal.spec, &ports)?, ports));
         let same = are_requested(&goal.spec, &record.ports).then(|| record.ports.clone()).and_then(with);
@@ -262,10 +273,13 @@ impl State {
         offer.take(&resources)?;
         let (name, principal) = (id.name(), settings.principal.as_deref());
         let labels = [(FRAMEWORK_LABEL, framework.as_str()), (RESERVATION_LABEL, name.as_str())];
-        let reserve = |resource: &Resource| reserved(resource, &role, principal, &labels);
-        let volumes = disks.iter().map(|(name, disk)| as_volume(&reserve(disk), id.volume_id(name), name, principal));
-        offer.operations.push(Operation::Reserve(resources.iter().map(reserve).collect()));
-        offer.operations.push(Operation::Create(volumes.collect()));
+        let mut volumes = Resources::none();
+        for (name, disk) in disks {
+            let disk = reserved(&std::iter::once(disk).collect(), &role, principal, &labels);
+            disk.iter().for_each(|disk| volumes.add_one(&volume(disk, &id.volume_id(name), name, principal)));
+        }
+        offer.operations.push(Operation::Reserve(reserved(&resources, &role, principal, &labels)));
+        offer.operations.push(Operation::Create(volumes));
         let record = Reservation {
             agent: offer.offer.agent.clone(),
             role: offer.offer.role.clone(),

@@ -12,7 +12,12 @@ const APP_PORTS: &str = "Services with persistent volumes configured may not cha
                          this change, please create a new service.";
 
 /// Checks the change of a definition. Another role needs `force`.
-pub(super) fn check_change(settings: &Settings, old: &Spec, new: &Spec, force: bool) -> Result<(), RequestError> {
+pub(super) fn check_change(
+    settings: &Settings,
+    old: &Spec,
+    new: &Spec,
+    force: bool,
+) -> Result<(), RequestError> {
     if !old.is_resident() && !new.is_resident() {
         return Ok(());
     }
@@ -26,7 +31,11 @@ pub(super) fn check_change(settings: &Settings, old: &Spec, new: &Spec, force: b
     };
     let volumes = old.persistent_volumes().map(|(name, volume)| (name.clone(), volume.clone()));
     if !new.has_volumes(&volumes.collect()) {
-        let rule = if is_pod { "persistent volumes cannot be updated" } else { "Persistent volumes can not be changed!" };
+        let rule = if is_pod {
+            "persistent volumes cannot be updated"
+        } else {
+            "Persistent volumes can not be changed!"
+        };
         return Err(RequestError::Resident { path: "/".to_owned(), rule: rule.to_owned() });
     }
     let changed = [

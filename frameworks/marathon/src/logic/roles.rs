@@ -40,7 +40,8 @@ impl State {
         let apps = apps.iter().filter(|(_, app)| app.target.is_some()).map(|(id, _)| id);
         let inner = groups.iter().filter(|(_, group)| group.is_some()).map(|(id, _)| id);
         let view = self.view();
-        let new: Vec<PathId> = apps.chain(inner).filter_map(PathId::top).filter(|id| !view.has_group(id)).collect();
+        let new: Vec<PathId> =
+            apps.chain(inner).filter_map(PathId::top).filter(|id| !view.has_group(id)).collect();
         for id in new {
             groups.entry(id).or_insert(Some(Group { enforce_role: true, ..Group::default() }));
         }

@@ -19,7 +19,8 @@ pub(super) fn container(launch: &Launch, ports: &[Port<'_>]) -> Option<v1::Conta
     let volumes = container.volumes.iter();
     // Persistent volumes are among the task's resources.
     let volumes = volumes.filter(|one| one.persistent.is_none());
-    let volumes = volumes.map(|one| volume(&one.container_path, one.host_path.clone(), one.mode == VolumeMode::Rw));
+    let volumes =
+        volumes.map(|one| volume(&one.container_path, one.host_path.clone(), one.mode == VolumeMode::Rw));
     Some(v1::ContainerInfo {
         r#type: kind.into(),
         volumes: volumes.collect(),

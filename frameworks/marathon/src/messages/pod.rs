@@ -16,7 +16,9 @@ use super::container::networks;
 use super::environment::{Port, container_variables, ports};
 use super::task::{discovery, health_check, limits, uri};
 use crate::logic::Launch;
-use crate::logic::spec::{ContainerType, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount};
+use crate::logic::spec::{
+    ContainerType, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount,
+};
 
 /// Marathon: the folder in the executor's sandbox with the volumes that aren't on the host.
 const VOLUMES: &str = "volumes";
@@ -116,7 +118,8 @@ fn command(container: &PodContainer) -> Command {
 
 fn mount(pod: &Pod, mount: &VolumeMount) -> v1::Volume {
     // A persistent volume is in the executor's sandbox under its name.
-    let path_of = |one: &PodVolume| one.host.clone().or_else(|| one.persistent.as_ref().map(|_| one.name.clone()));
+    let path_of =
+        |one: &PodVolume| one.host.clone().or_else(|| one.persistent.as_ref().map(|_| one.name.clone()));
     let host = pod.volumes.iter().find(|one| one.name == mount.name).and_then(path_of);
     let (on_host, in_sandbox) = (host.clone().filter(|path| path.starts_with('/')), host);
     let is_on_host = on_host.is_some();

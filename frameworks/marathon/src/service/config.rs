@@ -65,7 +65,8 @@ impl Config {
             reservation_timeout: duration_flag(values, "task_reservation_timeout", Duration::from_millis(1))?
                 .unwrap_or(default.reservation_timeout)
                 .max(Duration::from_secs(1)),
-            maintenance_lead: duration_flag(values, "draining_seconds", Duration::from_secs(1))?.unwrap_or_default(),
+            maintenance_lead: duration_flag(values, "draining_seconds", Duration::from_secs(1))?
+                .unwrap_or_default(),
             accepted_roles: accepted_roles(values, &service.role)?,
             drain_delay: delay(values, "drain_delay", default.drain_delay, MAX_DRAIN_DELAY)?,
             ready_delay: delay(values, "ready_delay", default.ready_delay, MAX_READY_DELAY)?,

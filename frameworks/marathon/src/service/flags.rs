@@ -23,7 +23,12 @@ pub const FLAGS: &[Flag] = &[
     HOSTNAME,
     JWT_SECRET_KEY,
     Flag::new("framework_name", Text, Some("marathon"), "Name of the framework."),
-    Flag::new("mesos_role", Text, Some("*"), "Role whose resources the apps get. With *, apps with persistent volumes get the role marathon."),
+    Flag::new(
+        "mesos_role",
+        Text,
+        Some("*"),
+        "Role whose resources the apps get. With *, apps with persistent volumes get the role marathon.",
+    ),
     Flag::new(
         "new_group_enforce_role",
         Text,

@@ -26,7 +26,11 @@ fn running(mut app: Value) -> (Scheduler, Vec<InstanceId>) {
 
 fn drain(scheduler: &mut Scheduler, after: u64) -> Vec<Effect> {
     let start = scheduler.now + Duration::from_secs(after);
-    scheduler.step(Event::InverseOffers(vec![InverseOffer { id: OfferId::new("I"), agent: AgentId::new("a0"), start }]))
+    scheduler.step(Event::InverseOffers(vec![InverseOffer {
+        id: OfferId::new("I"),
+        agent: AgentId::new("a0"),
+        start,
+    }]))
 }
 
 fn states(scheduler: &Scheduler) -> Vec<String> {
@@ -37,7 +41,8 @@ fn states(scheduler: &Scheduler) -> Vec<String> {
 #[test]
 fn an_instance_ends_once_its_replacement_is_healthy() {
     let strategy = json!({"minimumHealthCapacity": 0, "maximumOverCapacity": 1});
-    let (mut scheduler, old) = running(json!({"healthChecks": [{"protocol": "TCP"}], "upgradeStrategy": strategy}));
+    let (mut scheduler, old) =
+        running(json!({"healthChecks": [{"protocol": "TCP"}], "upgradeStrategy": strategy}));
     assert_eq!(kills(&drain(&mut scheduler, 0)), []);
     assert!(scheduler.offer(&[ROOM, FULL]).is_empty(), "not on the drained agent");
     assert_eq!(states(&scheduler), ["waiting"]);
@@ -74,7 +79,8 @@ fn without_extra_instances_one_ends_at_a_time_and_only_if_there_is_room() {
 
 #[test]
 fn an_instance_that_is_bound_to_its_agent_stays_and_holds_up_no_deployment() {
-    let (mut scheduler, _) = running(json!({"instances": 2, "constraints": [["hostname", "IS", "a0.example.org"]]}));
+    let (mut scheduler, _) =
+        running(json!({"instances": 2, "constraints": [["hostname", "IS", "a0.example.org"]]}));
     drain(&mut scheduler, 0);
     assert_eq!(kills(&scheduler.send_offers(&[ROOM, ROOM])), []);
     assert_eq!(states(&scheduler), ["stuck", "stuck"]);

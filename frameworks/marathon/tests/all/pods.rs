@@ -99,7 +99,8 @@ fn containers_are_tasks_of_one_executor() {
     let command = tasks[1].command.as_ref().unwrap();
     assert_eq!((command.value(), command.arguments.len(), command.shell()), ("write", 2, false));
 
-    let accept = Effect::Accept { offer: model::OfferId::new("O"), operations: Vec::new(), launches: vec![launch] };
+    let accept =
+        Effect::Accept { offer: model::OfferId::new("O"), operations: Vec::new(), launches: vec![launch] };
     let operations = State::prepare(accept, Timestamp::ZERO).call.unwrap().accept.unwrap().operations;
     let kinds: Vec<operation::Type> = operations.iter().map(|operation| operation.r#type()).collect();
     assert_eq!(kinds, [operation::Type::LaunchGroup]);

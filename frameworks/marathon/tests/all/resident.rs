@@ -12,7 +12,7 @@ use marathon::logic::{
 use marathon::messages::launch_info;
 use model::resources::parse;
 use model::{AgentId, Milli, Resources, Role, TaskState};
-use scheduling::reservation::{Operation, label, volume_id};
+use scheduling::reservation::{Operation, label};
 use serde_json::{Value, json};
 
 use crate::scheduler::{Scheduler, cluster, kills, launches};
@@ -88,7 +88,8 @@ impl Fixture {
     }
 
     fn states(&self) -> Vec<String> {
-        let mut states: Vec<_> = self.scheduler.view().volumes(&db()).into_iter().map(|one| one.state).collect();
+        let mut states: Vec<_> =
+            self.scheduler.view().volumes(&db()).into_iter().map(|one| one.state).collect();
         states.sort();
         states
     }
@@ -107,7 +108,11 @@ fn apply(total: &mut Resources, operation: &Operation) {
         let plain = |resource: &model::Resource| {
             let mut plain = resource.clone();
             let kind = Arc::make_mut(&mut plain.kind);
-            if volume { kind.disk = None } else { kind.reservations.clear() }
+            if volume {
+                kind.disk = None
+            } else {
+                kind.reservations.clear()
+            }
             plain
         };
         resources.iter().map(plain).collect()
@@ -123,7 +128,7 @@ fn apply(total: &mut Resources, operation: &Operation) {
 }
 
 fn volume(launch: &Launch) -> String {
-    launch.resources.iter().find_map(volume_id).unwrap().to_owned()
+    launch.resources.iter().find_map(model::Resource::volume_id).unwrap().to_owned()
 }
 
 fn agent(launch: &Launch) -> usize {
@@ -143,7 +148,8 @@ fn an_instance_runs_on_a_reservation_with_marathons_labels() {
     }
     assert_eq!(launch_info(launch).tasks[0].container.as_ref().unwrap().volumes, []);
     let task = &view.tasks_json(fixture.scheduler.now, &db())[0];
-    let expected = json!([{"runSpecId": "/db", "containerPath": "data", "uuid": uuid, "persistenceId": volume(launch)}]);
+    let expected =
+        json!([{"runSpecId": "/db", "containerPath": "data", "uuid": uuid, "persistenceId": volume(launch)}]);
     assert_eq!((&task["localVolumes"], &task["role"]), (&expected, &json!("marathon")));
     assert!(!fixture.scheduler.is_deploying());
 }
@@ -161,7 +167,10 @@ fn an_instance_comes_back_to_its_volume_and_its_ports() {
     fixture.scheduler.wait(100);
     let other = fixture.offer(&[1 - agent(first)]);
     assert!(!other.iter().any(|effect| matches!(effect, Effect::Accept { .. })), "{other:?}");
-    assert_eq!((fixture.states(), fixture.headline().contains("has its volumes")), (vec!["waiting".into()], true));
+    assert_eq!(
+        (fixture.states(), fixture.headline().contains("has its volumes")),
+        (vec!["waiting".into()], true)
+    );
     let second = &fixture.run()[0];
     assert_eq!((volume(second), &second.instance.ports), (volume(first), &first.instance.ports));
 }
@@ -182,7 +191,8 @@ fn updates_replace_instances_in_place() {
 fn scaling_down_keeps_the_data_apart() {
     let (mut fixture, launched) = Fixture::running(2, 2);
     let effects = fixture.scheduler.put("/db", json!({"instances": 1}));
-    let (gone, stays): (Vec<&Launch>, Vec<&Launch>) = launched.iter().partition(|one| one.id == kills(&effects)[0]);
+    let (gone, stays): (Vec<&Launch>, Vec<&Launch>) =
+        launched.iter().partition(|one| one.id == kills(&effects)[0]);
     // The instance that stays ends first.
     fixture.scheduler.report(&stays[0].id, TaskState::Killed);
     fixture.end(&effects);
@@ -190,7 +200,10 @@ fn scaling_down_keeps_the_data_apart() {
     assert_eq!(fixture.run().iter().map(volume).collect::<Vec<_>>(), [volume(stays[0])]);
     assert_eq!(fixture.states(), ["in use", "kept"]);
     let tasks = fixture.scheduler.view().tasks_json(fixture.scheduler.now, &db());
-    assert_eq!((&tasks[1]["id"], &tasks[1]["state"]), (&json!(gone[0].id.to_string()), &json!("TASK_KILLED")));
+    assert_eq!(
+        (&tasks[1]["id"], &tasks[1]["state"]),
+        (&json!(gone[0].id.to_string()), &json!("TASK_KILLED"))
+    );
     fixture.scheduler.put("/db", json!({"instances": 2}));
     assert_eq!(fixture.run().iter().map(volume).collect::<Vec<_>>(), [volume(gone[0])]);
 }
@@ -202,7 +215,10 @@ fn a_wipe_and_a_deletion_release_everything() {
     assert_eq!(fixture.end(&effects).len(), 1);
     fixture.run();
     let new = fixture.run();
-    assert_eq!(fixture.agents[0].iter().filter_map(volume_id).collect::<Vec<_>>(), [volume(&new[0])]);
+    assert_eq!(
+        fixture.agents[0].iter().filter_map(model::Resource::volume_id).collect::<Vec<_>>(),
+        [volume(&new[0])]
+    );
     assert_ne!(volume(&new[0]), volume(&launched[0]));
     let effects = fixture.scheduler.delete("/db");
     fixture.end(&effects);
@@ -236,8 +252,14 @@ fn volumes_on_an_agent_that_was_marked_gone_are_replaced_but_kept() {
         Effect::Reconcile(mut tasks) => tasks.pop(),
         _ => None,
     });
-    let ((task, at), status) = (asked.unwrap(), fixture.scheduler.status(&first.id, TaskState::GoneByOperator));
-    fixture.scheduler.step(Event::Status(Status { task, agent: Some(at), acknowledge: Vec::new(), ..status }));
+    let ((task, at), status) =
+        (asked.unwrap(), fixture.scheduler.status(&first.id, TaskState::GoneByOperator));
+    fixture.scheduler.step(Event::Status(Status {
+        task,
+        agent: Some(at),
+        acknowledge: Vec::new(),
+        ..status
+    }));
     fixture.offer(&[other]);
     assert_eq!(launches(&fixture.offer(&[other])).len(), 1);
     assert_eq!(fixture.states(), ["in use", "lost"]);
@@ -302,14 +324,16 @@ fn only_left_overs_of_this_framework_are_released_and_no_other_app_gets_them() {
 fn the_executor_of_a_pod_has_its_volumes() {
     let mut fixture = Fixture::new(1);
     let mounts = json!([{"name": "data", "mountPath": "/var/lib/db"}]);
-    let container =
-        json!({"name": "db", "exec": {"command": {"shell": "serve"}}, "resources": {"cpus": 1}, "volumeMounts": mounts});
+    let container = json!({"name": "db", "exec": {"command": {"shell": "serve"}}, "resources": {"cpus": 1}, "volumeMounts": mounts});
     let volumes = json!([{"name": "data", "persistent": {"size": 100}}]);
     fixture.scheduler.put_pod(&json!({"id": "/db", "containers": [container], "volumes": volumes}));
     fixture.run();
     let info = launch_info(&fixture.run()[0]);
     let disks = info.executor.unwrap().resources.into_iter().filter_map(|resource| resource.disk);
-    assert_eq!(disks.filter_map(|disk| disk.volume).map(|one| one.container_path).collect::<Vec<_>>(), ["data"]);
+    assert_eq!(
+        disks.filter_map(|disk| disk.volume).map(|one| one.container_path).collect::<Vec<_>>(),
+        ["data"]
+    );
     let source = info.tasks[0].container.as_ref().unwrap().volumes[0].source.as_ref().unwrap();
     assert_eq!(source.sandbox_path.as_ref().unwrap().path, "data");
     let status = fixture.scheduler.view().pod_status(fixture.scheduler.now, &db()).unwrap();
@@ -323,18 +347,24 @@ fn volumes_get_the_smallest_mount_disk_that_fits() {
     app["container"]["volumes"][0]["persistent"] =
         json!({"type": "mount", "size": 100, "maxSize": 900, "constraints": [["path", "UNLIKE", "/slow.*"]]});
     scheduler.put("/db", app);
-    let disks = [("/small", 50), ("/slow1", 100), ("/large", 800), ("/right", 200), ("/huge", 1000)].map(|(root, size)| {
-        let source = json!({"source": {"type": "MOUNT", "mount": {"root": root}}});
-        json!({"name": "disk", "type": "SCALAR", "scalar": {"value": size}, "disk": source})
-    });
+    let disks = [("/small", 50), ("/slow1", 100), ("/large", 800), ("/right", 200), ("/huge", 1000)].map(
+        |(root, size)| {
+            let source = json!({"source": {"type": "MOUNT", "mount": {"root": root}}});
+            json!({"name": "disk", "type": "SCALAR", "scalar": {"value": size}, "disk": source})
+        },
+    );
     let mut offer = Offer { role: "marathon".to_owned(), ..scheduler.one_offer(0, TOTAL) };
-    let disks = disks.map(|disk| wire::json::from_slice::<wire::v1::Resource>(disk.to_string().as_bytes()).unwrap());
+    let disks =
+        disks.map(|disk| wire::json::from_slice::<wire::v1::Resource>(disk.to_string().as_bytes()).unwrap());
     offer.resources.add(&Resources::from_wire(&disks).unwrap());
     let created = scheduler.step(Event::Offers(vec![offer])).into_iter().find_map(|effect| match effect {
         Effect::Accept { mut operations, .. } => operations.pop(),
         _ => None,
     });
-    assert!(matches!(&created, Some(Operation::Create(all)) if all.scalar("disk").millis() == 200_000), "{created:?}");
+    assert!(
+        matches!(&created, Some(Operation::Create(all)) if all.scalar("disk").millis() == 200_000),
+        "{created:?}"
+    );
 }
 
 #[test]
@@ -348,12 +378,26 @@ fn changes_that_reservations_cannot_follow_are_refused() {
         (json!({"mem": 64}), "/mem", "may not change resource requirements"),
         (json!({"role": "*"}), "/role", "Resident apps cannot have the role *"),
         (json!({"instances": "all"}), "/instances", "needs a number"),
-        (json!({"acceptedResourceRoles": ["marathon"]}), "/acceptedResourceRoles", "A resident app must have"),
+        (
+            json!({"acceptedResourceRoles": ["marathon"]}),
+            "/acceptedResourceRoles",
+            "A resident app must have",
+        ),
     ] {
-        let change = update_app(&fixture.scheduler.view(), &cluster(), &db(), &body, Update { partial: true, create: false });
-        let submit = |change: Change| fixture.scheduler.request(Request::Change(change)).0.map_err(Refusal::from);
+        let change = update_app(
+            &fixture.scheduler.view(),
+            &cluster(),
+            &db(),
+            &body,
+            Update { partial: true, create: false },
+        );
+        let submit =
+            |change: Change| fixture.scheduler.request(Request::Change(change)).0.map_err(Refusal::from);
         let detail = change.and_then(submit).unwrap_err().body["details"][0].clone();
-        assert!(detail["path"] == path && detail["errors"][0].as_str().unwrap().contains(rule), "{body}: {detail}");
+        assert!(
+            detail["path"] == path && detail["errors"][0].as_str().unwrap().contains(rule),
+            "{body}: {detail}"
+        );
     }
 }
 
@@ -387,7 +431,6 @@ fn a_limit_of_the_role_is_named() {
     let disk = QuotaLimit { limit: Milli::from_millis(150_000), consumed: Milli::from_millis(100_000) };
     let quotas = [("marathon".to_owned(), [("disk".to_owned(), disk)].into())].into();
     fixture.scheduler.step(Event::Check(CheckEvent::Quotas(Arc::new(quotas))));
-    let expected =
-        "1 instance waits for quota: the role marathon has a limit of 150 MB of disk and uses 100; an instance needs 100";
+    let expected = "1 instance waits for quota: the role marathon has a limit of 150 MB of disk and uses 100; an instance needs 100";
     assert_eq!(fixture.headline(), expected);
 }

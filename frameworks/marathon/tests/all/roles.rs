@@ -45,5 +45,8 @@ fn roles_without_waiting_instances_get_no_offers() {
     scheduler.wait(20);
     let effects = scheduler.put("/shop/web", json!({"cmd": "serve", "role": "shop"}));
     let last = &effects[effects.len() - 2..];
-    assert!(matches!(last, [Effect::Revive, Effect::SuppressRoles(idle)] if *idle == ["*", "blog"]), "{last:?}");
+    assert!(
+        matches!(last, [Effect::Revive, Effect::SuppressRoles(idle)] if *idle == ["*", "blog"]),
+        "{last:?}"
+    );
 }

@@ -236,7 +236,8 @@ fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
     let specs = specs.into_iter().map(|((id, config), spec)| RecordChange::Spec(id, config, Some(spec)));
     let apps = apps.into_iter().map(|(id, app)| RecordChange::App(id, Some(Box::new(app))));
     let instances = instances.into_iter().map(|(id, i)| RecordChange::Instance(id, Some(Box::new(i))));
-    let reservations = reservations.into_iter().map(|(id, one)| RecordChange::Reservation(id, Some(one.into())));
+    let reservations =
+        reservations.into_iter().map(|(id, one)| RecordChange::Reservation(id, Some(one.into())));
     let all = framework.chain(groups).chain(specs).chain(apps).chain(instances).chain(reservations);
     all.map(|change| (change.key(), change.content().unwrap())).collect()
 }

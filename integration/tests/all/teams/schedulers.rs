@@ -46,6 +46,7 @@ const MARATHON: &[(&str, &str)] = &[
     ("KillTasks", "/v2/tasks/delete"),
     ("Queue", "/v2/queue?embed=explanation&embed=lastUnusedOffers"),
     ("Delay", "/v2/queue/{G}/pod/delay"),
+    ("Moves", "/v2/agents/S0/moves"),
     ("Deployments", "/v2/deployments"),
     ("Deployment", "/v2/deployments/{D} /v2/deployments/{D}?force=true"),
     ("Pods", "/v2/pods"),

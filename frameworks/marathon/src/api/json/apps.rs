@@ -95,7 +95,8 @@ impl<'a> SpecJson<'a> {
         if count == Count::All {
             spec.to_mut().labels.insert(INSTANCES_LABEL.to_owned(), count.to_string());
         }
-        let residency = || json!({"relaunchEscalationTimeoutSeconds": 3600, "taskLostBehavior": "WAIT_FOREVER"});
+        let residency =
+            || json!({"relaunchEscalationTimeoutSeconds": 3600, "taskLostBehavior": "WAIT_FOREVER"});
         SpecJson { ports, uris, residency: spec.is_resident().then(residency), spec }
     }
 }

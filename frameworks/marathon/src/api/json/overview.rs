@@ -81,8 +81,14 @@ impl View {
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let (delay, is_deploying) = (app.backoff.until.since(now), app.record.rollout.is_some());
         // A resident instance on a lost agent isn't replaced.
-        let is_lost = |instance: &InstanceState| matches!(instance.phase, Phase::Unreachable(_)) && !instance.record.is_stopping();
-        let lost = if spec.is_resident() { self.instances_of(id).filter(|(_, one)| is_lost(one)).count() } else { 0 };
+        let is_lost = |instance: &InstanceState| {
+            matches!(instance.phase, Phase::Unreachable(_)) && !instance.record.is_stopping()
+        };
+        let lost = if spec.is_resident() {
+            self.instances_of(id).filter(|(_, one)| is_lost(one)).count()
+        } else {
+            0
+        };
         let state = if counts.tasks_unhealthy > 0 {
             "unhealthy"
         } else if waiting > 0 && !delay.is_zero() {

@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 use super::events::condition;
 use super::tasks::{local_volumes, with_given};
 use crate::logic::spec::{Endpoint, Pod, PodContainer};
-use crate::logic::{AppState, CheckState, Failure, Goal, InstanceId, InstanceState, PathId, Reservation, ReservationId, View};
+use crate::logic::{
+    AppState, CheckState, Failure, Goal, InstanceId, InstanceState, PathId, Reservation, ReservationId, View,
+};
 
 const STABLE: &str = "STABLE";
 const DEGRADED: &str = "DEGRADED";

@@ -5,7 +5,9 @@ use scheduling::time;
 use serde_json::{Value, json};
 
 use crate::logic::spec::{Pod, PodContainer};
-use crate::logic::{CheckState, InstanceId, InstanceState, InstanceTask, PathId, Reservation, ReservationId, View};
+use crate::logic::{
+    CheckState, InstanceId, InstanceState, InstanceTask, PathId, Reservation, ReservationId, View,
+};
 
 impl View {
     pub fn tasks_json(&self, now: Timestamp, app: &PathId) -> Vec<Value> {
@@ -81,9 +83,7 @@ impl View {
 }
 
 pub(super) fn local_volumes(id: &ReservationId, reservation: &Reservation) -> Vec<Value> {
-    let volume = |name: &String| {
-        json!({"runSpecId": id.app, "containerPath": name, "uuid": id.uuid, "persistenceId": id.volume_id(name)})
-    };
+    let volume = |name: &String| json!({"runSpecId": id.app, "containerPath": name, "uuid": id.uuid, "persistenceId": id.volume_id(name)});
     reservation.volumes.keys().map(volume).collect()
 }
 

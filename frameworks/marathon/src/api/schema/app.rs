@@ -203,9 +203,10 @@ pub(super) fn upgrade_strategy(field: &Field<'_>, spec: &Spec) -> UpgradeStrateg
     let old_ends_first = spec.is_single_instance() || spec.has_chosen_addresses();
     let default = match old_ends_first && !field.is_given() {
         true => UpgradeStrategy { minimum_health_capacity: Share::NONE, maximum_over_capacity: Share::NONE },
-        false if spec.is_resident() => {
-            UpgradeStrategy { minimum_health_capacity: Share::percent(50), maximum_over_capacity: Share::NONE }
-        }
+        false if spec.is_resident() => UpgradeStrategy {
+            minimum_health_capacity: Share::percent(50),
+            maximum_over_capacity: Share::NONE,
+        },
         false => UpgradeStrategy::default(),
     };
     field.expect_object();

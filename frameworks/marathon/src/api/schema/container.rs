@@ -128,7 +128,8 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
     };
     let container_path = needed("containerPath", "where the container sees the directory").filled_text();
     let persistent = volumes::read(&field.get("persistent"));
-    let host_path = persistent.is_none().then(|| needed("hostPath", "the directory of the host").filled_text()).flatten();
+    let host_path =
+        persistent.is_none().then(|| needed("hostPath", "the directory of the host").filled_text()).flatten();
     let mode = needed("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
     let volume = Volume { container_path: container_path?, host_path, mode: mode?, persistent };
     if volume.persistent.is_some() {

@@ -210,8 +210,10 @@ pub static POD: ObjectNames = ObjectNames {
     ],
 };
 
-static POD_VOLUME: ObjectNames =
-    ObjectNames { fields: &["name", "host", "persistent", "secret"], objects: &[("persistent", &PERSISTENT)] };
+static POD_VOLUME: ObjectNames = ObjectNames {
+    fields: &["name", "host", "persistent", "secret"],
+    objects: &[("persistent", &PERSISTENT)],
+};
 
 static SCHEDULING: ObjectNames = ObjectNames {
     fields: &["backoff", "killSelection", "placement", "unreachableStrategy", "upgrade"],

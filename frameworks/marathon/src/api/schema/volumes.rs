@@ -43,7 +43,8 @@ pub(super) fn read(field: &Field<'_>) -> Option<PersistentVolume> {
 }
 
 fn read_constraint(field: &Field<'_>) -> Option<Constraint> {
-    let constraint = Constraint::from_items(&field.texts()?).map_err(|why| field.refuse(&why.to_string())).ok()?;
+    let constraint =
+        Constraint::from_items(&field.texts()?).map_err(|why| field.refuse(&why.to_string())).ok()?;
     if constraint.field != "path" {
         field.refuse_because("Unsupported field", "constraints of volumes have the field 'path'");
     } else if !matches!(constraint.operator, Operator::Like(_) | Operator::Unlike(_)) {
@@ -56,7 +57,8 @@ fn read_constraint(field: &Field<'_>) -> Option<Constraint> {
 pub(super) fn check_mount(volume: &Field<'_>, path: &str, mode: VolumeMode) {
     let field = volume.below("/containerPath");
     if path.contains('/') {
-        let why = "it is a name in the sandbox; a second volume with this name as its hostPath mounts it elsewhere";
+        let why =
+            "it is a name in the sandbox; a second volume with this name as its hostPath mounts it elsewhere";
         field.refuse_because("value must not contain \"/\"", why);
     } else if matches!(path, "." | "..") {
         field.refuse("must not be . or ..");
@@ -78,7 +80,13 @@ pub(super) struct Fields<'a> {
 }
 
 /// Checks an app or a pod that has persistent volumes. `id_length` is the length of its path.
-pub(super) fn check_resident(app: &Field<'_>, fields: &Fields<'_>, id_length: usize, spec: &Spec, count: Count) {
+pub(super) fn check_resident(
+    app: &Field<'_>,
+    fields: &Fields<'_>,
+    id_length: usize,
+    spec: &Spec,
+    count: Count,
+) {
     if !spec.is_resident() {
         return;
     }
@@ -88,19 +96,26 @@ pub(super) fn check_resident(app: &Field<'_>, fields: &Fields<'_>, id_length: us
         fields.volumes.refuse("volume names must be unique");
     }
     if names.iter().any(|name| id_length + name.len() > MAX_ID_LENGTH) {
-        fields.volumes.refuse(&format!("the name of a persistent volume is too long, together with the {kind}'s id"));
+        fields
+            .volumes
+            .refuse(&format!("the name of a persistent volume is too long, together with the {kind}'s id"));
     }
     let over = spec.upgrade_strategy.maximum_over_capacity;
     if over != Share::NONE {
         let rule = format!("got {:?}, expected 0.0", over.as_f64());
-        fields.upgrade.below("/maximumOverCapacity").refuse_because(&rule, "two instances can't share persistent volumes");
+        fields
+            .upgrade
+            .below("/maximumOverCapacity")
+            .refuse_because(&rule, "two instances can't share persistent volumes");
     }
     if spec.unreachable_strategy != UnreachableStrategy::Disabled {
         let of = if spec.is_pod() { "pods with persistent volumes" } else { "resident tasks" };
         app.refuse(&format!("unreachableStrategy must be disabled for {of}"));
     }
     if spec.accepted_resource_roles.iter().flatten().any(|role| role != "*") {
-        fields.accepted_roles.refuse(&format!("A resident {kind} must have `acceptedResourceRoles = [\"*\"]`."));
+        fields
+            .accepted_roles
+            .refuse(&format!("A resident {kind} must have `acceptedResourceRoles = [\"*\"]`."));
     }
     if spec.role.as_deref() == Some("*") {
         let rule = format!("Resident {kind}s cannot have the role *");

@@ -161,7 +161,9 @@ impl Spec {
 
     /// Whether the definition forbids two instances at the same time.
     pub fn is_single_instance(&self) -> bool {
-        self.labels.get("MARATHON_SINGLE_INSTANCE_APP").is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        self.labels
+            .get("MARATHON_SINGLE_INSTANCE_APP")
+            .is_some_and(|value| value.eq_ignore_ascii_case("true"))
     }
 
     /// The image with its options, if the app has one.

@@ -64,7 +64,14 @@ impl View {
     }
 
     /// Explains why instances have no agent yet.
-    fn unplaced(&self, now: Timestamp, id: &PathId, app: &AppState, spec: &Spec, with_offers: bool) -> Explanation {
+    fn unplaced(
+        &self,
+        now: Timestamp,
+        id: &PathId,
+        app: &AppState,
+        spec: &Spec,
+        with_offers: bool,
+    ) -> Explanation {
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let (waits, role) = (instances(waiting, "waits", "wait"), self.settings.role_of(spec));
         if self.awaited_reservations(id, spec).count() >= waiting as usize {
@@ -86,11 +93,16 @@ impl View {
         if with_offers {
             explained = self.add_agents(now, id, spec, explained);
         }
-        if self.instances_of(id).any(|(_, instance)| instance.is_leaving && instance.record.reservation.is_none()) {
-            explained = explained.with_remedy("Instances on agents that are being drained run on until they are replaced.");
+        if self
+            .instances_of(id)
+            .any(|(_, instance)| instance.is_leaving && instance.record.reservation.is_none())
+        {
+            explained = explained
+                .with_remedy("Instances on agents that are being drained run on until they are replaced.");
         }
         if role != "*" && explained.rows.is_empty() && now.since(since) > OFFER_DELAY {
-            explained = explained.with_remedy(format!("`tepui explain {role}` says why the master offers its role nothing."));
+            explained = explained
+                .with_remedy(format!("`tepui explain {role}` says why the master offers its role nothing."));
         }
         explained
     }
@@ -196,7 +208,9 @@ impl View {
         match why {
             Mismatch::Cpus => lack(free.cpus, "cpus", spec.cpus),
             Mismatch::Mem => lack(free.mem, "MB of memory", spec.mem),
-            Mismatch::Disk if free.disk >= spec.root_disk() => "no free disk fits its persistent volumes".to_owned(),
+            Mismatch::Disk if free.disk >= spec.root_disk() => {
+                "no free disk fits its persistent volumes".to_owned()
+            }
             Mismatch::Disk => lack(free.disk, "MB of disk", spec.root_disk()),
             Mismatch::Gpus => lack(free.gpus, "gpus", whole(spec.gpus)),
             Mismatch::Ports => {

@@ -59,8 +59,14 @@ impl View {
     /// A constraint on the host name that no other known agent meets.
     fn pinning_constraint<'a>(&self, spec: &'a Spec, instance: &InstanceState) -> Option<&'a Constraint> {
         let host = &instance.record.agent.host;
-        let others = || self.last_offers.values().map(|last| &last.offer.agent).filter(|one| one.id != instance.record.agent.id);
-        let mut on_hosts = spec.constraints.iter().filter(|one| one.field.trim_start_matches('@') == "hostname");
+        let others = || {
+            self.last_offers
+                .values()
+                .map(|last| &last.offer.agent)
+                .filter(|one| one.id != instance.record.agent.id)
+        };
+        let mut on_hosts =
+            spec.constraints.iter().filter(|one| one.field.trim_start_matches('@') == "hostname");
         on_hosts.find(|constraint| match &constraint.operator {
             Operator::Cluster(Some(wanted)) | Operator::Is(wanted) => {
                 wanted == host && !others().any(|agent| agent.host == *host)

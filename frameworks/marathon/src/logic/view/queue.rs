@@ -92,9 +92,11 @@ impl View {
             let is_avoided = || avoided.has(&offer.agent.id.0, id).then_some(Mismatch::LaunchesFail);
             // The unreserved resources of an offer to another role of this scheduler are offered to this one next.
             let role = self.settings.role_of(&goal.spec);
-            let next = || Offer { role: role.clone(), resources: offer.resources.unreserved(), ..offer.clone() };
+            let next =
+                || Offer { role: role.clone(), resources: offer.resources.unreserved(), ..offer.clone() };
             let next = (offer.role != *role).then(next).filter(|next| !next.resources.is_empty());
-            mismatch(now, &self.settings, &goal.spec, &spread, next.as_ref().unwrap_or(offer)).or_else(is_avoided)
+            mismatch(now, &self.settings, &goal.spec, &spread, next.as_ref().unwrap_or(offer))
+                .or_else(is_avoided)
         };
         self.last_offers.values().map(|last| (&**last, why(&last.offer))).collect()
     }

@@ -18,7 +18,8 @@ impl View {
         app: &PathId,
     ) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
         let has_failed = |one: &Reservation| one.lost && one.stage < Stage::Used;
-        reservations_of(&self.reservations, app).filter(move |(_, one)| one.released.is_none() && !has_failed(one))
+        reservations_of(&self.reservations, app)
+            .filter(move |(_, one)| one.released.is_none() && !has_failed(one))
     }
 
     /// The reservations of an app whose volumes exist and have no instance.
@@ -36,7 +37,11 @@ impl View {
     }
 
     /// The reservation of an instance.
-    pub fn reservation(&self, id: &InstanceId, instance: &InstanceState) -> Option<(ReservationId, &Reservation)> {
+    pub fn reservation(
+        &self,
+        id: &InstanceId,
+        instance: &InstanceState,
+    ) -> Option<(ReservationId, &Reservation)> {
         let id = instance.record.reservation_id(id)?;
         let reservation = &self.reservations.get(&id)?.record;
         Some((id, reservation))
@@ -95,9 +100,14 @@ impl View {
         let awaited = awaited.map(|(id, one)| (one.instance_id(id), &one.agent, self.absence(now, id, one)));
         let is_lost = |instance: &InstanceState| matches!(instance.phase, Phase::Unreachable(_));
         let lost = self.instances_of(app).filter(|(id, instance)| {
-            is_lost(instance) && self.reservation(id, instance).is_some_and(|(_, one)| one.is_usable(spec) && !one.suspended)
+            is_lost(instance)
+                && self
+                    .reservation(id, instance)
+                    .is_some_and(|(_, one)| one.is_usable(spec) && !one.suspended)
         });
-        let lost = lost.map(|(id, one)| (id.clone(), &one.record.agent, "the agent is lost; the instance may still run"));
+        let lost = lost.map(|(id, one)| {
+            (id.clone(), &one.record.agent, "the agent is lost; the instance may still run")
+        });
         let all: Vec<_> = awaited.chain(lost).collect();
         let first = self.shown_id(&all.first()?.0);
         let rows = all.iter().take(MAX_INSTANCES).map(|(id, agent, why)| ExplanationRow {
@@ -110,8 +120,11 @@ impl View {
             "waits for the agent that has its volumes",
             "wait for the agents that have their volumes",
         );
-        let explained =
-            Explanation { columns: columns("Agent", "In the way"), rows: rows.collect(), ..Explanation::new(what) };
+        let explained = Explanation {
+            columns: columns("Agent", "In the way"),
+            rows: rows.collect(),
+            ..Explanation::new(what)
+        };
         Some(
             explained
                 .with_remedy("An instance runs only where its data is: `tepui agents list` shows whether the agent is there and active.")
@@ -124,7 +137,11 @@ impl View {
         let since = self.reservations.get(id).map_or(now, |known| known.since);
         let last = self.last_offers.get(&reservation.agent.id.0);
         let overdue = since + self.settings.reservation_timeout;
-        if last.is_some_and(|last| last.at > overdue && now.since(last.at) < self.settings.reservation_timeout && last.offer.role == reservation.role) {
+        if last.is_some_and(|last| {
+            last.at > overdue
+                && now.since(last.at) < self.settings.reservation_timeout
+                && last.offer.role == reservation.role
+        }) {
             "the agent's offers lack the volumes; they were destroyed, or another task has them"
         } else {
             "the agent sends no offer; it may be down, deactivated or drained"
