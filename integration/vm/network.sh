@@ -1,6 +1,6 @@
 #!/bin/busybox sh
-# Runs in the virtual machine: an app in a named network, before and after the power fails. Prints a line "RESULT name value"
-# for each result.
+# Runs in the virtual machine: an app in a named network and one with a persistent volume, before and after the power
+# fails. Prints a line "RESULT name value" for each result.
 # Usage: network.sh before|after
 result() { echo "RESULT network::$1 $2"; }
 # The same as in cluster.sh.
@@ -32,7 +32,14 @@ if [ "$1" = before ]; then
         "labels": {"TEPUI_DRAIN_DELAY": "0"}}'
     busybox wget -O - --header 'Content-Type: application/json' --post-data "$app" http://127.0.0.1:8080/v2/apps ||
         result app "was refused"
+    # Each start adds a line to its data. The lock shows whether another instance has the volume.
+    tepui app create --id=db --image=oci:/image:latest --mem=32 --ports=31600 --volume=data:/db,10M --no-wait \
+        --command='exec 9>/db/lock; busybox flock -n 9 && echo start >>/db/index.html || echo shared >>/db/index.html
+            exec busybox httpd -f -p 31600 -h /db'
 fi
+within 90 get 31600/
+result "data_$1" "$(get 31600/ | tr '\n' ' ')"
+result "tasks_$1" "$(get 8080/v2/apps/db/tasks | grep -o 'db#data#[^"]*' | tr '\n' ' ')"
 within 90 get 31500/
 result "$1" "$(get 31500/)"
 [ "$1" = before ] && count >/devices && exit
@@ -40,9 +47,12 @@ result "$1" "$(get 31500/)"
 same() { [ "$(count)" = "$(cat /devices)" ]; }
 within 30 same
 result devices "$(count) $(cat /devices)"
+tepui app delete db --no-wait
 tepui app delete web
 ended() { ! get 31500/; }
 within 60 ended
+released() { get 5050/slaves >/tmp/agents && ! grep -q marathon_task_id /tmp/agents; }
+within 60 released && result released yes
 systemctl stop tepui-agent
 alone() { [ "$(count)" = 1 ]; }
 within 30 alone

@@ -59,6 +59,7 @@ mod released;
 mod released_interfaces;
 mod renewed_logins;
 mod reservations;
+mod resident_apps;
 mod restart;
 mod rolling_upgrade;
 mod rules;

@@ -1,7 +1,7 @@
 //! Tests in a virtual machine with systemd and cgroup v2 alone, under software emulation: the package, with the agent
 //! as a unit whose restarts, upgrade, crash and stop don't affect running tasks; a cluster's limits, devices and a fork
-//! bomb; the tests of the runtime that depend on the version of cgroups; and an app in a named network before and after
-//! the power fails.
+//! bomb; the tests of the runtime that depend on the version of cgroups; and an app in a named network and one with a
+//! persistent volume, before and after the power fails.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -68,6 +68,7 @@ fn pure_cgroup_v2() {
     check_units(&results);
     check_cluster_limits(&results);
     check_network(&results);
+    check_volume(&results);
     for test in RUNTIME_TESTS {
         assert_eq!(results.value(&format!("cluster::runtime::{test}")), "ok");
     }
@@ -81,6 +82,15 @@ fn check_network(results: &Results) {
     let devices: Vec<&str> = value("devices").split(' ').collect();
     assert_eq!(devices[0], devices[1], "network devices after and before the power failed");
     assert_eq!(value("end"), "lo", "network devices after the end of app and agent");
+}
+
+fn check_volume(results: &Results) {
+    let value = |name: &str| results.value(&format!("network::{name}"));
+    assert_eq!((value("data_before"), value("data_after")), ("start", "start start"));
+    let volumes = value("tasks_before");
+    assert_eq!(volumes.matches("db#data#").count(), 1, "one instance: {volumes}");
+    assert_eq!(value("tasks_after"), volumes, "one instance, with the same volume");
+    assert_eq!(value("released"), "yes");
 }
 
 fn check_cluster_limits(results: &Results) {
