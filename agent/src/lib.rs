@@ -69,6 +69,9 @@ pub enum AgentError {
     /// The files with credentials can't be used.
     #[error(transparent)]
     Guard(#[from] security::GuardError),
+    /// The audit log can't be written.
+    #[error(transparent)]
+    Audit(#[from] serving::audit::AuditError),
     #[error("can't {operation} {path}")]
     Folder {
         operation: &'static str,

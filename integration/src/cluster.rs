@@ -400,7 +400,7 @@ impl Cluster {
             dir: self.env.dir().to_owned(),
             folders: vec![work.clone(), self.runtime_dir()],
             // Sandboxes are kept for a week, checkpoints as long as their sandbox.
-            expected_files: vec![work.join("slaves"), work.join("meta")],
+            expected_files: vec![work.join("slaves"), work.join("meta"), work.join("audit.log")],
             known,
             mount_ns_pid: self.disk.as_ref().map(Disk::pid),
         }

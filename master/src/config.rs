@@ -14,9 +14,12 @@ use security::access::Acls;
 use security::{GuardSettings, TlsSettings};
 use serving::Pages;
 use serving::address::{hostname_flag, ip_flag, listen_ip};
+use serving::audit::AuditSettings;
+use serving::client_limits::{Rate, rate_from_flags};
 use serving::server::ServerLimits;
 
 use crate::logic::{Settings, check_subnet};
+use crate::rate_limits::RateLimits;
 use crate::service::{LINK_LIMITS, Limits, STREAM_LIMITS, WATCH_LIMITS, server_limits};
 
 /// Mesos' realm of read-only requests.
@@ -33,16 +36,8 @@ const REALMS: &[(&str, &str)] = &[
 ];
 
 /// Flags that protect or change a Mesos cluster and are refused with any value.
-const REFUSED_SETTINGS: &[&str] = &[
-    "rate_limits",
-    "whitelist",
-    "roles",
-    "modules",
-    "modules_dir",
-    "hooks",
-    "master_contender",
-    "master_detector",
-];
+const REFUSED_SETTINGS: &[&str] =
+    &["whitelist", "roles", "modules", "modules_dir", "hooks", "master_contender", "master_detector"];
 
 /// Storage of the registry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -87,6 +82,10 @@ pub struct Config {
     pub tls: Option<TlsSettings>,
     /// Authentication of requests.
     pub guard: GuardSettings,
+    pub audit: AuditSettings,
+    /// Limit of the HTTP requests of each client.
+    pub http_rate_limit: Option<Rate>,
+    pub(crate) rate_limits: RateLimits,
     /// `--acls`, if any.
     pub acls: Option<Arc<Acls>>,
     pub libmesos: Libmesos,
@@ -143,6 +142,9 @@ impl Config {
             hostname_lookup: values.bool("hostname_lookup")?,
             tls: TlsSettings::from_flags(values)?,
             guard: guard(values)?,
+            audit: AuditSettings::from_flags(values, "master")?,
+            http_rate_limit: rate_from_flags(values)?,
+            rate_limits: RateLimits::from_flags(values)?,
             acls: Acls::from_flags(values)?,
             libmesos: libmesos(values)?,
             authenticate_agents: authenticate_agents(values)?,

@@ -185,10 +185,18 @@ pub const FLAGS: &[Flag] = &[
     option("chronos", Text, "Chronos whose jobs the web console shows, as host:port or http(s)://host:port."),
     JWT_SECRET_KEY,
     FIREWALL_RULES,
+    option(
+        "rate_limits",
+        Json,
+        "Calls a second that schedulers on libmesos may make, by principal, as JSON or a file: \
+         {\"limits\":[{\"principal\":\"p\",\"qps\":10,\"capacity\":1000}],\"aggregate_default_qps\":50}.",
+    ),
+    serving::audit::FILE_FLAG,
+    serving::audit::SIZE_FLAG,
+    serving::client_limits::FLAG,
     // Unsupported protections are refused, so that no operator relies on them.
     switch("registry_strict", "Refused if true, as in Mesos."),
     ACLS,
-    option("rate_limits", Text, "Refused: not supported yet."),
     option("whitelist", Text, "Refused: not supported yet."),
     option("roles", Text, "Refused: a list of allowed roles is not supported yet."),
     refused_module("modules"),

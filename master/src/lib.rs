@@ -14,6 +14,7 @@ pub mod fuzzing;
 mod leader_readiness;
 pub mod logic;
 mod metrics;
+mod rate_limits;
 pub mod registry;
 mod server_info;
 mod service;
@@ -51,6 +52,9 @@ pub enum MasterError {
     /// Files with logins can't be used.
     #[error(transparent)]
     Guard(#[from] security::GuardError),
+    /// The audit log can't be written.
+    #[error(transparent)]
+    Audit(#[from] serving::audit::AuditError),
     /// The registry can't be opened, read or written.
     #[error(transparent)]
     Registry(#[from] RegistryError),

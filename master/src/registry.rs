@@ -1,6 +1,7 @@
 //! Export and import of the registry as JSON, from and to a file or a ZooKeeper ensemble. For backups, and for the
 //! change from one master to several.
 
+mod maintenance;
 mod networks;
 mod virtual_addresses;
 
@@ -161,6 +162,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "gone": times(&contents.gone),
         "owners": contents.owners.iter().map(owner).collect::<Vec<_>>(),
         "access": *contents.grants,
+        "maintenance": maintenance::to_json(&contents.maintenance),
         "networks": networks::to_json(&contents.networks),
         "virtual_addresses": virtual_addresses::to_json(&contents.virtual_addresses),
     });
@@ -224,6 +226,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     if let Some(grants) = all.get("access") {
         contents.grants = Arc::new(Grants::deserialize(grants).map_err(|why| format!("its grants: {why}"))?);
     }
+    contents.maintenance = maintenance::from_json(&all["maintenance"])?;
     contents.networks = networks::from_json(&all["networks"])?;
     contents.virtual_addresses = virtual_addresses::from_json(&all["virtual_addresses"])?;
     contents.forget_unknown_agents();
@@ -296,6 +299,7 @@ mod tests {
             unreachable: [("c".into(), Arc::new(lost))].into(),
             gone: [("d".into(), Timestamp::from_micros(-6))].into(),
             owners: [("a".into(), Arc::new(owner))].into(),
+            maintenance: Default::default(),
             networks: [("vnet1".to_owned(), Arc::new(network()))].into(),
             virtual_addresses: virtual_addresses(),
         }

@@ -15,8 +15,8 @@ use wire::v1;
 pub use visible::Visibility;
 
 use crate::logic::{
-    Agent, AgentNeeds, Executor, ExecutorKey, Framework, LostAgent, MasterCounters, NetworkTable, Offer,
-    PortInstances, State, Task, VirtualAddressTable,
+    Agent, AgentNeeds, Executor, ExecutorKey, Framework, LostAgent, MaintenanceTables, MasterCounters,
+    NetworkTable, Offer, PortInstances, State, Task, VirtualAddressTable,
 };
 
 /// Snapshot of a leading master's tables, which [`State`] describes. Rows are shared with the state and other views.
@@ -33,6 +33,7 @@ pub struct View {
     pub executors: CowMap<ExecutorKey, Executor>,
     pub offers: CowMap<OfferId, Offer>,
     pub operations: CowMap<crate::logic::OperationKey, crate::logic::Operation>,
+    pub maintenance: MaintenanceTables,
     pub networks: Arc<NetworkTable>,
     pub network_needs: CowMap<AgentId, AgentNeeds>,
     pub virtual_addresses: Arc<VirtualAddressTable>,
@@ -61,6 +62,7 @@ impl View {
             executors: state.executors.clone(),
             offers: state.offers.clone(),
             operations: state.operations.clone(),
+            maintenance: state.maintenance.clone(),
             networks: state.networks.clone(),
             network_needs: state.network_needs.clone(),
             virtual_addresses: state.virtual_addresses.clone(),

@@ -15,10 +15,8 @@ use http::{Method, Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use model::flags::{BadFlag, Flag, FlagType, FlagValues, invalid_flag, option, switch};
-use security::authenticator::Principal;
 use security::{
-    AccessError, Caller, GuardError, GuardSettings, RequestGuard, ServerTls, TlsError, TlsSettings,
-    await_optional,
+    Caller, GuardError, GuardSettings, RequestGuard, ServerTls, TlsError, TlsSettings, await_optional,
 };
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -27,7 +25,9 @@ use tokio::time::Sleep;
 use tower::Service as _;
 
 use crate::address::ip_flag;
+use crate::audit::{self, AuditError, AuditLog, AuditSettings};
 use crate::body::{Body, BodyError, BodyReader};
+use crate::client_limits::{self, ClientLimits, Rate};
 use crate::gzip;
 use crate::large_body::ResponseBudget;
 use crate::responses::{self, ErrorResponse};
@@ -81,6 +81,10 @@ pub struct HttpSettings {
     pub limits: ServerLimits,
     /// Largest body of a request in bytes; larger ones get 413.
     pub largest_body: usize,
+    /// Limit of the requests of each client, except those for `public_paths` and the console.
+    pub rate_limit: Option<Rate>,
+    /// The audit log, which is off unless the server sets this.
+    pub audit: AuditSettings,
 }
 
 impl HttpSettings {
@@ -105,6 +109,8 @@ impl HttpSettings {
             public_paths: &[],
             limits: ServerLimits::default(),
             largest_body: DEFAULT_MAX_BODY,
+            rate_limit: client_limits::rate_from_flags(values)?,
+            audit: AuditSettings::default(),
         })
     }
 }
@@ -123,6 +129,9 @@ pub enum ServerError {
     /// Files for authentication can't be used.
     #[error(transparent)]
     Guard(#[from] GuardError),
+    /// The audit log can't be written.
+    #[error(transparent)]
+    Audit(#[from] AuditError),
 }
 
 /// A running server. Dropping it stops it at once; [`HttpServer::stop`] lets running requests finish.
@@ -154,6 +163,8 @@ impl HttpServer {
             public_paths: settings.public_paths,
             bodies: RequestBodies(Arc::new(BodyReader::new(settings.largest_body))),
             budget: ResponseBudget::default(),
+            limits: ClientLimits::new(settings.rate_limit),
+            audit: AuditLog::open(&settings.audit)?,
         });
         let (end, ended) = oneshot::channel();
         // Boxed: otherwise idle connections would reserve memory for the future of a request.
@@ -199,24 +210,19 @@ struct App {
     public_paths: &'static [&'static str],
     bodies: RequestBodies,
     budget: ResponseBudget,
+    limits: ClientLimits,
+    audit: AuditLog,
 }
 
 async fn answer(
     app: Arc<App>,
-    mut request: Request<RequestBody>,
+    request: Request<RequestBody>,
     connection: ConnectionHandle,
 ) -> Response<Body> {
     let accepts_gzip = gzip::is_accepted(request.headers());
     let (method, uri) = (request.method().clone(), request.uri().clone());
-    let response = match app.admit(&request) {
-        Err(error) => ErrorResponse::from(error).into(),
-        Ok(principal) => {
-            // Handlers find it in the extensions of the request.
-            request.extensions_mut().insert(Caller::of(principal, connection.peer().ip()));
-            request.extensions_mut().insert(app.bodies.clone());
-            answer_by(&app.router, &app.guard, request, &connection).await
-        }
-    };
+    let response =
+        app.audit.record(request, connection.peer().ip(), |request| app.handle(request, &connection)).await;
     let response = with_json_error(response, &method, uri.path());
     tracing::debug!(peer = %connection.peer(), %method, %uri, status = response.status().as_u16(), "answered");
     responses::finish(response, accepts_gzip, &app.budget, &connection).await
@@ -240,15 +246,36 @@ pub async fn answer_by(
 }
 
 impl App {
-    /// Checks the request, and returns the principal of the client's login, if it has one.
-    fn admit(&self, request: &Request<RequestBody>) -> Result<Option<Principal>, AccessError> {
+    async fn handle(
+        &self,
+        mut request: Request<RequestBody>,
+        connection: &ConnectionHandle,
+    ) -> Response<Body> {
+        let caller = match self.admit(&request, connection.peer().ip()) {
+            Ok(caller) => caller,
+            Err(error) => return error.into(),
+        };
+        // Handlers find these in the extensions of the request.
+        request.extensions_mut().insert(caller);
+        request.extensions_mut().insert(self.bodies.clone());
+        request.extensions_mut().insert(self.audit.clone());
+        answer_by(&self.router, &self.guard, request, connection).await
+    }
+
+    /// Checks the request, and returns its client.
+    fn admit(&self, request: &Request<RequestBody>, peer: IpAddr) -> Result<Caller, ErrorResponse> {
         let path = request.uri().path();
         let is_public = self.public_paths.iter().any(|public| match public.strip_suffix('*') {
             Some(beginning) => path.starts_with(beginning),
             None => path == *public,
         });
         let realm = (!is_public).then_some(self.realm);
-        self.guard.admit(request, realm, |_| false)
+        let caller = Caller::of(self.guard.admit(request, realm, |_| false)?, peer);
+        audit::set_caller(&caller);
+        if !is_public && !path.starts_with("/ui/") {
+            self.limits.admit(caller.principal.as_deref(), peer)?;
+        }
+        Ok(caller)
     }
 }
 

@@ -59,7 +59,9 @@
 #![forbid(unsafe_code)]
 
 pub mod address;
+pub mod audit;
 pub mod body;
+pub mod client_limits;
 pub mod clock;
 mod events;
 pub mod files;

@@ -156,14 +156,21 @@ pub fn text(status: StatusCode, message: &str) -> Response<Body> {
     with_type(status, "text/plain; charset=utf-8", message.to_owned().into())
 }
 
-/// Checks that the method is POST. Mesos: this text.
+/// Checks that the method is POST.
 pub fn need_post(method: &Method) -> Result<(), ErrorResponse> {
-    if method == Method::POST {
+    need_method(method, &[Method::POST])
+}
+
+/// Checks that the method is one of these. Mesos: this text.
+pub fn need_method(method: &Method, allowed: &[Method]) -> Result<(), ErrorResponse> {
+    if allowed.contains(method) {
         return Ok(());
     }
-    let why = format!("405 Method Not Allowed. Expecting one of {{ 'POST' }}, but received '{method}'.");
+    let names: Vec<&str> = allowed.iter().map(Method::as_str).collect();
+    let quoted = names.join("', '");
+    let why = format!("405 Method Not Allowed. Expecting one of {{ '{quoted}' }}, but received '{method}'.");
     let mut response = text(StatusCode::METHOD_NOT_ALLOWED, &why);
-    response.headers_mut().insert(ALLOW, HeaderValue::from_static("POST"));
+    response.headers_mut().extend(HeaderValue::try_from(names.join(", ")).map(|names| (ALLOW, names)));
     Err(response.into())
 }
 

@@ -74,7 +74,11 @@ impl World {
         if self.agents[index].process != process || self.agents[index].connection != Some(id) {
             return;
         }
-        self.agents[index].leaving |= matches!(*body, from_master::Body::Shutdown(_));
+        if let from_master::Body::Shutdown(shutdown) = &*body
+            && !std::mem::replace(&mut self.agents[index].leaving, true)
+        {
+            self.agents[index].is_machine_down = shutdown.message.contains("down for maintenance");
+        }
         self.step_agent(index, Event::MasterMessage { link: LinkId(id), epoch, body });
         self.check_epoch(index, id, epoch);
     }

@@ -53,6 +53,8 @@ pub struct AgentNode {
     pub last_epoch: u64,
     /// Whether the agent was ordered to end all tasks and leave.
     pub leaving: bool,
+    /// Whether it leaves because its machine is down. Operators remove the id of an agent that was marked gone.
+    pub is_machine_down: bool,
     /// Addresses of containers in named networks.
     pub networks: HostNetworks,
     /// Virtual addresses in the host's kernel.
@@ -81,6 +83,7 @@ impl AgentNode {
             is_id_unsaved: false,
             last_epoch: 0,
             leaving: false,
+            is_machine_down: false,
             networks: HostNetworks::default(),
             virtual_ports: HostVirtualPorts::default(),
         }
@@ -130,7 +133,9 @@ pub fn settings(index: usize, process: u64, total: &Resources) -> Settings {
         address: format!("{ip}:5051"),
         host_ip: ip,
         version: "1.12.0".to_owned(),
-        capabilities: ["TASK_RESOURCE_LIMITS", "AGENT_OPERATION_FEEDBACK"].map(str::to_owned).into(),
+        capabilities: ["TASK_RESOURCE_LIMITS", "AGENT_OPERATION_FEEDBACK", "AGENT_DRAINING"]
+            .map(str::to_owned)
+            .into(),
         incarnation: format!("{index}.{process}"),
         reconfiguration: Reconfiguration::Equal,
         registration_backoff: Duration::from_secs(1),
@@ -160,7 +165,7 @@ impl World {
         node.tick = None;
         node.connection = None;
         node.is_id_unsaved = false;
-        (node.last_epoch, node.leaving) = (0, false);
+        (node.last_epoch, node.leaving, node.is_machine_down) = (0, false, false);
         node.networks.restart();
         node.state = Some(State::new(node.settings(), seed));
         let repeated =
@@ -324,7 +329,7 @@ impl World {
         let node = &mut self.agents[index];
         let all = node.host.writes.len();
         node.host.crash(now, all);
-        if clean {
+        if clean && !node.is_machine_down {
             // Also forgets the writes that were just completed.
             node.host.forget_agent();
         } else {

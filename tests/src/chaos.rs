@@ -33,6 +33,9 @@ impl World {
         for name in ["a", "b"] {
             let mut info = framework_info(name, &capabilities);
             info.failover_timeout = Some(1e6);
+            if name == "b" {
+                crate::maintenance::add_label(&mut info);
+            }
             self.schedulers.push(Scheduler::new(info));
         }
         let mut plain = framework_info("plain", &[]);
@@ -72,6 +75,7 @@ impl World {
         let pause = self.within(60);
         self.after(pause, SimEvent::Chaos);
         self.change_networks();
+        self.change_maintenance();
         let agent = self.pick(self.agents.len());
         let scheduler = self.pick(self.schedulers.len());
         match self.random.below(100) {
@@ -188,6 +192,7 @@ impl World {
             self.run(until)?;
             self.compare_hosts();
             self.tear_down_orphans();
+            self.end_maintenance();
             self.mark_lost_agents_gone();
             rounds -= 1;
             match self.check_final_state() {
@@ -272,6 +277,9 @@ impl World {
             }
         }
         self.check_final_resources(master)?;
+        if let Some(agent) = master.agents.values().find(|agent| agent.deactivation.is_some()) {
+            return Err(format!("agent {} is still {:?}", agent.facts.id, agent.deactivation));
+        }
         if let Some((executor, _)) = master.executors.iter().next() {
             return Err(format!("the master still has executor {executor:?}"));
         }

@@ -24,6 +24,7 @@ pub fn change_text(change: &RegistryOperation) -> String {
         RegistryOperation::Prune { unreachable, gone } => {
             format!("prune unreachable {unreachable:?} gone {gone:?}")
         }
+        RegistryOperation::ChangeMaintenance(change) => crate::maintenance::change_text(change),
         RegistryOperation::ChangeNetworks(changes) => {
             changes.iter().map(network_change_text).collect::<Vec<_>>().join(", ")
         }
@@ -164,6 +165,7 @@ pub fn operator_event_text(event: &OperatorEvent) -> String {
         }
         OperatorEvent::AgentAdded(agent) => format!("AGENT_ADDED {}", agent.facts.id),
         OperatorEvent::AgentRemoved(agent) => format!("AGENT_REMOVED {agent}"),
+        OperatorEvent::AgentLost(agent) => format!("AGENT_REMOVED {agent}, if they ask for lost agents"),
         OperatorEvent::FrameworkAdded(row) => format!("FRAMEWORK_ADDED {}", framework_text(row)),
         OperatorEvent::FrameworkUpdated(row) => format!("FRAMEWORK_UPDATED {}", framework_text(row)),
         OperatorEvent::FrameworkRemoved(row) => format!("FRAMEWORK_REMOVED {}", row.id),
@@ -186,11 +188,19 @@ pub fn event_text(event: &SchedulerEvent) -> String {
                 let executors =
                     if ids.is_empty() { String::new() } else { format!(" with executors {}", ids.join(" ")) };
                 let resources = offer.resources.allocated_to(None);
+                let executors =
+                    executors + if o.unavailability.is_some() { " with unavailability" } else { "" };
                 format!("{} of {} for {}{executors}: {resources}", offer.id, offer.agent, offer.role)
             };
             format!("OFFERS {}", offers.iter().map(one).collect::<Vec<_>>().join(" | "))
         }
         SchedulerEvent::Rescind(offer) => format!("RESCIND {offer}"),
+        SchedulerEvent::InverseOffers(offers) => {
+            let all: Vec<String> =
+                offers.iter().map(|offer| format!("{} of {}", offer.id, offer.agent.id)).collect();
+            format!("INVERSE_OFFERS {}", all.join(" | "))
+        }
+        SchedulerEvent::RescindInverseOffer(offer) => format!("RESCIND_INVERSE_OFFER {offer}"),
         SchedulerEvent::Update(status) => format!("UPDATE {}", status_text(status)),
         SchedulerEvent::UpdateOperation(status) => {
             let id = status.operation_id.as_ref().map_or("-", |id| id.value.as_str());

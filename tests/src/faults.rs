@@ -42,6 +42,10 @@ pub enum Fault {
     AgentShutDown,
     /// An operator marked an agent as gone.
     AgentMarkedGone,
+    /// An agent was drained.
+    AgentDrained,
+    /// A schedule with a machine that is down was written.
+    MachineDown,
     /// A host had more resources when its agent came back.
     ResourcesAdded,
     /// The process of a leading master was killed.
@@ -78,7 +82,7 @@ pub enum Fault {
 
 impl Fault {
     /// Kinds of faults that happen in all simulations.
-    pub const ALL: [Fault; 16] = [
+    pub const ALL: [Fault; 18] = [
         Fault::MessageDelayed,
         Fault::MessageDropped,
         Fault::MessageDuplicated,
@@ -94,6 +98,8 @@ impl Fault {
         Fault::HostWiped,
         Fault::AgentShutDown,
         Fault::AgentMarkedGone,
+        Fault::AgentDrained,
+        Fault::MachineDown,
         Fault::ResourcesAdded,
     ];
 

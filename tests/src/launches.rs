@@ -170,6 +170,13 @@ impl Launches {
         }
     }
 
+    /// A master kills a launch without a request of its scheduler.
+    pub fn request_kill(&mut self, now: Timestamp, launch: &ContainerId) {
+        if let Some(launched) = self.rows.get_mut(launch) {
+            launched.kill_requested = Some(now);
+        }
+    }
+
     /// An agent kills the container of a launch.
     pub fn kill(&mut self, launch: &ContainerId) {
         if let Some(launched) = self.rows.get_mut(launch) {

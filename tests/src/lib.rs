@@ -35,6 +35,7 @@
 //! - Without faults, all agents have exactly the running tasks behind virtual addresses: `virtual_addresses`.
 //! - An operation on reservations or volumes is on disk exactly once if it is confirmed, and never if it is denied. A
 //!   container has only resources that are on disk, and shares only shared volumes: `ledger`, in worlds with `operations`.
+//! - Deactivated agents get no offers, drains kill only when the registry has them, and each one ends: `maintenance`.
 //! - Each call is answered, and time advances: `scheduler`, `world`.
 //!
 //! At the end of each seed all faults stop. After a minute everything requested must be done (`progress`), and once all
@@ -82,6 +83,8 @@ mod large;
 mod launches;
 #[cfg(test)]
 mod ledger;
+#[cfg(test)]
+mod maintenance;
 #[cfg(test)]
 mod marathon;
 #[cfg(test)]

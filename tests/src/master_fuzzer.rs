@@ -13,9 +13,11 @@ use model::random::{SeededRng, uuid_text};
 use model::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId, TaskState, Timestamp};
 use wire::link::{NetworkNeed, NetworkNeeds};
 use wire::v1;
+use wire::v1::allocator::inverse_offer_status::Status;
 use wire::v1::executor_info::Type as ExecutorType;
 use wire::v1::framework_info::capability::Type as Capability;
 
+use crate::maintenance;
 use crate::master_node::settings;
 use crate::messages::{discovery, framework_info, launch, resources, task};
 use crate::script_launch::executor_info;
@@ -76,6 +78,9 @@ impl MasterFuzzer {
                 Effect::Answer { .. } => self.answers += 1,
                 Effect::ToFramework { event: SchedulerEvent::Offers(offers), .. } => {
                     self.offers.extend(offers.into_iter().map(|offer| offer.offer.id));
+                }
+                Effect::ToFramework { event: SchedulerEvent::InverseOffers(offers), .. } => {
+                    self.offers.extend(offers.into_iter().map(|offer| offer.id));
                 }
                 _ => {}
             }
@@ -378,7 +383,12 @@ impl MasterFuzzer {
                     refuse_seconds,
                 }
             }
-            40..55 => SchedulerAction::Decline { offers: vec![self.offer(), self.offer()], refuse_seconds },
+            40..43 => SchedulerAction::AnswerInverseOffers {
+                offers: vec![self.offer()],
+                answer: Status::Accept,
+                refuse_seconds,
+            },
+            43..55 => SchedulerAction::Decline { offers: vec![self.offer(), self.offer()], refuse_seconds },
             55..60 => SchedulerAction::Revive { roles: Vec::new() },
             60..63 => SchedulerAction::Suppress { roles: vec!["*".to_owned()] },
             63..75 => {
@@ -430,6 +440,14 @@ impl MasterFuzzer {
             80..90 if !self.writes.is_empty() => {
                 let at = usize::try_from(self.random.below(self.writes.len() as u64)).expect("small");
                 Event::Persisted { write_id: self.writes.swap_remove(at), done: true }
+            }
+            91 => {
+                self.calls += 1;
+                let (agent, down) = (self.agent(), self.state.maintenance.schedule.down_machines());
+                let machine = maintenance::machine(&format!("h{}", self.random.below(3)), "10.0.0.1:1");
+                let action = maintenance::random_action(&mut self.random, (agent, machine), down);
+                let action = OperatorAction::Maintenance(action);
+                Event::Operator { call: CallId(self.calls), caller: Default::default(), action }
             }
             90 => {
                 self.calls += 1;

@@ -317,6 +317,10 @@ impl World {
             return self
                 .report_violation(format!("the registry failed and the master goes on with {effect:?}"));
         }
+        if let Effect::Persist { change, .. } = &effect {
+            self.check_maintenance_write(instance, change);
+        }
+        let master = self.masters.get_mut(&instance).expect("only a master does something");
         match effect {
             Effect::Persist { write_id, change } if master.process.is_some() => {
                 master.writes.push((write_id, change));
@@ -353,6 +357,7 @@ impl World {
             self.report_violation(why);
         }
         self.launches.on_sent(self.now, &message);
+        self.record_drain_kill(instance, &message);
         let Some(when) = self.network.arrival_at_peer(link.0, self.now, &mut self.random) else {
             return self.faults.add(Fault::MessageDropped);
         };

@@ -19,6 +19,7 @@ impl World {
     /// Waits until all are connected, and then for a minute, before it checks.
     pub(crate) fn check_progress(&mut self) -> Result<(), String> {
         for _ in 0..MAX_MINUTES {
+            self.end_maintenance();
             self.run(self.now + MINUTE)?;
             if self.is_connected() {
                 break;

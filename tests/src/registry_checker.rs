@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use master::logic::{LinkId, RegistryState, SchedulerEvent, State};
+use master::logic::{LinkId, OfferOut, RegistryState, SchedulerEvent, State};
 use model::{AgentId, TaskState};
 use wire::link::from_master::Body;
 use wire::link::{NetworkAssignments, VirtualAddresses};
@@ -13,6 +13,8 @@ use wire::v1::task_status::{Reason, Source};
 pub struct RegistryChecker {
     /// Contents of the registry: those at the takeover, and all writes since.
     pub contents: RegistryState,
+    /// Agents that got a message while they were being drained.
+    drained: BTreeSet<AgentId>,
     /// Agents that were informed of their registration, by link.
     registered: BTreeMap<LinkId, AgentId>,
 }
@@ -20,7 +22,7 @@ pub struct RegistryChecker {
 impl RegistryChecker {
     /// A checker for a master that takes over a registry with these contents.
     pub fn new(contents: RegistryState) -> RegistryChecker {
-        RegistryChecker { contents, registered: BTreeMap::new() }
+        RegistryChecker { contents, ..RegistryChecker::default() }
     }
 
     /// Checks a message to an agent: the agent must be in the registry.
@@ -35,8 +37,16 @@ impl RegistryChecker {
             }
             _ => self.registered.get(&link).cloned().ok_or("an unregistered agent gets a message")?,
         };
+        if crate::maintenance::is_draining(&self.contents, &id) {
+            self.drained.insert(id.clone());
+        }
         match message {
             Body::NetworkAssignments(message) => self.check_assignments(&id, message)?,
+            Body::RunTask(_) | Body::RunTasks(_)
+                if self.contents.maintenance.deactivated.contains_key(&id) =>
+            {
+                return Err(format!("agent {id} is deactivated and gets a task"));
+            }
             Body::VirtualAddresses(message) => self.check_virtual_addresses(message)?,
             _ => {}
         }
@@ -81,6 +91,14 @@ impl RegistryChecker {
     pub fn check_framework_event(&self, event: &SchedulerEvent) -> Result<(), String> {
         match event {
             SchedulerEvent::Offers(offers) => {
+                let maintenance = &self.contents.maintenance;
+                let is_down =
+                    |o: &OfferOut| maintenance.schedule.machine_of(&o.agent).is_some_and(|one| one.is_down);
+                if let Some(of) =
+                    offers.iter().find(|o| maintenance.deactivated.contains_key(&o.offer.agent) || is_down(o))
+                {
+                    return Err(format!("{} is offered, but deactivated or down", of.offer.agent));
+                }
                 let known = |agent| self.contents.admitted.contains_key(agent);
                 match offers.iter().find(|o| !known(&o.offer.agent)) {
                     Some(of) => Err(format!("{} is offered but the registry hasn't it", of.offer.agent)),
@@ -104,7 +122,9 @@ impl RegistryChecker {
         let is_from_master = status.source() == Source::Master;
         let is_registered = match (TaskState::from(status.state()), status.reason()) {
             _ if !is_from_master => true,
-            (_, Reason::AgentRemovedByOperator) | (TaskState::GoneByOperator, _) => gone.contains_key(&agent),
+            (_, Reason::AgentRemovedByOperator) => gone.contains_key(&agent),
+            // Also the end of a task on an agent that is drained before it is marked gone.
+            (TaskState::GoneByOperator, _) => gone.contains_key(&agent) || self.drained.contains(&agent),
             (TaskState::Unreachable, _) => unreachable.contains_key(&agent),
             (_, Reason::AgentRemoved) => !admitted.contains_key(&agent),
             (_, Reason::AgentReregistered) => admitted.contains_key(&agent),
@@ -132,6 +152,10 @@ impl RegistryChecker {
         }
         if shown != admitted.len() || !state.unreachable.iter().eq(unreachable) || *gone != state.gone {
             return Err("the master's lists of agents are not the registry's".to_owned());
+        }
+        let (shown, stored) = (&state.maintenance, &self.contents.maintenance);
+        if shown.schedule != stored.schedule || !shown.deactivated.iter().eq(&stored.deactivated) {
+            return Err("the master's maintenance is not the registry's".to_owned());
         }
         if *state.networks != self.contents.networks {
             return Err("the master's networks are not the registry's".to_owned());

@@ -184,10 +184,14 @@ impl World {
                 offers.into_iter().for_each(|offer| self.on_offer(index, offer));
             }
             SchedulerEvent::Rescind(offer) => drop(self.schedulers[index].offers.remove(&offer)),
+            SchedulerEvent::InverseOffers(offers) => {
+                offers.into_iter().for_each(|offer| self.on_inverse_offer(index, offer));
+            }
             SchedulerEvent::Update(status) => self.on_update(index, instance, &status),
             SchedulerEvent::Error(why) if why.contains("removed") => self.on_removed(index, instance),
             SchedulerEvent::UpdateOperation(status) => self.on_operation_status(index, &status),
             SchedulerEvent::Error(_)
+            | SchedulerEvent::RescindInverseOffer(_)
             | SchedulerEvent::Message(_)
             | SchedulerEvent::Failure { .. }
             | SchedulerEvent::Heartbeat => {}

@@ -17,6 +17,7 @@ use model::overview::NamedNetwork;
 use model::time::parse_duration;
 use model::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId};
 use wire::v1;
+use wire::v1::allocator::inverse_offer_status::Status;
 use wire::v1::framework_info::capability::Type as Capability;
 
 use crate::messages::framework_info;
@@ -72,6 +73,7 @@ impl Scenario {
             ["operator", "removes", "network", name] => {
                 self.operator(OperatorAction::Network(NetworkAction::Remove((*name).to_owned())));
             }
+            ["operator", words @ ..] => self.command_maintenance(words),
             ["master", "restarts", options @ ..] => self.restart(|settings| {
                 for option in options {
                     match option.split_once('=') {
@@ -165,6 +167,11 @@ impl Scenario {
                 offers: offers.split(',').map(OfferId::from).collect(),
                 refuse_seconds: option(options, "refuse").map(|s| s.parse().expect("seconds")),
             },
+            ["answers", offers, answer, options @ ..] => SchedulerAction::AnswerInverseOffers {
+                offers: offers.split(',').map(OfferId::from).collect(),
+                answer: Status::from_str_name(&answer.to_uppercase()).expect("accept or decline"),
+                refuse_seconds: option(options, "refuse").map(|s| s.parse().expect("seconds")),
+            },
             ["revives", roles @ ..] => SchedulerAction::Revive { roles: strings(roles) },
             ["suppresses", roles @ ..] => SchedulerAction::Suppress { roles: strings(roles) },
             ["kills", task, options @ ..] => SchedulerAction::Kill {
@@ -230,6 +237,7 @@ fn describe(info: &mut v1::FrameworkInfo, suppressed: &mut Vec<String>, option: 
         ("multi_role", "false") => info.capabilities.retain(|c| c.r#type() != Capability::MultiRole),
         ("multi_role", _) => capability(info, Capability::MultiRole),
         ("role", "none") => info.role = None,
+        ("moves_tasks", _) => crate::maintenance::add_label(info),
         ("gpus", _) => capability(info, Capability::GpuResources),
         ("region_aware", _) => capability(info, Capability::RegionAware),
         ("failover", seconds) => info.failover_timeout = Some(seconds.parse().expect("seconds")),

@@ -31,7 +31,7 @@ pub struct ScriptedAgent {
     region: Option<String>,
     /// Whether it ignores pings.
     pub silent: bool,
-    address: String,
+    pub address: String,
     /// Whether its version supports neither executors of frameworks nor launch ids.
     is_older: bool,
     /// The launches of each task by framework and task id, oldest first.

@@ -37,7 +37,9 @@ impl SubscriberChecker {
                 known(self.tasks.insert(key, *state).is_some())
             }
             OperatorEvent::AgentAdded(agent) => new(self.agents.insert(agent.facts.id.clone())),
-            OperatorEvent::AgentRemoved(agent) => known(self.agents.remove(agent)),
+            OperatorEvent::AgentRemoved(agent) | OperatorEvent::AgentLost(agent) => {
+                known(self.agents.remove(agent))
+            }
             OperatorEvent::FrameworkAdded(row) => new(self.frameworks.insert(row.id.clone())),
             OperatorEvent::FrameworkUpdated(row) => known(self.frameworks.contains(&row.id)),
             OperatorEvent::FrameworkRemoved(row) => {

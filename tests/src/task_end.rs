@@ -10,7 +10,8 @@
 //! In all cases an answer to RECONCILE (reason RECONCILIATION) may report an ended task as unknown. If the master has
 //! reported a task as unknown, its agent may report the same. An agent whose disk refused the end of a task reports it
 //! all the same. If the agent's process dies before the acknowledgement is written, the next process may report another
-//! end.
+//! end. A task that a drain with `mark_gone` kills is KILLED or GONE_BY_OPERATOR. An agent whose machine was down keeps
+//! its id, and may report its tasks again.
 
 use model::TaskState;
 use wire::v1;
@@ -51,7 +52,9 @@ impl TaskEnd {
         let unknown_to_agent = state.seen_by(false) == TaskState::Lost
             && status.source() == Source::Agent
             && status.reason() == Reason::Reconciliation;
+        let is_kill = |state| matches!(state, TaskState::Killed | TaskState::GoneByOperator);
         match self {
+            TaskEnd::Final(end) if is_kill(end) && is_kill(state) => return Ok(self),
             TaskEnd::Final(end) | TaskEnd::FinalWhileLeading(end, _) if state == end => return Ok(self),
             TaskEnd::Final(end) | TaskEnd::FinalWhileLeading(end, _)
                 if is_unknown(end) && unknown_to_agent =>
@@ -75,6 +78,9 @@ impl TaskEnd {
         let by_master = status.source() == Source::Master;
         let is_agent_lost = matches!(status.reason(), Reason::AgentRemoved | Reason::Reconciliation);
         if !is_partition_aware && state == TaskState::Lost && by_master && is_agent_lost {
+            return Ok(TaskEnd::Revocable(state));
+        }
+        if by_master && status.message().contains("Machine DOWN") {
             return Ok(TaskEnd::Revocable(state));
         }
         let is_link_lost = matches!(status.reason(), Reason::AgentDisconnected | Reason::Reconciliation);

@@ -34,6 +34,7 @@ impl Route {
             // The handler identifies executors.
             Route::Executor => Check::Login,
             Route::Operator => Check::ByCall,
+            Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Process(page) => page.check(uri, FILES),
             Route::Page(Page::State) => STATE,
             Route::Page(Page::Containers | Page::Statistics) => Check::Filter(&[Action::ViewContainer]),
@@ -198,6 +199,11 @@ impl Api {
         kind: Type,
         caller: &Caller,
     ) -> Result<Permit, ErrorResponse> {
+        serving::audit::set_call(kind.as_str_name());
+        if kind == Type::AttachContainerOutput {
+            serving::audit::set_is_change(false);
+        }
+        serving::audit::set_target(container_of(call, kind).map(containers::id_of));
         let container = container_of(call, kind);
         let check = call_check(kind, container.is_some_and(|id| id.parent.is_some()));
         let admitted = self.context.policy.now().admit(&caller.subject(), check, None);

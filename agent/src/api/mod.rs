@@ -26,7 +26,9 @@ use coordination::HostPort;
 use http::{Request, Response, StatusCode};
 use security::{Caller, RequestGuard};
 use serde_json::{Value, json};
+use serving::audit::{self, AuditLog};
 use serving::body::{Body, BodyReader};
+use serving::client_limits::ClientLimits;
 use serving::jsonp;
 use serving::large_body::ResponseBudget;
 use serving::metrics::{PROMETHEUS, RateLimiter};
@@ -39,7 +41,7 @@ use serving::server::{ConnectionHandle, RequestBody};
 use tokio::sync::{Semaphore, watch};
 use wire::query::Query;
 
-use crate::config::READWRITE;
+use crate::config::{READONLY, READWRITE};
 use crate::containerizer::{Containerizer, ImagePull};
 use crate::logic::View;
 use crate::service::{AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, Paths, Sessions};
@@ -114,6 +116,8 @@ pub(crate) struct Api {
     bodies: BodyReader,
     executor_bodies: BodyReader,
     guard: RequestGuard,
+    audit: AuditLog,
+    limits: ClientLimits,
     drivers: Drivers,
 }
 
@@ -123,7 +127,7 @@ impl Api {
         about: ServerInfo,
         context: AgentContext,
         metrics_rate: RateLimiter,
-        guard: RequestGuard,
+        (guard, audit, limits): (RequestGuard, AuditLog, ClientLimits),
         drivers: Drivers,
     ) -> Api {
         // Mesos: statistics also have a limit of two requests a second; requests above it wait.
@@ -139,6 +143,8 @@ impl Api {
             bodies: BodyReader::new(MAX_BODY),
             executor_bodies: BodyReader::new(executor::MAX_BODY),
             guard,
+            audit,
+            limits,
             drivers,
         }
     }
@@ -157,11 +163,16 @@ impl Api {
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
         let found = serving::routes::find(ROUTES, PROCESS, request.uri().path());
         let route = found.as_ref().ok().map(|found| found.route);
-        let response = match self.admit(&request, route, client, &connection) {
-            Ok(caller) => self.respond(found, request, caller, &connection).await,
-            Err(error) => Err(error),
+        let respond = |request: Request<RequestBody>| async {
+            audit::set_is_change(route.is_some_and(|route| route.may_change(request.uri())));
+            let response = match self.admit(&request, route, client, &connection) {
+                Ok(caller) => self.respond(found, request, caller, &connection).await,
+                Err(error) => Err(error),
+            };
+            response.unwrap_or_else(Into::into)
         };
-        finish(response.unwrap_or_else(Into::into), accepts_gzip, &self.budget, &connection).await
+        let response = self.audit.record(request, connection.peer().ip(), respond).await;
+        finish(response, accepts_gzip, &self.budget, &connection).await
     }
 
     async fn respond(
@@ -177,6 +188,7 @@ impl Api {
         match found.route {
             Route::Operator => operator::handle(self, request, &query, caller, connection).await,
             Route::Executor => executor::handle(self, request, connection).await,
+            Route::Audit => self.audit.page(&query).await,
             Route::Health => Ok(empty(StatusCode::OK)),
             Route::Process(page) => {
                 let pages = ClientPages { api: self, caller: &caller };
@@ -209,13 +221,26 @@ impl Api {
         };
         let realm = found.and_then(Route::realm);
         let Some(client) = client else {
+            // The audit log needs a login even if only the realm for changes does.
+            let realm = if found == Some(Route::Audit) && !self.guard.protects(READONLY) {
+                Some(READWRITE)
+            } else {
+                realm
+            };
             let principal =
                 self.guard.admit(request, realm, same).map_err(serving::refusals::unauthenticated)?;
             // Mesos ignores logins in a realm that requires none. Grants need them there, too.
             let is_open = self.context.policy.now().grants.is_open();
             let optional = || self.guard.optional_principal(request.headers()).filter(|_| !is_open);
-            return Ok(Caller::of(principal.or_else(optional), connection.peer().ip()));
+            let caller = Caller::of(principal.or_else(optional), connection.peer().ip());
+            audit::set_caller(&caller);
+            if !matches!(found, Some(Route::Executor | Route::Health)) {
+                self.limits.admit(caller.principal.as_deref(), connection.peer().ip())?;
+            }
+            return Ok(caller);
         };
+        // The master has counted the request against its limit.
+        audit::set_caller(&client.caller);
         self.guard.admit(request, None, same)?;
         let refused = |why: &str| Err(ErrorResponse::new(StatusCode::FORBIDDEN, why));
         if found == Some(Route::Executor) {

@@ -13,6 +13,8 @@ pub(super) enum Route {
     Executor,
     /// An unsupported route of Mesos below a supported one.
     Absent,
+    /// `/audit`
+    Audit,
     /// `/health`
     Health,
     /// `/metrics`, for Prometheus.
@@ -39,6 +41,16 @@ pub(super) enum Page {
 }
 
 impl Route {
+    /// Whether a request may change something for a person or program. Executors only report about their own tasks.
+    pub(super) fn may_change(self, uri: &http::Uri) -> bool {
+        match self {
+            Route::Operator | Route::Network { takes_name: true } => true,
+            Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
+            Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
+            Route::Page(_) | Route::Network { takes_name: false } => false,
+        }
+    }
+
     /// The realm in which the client may have to authenticate. Mesos: endpoints that show nothing of the tasks are
     /// never protected. Executors have no login; the handler of their calls identifies them.
     pub(super) fn realm(self) -> Option<&'static str> {
@@ -51,7 +63,7 @@ impl Route {
             | Route::Process(ProcessPage::Logging)
             // The master recognises such requests by `api` in their path.
             | Route::Network { takes_name: true } => Some(READWRITE),
-            Route::Process(_) | Route::Prometheus | Route::Page(_) | Route::Network { takes_name: false } => {
+            Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) | Route::Network { takes_name: false } => {
                 Some(READONLY)
             }
         }
@@ -67,6 +79,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("api/v1", Route::Operator),
     ("api/v1/executor", Route::Executor),
     ("api/v1/resource_provider", Route::Absent),
+    ("audit", Route::Audit),
     ("containerizer/debug", Route::Page(Page::Containerizer)),
     ("containers", Route::Page(Page::Containers)),
     ("files/browse", Route::Process(ProcessPage::Browse)),

@@ -27,7 +27,11 @@ pub(super) fn fill_in(message: &mut Message, kind: Type, view: &ClientView) -> R
         Type::GetAgent => {
             let mut info = view.settings.info.clone();
             info.id = view.agent.as_ref().map(Into::into);
-            message.get_agent = Some(response::GetAgent { agent_info: Some(info), ..Default::default() });
+            let (drain_config, since) = view.drain.unzip();
+            let estimated_drain_start_time =
+                since.map(|at| wire::v1::TimeInfo { nanoseconds: at.micros().saturating_mul(1000) });
+            message.get_agent =
+                Some(response::GetAgent { agent_info: Some(info), drain_config, estimated_drain_start_time });
         }
         Type::GetOperations => {
             let operations = view.ended_operations.iter().chain(&view.pending_operations).cloned().collect();

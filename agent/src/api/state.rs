@@ -25,6 +25,10 @@ pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master:
         o.resources("resources", &*view.total);
         o.resources_by_role("", &view.total, |o, name, resources| o.resources(name, resources));
         o.resources_by_role("_full", &view.total, |o, name, resources| o.full_resources(name, resources));
+        if let Some((config, since)) = &view.drain {
+            o.message_if("drain_config", Some(config));
+            o.value("estimated_drain_start_time_seconds", since.micros() / 1_000_000);
+        }
         o.resources_by_role("_allocated", &view.used_resources(), |o, name, resources| {
             o.resources(name, resources);
         });

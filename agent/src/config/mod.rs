@@ -13,6 +13,8 @@ use model::size::parse_bytes;
 use security::access::Acls;
 use security::{GuardSettings, TlsSettings};
 use serving::address::{hostname_flag, listen_ip};
+use serving::audit::AuditSettings;
+use serving::client_limits::{Rate, rate_from_flags};
 use wire::v1;
 
 use crate::logic::Reconfiguration;
@@ -73,6 +75,9 @@ pub struct Config {
     pub tls: Option<TlsSettings>,
     /// Authentication and other checks of HTTP requests.
     pub guard: GuardSettings,
+    pub audit: AuditSettings,
+    /// Limit of the HTTP requests of each client.
+    pub http_rate_limit: Option<Rate>,
     /// `--acls`, if any.
     pub acls: Option<Arc<Acls>>,
     /// File with the credential for authentication with the master.
@@ -203,6 +208,8 @@ impl Config {
             host_ip: None,
             tls: TlsSettings::from_flags(values)?,
             guard: guard(values)?,
+            audit: AuditSettings::from_flags(values, "agent")?,
+            http_rate_limit: rate_from_flags(values)?,
             acls: Acls::from_flags(values)?,
             credential: values.non_empty("credential").map(PathBuf::from),
             master: master(values)?,

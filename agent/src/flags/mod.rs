@@ -425,6 +425,9 @@ pub const FLAGS: &[Flag] = &[
     credentials("http_credentials"),
     JWT_SECRET_KEY.aliases(&["executor_secret_key"]),
     FIREWALL_RULES,
+    serving::audit::FILE_FLAG,
+    serving::audit::SIZE_FLAG,
+    serving::client_limits::FLAG,
     switch(
         "authenticate_http_executors",
         "Require the token that each executor gets from the agent, signed with --jwt_secret_key. Without it, executors \

@@ -106,6 +106,7 @@ impl State {
             reported_problem: None,
             network_needs: None,
             counts: Counts::default(),
+            drain: None,
             shutdown: None,
             has_exited: false,
         }

@@ -80,7 +80,7 @@ impl State {
                 self.warn(format!("The master refuses the registration: {}", refused.message));
             }
             Body::Ping(ping) => self.ping(link, &ping),
-            Body::Shutdown(shutdown) => self.start_shutdown(false, shutdown.message),
+            Body::Shutdown(shutdown) => self.start_shutdown((false, shutdown.keeps_id), shutdown.message),
             body => self.on_master_command(body),
         }
     }
@@ -106,7 +106,7 @@ impl State {
             Body::ApplyOperation(message) => self.apply_operation(*message),
             Body::AcknowledgeOperation(message) => self.acknowledge_operation(&message),
             Body::TellHistory(_) => self.send_history(),
-            Body::Drain(_) => {}
+            Body::Drain(drain) => self.drain = drain.config.map(|config| (config, self.now)),
             Body::NetworkAssignments(assignments) => self.networks_assigned(assignments),
             Body::Grants(_) => {}
             // `OpenTunnel` is handled by the link itself.
@@ -123,6 +123,8 @@ impl State {
             // Retried with back-off: another master may be elected soon, or this one upgraded.
             return self.warn(format!("Not registering with this master: {other}"));
         }
+        // The master sends a drain again that goes on.
+        self.drain = None;
         let id = AgentId::new(message.agent_id.as_str());
         match &self.agent {
             // Mesos: an agent that gets another id than it has exits.

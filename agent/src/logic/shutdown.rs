@@ -17,7 +17,7 @@ impl State {
     /// The operator shuts the agent down. A second request kills the tasks without a grace period.
     pub(super) fn shutdown_requested(&mut self) {
         if self.shutdown.is_none() {
-            return self.start_shutdown(true, "the operator asked for it".to_owned());
+            return self.start_shutdown((true, false), "the operator asked for it".to_owned());
         }
         for container in self.containers.keys().cloned().collect::<Vec<_>>() {
             match self.task_in(&container) {
@@ -38,12 +38,12 @@ impl State {
     }
 
     /// Ends all executors and tasks, then exits. `unregister` is false if the master ordered it.
-    pub(super) fn start_shutdown(&mut self, unregister: bool, why: String) {
+    pub(super) fn start_shutdown(&mut self, (unregister, keeps_id): (bool, bool), why: String) {
         if self.shutdown.is_some() {
             return;
         }
         let deadline = self.now + self.settings.shutdown_grace + SHUTDOWN_MARGIN;
-        self.shutdown = Some(ShutdownState { unregister, why, deadline, ended: None });
+        self.shutdown = Some(ShutdownState { keeps_id, unregister, why, deadline, ended: None });
         let executors = self.frameworks.values().flat_map(|framework| framework.executors.values());
         for run in executors.map(|executor| executor.run.clone()).collect::<Vec<_>>() {
             self.shut_down_executor(&run, BY);
@@ -68,12 +68,14 @@ impl State {
         {
             return;
         }
-        let (unregister, why) = (shutdown.unregister, shutdown.why.clone());
+        let (unregister, keeps_id, why) = (shutdown.unregister, shutdown.keeps_id, shutdown.why.clone());
         if let (true, Some(link)) = (unregister, self.registered_link()) {
             self.send_to_master(link, link::Unregister {});
         }
-        // Mesos: the next start registers as a new agent.
-        self.effects.push(Effect::ForgetAgent);
+        // Mesos: an agent that was marked gone, or whose machine is down, keeps its id.
+        if !keeps_id {
+            self.effects.push(Effect::ForgetAgent);
+        }
         self.exit(true, why);
     }
 }

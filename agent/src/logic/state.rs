@@ -286,6 +286,8 @@ pub(super) enum AfterCheckpoint {
 /// An agent's shutdown in progress.
 #[derive(Clone, Debug)]
 pub(super) struct ShutdownState {
+    /// Whether the next start registers with the same id.
+    pub(super) keeps_id: bool,
     /// Whether to unregister from the master.
     pub(super) unregister: bool,
     /// Reason for the log.
@@ -344,6 +346,8 @@ pub struct State {
     /// What the agent needs in named networks; none before the service has stated it.
     pub(super) network_needs: Option<link::NetworkNeeds>,
     pub(super) counts: Counts,
+    /// Settings and start of a drain, while the master kills the tasks for it.
+    pub(super) drain: Option<(v1::DrainConfig, Timestamp)>,
     pub(super) shutdown: Option<ShutdownState>,
     pub(super) has_exited: bool,
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{AgentId, ContainerId, FrameworkId, Resources};
+use model::{AgentId, ContainerId, FrameworkId, Resources, Timestamp};
 use wire::v1;
 
 use super::containers::{Container, has_ended, root_of, sandbox_of, wire_id, within};
@@ -30,6 +30,8 @@ pub struct View {
     pub registered: bool,
     /// The problem that keeps the agent from running new tasks, as a sentence for operators.
     pub problem: Option<String>,
+    /// Settings and start of a drain, while the master kills the tasks for it.
+    pub drain: Option<(v1::DrainConfig, Timestamp)>,
     /// Frameworks with executors.
     pub frameworks: BTreeMap<FrameworkId, Framework>,
     /// Frameworks without executors, oldest first.
@@ -53,6 +55,7 @@ impl State {
             agent: self.agent.clone(),
             registered: self.registered_link().is_some(),
             problem: self.problem.clone(),
+            drain: self.drain,
             frameworks: self.frameworks.clone(),
             completed_frameworks: self.completed_frameworks.clone(),
             containers: self.containers.clone(),

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use security::{AuthHeader, ClientTls, GuardError, RequestGuard, ServerTls};
 use serving::address;
+use serving::audit::AuditLog;
+use serving::client_limits::ClientLimits;
 use serving::metrics::RateLimiter;
 use serving::server::{self, ServerLimits};
 use tokio::net::TcpListener;
@@ -65,7 +67,8 @@ pub(super) fn open_api(
     let (gateway, sockets) = (context.containers.gateway(), context.containers.executor_sockets());
     let access = context.executor_access.clone();
     helpers.push(Background(tokio::spawn(context.policy.save_changes())));
-    let api = Arc::new(Api::new(about, context, pace, guard, Drivers::load(config)?));
+    let (audit, limits) = (AuditLog::open(&config.audit)?, ClientLimits::new(config.http_rate_limit));
+    let api = Arc::new(Api::new(about, context, pace, (guard, audit, limits), Drivers::load(config)?));
     helpers.push(Background(tokio::spawn(api.clone().reconnect_drivers())));
     link_options.tunnels = Some(Tunnels::new(api.clone()));
     if config.ip.is_loopback() {

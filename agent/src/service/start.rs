@@ -35,13 +35,14 @@ use crate::containerizer::{Containerizer, EventSink};
 use crate::logic::{Event, Recovered, Settings, State};
 use crate::{AgentError, Running, VERSION};
 
-/// Capabilities of Mesos' agents that this one has. RESOURCE_PROVIDER and AGENT_DRAINING are not supported yet.
-const CAPABILITIES: [&str; 6] = [
+/// Capabilities of Mesos' agents that this one has. RESOURCE_PROVIDER is not supported yet.
+const CAPABILITIES: [&str; 7] = [
     "MULTI_ROLE",
     "HIERARCHICAL_ROLE",
     "RESERVATION_REFINEMENT",
     "RESIZE_VOLUME",
     "AGENT_OPERATION_FEEDBACK",
+    "AGENT_DRAINING",
     "TASK_RESOURCE_LIMITS",
 ];
 /// Most inputs that wait for the event loop; further senders have to wait.

@@ -55,7 +55,7 @@ async fn serve(config: Config) -> Result<(), CommandError> {
     loop {
         tokio::select! {
             ended = agent.ended() => return match ended {
-                Ok(()) if !is_done => Err(failed(anyhow!("the master has removed this agent; start it again to register a new one"))),
+                Ok(()) if !is_done => Err(failed(anyhow!("the master has removed this agent; the log above has the reason, and what to do"))),
                 ended => ended.map_err(failed),
             },
             () = stop.received() => {

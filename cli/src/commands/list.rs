@@ -8,12 +8,12 @@ use serde_json::Value;
 use super::task::with_cluster;
 use crate::api;
 use crate::context::{CommandResult, Invocation, failed};
-use crate::flags::FlagSet;
+use crate::flags::{FlagSet, Flags};
 use crate::logging::Level;
 use crate::names;
 use crate::print::{self, TextTable};
 
-const TABLE: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub const TABLE: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
 
 /// A command whose only subcommand is `list`.
 pub fn describe(command: Command, about: &'static str, list: &'static str) -> Command {
@@ -21,7 +21,7 @@ pub fn describe(command: Command, about: &'static str, list: &'static str) -> Co
     command.about(about).subcommand_required(true).arg_required_else_help(true).subcommand(list)
 }
 
-/// Fetches `page` from the master and prints it.
+/// Runs the subcommand `list`.
 pub fn run(
     invocation: &Invocation,
     matches: &ArgMatches,
@@ -29,8 +29,12 @@ pub fn run(
     table: impl FnOnce(&Value) -> TextTable,
 ) -> CommandResult {
     let (_, matches) = matches.subcommand().expect("clap asks for a subcommand");
-    let flags = invocation.flags(&TABLE, matches, Level::Command)?;
-    let answer = with_cluster(&flags, async |cluster| api::get(&cluster.http, &cluster.master, page).await)?;
+    print(&invocation.flags(&TABLE, matches, Level::Command)?, page, table)
+}
+
+/// Fetches `page` from the master and prints it.
+pub fn print(flags: &Flags, page: &str, table: impl FnOnce(&Value) -> TextTable) -> CommandResult {
+    let answer = with_cluster(flags, async |cluster| api::get(&cluster.http, &cluster.master, page).await)?;
     if flags.values.bool("json")? {
         print::json(&answer).map_err(failed)?;
     } else {

@@ -34,6 +34,7 @@ pub enum NavItem {
     Agents,
     Networks,
     Frameworks,
+    Audit,
     /// The page belongs to no entry.
     #[default]
     Other,

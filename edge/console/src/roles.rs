@@ -38,6 +38,11 @@ impl Roles {
         self.has(Role::Edit, |at| at.covers(&Path::of(path)))
     }
 
+    /// Whether the user is an admin of the whole cluster.
+    pub fn is_admin(&self) -> bool {
+        self.has(Role::Admin, |at| at.covers(&Path::root()))
+    }
+
     /// Whether the user may change something at any path.
     pub fn may_edit_some(&self) -> bool {
         self.has(Role::Edit, |_| true)

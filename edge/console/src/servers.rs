@@ -28,6 +28,8 @@ pub struct Server {
     client: HttpClient,
     /// `Authorization` header of all requests.
     login: Option<HeaderValue>,
+    /// The user's address, for the server's audit log.
+    user_address: Option<HeaderValue>,
 }
 
 /// Error of a request to a server.
@@ -76,7 +78,7 @@ impl RequestError {
 impl Server {
     /// A client for the current address of a server. `client` must not have a login of its own.
     pub fn new(address: watch::Receiver<Option<Leader>>, client: HttpClient) -> Server {
-        Server { address, client, login: None }
+        Server { address, client, login: None, user_address: None }
     }
 
     /// The same server for requests with a user's login.
@@ -84,6 +86,18 @@ impl Server {
         let mut login = login.and_then(|login| HeaderValue::from_str(login).ok());
         login.iter_mut().for_each(|login| login.set_sensitive(true));
         Server { login, ..self.clone() }
+    }
+
+    /// The same server for requests of a user at this address.
+    pub fn for_address(self, address: std::net::IpAddr) -> Server {
+        Server { user_address: HeaderValue::try_from(address.to_string()).ok(), ..self }
+    }
+
+    /// The headers that identify the user.
+    fn user_headers(&self) -> impl Iterator<Item = (HeaderName, HeaderValue)> {
+        let address =
+            self.user_address.clone().map(|address| (HeaderName::from_static("x-forwarded-for"), address));
+        self.login.clone().map(|login| (AUTHORIZATION, login)).into_iter().chain(address)
     }
 
     fn address(&self) -> Result<HostPort, RequestError> {
@@ -98,7 +112,7 @@ impl Server {
 
     /// Sends a request, and reads the whole response.
     pub async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, RequestError> {
-        request.headers.extend(self.login.clone().map(|login| (AUTHORIZATION, login)));
+        request.headers.extend(self.user_headers());
         // Only Marathon knows this header.
         let (name, value) = PODS_AS_APPS;
         request.headers.push((HeaderName::from_static(name), HeaderValue::from_static(value)));
@@ -143,7 +157,7 @@ impl Server {
 
     /// Requests a response that is streamed.
     pub async fn open(&self, mut request: HttpRequest) -> Result<StreamingResponse, RequestError> {
-        request.headers.extend(self.login.clone().map(|login| (AUTHORIZATION, login)));
+        request.headers.extend(self.user_headers());
         let opening =
             self.client.open(&self.address()?, &request).await.map_err(RequestError::Unreachable)?;
         match opening.status {

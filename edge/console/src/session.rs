@@ -104,19 +104,23 @@ impl PageRequest {
 
     /// The leading master, with the user's login.
     pub fn master(&self) -> Server {
-        self.console.settings.master.with_login(self.logins.master.as_deref())
+        self.console
+            .settings
+            .master
+            .with_login(self.logins.master.as_deref())
+            .for_address(self.connection.peer().ip())
     }
 
     pub fn marathon(&self) -> Result<Server, RequestError> {
         let why = "This master knows no Marathon; start it with --marathon=host:port.";
         let marathon = self.console.settings.marathon.as_ref().ok_or_else(|| missing(why))?;
-        Ok(marathon.with_login(self.logins.marathon.as_deref()))
+        Ok(marathon.with_login(self.logins.marathon.as_deref()).for_address(self.connection.peer().ip()))
     }
 
     pub fn chronos(&self) -> Result<Server, RequestError> {
         let why = "This server knows no Chronos; start the master with --chronos=host:port.";
         let chronos = self.console.settings.chronos.as_ref().ok_or_else(|| missing(why))?;
-        Ok(chronos.with_login(self.logins.chronos.as_deref()))
+        Ok(chronos.with_login(self.logins.chronos.as_deref()).for_address(self.connection.peer().ip()))
     }
 
     /// The chosen theme, `light` or `dark`, so that the page has the right colours from the beginning.

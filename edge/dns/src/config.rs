@@ -221,6 +221,8 @@ fn http_settings(values: &FlagValues) -> Result<HttpSettings, BadFlag> {
         public_paths: &["/health"],
         limits: ServerLimits::default(),
         largest_body: 0,
+        rate_limit: None,
+        audit: Default::default(),
     })
 }
 

@@ -208,6 +208,8 @@ fn http_settings(values: &FlagValues) -> Result<Option<HttpSettings>, BadFlag> {
         public_paths: &["/health", "/exhibitor/v1/cluster/status"],
         limits: ServerLimits::default(),
         largest_body: 0,
+        rate_limit: None,
+        audit: Default::default(),
     }))
 }
 

@@ -26,6 +26,9 @@ pub(crate) async fn log_change(request: Request, next: Next) -> Response {
     let change = format!("{} {path}", request.method());
     let client = request.extensions().get::<Caller>().map(|caller| caller.name.clone()).unwrap_or_default();
     let response = next.run(request).await;
+    if response.extensions().get::<DryRunResponse>().is_some() {
+        serving::audit::set_is_change(false);
+    }
     if response.status().is_success() && response.extensions().get::<DryRunResponse>().is_none() {
         let created = response.headers().get(LOCATION).and_then(|created| created.to_str().ok());
         let named = response.extensions().get::<ChangedItem>().map(|item| &*item.0);

@@ -11,6 +11,7 @@ use model::time::parse_duration;
 use model::{FrameworkId, Role};
 use sdk::http::HttpClient;
 use serving::HttpSettings;
+use serving::audit::AuditSettings;
 use wire::v1::FrameworkInfo;
 
 use crate::capabilities;
@@ -77,8 +78,12 @@ impl ServiceConfig {
             }
         }
         let text = |name: &str| values.non_empty(name).map(str::to_owned);
-        let http =
-            HttpSettings { public_paths: &["/ping"], ..HttpSettings::from_flags(values, defaults.realm)? };
+        let audit = AuditSettings::from_flags(values, defaults.realm)?;
+        let http = HttpSettings {
+            public_paths: &["/ping"],
+            audit,
+            ..HttpSettings::from_flags(values, defaults.realm)?
+        };
         let zk = ensemble(values, defaults.path_flag, http.ip)?;
         let work_dir = text("work_dir").map(PathBuf::from);
         if zk.is_none() && work_dir.is_none() {

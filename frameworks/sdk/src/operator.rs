@@ -34,7 +34,9 @@ impl OperatorClient {
     /// # Errors
     /// No connection, or the master refused the call.
     pub async fn subscribe(&self, to: &HostPort) -> Result<OperatorEvents, ClientError> {
-        let subscribe = request_for(Type::Subscribe);
+        // With this parameter tepui's masters also send AGENT_REMOVED for agents that are marked unreachable or gone.
+        let path = format!("{OPERATOR}?lost_agents=true");
+        let subscribe = HttpRequest { path, ..request_for(Type::Subscribe) };
         EventStream::open(&self.http, to, subscribe, MEDIA, MAX_RECORD).await.map(OperatorEvents)
     }
 

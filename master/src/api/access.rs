@@ -97,6 +97,11 @@ async fn read<T: DeserializeOwned>(
 }
 
 async fn apply(api: &Api, change: Change, force: bool, caller: &Caller) -> Result<(), ErrorResponse> {
+    serving::audit::set_target([match &change {
+        Change::Grant(grant) => format!("grant {grant}"),
+        Change::Revoke { who, path } => format!("revoke {who} {path}"),
+        Change::Team { name, add, remove } => format!("team {name}: add {add:?}, remove {remove:?}"),
+    }]);
     let request = GrantsRequest { change, logins: api.guard.authenticator().principals(), force };
     operator::operate(api, OperatorAction::Grants(request.into()), caller.clone()).await.map(drop)
 }
@@ -190,6 +195,7 @@ fn parse_action(name: &str) -> Result<Action, String> {
 /// Grants a role to a name, and returns a token for the name that is limited to this role.
 async fn make_token(api: &Api, request: TokenRequest, caller: &Caller) -> Result<Value, ErrorResponse> {
     let TokenRequest { name: who, role, path, valid_seconds } = request;
+    serving::audit::set_target([format!("{who} {role} {path}")]);
     let (policy, author, authenticator) = (api.policy(), caller.subject(), api.guard.authenticator());
     policy.require(&author, Action::ChangeGrants, &Object::at(path.clone()))?;
     let Who::Name(name) = &who else {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::{AgentId, FrameworkId, OfferId};
 use wire::v1;
+use wire::v1::allocator::inverse_offer_status::Status;
 use wire::v1::scheduler::call::{self, Type};
 use wire::v1::scheduler::{Call, OfferConstraints};
 
@@ -130,14 +131,13 @@ fn action(kind: Type, call: Call) -> Result<SchedulerAction, String> {
             let list = require(call.reconcile_operations, "reconcile_operations")?;
             SchedulerAction::ReconcileOperations { operations: list.operations }
         }
-        // This master never sends inverse offers, so the ids in these calls are unknown.
         Type::AcceptInverseOffers => {
-            require(call.accept_inverse_offers, "accept_inverse_offers")?;
-            SchedulerAction::Ignored(kind)
+            let accept = require(call.accept_inverse_offers, "accept_inverse_offers")?;
+            answer_inverse_offers(&accept.inverse_offer_ids, Status::Accept, accept.filters)
         }
         Type::DeclineInverseOffers => {
-            require(call.decline_inverse_offers, "decline_inverse_offers")?;
-            SchedulerAction::Ignored(kind)
+            let decline = require(call.decline_inverse_offers, "decline_inverse_offers")?;
+            answer_inverse_offers(&decline.inverse_offer_ids, Status::Decline, decline.filters)
         }
         Type::AcknowledgeOperationStatus => acknowledge_operation(require(
             call.acknowledge_operation_status,
@@ -157,6 +157,15 @@ fn accept(accept: call::Accept) -> SchedulerAction {
         operations: accept.operations,
         refuse_seconds: accept.filters.and_then(|filters| filters.refuse_seconds),
     }
+}
+
+fn answer_inverse_offers(
+    ids: &[v1::OfferId],
+    answer: Status,
+    filters: Option<v1::Filters>,
+) -> SchedulerAction {
+    let refuse_seconds = filters.and_then(|filters| filters.refuse_seconds);
+    SchedulerAction::AnswerInverseOffers { offers: offers(ids), answer, refuse_seconds }
 }
 
 fn offers(ids: &[v1::OfferId]) -> Vec<OfferId> {

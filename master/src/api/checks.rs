@@ -9,6 +9,7 @@ use wire::v1::master::call::Type;
 use wire::v1::offer::operation;
 
 use super::access::AccessPage;
+use super::maintenance::MaintenancePage;
 use super::networks::is_read;
 use super::overview::OverviewPage;
 use super::routes::{LegacyEndpoint, Route};
@@ -58,6 +59,14 @@ impl Route {
                 by_method(Check::Gate(&[Action::ViewCluster]), Check::Gate(&[Action::ChangeNetworks]))
             }
             Route::VirtualAddresses => TASKS,
+            Route::Audit => Check::Gate(&[Action::ViewRecord]),
+            Route::Maintenance(page) => call_check(match page {
+                MaintenancePage::Schedule if is_read(method) => Type::GetMaintenanceSchedule,
+                MaintenancePage::Schedule => Type::UpdateMaintenanceSchedule,
+                MaintenancePage::Status => Type::GetMaintenanceStatus,
+                MaintenancePage::MachineDown => Type::StartMaintenance,
+                MaintenancePage::MachineUp => Type::StopMaintenance,
+            }),
             Route::Access(AccessPage::May) => Check::Login,
             Route::Access(AccessPage::Grants | AccessPage::Tokens) => {
                 by_method(Check::Filter(&[Action::ViewGrants]), Check::Objects(&[Action::ChangeGrants]))
@@ -127,7 +136,7 @@ impl Api {
             return Ok(());
         }
         let is_leading = *self.leading.borrow();
-        let policy = if !is_leading && matches!(route, Route::Process(_) | Route::Prometheus) {
+        let policy = if !is_leading && matches!(route, Route::Process(_) | Route::Prometheus | Route::Audit) {
             self.standby_grants.policy(&self.about.config, &self.guard).await
         } else {
             self.need_leader(uri)?;

@@ -39,7 +39,10 @@ impl EventFilter {
         let rights = self.rights.clone();
         let visible = Visibility(&rights);
         match event {
-            OperatorEvent::Subscribed | OperatorEvent::Heartbeat | OperatorEvent::AgentRemoved(_) => {
+            OperatorEvent::Subscribed
+            | OperatorEvent::Heartbeat
+            | OperatorEvent::AgentRemoved(_)
+            | OperatorEvent::AgentLost(_) => {
                 vec![whole()]
             }
             OperatorEvent::AgentAdded(agent) => {

@@ -48,6 +48,8 @@ pub struct OperatorEventStream {
     rights: Arc<Rights>,
     /// None if the client sees everything.
     filter: Option<EventFilter>,
+    /// Whether the subscriber gets AGENT_REMOVED for agents that are marked unreachable or gone.
+    pub has_lost_agents: bool,
 }
 
 /// The encoded state, its share of the memory budget, and the filter for the events after it.
@@ -95,6 +97,7 @@ impl OperatorEventStream {
             policy,
             rights,
             filter: None,
+            has_lost_agents: false,
         }
     }
 
@@ -160,6 +163,10 @@ impl Stream for OperatorEventStream {
                     Some(OperatorStreamItem::State(view)) => {
                         this.first = InitialState::Encoding(this.encode(view));
                     }
+                    // Mesos doesn't send this event.
+                    Some(OperatorStreamItem::Event(record))
+                        if matches!(record.event(), OperatorEvent::AgentLost(_)) && !this.has_lost_agents => {
+                    }
                     Some(OperatorStreamItem::Event(record)) => {
                         let Some(filter) = &mut this.filter else {
                             return Poll::Ready(Some(record.encoded(this.media, message)));
@@ -220,7 +227,7 @@ pub(super) fn message(event: &OperatorEvent, view: Option<&View>) -> Event {
             let agent_added = Some(AgentAdded { agent: messages::agent(agent) });
             Event { agent_added, ..of(Type::AgentAdded) }
         }
-        OperatorEvent::AgentRemoved(agent) => {
+        OperatorEvent::AgentRemoved(agent) | OperatorEvent::AgentLost(agent) => {
             let agent_removed = Some(AgentRemoved { agent_id: agent.into() });
             Event { agent_removed, ..of(Type::AgentRemoved) }
         }

@@ -7,6 +7,7 @@ use wire::v1;
 use wire::v1::master::response::{get_agents, get_executors, get_frameworks};
 
 use super::index::Index;
+use super::maintenance;
 use crate::logic::{
     Agent, AgentFacts, Executor, ExecutorKey, Framework, Offer, OfferOut, Task, executor_ids, time_info,
 };
@@ -14,12 +15,8 @@ use crate::view::View;
 
 /// Builds the message of an offer for its scheduler.
 pub fn offer_out(out: &OfferOut) -> v1::Offer {
-    offer(
-        &out.offer,
-        &out.agent,
-        &out.executors,
-        Shape { multi_role: out.multi_role, refinement: out.refinement },
-    )
+    let shape = Shape { multi_role: out.multi_role, refinement: out.refinement };
+    v1::Offer { unavailability: out.unavailability, ..offer(&out.offer, &out.agent, &out.executors, shape) }
 }
 
 /// Format of an offer's message, from the capabilities of its framework.
@@ -59,7 +56,7 @@ fn offer(offer: &Offer, agent: &AgentFacts, executors: &[ExecutorId], shape: Sha
 }
 
 /// URL of an agent's own API.
-fn url(agent: &AgentFacts) -> v1::Url {
+pub fn url(agent: &AgentFacts) -> v1::Url {
     let address: Option<SocketAddr> = agent.address.parse().ok();
     v1::Url {
         // Mesos: always http, even if the agent uses TLS.
@@ -108,10 +105,13 @@ pub fn agent(agent: &Agent) -> get_agents::Agent {
         let kind = v1::agent_info::capability::Type::from_str_name(name)?;
         Some(v1::agent_info::Capability { r#type: Some(kind.into()) })
     };
+    let drain = agent.drain();
     get_agents::Agent {
         agent_info: facts.info.clone(),
         active: agent.active,
-        deactivated: Some(false),
+        deactivated: Some(agent.deactivation.is_some()),
+        drain_info: drain.map(|drain| drain.to_wire()),
+        estimated_drain_start_time: drain.map(|drain| time_info(drain.since)),
         version: facts.version.clone(),
         pid: Some(agent_pid(facts)),
         registered_time: Some(time_info(agent.registered)),
@@ -130,7 +130,9 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
     let offers = index.offers(&framework.id).iter().filter_map(|out| {
         let agent = view.agents.get(&out.agent)?;
         let executors = executor_ids(&view.executors, &out.framework, &out.agent);
-        Some(offer(out, &agent.facts, &executors, shape))
+        let unavailability =
+            view.maintenance.schedule.machine_of(&agent.facts).map(|machine| machine.unavailability);
+        Some(v1::Offer { unavailability, ..offer(out, &agent.facts, &executors, shape) })
     });
     get_frameworks::Framework {
         framework_info: (*framework.info).clone(),
@@ -141,9 +143,9 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
         reregistered_time: framework.reregistered.map(time_info),
         unregistered_time: framework.unregistered.map(time_info),
         offers: offers.collect(),
-        inverse_offers: Vec::new(),
         allocated_resources: in_both_formats(&index.used(&framework.id)),
         offered_resources: in_both_formats(&index.offered(&framework.id)),
+        inverse_offers: maintenance::inverse_offers_of(framework, view),
         offer_constraints: None,
     }
 }

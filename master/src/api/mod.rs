@@ -3,6 +3,7 @@
 
 mod access;
 mod agent_proxy;
+mod audit;
 mod calls;
 mod checks;
 mod drivers;
@@ -10,6 +11,7 @@ mod event_filter;
 mod events;
 mod index;
 mod legacy;
+mod maintenance;
 mod messages;
 mod networks;
 mod operator;
@@ -40,7 +42,9 @@ use access::AccessPage;
 use routes::Route;
 use security::authenticator::Principal;
 use security::{Caller, RequestGuard};
+use serving::audit::{AuditError, AuditLog};
 use serving::body::{Body, BodyReader};
+use serving::client_limits::ClientLimits;
 use serving::large_body::ResponseBudget;
 use serving::metrics::RateLimiter;
 use serving::responses::{
@@ -83,6 +87,8 @@ pub struct Api {
     /// Rate limit of `/metrics/snapshot`.
     metrics_rate: RateLimiter,
     guard: Arc<RequestGuard>,
+    audit: AuditLog,
+    limits: ClientLimits,
     standby_grants: StandbyGrants,
     tunnels: Tunnels,
 }
@@ -95,11 +101,13 @@ impl Api {
         leading: watch::Receiver<bool>,
         metrics_rate: RateLimiter,
         guard: Arc<RequestGuard>,
-    ) -> Api {
+    ) -> Result<Api, AuditError> {
         let [encoders, small_encoders] = [(); 2].map(|()| Encoders::new(MAX_ENCODERS));
         let (states, responses) = (ResponseBudget::default(), ResponseBudget::default());
         let (bodies, tunnels) = (BodyReader::new(MAX_BODY), Tunnels::default());
-        Api {
+        Ok(Api {
+            audit: AuditLog::open(&about.config.audit)?,
+            limits: ClientLimits::new(about.config.http_rate_limit),
             about,
             handle,
             leader,
@@ -113,7 +121,7 @@ impl Api {
             guard,
             standby_grants: StandbyGrants::default(),
             tunnels,
-        }
+        })
     }
 
     /// Service through which agents open the tunnels that this master requests.
@@ -128,18 +136,28 @@ impl Api {
     ) -> Response<Body> {
         let (method, uri) = (request.method().clone(), request.uri().clone());
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
-        let found = routes::find(uri.path());
-        let response = match self.admit(&request, found.ok()) {
-            Ok(principal) => {
-                let caller = Caller::of(principal, connection.peer().ip());
-                self.dispatch(found, request, caller, connection.clone()).await
-            }
-            Err(error) => Err(error),
-        };
-        let response = response.unwrap_or_else(Into::into);
+        let respond = |request| async { self.respond(request, &connection).await.unwrap_or_else(Into::into) };
+        let response = self.audit.record(request, connection.peer().ip(), respond).await;
         let response = finish(response, accepts_gzip, &self.responses, &connection).await;
         tracing::debug!(peer = %connection.peer(), %method, %uri, status = response.status().as_u16(), "answered");
         response
+    }
+
+    /// Authenticates the client, counts the request against its limit, and dispatches it.
+    async fn respond(
+        &self,
+        request: Request<RequestBody>,
+        connection: &ConnectionHandle,
+    ) -> Result<Response<Body>, ErrorResponse> {
+        let (found, peer) = (routes::find(request.uri().path()), connection.peer().ip());
+        audit::describe_route(found.ok(), request.uri());
+        let caller = Caller::of(self.admit(&request, found.ok())?, peer);
+        serving::audit::set_caller(&caller);
+        // Schedulers can't repeat their calls, and the console's own requests for a page are counted.
+        if !matches!(found, Ok(Route::Scheduler | Route::Health | Route::Console)) {
+            self.limits.admit(caller.principal.as_deref(), peer)?;
+        }
+        self.dispatch(found, request, caller, connection.clone()).await
     }
 
     async fn dispatch(
@@ -161,9 +179,13 @@ impl Api {
             Ok(Route::Teardown) => legacy::teardown(self, request, caller).await,
             Ok(Route::Operation(kind)) => Box::pin(reservations::route(self, kind, request, caller)).await,
             Ok(Route::Agent { may_write }) => {
+                // The agent records the request, since it knows whether the call changes something.
+                serving::audit::set_is_change(false);
                 Box::pin(agent_proxy::handle(self, request, (may_write, caller), &connection)).await
             }
             Ok(Route::Legacy(page)) => legacy::page(self, page, request.uri(), caller).await,
+            Ok(Route::Maintenance(page)) => maintenance::handle(self, page, request, caller).await,
+            Ok(Route::Audit) => self.audit.page(&query_of(request.uri())).await,
             Ok(Route::Networks) => networks::handle(self, request, caller).await,
             Ok(Route::VirtualAddresses) => virtual_addresses::handle(self, request, caller).await,
             Ok(Route::Overview(page)) => overview::page(self, page, request.uri(), caller).await,
@@ -202,9 +224,9 @@ impl Api {
     ) -> Result<Option<Principal>, ErrorResponse> {
         let is_open = self.handle.policy().borrow().grants.is_open();
         let realm = match found {
-            // Files of tasks are more sensitive than this master's own pages. So if only the realm for changes needs a
+            // Files of tasks and the audit log are more sensitive than this master's own pages. So if only the realm for changes needs a
             // login, that login is required here too.
-            Some(Route::Agent { .. }) if !self.guard.protects(READONLY) => Some(READWRITE),
+            Some(Route::Agent { .. } | Route::Audit) if !self.guard.protects(READONLY) => Some(READWRITE),
             // Schedulers that keep a copy of the grants need no login while these restrict nothing.
             Some(Route::Access(AccessPage::Grants))
                 if is_open

@@ -56,6 +56,7 @@ async fn create(
         .map_err(|why| bad_request(format!("Expecting a network in JSON, such as {EXAMPLE}: {why}")))?;
     let new = NewNetwork::parse(&wanted).map_err(bad_request)?;
     let name = new.name.clone();
+    serving::audit::set_target([&name]);
     let action = OperatorAction::Network(NetworkAction::Create(new.into()));
     operator::operate(api, action, caller.clone()).await?;
     api.encode(&api.small_encoders, caller, move |_, view| match view.networks.get(&name) {

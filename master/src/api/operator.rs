@@ -7,6 +7,7 @@ use serving::process_api;
 use serving::responses::{encoded, not_implemented};
 use serving::server::{ConnectionHandle, RequestBody};
 use wire::media::{self, ContentType};
+use wire::query::Query;
 use wire::v1::master::call::Type;
 use wire::v1::master::{Call, Response as Message, response};
 
@@ -14,7 +15,10 @@ use super::events::OperatorEventStream;
 use super::index::Index;
 use super::legacy::roles;
 use super::scheduler::read;
-use super::{Api, Body, ErrorResponse, bad_request, call_error, empty, messages, need_post, stopped, text};
+use super::{
+    Api, Body, ErrorResponse, bad_request, call_error, empty, maintenance, messages, need_post, query_of,
+    stopped, text,
+};
 use crate::logic::{Event, OperatorAction};
 use crate::server_info::ServerInfo;
 use crate::view::ClientView;
@@ -30,20 +34,25 @@ pub async fn handle(
     api.need_leader(request.uri())?;
     need_post(request.method())?;
     let headers = request.headers().clone();
+    let query = query_of(request.uri());
     let call = read::<Call>(api, request).await?;
     let invalid = |why: String| bad_request(format!("Failed to validate master::Call: {why}"));
     let kind = checked(&call).map_err(invalid)?;
+    super::audit::describe_call(kind, &call);
     let media = media::accept(&headers)?;
     api.check_call(kind, &caller)?;
     if let Some(response) = process_api::master_call(api, &call, media).await? {
         return Ok(response);
+    }
+    if let Some(action) = maintenance::action(kind, &call, &query)? {
+        return operate(api, OperatorAction::Maintenance(action), caller).await;
     }
     match kind {
         Type::Teardown | Type::MarkAgentGone => change(api, call, caller).await,
         kind if super::reservations::is_call(kind) => {
             Box::pin(super::reservations::call(api, call, caller)).await
         }
-        Type::Subscribe => subscribe(api, media, caller, connection).await,
+        Type::Subscribe => subscribe(api, (media, &query), caller, connection).await,
         Type::Unknown => Err(not_implemented()),
         kind => {
             let large =
@@ -61,12 +70,13 @@ pub async fn handle(
 /// Handles SUBSCRIBE. Mesos: the stream has the Content-Type of its records, and no stream id.
 async fn subscribe(
     api: &Api,
-    media: ContentType,
+    (media, query): (ContentType, &Query),
     caller: Caller,
     connection: ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
     let items = api.handle.watch(connection.clone(), caller.clone()).await.map_err(stopped)?;
-    let stream = OperatorEventStream::new(api, items, media, (caller, connection));
+    let mut stream = OperatorEventStream::new(api, items, media, (caller, connection));
+    stream.has_lost_agents = query.get("lost_agents") == Some("true");
     let mut response = Response::new(Body::records(stream));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media.content_type()));
     Ok(response)
@@ -142,16 +152,22 @@ fn response_to(kind: Type, about: &ServerInfo, view: &ClientView<'_>) -> Option<
         Type::GetFrameworks => message.get_frameworks = Some(frameworks(view)),
         Type::GetTasks => message.get_tasks = Some(tasks(view)),
         Type::GetRoles => message.get_roles = Some(response::GetRoles { roles: roles::messages(view) }),
+        Type::GetMaintenanceStatus => {
+            message.get_maintenance_status =
+                Some(response::GetMaintenanceStatus { status: maintenance::status(view) });
+        }
+        Type::GetMaintenanceSchedule => {
+            let schedule = maintenance::schedule(view);
+            message.get_maintenance_schedule = Some(response::GetMaintenanceSchedule { schedule });
+        }
         Type::GetMaster => message.get_master = Some(master(about, view)),
         Type::GetExecutors => message.get_executors = Some(executors(view)),
         Type::GetOperations => {
             let operations = view.operations.values().map(|row| row.message.clone()).collect();
             message.get_operations = Some(response::GetOperations { operations });
         }
-        // This version has no weights, maintenance or quotas, so these lists are empty.
+        // This version has no weights or quotas, so these lists are empty.
         Type::GetWeights => message.get_weights = Some(Default::default()),
-        Type::GetMaintenanceStatus => message.get_maintenance_status = Some(Default::default()),
-        Type::GetMaintenanceSchedule => message.get_maintenance_schedule = Some(Default::default()),
         Type::GetQuota => message.get_quota = Some(Default::default()),
         _ => return None,
     }

@@ -2,6 +2,7 @@
 
 use super::access::AccessPage;
 use super::agent_proxy;
+use super::maintenance::MaintenancePage;
 use super::overview::OverviewPage;
 use crate::config::{READONLY, READWRITE, SCHEDULER};
 use serving::process_api::ProcessPage;
@@ -37,6 +38,10 @@ pub enum Route {
     Prometheus,
     /// `/overview`
     Overview(OverviewPage),
+    /// `/maintenance/…` and `/machine/…`
+    Maintenance(MaintenancePage),
+    /// `/audit`: the audit log of this master, whether it leads or not.
+    Audit,
     /// `/networks` and `/networks/{name}`
     Networks,
     /// `/virtual_addresses`
@@ -92,6 +97,8 @@ impl Route {
                 Some(READWRITE)
             }
             Route::Operation(_) => Some(READWRITE),
+            Route::Maintenance(MaintenancePage::Status) => Some(READONLY),
+            Route::Maintenance(_) => Some(READWRITE),
             Route::Agent { may_write: true } => Some(READWRITE),
             Route::Agent { may_write: false } => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
@@ -99,6 +106,7 @@ impl Route {
             | Route::Process(_)
             | Route::Prometheus
             | Route::Empty(_)
+            | Route::Audit
             | Route::Networks
             | Route::Access(_)
             | Route::VirtualAddresses
@@ -115,6 +123,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("access/tokens", Route::Access(AccessPage::Tokens)),
     ("api/v1", Route::Operator),
     ("api/v1/scheduler", Route::Scheduler),
+    ("audit", Route::Audit),
     ("create-volumes", Route::Operation(operation::Type::Create)),
     ("destroy-volumes", Route::Operation(operation::Type::Destroy)),
     ("files/browse", Route::Process(ProcessPage::Browse)),
@@ -125,10 +134,10 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("frameworks", Route::Legacy(LegacyEndpoint::Frameworks)),
     ("health", Route::Health),
     ("logging/toggle", Route::Process(ProcessPage::Logging)),
-    ("machine/down", Route::Absent),
-    ("machine/up", Route::Absent),
-    ("maintenance/schedule", Route::Empty(EmptyPage::Object)),
-    ("maintenance/status", Route::Empty(EmptyPage::Object)),
+    ("machine/down", Route::Maintenance(MaintenancePage::MachineDown)),
+    ("machine/up", Route::Maintenance(MaintenancePage::MachineUp)),
+    ("maintenance/schedule", Route::Maintenance(MaintenancePage::Schedule)),
+    ("maintenance/status", Route::Maintenance(MaintenancePage::Status)),
     ("metrics", Route::Prometheus),
     ("metrics/snapshot", Route::Process(ProcessPage::Metrics)),
     ("networks", Route::Networks),

@@ -11,6 +11,7 @@ use wire::v1::FrameworkInfo;
 use wire::v1::scheduler::Call;
 use wire::v1::scheduler::call::Type;
 
+use super::audit::{SubscriptionAudit, begin_scheduler_call};
 use super::calls::{self, ParsedCall, Subscription};
 use super::stream::SchedulerEventStream;
 use super::{Api, Body, ErrorResponse, bad_request, call_error, empty, need_post, stopped};
@@ -74,9 +75,14 @@ pub(super) async fn act(
     stream_token: Option<String>,
     action: SchedulerAction,
 ) -> Result<(), ErrorResponse> {
+    let entry = begin_scheduler_call(&api.audit, &caller, &framework, &action);
     let caller = Box::new(caller);
     let event = |call| Event::Scheduler { call, framework, caller, stream_token, action };
-    api.handle.call(event).await.map_err(stopped)?.map_err(|why| call_error(&why))
+    let outcome = api.handle.call(event).await.map_err(stopped)?.map_err(|why| call_error(&why));
+    if let Some(mut entry) = entry {
+        entry.finish(outcome.as_ref().map_or_else(ErrorResponse::status, |()| StatusCode::ACCEPTED));
+    }
+    outcome
 }
 
 /// Passes a subscription to the logic, and returns its stream id and events. Those from libmesos take this way, too.
@@ -138,9 +144,10 @@ async fn subscribe(
     if headers.contains_key(STREAM_ID) {
         return Err(bad_request("Subscribe calls should not include the 'Mesos-Stream-Id' header"));
     }
+    let audit = SubscriptionAudit::new(&api.audit, &caller, &subscription.info);
     let (token, events) = open_stream(api, (caller, connection), subscription).await?;
     let header = HeaderValue::try_from(token).expect("a UUID is a header value");
-    let stream = SchedulerEventStream::new(events, media, api.about.clone());
+    let stream = SchedulerEventStream::new(events, media, api.about.clone(), audit);
     let mut response = Response::new(Body::records(stream));
     // Mesos: the Content-Type of the records, although the body is in recordio format.
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media.content_type()));

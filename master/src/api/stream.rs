@@ -9,10 +9,12 @@ use futures_util::Stream;
 use wire::media::{self, ContentType};
 use wire::v1::scheduler::Event;
 use wire::v1::scheduler::event::{
-    Error, Failure, Offers, Rescind, Subscribed, Type, Update, UpdateOperationStatus,
+    Error, Failure, InverseOffers, Offers, Rescind, RescindInverseOffer, Subscribed, Type, Update,
+    UpdateOperationStatus,
 };
 
-use super::messages;
+use super::audit::SubscriptionAudit;
+use super::{maintenance, messages};
 use crate::logic::SchedulerEvent;
 use crate::server_info::ServerInfo;
 use crate::service::StreamReceiver;
@@ -23,6 +25,7 @@ pub struct SchedulerEventStream {
     events: StreamReceiver<SchedulerEvent>,
     media: ContentType,
     about: Arc<ServerInfo>,
+    audit: SubscriptionAudit,
 }
 
 impl SchedulerEventStream {
@@ -31,8 +34,9 @@ impl SchedulerEventStream {
         events: StreamReceiver<SchedulerEvent>,
         media: ContentType,
         about: Arc<ServerInfo>,
+        audit: SubscriptionAudit,
     ) -> SchedulerEventStream {
-        SchedulerEventStream { events, media, about }
+        SchedulerEventStream { events, media, about, audit }
     }
 }
 
@@ -41,6 +45,9 @@ impl Stream for SchedulerEventStream {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         let event = Pin::new(&mut self.events).poll_next(cx);
+        if let Poll::Ready(Some(event)) = &event {
+            self.audit.observe(event);
+        }
         event.map(|event| event.map(|event| media::encode_record(self.media, &message(event, &self.about))))
     }
 }
@@ -63,6 +70,14 @@ pub(super) fn message(event: SchedulerEvent, about: &ServerInfo) -> Event {
         }
         SchedulerEvent::Rescind(offer) => {
             Event { rescind: Some(Rescind { offer_id: (&offer).into() }), ..of(Type::Rescind) }
+        }
+        SchedulerEvent::InverseOffers(offers) => {
+            let inverse_offers = offers.iter().map(maintenance::inverse_offer).collect();
+            Event { inverse_offers: Some(InverseOffers { inverse_offers }), ..of(Type::InverseOffers) }
+        }
+        SchedulerEvent::RescindInverseOffer(offer) => {
+            let rescind = RescindInverseOffer { inverse_offer_id: (&offer).into() };
+            Event { rescind_inverse_offer: Some(rescind), ..of(Type::RescindInverseOffer) }
         }
         SchedulerEvent::Update(status) => {
             Event { update: Some(Update { status: *status }), ..of(Type::Update) }

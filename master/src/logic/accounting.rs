@@ -125,6 +125,7 @@ impl State {
     pub(super) fn drop_task(&mut self, key: &TaskKey) -> Option<Task> {
         let task = self.tasks.remove(key)?;
         remove_from(&mut self.tasks_of_agent, &task.agent, key);
+        self.maintenance_queue.on_task_removed(&task.agent);
         self.update_virtual_ports(key);
         if !task.latest_state.is_terminal() {
             self.give_back(&task.agent, &key.0, &task.resources);

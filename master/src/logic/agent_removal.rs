@@ -18,7 +18,10 @@ use super::report::AgentRegistration;
 use super::state::{LostAgent, State, Task};
 use super::status::StatusUpdate;
 use super::watch::OperatorEvent;
-use super::{agents, executors, networks, offers, operations};
+use super::{agents, executors, maintenance, networks, offers, operations};
+
+/// Message for the tasks of an agent that was marked gone. Mesos: this text.
+const MARKED_GONE: &str = "Agent has been marked gone";
 
 /// Kind of a removal.
 #[derive(Clone, Copy, Debug)]
@@ -57,7 +60,7 @@ pub(super) fn unregister(state: &mut State, link: LinkId) {
         // Another change of the agent is being written. The removal follows after it.
         state.leaving.insert(agent);
     } else {
-        remove_unregistered(state, &agent);
+        persist_removal(state, &agent, RemovalReason::Unregistered);
     }
 }
 
@@ -65,36 +68,43 @@ pub(super) fn unregister(state: &mut State, link: LinkId) {
 pub(super) fn resume_unregistration(state: &mut State, agent: &AgentId) {
     let member = state.agents.contains(agent) || state.unreachable.contains(agent);
     if member && !state.transitions.contains_key(agent) {
-        remove_unregistered(state, agent);
+        persist_removal(state, agent, RemovalReason::Unregistered);
     }
 }
 
-fn remove_unregistered(state: &mut State, agent: &AgentId) {
+/// Removes an agent whose machine is down, unless another change of it is being written.
+pub(super) fn remove_from_down_machine(state: &mut State, agent: &AgentId) {
+    if state.is_member(agent) && !state.transitions.contains_key(agent) {
+        persist_removal(state, agent, RemovalReason::MachineDown);
+    }
+}
+
+fn persist_removal(state: &mut State, agent: &AgentId, cause: RemovalReason) {
     offers::rescind_of_agent(state, agent);
-    let pending =
-        PendingWrite::Remove { agent: agent.clone(), cause: RemovalReason::Unregistered, then: None };
+    let pending = PendingWrite::Remove { agent: agent.clone(), cause, then: None };
     state.persist(agent, RegistryOperation::Remove(agent.clone()), pending);
 }
 
 /// Executes MARK_AGENT_GONE.
 pub(super) fn mark_gone(state: &mut State, (call, caller): (CallId, &Caller), agent: AgentId) {
-    let known = state.agents.contains(&agent)
-        || state.recovered.contains(&agent)
-        || state.unreachable.contains(&agent);
     let outcome = if state.gone.contains_key(&agent) {
         Ok(())
     } else if state.transitions.contains_key(&agent) {
         Err(CallError::InTransition(agent))
-    } else if !known {
+    } else if !state.is_member(&agent) {
         Err(CallError::UnknownAgent(agent))
     } else {
         tracing::warn!(agent_id = %agent, "agent marked gone by {}", caller.name);
-        offers::rescind_of_agent(state, &agent);
-        let pending = PendingWrite::Gone { agent: agent.clone(), at: state.now, call };
-        state.persist(&agent, RegistryOperation::MarkGone(agent.clone(), state.now), pending);
-        return;
+        return persist_gone(state, &agent, Some(call));
     };
     state.effects.push(Effect::Answer { call, outcome });
+}
+
+/// Has the registry mark an agent gone. No other change of the agent may be under way.
+pub(super) fn persist_gone(state: &mut State, agent: &AgentId, call: Option<CallId>) {
+    offers::rescind_of_agent(state, agent);
+    let pending = PendingWrite::Gone { agent: agent.clone(), at: state.now, call };
+    state.persist(agent, RegistryOperation::MarkGone(agent.clone(), state.now), pending);
 }
 
 /// Continues when the registry has stored that an agent is unreachable.
@@ -123,10 +133,14 @@ pub(super) fn finish_removal(
     if let Some(row) = state.agents.get(agent) {
         tracing::info!(agent_id = %agent, address = %row.facts.address, "agent removed: {}", cause.text());
         state.counters.increment(CounterName::Removals);
-        state.counters.increment(match cause {
-            RemovalReason::Replaced => CounterName::RemovalsRegistered,
-            RemovalReason::Unregistered => CounterName::RemovalsUnregistered,
-        });
+        match cause {
+            RemovalReason::Replaced => state.counters.increment(CounterName::RemovalsRegistered),
+            RemovalReason::Unregistered => state.counters.increment(CounterName::RemovalsUnregistered),
+            RemovalReason::MachineDown => {
+                let message = agents::MACHINE_DOWN.to_owned();
+                state.send_to_agent(agent, link::Shutdown { message, keeps_id: true });
+            }
+        }
     }
     if state.unreachable.remove(agent).is_some() {
         let end = (TaskState::Gone, Reason::AgentRemoved, format!("Agent removed: {}", cause.text()));
@@ -146,15 +160,14 @@ pub(super) fn finish_removal(
 }
 
 /// Continues when the registry has stored that an agent was marked gone.
-pub(super) fn finish_gone(state: &mut State, agent: &AgentId, (at, call): (Timestamp, CallId)) {
+pub(super) fn finish_gone(state: &mut State, agent: &AgentId, (at, call): (Timestamp, Option<CallId>)) {
     state.gone.insert(agent.clone(), at);
     state.unreachable.remove(agent);
     state.owners.remove(agent);
-    state.effects.push(Effect::Answer { call, outcome: Ok(()) });
-    let message = format!("Agent '{agent}' was marked gone by an operator");
-    state.send_to_agent(agent, link::Shutdown { message, keeps_id: false });
-    let end = "The agent was marked gone by an operator".to_owned();
-    let end = (TaskState::GoneByOperator, Reason::AgentRemovedByOperator, end);
+    state.effects.extend(call.map(|call| Effect::Answer { call, outcome: Ok(()) }));
+    let message = format!("Agent '{agent}' was marked gone by an operator: {}", agents::GONE_HINT);
+    state.send_to_agent(agent, link::Shutdown { message, keeps_id: true });
+    let end = (TaskState::GoneByOperator, Reason::AgentRemovedByOperator, MARKED_GONE.to_owned());
     end_unreachable_tasks(state, agent, end);
     if state.agents.contains(agent) {
         state.counters.increment(CounterName::Removals);
@@ -180,8 +193,11 @@ fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
         }
     }
     state.network_needs.remove(agent);
+    maintenance::on_agent_removed(state, agent);
     if let Some(row) = state.drop_agent(agent) {
-        state.publish(|_| Some(OperatorEvent::AgentRemoved(agent.clone())));
+        let has_left = matches!(removal, AgentRemoval::Removed(_));
+        let event = if has_left { OperatorEvent::AgentRemoved } else { OperatorEvent::AgentLost };
+        state.publish(|_| Some(event(agent.clone())));
         state.effects.extend(row.link.map(|link| Effect::CloseLink { link }));
     }
     if was_member {
@@ -199,17 +215,20 @@ fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, ho
     let removed = Reason::AgentRemoved;
     let (end, since) = match removal {
         AgentRemoval::Unreachable(since) => {
-            let message = format!("Agent {hostname} is unreachable");
+            let message = format!("Agent {hostname} is unreachable: health check timed out");
             ((TaskState::Unreachable, removed, message), Some(since))
         }
         AgentRemoval::Removed(cause) => {
             let message = format!("Agent {hostname} removed: {}", cause.text());
-            ((ended.unwrap_or(TaskState::Gone), removed, message), None)
+            // Mesos: LOST when a machine goes down, also for frameworks with PARTITION_AWARE.
+            let lost = if cause == RemovalReason::MachineDown { TaskState::Lost } else { TaskState::Gone };
+            ((ended.unwrap_or(lost), removed, message), None)
         }
         AgentRemoval::Gone => {
-            let message = format!("Agent {hostname} was marked gone by an operator");
-            let state = ended.unwrap_or(TaskState::GoneByOperator);
-            ((state, Reason::AgentRemovedByOperator, message), None)
+            // Mesos: this reason only for frameworks with PARTITION_AWARE.
+            let is_aware = state.frameworks.get(&task.framework).is_some_and(|row| row.partition_aware());
+            let reason = if is_aware { Reason::AgentRemovedByOperator } else { removed };
+            ((ended.unwrap_or(TaskState::GoneByOperator), reason, MARKED_GONE.to_owned()), None)
         }
     };
     task.unreachable_since = since;

@@ -14,10 +14,16 @@ use super::registry::RegistryOperation;
 use super::report::{AgentRegistration, AgentReport};
 use super::state::{Agent, AgentFacts, Settings, State};
 use super::watch::OperatorEvent;
-use super::{offers, pings, problems, reregistration, virtual_addresses};
+use super::{agent_removal, maintenance, offers, pings, problems, reregistration, virtual_addresses};
 
 /// Consequence of an agent id that is no longer valid, and what the operator can do.
 const RESTART_HINT: &str = "it kills its tasks and exits. Start it again to register it as a new agent";
+/// The same for an agent that was marked gone.
+pub(super) const GONE_HINT: &str = "it kills its tasks and exits. To register it as a new agent, remove meta/slaves/latest from \
+                         its --work_dir";
+/// Why an agent on a machine that is down is shut down.
+pub(super) const MACHINE_DOWN: &str = "The machine of this agent is down for maintenance: the agent kills its tasks and \
+                                       exits. It can register again after POST /machine/up at the master";
 /// Refusal of a second agent on one link.
 const LINK_TAKEN: &str = "this link is another agent's";
 
@@ -29,6 +35,9 @@ pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegis
     }
     if link_conflict(state, link, &registration) {
         return refuse(state, link, LINK_TAKEN);
+    }
+    if state.is_machine_down(&registration.info.hostname, &registration.address) {
+        return shut_down(state, link, link::Shutdown { message: MACHINE_DOWN.to_owned(), keeps_id: true });
     }
     if let Some(write_id) = state.registering_addresses.get(&registration.address).copied() {
         return join_registration(state, write_id, link, registration);
@@ -95,7 +104,13 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
         return refuse(state, link, why);
     }
     if state.gone.contains_key(&agent) {
-        return shut_down(state, link, format!("Agent '{agent}' was marked gone: {RESTART_HINT}"));
+        let message = format!("Agent '{agent}' was marked gone: {GONE_HINT}");
+        return shut_down(state, link, link::Shutdown { message, keeps_id: true });
+    }
+    if state.is_machine_down(&report.registration.info.hostname, &report.registration.address) {
+        // The agent was away when its machine went down, or the leader changed before it was removed.
+        agent_removal::remove_from_down_machine(state, &agent);
+        return shut_down(state, link, link::Shutdown { message: MACHINE_DOWN.to_owned(), keeps_id: true });
     }
     if let Some(write_id) = state.transitions.get(&agent).copied() {
         return join_reregistration(state, write_id, link, report);
@@ -105,7 +120,7 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
         Some(known) if has_moved(known, &report.registration) => {
             let message =
                 format!("Agent '{agent}' came back with another IP address or hostname: {RESTART_HINT}");
-            return shut_down(state, link, message);
+            return shut_down(state, link, link::Shutdown { message, keeps_id: false });
         }
         Some(known) => known.facts.info == info,
         None => state.recovered.get(&agent).is_some_and(|recovered| **recovered == info),
@@ -227,13 +242,15 @@ pub(super) fn add_registered_agent(
     link: Option<LinkId>,
     registration: &AgentRegistration,
 ) {
+    let deactivation = state.maintenance.deactivated.get(agent).cloned();
     state.add_agent(Agent {
         facts: facts(registration, agent).into(),
         total: registration.total.clone(),
         used: Default::default(),
         offers: Default::default(),
         link,
-        active: link.is_some(),
+        active: link.is_some() && deactivation.is_none(),
+        deactivation,
         registered: state.now,
         reregistered: None,
         disconnected: None,
@@ -290,6 +307,7 @@ pub(super) fn send_registered(state: &mut State, agent: &AgentId) {
     };
     state.send_to_agent(agent, message);
     virtual_addresses::on_registered(state, agent);
+    maintenance::on_registered(state, agent);
 }
 
 fn check(settings: &Settings, registration: &AgentRegistration) -> Result<(), String> {
@@ -364,9 +382,9 @@ fn refuse(state: &mut State, link: LinkId, message: impl Into<String>) {
     end_link(state, link, link::Refused { message }.into());
 }
 
-fn shut_down(state: &mut State, link: LinkId, message: String) {
-    tracing::warn!(link = link.0, "agent must shut down: {message}");
-    end_link(state, link, link::Shutdown { message, keeps_id: false }.into());
+fn shut_down(state: &mut State, link: LinkId, shutdown: link::Shutdown) {
+    tracing::warn!(link = link.0, "agent must shut down: {}", shutdown.message);
+    end_link(state, link, shutdown.into());
 }
 
 /// Sends the last message over a link and closes it.

@@ -12,7 +12,9 @@ use super::effect::Effect;
 use super::event::{CallId, OperatorAction, SchedulerAction};
 use super::state::State;
 use super::update_framework_info::update_framework_info;
-use super::{agent_removal, executors, frameworks, networks, offers, operations, reconcile, tasks};
+use super::{
+    agent_removal, executors, frameworks, maintenance, networks, offers, operations, reconcile, tasks,
+};
 
 /// Handles a call of a scheduler other than SUBSCRIBE.
 pub(super) fn scheduler(
@@ -113,7 +115,13 @@ fn execute(state: &mut State, framework: &FrameworkId, action: SchedulerAction) 
             offers::decline(state, framework, &offers, refuse_seconds);
         }
         SchedulerAction::Deactivate => frameworks::deactivate(state, framework),
-        SchedulerAction::Revive { roles } => offers::revive(state, framework, &roles),
+        SchedulerAction::AnswerInverseOffers { offers, answer, refuse_seconds } => {
+            maintenance::answer_inverse_offers(state, framework, (&offers, answer), refuse_seconds);
+        }
+        SchedulerAction::Revive { roles } => {
+            maintenance::revive_inverse_offers(state, framework);
+            offers::revive(state, framework, &roles);
+        }
         SchedulerAction::Suppress { roles } => offers::suppress(state, framework, &roles),
         SchedulerAction::Kill { task, agent, grace } => {
             tasks::kill(state, framework, (task, agent), grace);
@@ -163,6 +171,7 @@ pub(super) fn operator(state: &mut State, (call, caller): (CallId, &Caller), act
             agent_removal::mark_gone(state, (call, caller), agent);
         }
         OperatorAction::Grants(request) => super::grants::on_call(state, (call, caller), &request),
+        OperatorAction::Maintenance(action) => maintenance::on_call(state, (call, caller), action),
         OperatorAction::Network(action) => networks::on_call(state, (call, caller), action),
     }
 }

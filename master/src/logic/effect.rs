@@ -8,6 +8,7 @@ use wire::{link, v1};
 
 use super::call_error::CallError;
 use super::event::{CallId, LinkId, Offer, StreamId, WriteId};
+use super::maintenance::InverseOffer;
 use super::registry::RegistryOperation;
 use super::watch::OperatorEvent;
 
@@ -54,6 +55,10 @@ pub enum SchedulerEvent {
     Offers(Vec<OfferOut>),
     /// An offer is no longer valid.
     Rescind(OfferId),
+    /// Requests to leave agents.
+    InverseOffers(Vec<InverseOffer>),
+    /// An inverse offer is no longer valid.
+    RescindInverseOffer(OfferId),
     /// A task's status. It has a `uuid` if the scheduler must acknowledge it.
     Update(Box<v1::TaskStatus>),
     /// The status of an operation other than a launch.
@@ -78,6 +83,8 @@ impl SchedulerEvent {
             SchedulerEvent::Subscribed { .. } => Type::Subscribed,
             SchedulerEvent::Offers(_) => Type::Offers,
             SchedulerEvent::Rescind(_) => Type::Rescind,
+            SchedulerEvent::InverseOffers(_) => Type::InverseOffers,
+            SchedulerEvent::RescindInverseOffer(_) => Type::RescindInverseOffer,
             SchedulerEvent::Update(_) => Type::Update,
             SchedulerEvent::UpdateOperation(_) => Type::UpdateOperationStatus,
             SchedulerEvent::Message(_) => Type::Message,
@@ -94,6 +101,8 @@ pub struct OfferOut {
     pub offer: Offer,
     /// Description of the agent from its registration.
     pub agent: Arc<super::state::AgentFacts>,
+    /// The scheduled maintenance of the agent's machine.
+    pub unavailability: Option<v1::Unavailability>,
     /// Executors of the framework on that agent.
     pub executors: Vec<ExecutorId>,
     /// Whether the framework has MULTI_ROLE (else `allocation_info` is left out of the message).

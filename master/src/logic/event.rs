@@ -11,10 +11,12 @@ use model::{AgentId, ExecutorId, FrameworkId, OfferId, Resources, Role, TaskId, 
 use security::Caller;
 use wire::link::NetworkNeeds;
 use wire::v1;
+use wire::v1::allocator::inverse_offer_status::Status as InverseOfferAnswer;
 use wire::v1::scheduler::call;
 
 use super::grants::GrantsRequest;
 use super::launch_id::LaunchId;
+use super::maintenance::MaintenanceAction;
 use super::networks::NetworkAction;
 use super::registry::RegistryState;
 use super::report::{AgentRegistration, AgentReport, ReportedTask};
@@ -151,6 +153,13 @@ pub enum SchedulerAction {
         /// `filters.refuse_seconds` as sent.
         refuse_seconds: Option<f64>,
     },
+    /// Accept or decline inverse offers.
+    AnswerInverseOffers {
+        offers: Vec<OfferId>,
+        answer: InverseOfferAnswer,
+        /// `filters.refuse_seconds` as sent.
+        refuse_seconds: Option<f64>,
+    },
     /// Remove filters and offer again, for these roles or, if empty, for all roles of the framework.
     Revive { roles: Vec<String> },
     /// Stop offers until REVIVE, for these roles or, if empty, for all roles of the framework.
@@ -192,8 +201,7 @@ pub enum SchedulerAction {
         /// Operations with the agents that the scheduler expects them on.
         operations: Vec<v1::scheduler::call::reconcile_operations::Operation>,
     },
-    /// A call about objects that this master never has (inverse offers). Ignored, as Mesos
-    /// ignores unknown ones.
+    /// A call of the type UNKNOWN.
     Ignored(call::Type),
 }
 
@@ -204,6 +212,10 @@ impl SchedulerAction {
             SchedulerAction::Teardown => Type::Teardown,
             SchedulerAction::Accept { .. } => Type::Accept,
             SchedulerAction::Decline { .. } => Type::Decline,
+            SchedulerAction::AnswerInverseOffers { answer: InverseOfferAnswer::Accept, .. } => {
+                Type::AcceptInverseOffers
+            }
+            SchedulerAction::AnswerInverseOffers { .. } => Type::DeclineInverseOffers,
             SchedulerAction::Revive { .. } => Type::Revive,
             SchedulerAction::Suppress { .. } => Type::Suppress,
             SchedulerAction::Kill { .. } => Type::Kill,
@@ -230,6 +242,8 @@ pub enum OperatorAction {
     Operation { agent: AgentId, operation: Box<v1::offer::Operation> },
     /// Mark an agent gone for ever.
     MarkAgentGone { agent: AgentId },
+    /// Change the maintenance schedule, or drain, deactivate or reactivate an agent.
+    Maintenance(MaintenanceAction),
     /// Create or remove a named network.
     Network(NetworkAction),
     /// Change the grants.

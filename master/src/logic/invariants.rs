@@ -67,6 +67,9 @@ impl State {
         if let Some((link, write_id)) = stray.filter(|_| !self.stepped_down) {
             return Err(format!("{link:?} waits for {write_id:?}, which is not being written"));
         }
+        if !self.stepped_down {
+            self.check_maintenance(agents)?;
+        }
         if agents || offers {
             self.check_allocations()?;
         }

@@ -23,6 +23,7 @@ mod identity;
 mod invariants;
 mod launch;
 mod launch_id;
+mod maintenance;
 mod networks;
 mod offers;
 mod operations;
@@ -63,6 +64,10 @@ pub use grants::GrantsRequest;
 pub use identity::{Identity, PeerAuthentication};
 pub use invariants::CheckedTables;
 pub use launch_id::LaunchId;
+pub use maintenance::{
+    Deactivation, Drain, DrainPhase, InverseOffer, InverseOfferState, MOVES_TASKS_LABEL, Machine,
+    MaintenanceAction, MaintenanceChange, MaintenanceRecords, MaintenanceTables, Schedule,
+};
 pub use model::CowMap;
 pub use networks::{
     AgentNeeds, Network, NetworkAction, NetworkChange, NetworkMember, NetworkTable, NewNetwork,
@@ -104,6 +109,7 @@ impl State {
             operations: CowMap::new(),
             networks: Default::default(),
             network_needs: CowMap::new(),
+            maintenance: Default::default(),
             virtual_addresses: Default::default(),
             virtual_ports: CowMap::new(),
             policy: Default::default(),
@@ -142,6 +148,7 @@ impl State {
             orphan_tasks: Default::default(),
             history_requests: Default::default(),
             network_queue: Default::default(),
+            maintenance_queue: Default::default(),
             virtual_queue: Default::default(),
             changed_agents: Default::default(),
             task_log: Default::default(),
@@ -241,6 +248,7 @@ impl State {
                 }
                 Timer::Removal => unreachable_queue::on_timer(self),
                 Timer::Histories => history::send_requests(self),
+                Timer::Maintenance => maintenance::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
                 Timer::VirtualAddresses => virtual_addresses::on_timer(self),
                 Timer::OperatorHeartbeat(stream) => watch::heartbeat(self, stream),
@@ -255,6 +263,7 @@ impl State {
     /// whose free resources changed, and sends urgent offers.
     pub(crate) fn finish_step(&mut self) {
         let before = self.effects.len();
+        maintenance::finish_step(self);
         virtual_addresses::finish_step(self);
         for agent in std::mem::take(&mut self.changed_agents) {
             let free = self.available_on(&agent);

@@ -64,7 +64,8 @@ fn offer(state: &mut State, grant: Grant) -> Option<OfferOut> {
     }
     state.add_offer(offer.clone());
     let executors = executor_ids(&state.executors, &offer.framework, &offer.agent);
-    Some(OfferOut { offer, agent, executors, multi_role, refinement })
+    let unavailability = state.unavailability_of(&agent);
+    Some(OfferOut { offer, agent, unavailability, executors, multi_role, refinement })
 }
 
 /// Executes DECLINE for whole offers. Unknown offers and those of other frameworks are ignored.
@@ -100,7 +101,7 @@ pub(super) fn refuse(state: &mut State, offer: Offer, refuse_seconds: Option<f64
 }
 
 /// Duration of a filter; none if the call wants no filter.
-fn refusal(seconds: Option<f64>) -> Option<Duration> {
+pub(super) fn refusal(seconds: Option<f64>) -> Option<Duration> {
     match seconds {
         None => Some(DEFAULT_REFUSAL),
         Some(0.0) => None,

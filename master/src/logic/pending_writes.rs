@@ -6,6 +6,7 @@ use model::{AgentId, Timestamp};
 use security::access::Grants;
 
 use super::event::{CallId, LinkId};
+use super::maintenance::MaintenanceChange;
 use super::networks::NetworkRound;
 use super::report::{AgentRegistration, AgentReport};
 use super::state::LostAgent;
@@ -45,8 +46,8 @@ pub enum PendingWrite {
     Gone {
         agent: AgentId,
         at: Timestamp,
-        /// The call of the operator, which is answered then.
-        call: CallId,
+        /// The call of the operator, which is answered then; none at the end of a drain.
+        call: Option<CallId>,
     },
     /// Forget old unreachable and gone agents.
     Prune {
@@ -57,6 +58,12 @@ pub enum PendingWrite {
     },
     /// Replace the grants, and answer the call.
     Grants { grants: Arc<Grants>, call: CallId },
+    /// Change the maintenance schedule, or the deactivation of an agent.
+    Maintenance {
+        change: MaintenanceChange,
+        /// The call of the operator; none if a drain goes on to its next phase.
+        call: Option<CallId>,
+    },
     /// Change named networks.
     Networks(Box<NetworkRound>),
     /// Change virtual addresses.
@@ -70,6 +77,8 @@ pub enum RemovalReason {
     Replaced,
     /// The agent unregistered.
     Unregistered,
+    /// An operator brought its machine down.
+    MachineDown,
 }
 
 impl RemovalReason {
@@ -78,6 +87,8 @@ impl RemovalReason {
         match self {
             RemovalReason::Replaced => "a new agent registered at the same address",
             RemovalReason::Unregistered => "the agent unregistered",
+            // Mesos: this text.
+            RemovalReason::MachineDown => "Operator initiated 'Machine DOWN'",
         }
     }
 }

@@ -7,6 +7,7 @@ use wire::v1;
 
 use super::accounting::tasks_of;
 use super::event::{Offer, OperatorAction};
+use super::maintenance::MaintenanceAction;
 use super::state::{Framework, State, Task};
 use super::subscription::ValidSubscription;
 
@@ -161,6 +162,14 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         }
         OperatorAction::MarkAgentGone { .. } => in_cluster(Action::MarkAgentGone),
         OperatorAction::Operation { .. } => in_cluster(Action::ManageServers),
+        OperatorAction::Maintenance(action) => in_cluster(match action {
+            MaintenanceAction::UpdateSchedule(_) => Action::UpdateMaintenanceSchedule,
+            MaintenanceAction::MachinesDown(_) => Action::StartMaintenance,
+            MaintenanceAction::MachinesUp(_) => Action::StopMaintenance,
+            MaintenanceAction::Drain { .. } => Action::DrainAgent,
+            MaintenanceAction::Deactivate(_) => Action::DeactivateAgent,
+            MaintenanceAction::Reactivate(_) => Action::ReactivateAgent,
+        }),
         OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
         OperatorAction::Grants(request) => {
             rights.require(Action::ChangeGrants, &Object::at(request.change.path()))

@@ -12,7 +12,9 @@ use super::pending_writes::PendingWrite;
 use super::registry::{RegistryOperation, RegistryState};
 use super::state::State;
 use super::timers::{MAX_TIMERS_PER_STEP, Timer};
-use super::{agent_removal, agents, networks, reregistration, unreachable_queue, virtual_addresses};
+use super::{
+    agent_removal, agents, maintenance, networks, reregistration, unreachable_queue, virtual_addresses,
+};
 
 /// Loads the contents of the registry after the election.
 pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
@@ -31,6 +33,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     state.policy.grants = contents.grants;
     state.networks = contents.networks.into();
     state.virtual_addresses = contents.virtual_addresses.into();
+    maintenance::on_elected(state, contents.maintenance);
     state.recovered_at_first = state.recovered.len();
     let timers = &mut state.timers;
     timers.set(state.now + state.settings.registry_gc_interval, Timer::Prune);
@@ -110,6 +113,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Gone { agent, at, call } => agent_removal::finish_gone(state, &agent, (at, call)),
         PendingWrite::Prune { unreachable, gone } => {
             unreachable.iter().for_each(|agent| drop(state.unreachable.remove(agent)));
+            unreachable.iter().for_each(|agent| maintenance::on_agent_pruned(state, agent));
             // Mesos: tasks of forgotten agents become unknown.
             let of_agent = &state.unreachable_of_agent;
             let tasks = unreachable.iter().filter_map(|agent| of_agent.get(agent)).flatten();
@@ -121,6 +125,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
             networks::on_agents_removed(state, &unreachable);
         }
         PendingWrite::Grants { grants, call } => super::grants::on_written(state, grants, call),
+        PendingWrite::Maintenance { change, call } => maintenance::on_written(state, change, call),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
         PendingWrite::VirtualAddresses(changes) => virtual_addresses::on_written(state, &changes),
     }
@@ -172,6 +177,7 @@ impl PendingWrite {
             | PendingWrite::Gone { agent, .. } => Some(agent),
             PendingWrite::Prune { .. }
             | PendingWrite::Grants { .. }
+            | PendingWrite::Maintenance { .. }
             | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
@@ -186,6 +192,7 @@ impl PendingWrite {
             | PendingWrite::Gone { .. }
             | PendingWrite::Prune { .. }
             | PendingWrite::Grants { .. }
+            | PendingWrite::Maintenance { .. }
             | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
@@ -200,6 +207,7 @@ impl PendingWrite {
             PendingWrite::Gone { agent, .. } => format!("that agent {agent} is gone"),
             PendingWrite::Prune { .. } => "the removal of old entries".to_owned(),
             PendingWrite::Grants { .. } => "a change of permissions".to_owned(),
+            PendingWrite::Maintenance { .. } => "a change of maintenance".to_owned(),
             PendingWrite::Networks(_) => "a change of named networks".to_owned(),
             PendingWrite::VirtualAddresses(_) => "a change of virtual addresses".to_owned(),
         }

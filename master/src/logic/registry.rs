@@ -8,6 +8,7 @@ use security::access::Grants;
 use wire::v1;
 
 use super::identity::Identity;
+use super::maintenance::{MaintenanceChange, MaintenanceRecords};
 use super::networks::{NetworkChange, NetworkTable, remove_agents};
 use super::state::LostAgent;
 use super::virtual_addresses::{VirtualAddressChange, VirtualAddressTable};
@@ -25,6 +26,8 @@ pub struct RegistryState {
     pub gone: BTreeMap<AgentId, Timestamp>,
     /// Verified identities that registered the admitted and unreachable agents.
     pub owners: BTreeMap<AgentId, Arc<Identity>>,
+    /// The maintenance schedule and deactivated agents.
+    pub maintenance: MaintenanceRecords,
     /// Named networks, with the addresses of admitted and unreachable agents.
     pub networks: NetworkTable,
     /// Grants and teams.
@@ -53,6 +56,8 @@ pub enum RegistryOperation {
     },
     /// Replaces the grants.
     SetGrants(Arc<Grants>),
+    /// Changes the maintenance schedule, or the deactivation of an agent.
+    ChangeMaintenance(MaintenanceChange),
     /// Changes named networks.
     ChangeNetworks(Vec<NetworkChange>),
     /// Changes virtual addresses.
@@ -65,6 +70,7 @@ impl RegistryState {
     pub(crate) fn forget_unknown_agents(&mut self) {
         let (admitted, unreachable) = (&self.admitted, &self.unreachable);
         let is_unknown = |agent: &AgentId| !admitted.contains_key(agent) && !unreachable.contains_key(agent);
+        self.maintenance.deactivated.retain(|agent, _| !is_unknown(agent));
         remove_agents(&mut self.networks, is_unknown);
     }
 
@@ -80,6 +86,7 @@ impl RegistryState {
                 self.admitted.remove(agent);
                 self.unreachable.remove(agent);
                 self.owners.remove(agent);
+                self.maintenance.deactivated.remove(agent);
                 remove_agents(&mut self.networks, |member| member == agent);
             }
             RegistryOperation::MarkUnreachable(agent, lost) => {
@@ -90,16 +97,23 @@ impl RegistryState {
                 self.admitted.remove(agent);
                 self.unreachable.remove(agent);
                 self.owners.remove(agent);
+                self.maintenance.deactivated.remove(agent);
                 self.gone.insert(agent.clone(), *at);
                 remove_agents(&mut self.networks, |member| member == agent);
             }
             RegistryOperation::Prune { unreachable, gone } => {
                 self.unreachable.retain(|agent, _| !unreachable.contains(agent));
                 self.owners.retain(|agent, _| !unreachable.contains(agent));
+                self.maintenance.deactivated.retain(|agent, _| !unreachable.contains(agent));
                 self.gone.retain(|agent, _| !gone.contains(agent));
                 remove_agents(&mut self.networks, |member| unreachable.contains(member));
             }
             RegistryOperation::SetGrants(grants) => self.grants = grants.clone(),
+            RegistryOperation::ChangeMaintenance(change) => {
+                let (admitted, unreachable) = (&self.admitted, &self.unreachable);
+                self.maintenance
+                    .apply(change, |agent| admitted.contains_key(agent) || unreachable.contains_key(agent));
+            }
             RegistryOperation::ChangeNetworks(changes) => {
                 let (admitted, unreachable) = (&self.admitted, &self.unreachable);
                 let is_known =

@@ -48,7 +48,7 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     agents::refresh(state, agent, &report.registration);
     let Some(row) = state.agents.get_mut(agent) else { return };
     let before = row.link.replace(link).filter(|before| *before != link);
-    row.active = true;
+    row.active = row.deactivation.is_none();
     row.reregistered = Some(state.now);
     row.disconnected = None;
     if let Some(before) = before {

@@ -21,6 +21,7 @@ use super::grants::AccessState;
 use super::history::{HistoryRequests, OrphanTasks};
 use super::identity::Identity;
 use super::launch_id::{LaunchId, LaunchKey};
+use super::maintenance::{Deactivation, MaintenanceQueue, MaintenanceTables};
 use super::networks::{AgentNeeds, NetworkQueue, NetworkTable};
 use super::operations::{Operation, OperationKey};
 use super::pending_writes::PendingWrite;
@@ -110,8 +111,10 @@ pub struct Agent {
     pub offers: BTreeMap<OfferId, Resources>,
     /// Its link while the agent is connected.
     pub link: Option<LinkId>,
-    /// Whether the agent's resources may be offered.
+    /// Whether the agent's resources may be offered: it is connected and not deactivated.
     pub active: bool,
+    /// Set while an operator has deactivated the agent.
+    pub deactivation: Option<Arc<Deactivation>>,
     /// Time of the first registration with this leader.
     pub registered: Timestamp,
     /// Time of the last re-registration.
@@ -237,6 +240,8 @@ pub struct State {
     pub networks: Arc<NetworkTable>,
     /// What registered agents need in named networks, as far as they have stated it.
     pub network_needs: CowMap<AgentId, AgentNeeds>,
+    /// The maintenance schedule and deactivated agents, as the registry has them, and inverse offers.
+    pub maintenance: MaintenanceTables,
     /// Virtual addresses, as the registry has them.
     pub virtual_addresses: Arc<VirtualAddressTable>,
     /// Ports of virtual addresses, with the tasks behind them.
@@ -312,6 +317,8 @@ pub struct State {
     pub(super) history_requests: HistoryRequests,
     /// Work on named networks that waits.
     pub(super) network_queue: NetworkQueue,
+    /// Work on maintenance that waits.
+    pub(super) maintenance_queue: MaintenanceQueue,
     /// Work on virtual addresses that waits.
     pub(super) virtual_queue: VirtualQueue,
     /// Agents whose free resources changed in this step.

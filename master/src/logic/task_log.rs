@@ -74,6 +74,7 @@ impl State {
             return;
         }
         let by = self.frameworks.get(framework).map(|row| scheduler_name(&row.info)).unwrap_or_default();
+        let by = if self.is_draining(agent) { "the drain of its agent".to_owned() } else { by };
         tracing::info!(task_id = %task, framework_id = %framework, agent_id = %agent, "{by} kills a task");
     }
 

@@ -12,7 +12,7 @@ use super::event::LinkId;
 use super::launch_id::{LaunchId, LaunchKey, launch_field};
 use super::state::{KillRequest, State, Task, TaskKey};
 use super::status::record_status;
-use super::{reconcile, reregistration};
+use super::{maintenance, reconcile, reregistration};
 
 impl Task {
     /// The role that the task's resources are allocated to.
@@ -54,6 +54,7 @@ pub(super) fn on_status_update(
     } else {
         CounterName::InvalidStatusUpdates
     });
+    let latest_state = maintenance::mark_drained_status(state, (&agent, key), &mut status, latest_state);
     let reported = TaskState::from(status.state());
     match known {
         Some(true) => {

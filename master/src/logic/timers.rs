@@ -38,6 +38,8 @@ pub enum Timer {
     Removal,
     /// Request the next histories of agents.
     Histories,
+    /// Review the agents that are scheduled for maintenance or being drained.
+    Maintenance,
     /// Continue with agents whose named networks changed.
     Networks,
     /// Send the next changes of virtual addresses.

@@ -32,8 +32,11 @@ pub enum OperatorEvent {
     },
     /// An agent was registered.
     AgentAdded(Arc<Agent>),
-    /// An agent was removed.
+    /// An agent has left, or its machine is down.
     AgentRemoved(AgentId),
+    /// An agent was marked unreachable or gone. Mesos sends no event for that, so only subscribers that ask for it get an
+    /// AGENT_REMOVED.
+    AgentLost(AgentId),
     /// A framework was added.
     FrameworkAdded(Arc<Framework>),
     /// A framework subscribed again or changed its description.

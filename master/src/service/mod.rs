@@ -13,6 +13,7 @@ mod registrar;
 mod registration;
 mod registry_format1;
 mod registry_grants;
+mod registry_maintenance;
 mod registry_networks;
 pub mod registry_store;
 mod registry_virtual_addresses;
@@ -86,7 +87,7 @@ pub async fn start(
     files.spawn(guard.watch_files());
     files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
     let api =
-        Arc::new(Api::new(about.clone(), handle.clone(), leader, is_leading.clone(), metrics_rate, guard));
+        Arc::new(Api::new(about.clone(), handle.clone(), leader, is_leading.clone(), metrics_rate, guard)?);
     let drivers = Arc::new(Drivers::load(api.clone())?);
     files.spawn(drivers.watch_files());
     let (stop, stopped) = oneshot::channel();
@@ -95,7 +96,7 @@ pub async fn start(
     let context = LeaderContext { coordination, about: about.clone(), store, handle, leading };
     let task = tokio::spawn(async move {
         let _files = files;
-        supervise(context, sources, (listener, tls), (api, drivers, links), stopped).await
+        Box::pin(supervise(context, sources, (listener, tls), (api, drivers, links), stopped)).await
     });
     let advertised = about.address.clone();
     Ok(RunningMaster {

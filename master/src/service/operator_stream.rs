@@ -110,7 +110,10 @@ impl Forms {
 
 fn size(event: &OperatorEvent) -> usize {
     match event {
-        OperatorEvent::Subscribed | OperatorEvent::Heartbeat | OperatorEvent::AgentRemoved(_) => 0,
+        OperatorEvent::Subscribed
+        | OperatorEvent::Heartbeat
+        | OperatorEvent::AgentRemoved(_)
+        | OperatorEvent::AgentLost(_) => 0,
         OperatorEvent::TaskAdded(task) => task.info.encoded_len(),
         OperatorEvent::TaskUpdated { status, .. } => status.encoded_len(),
         OperatorEvent::AgentAdded(agent) => agent.facts.info.encoded_len() * 2,

@@ -115,6 +115,7 @@ mod tests {
             unreachable: [("c".into(), Arc::new(lost))].into(),
             gone: [("d".into(), Timestamp::from_micros(-6))].into(),
             owners: [("a".into(), Arc::new(owner.clone())), ("c".into(), Arc::new(owner))].into(),
+            maintenance: Default::default(),
             networks: Default::default(),
             virtual_addresses: Default::default(),
         };

@@ -13,9 +13,10 @@ use wire::v1;
 
 use super::registry_format1::old_tables;
 use super::registry_grants;
+use super::registry_maintenance::{self, DeactivationRecord, ScheduleRecord};
 use super::registry_networks::{self, NetworkRecord};
 use super::registry_virtual_addresses::{self, VirtualAddressRecord};
-use crate::logic::{Identity, LostAgent, NetworkTable, RegistryOperation, RegistryState};
+use crate::logic::{Identity, LostAgent, MaintenanceChange, NetworkTable, RegistryOperation, RegistryState};
 
 /// Name of the registry file in `--work_dir`.
 pub const FILE: &str = "registry.redb";
@@ -40,6 +41,11 @@ pub enum RegistryError {
         "the registry's record of grants is damaged: {0}; import a backup (`tepui registry import --force`)"
     )]
     DamagedGrants(String),
+    /// The maintenance schedule is invalid.
+    #[error(
+        "the registry's maintenance schedule is damaged: {0}; import a backup (`tepui registry import --force`)"
+    )]
+    Schedule(String),
 }
 
 /// Record of one agent, of a named network or of a virtual address. Later versions may only add fields.
@@ -63,12 +69,24 @@ pub(super) struct AgentRecord {
     /// Address of an unreachable agent.
     #[prost(string, optional, tag = "6")]
     address: Option<String>,
+    /// Set while an operator has deactivated the agent.
+    #[prost(message, optional, tag = "11")]
+    deactivation: Option<DeactivationRecord>,
+    /// The maintenance schedule. No other field is set then.
+    #[prost(message, optional, tag = "12")]
+    schedule: Option<ScheduleRecord>,
     /// A named network. No other field is set then.
     #[prost(message, optional, tag = "7")]
     network: Option<NetworkRecord>,
     /// A virtual address. No other field is set then.
     #[prost(message, optional, tag = "8")]
     virtual_address: Option<VirtualAddressRecord>,
+}
+
+impl From<ScheduleRecord> for AgentRecord {
+    fn from(schedule: ScheduleRecord) -> AgentRecord {
+        AgentRecord { schedule: Some(schedule), ..AgentRecord::default() }
+    }
 }
 
 impl From<NetworkRecord> for AgentRecord {
@@ -116,12 +134,15 @@ impl RegistryStore {
     pub async fn apply(&mut self, operations: &[RegistryOperation]) -> Result<(), RegistryError> {
         let mut changed = BTreeSet::new();
         let networks = self.state.networks.clone();
+        let schedule = self.state.maintenance.schedule.clone();
         for operation in operations {
             self.state.apply(operation);
             changed.extend(agents_of(operation));
         }
         // Agents come first: if a large batch is written in parts, no agent loses its addresses before it is removed.
         let agents = changed.into_iter().map(|agent| change_of(&self.state, agent));
+        let new = Some(&self.state.maintenance.schedule).filter(|new| !Arc::ptr_eq(new, &schedule));
+        let agents = agents.chain(new.map(|new| registry_maintenance::change_of(new)));
         let networks = registry_networks::changes(&networks, &self.state.networks);
         let addresses = registry_virtual_addresses::changes(operations, &self.state.virtual_addresses);
         let mut changes: Vec<_> = agents.chain(networks).chain(addresses).collect();
@@ -141,6 +162,7 @@ impl RegistryStore {
         let found = self.store.lead(state.epoch.saturating_add(1)).await?;
         let agents = agents(state);
         let mut kept: BTreeSet<String> = agents.iter().map(ToString::to_string).collect();
+        kept.insert(registry_maintenance::KEY.to_owned());
         kept.extend(registry_networks::keys(&state.networks));
         kept.extend(registry_virtual_addresses::keys(&state.virtual_addresses));
         kept.insert(registry_grants::KEY.to_owned());
@@ -149,6 +171,7 @@ impl RegistryStore {
         let none = NetworkTable::new();
         let networks = registry_networks::changes(&none, &state.networks);
         let written = agents.iter().map(|agent| change_of(state, agent)).chain(networks);
+        let written = written.chain([registry_maintenance::change_of(&state.maintenance.schedule)]);
         let written = written.chain(registry_virtual_addresses::all(&state.virtual_addresses));
         let written = written.chain([registry_grants::change(&state.grants)]);
         Ok(self.store.write(written.chain(removed).collect()).await?)
@@ -166,7 +189,9 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         RegistryOperation::Admit(agent, _, _)
         | RegistryOperation::Remove(agent)
         | RegistryOperation::MarkUnreachable(agent, _)
+        | RegistryOperation::ChangeMaintenance(MaintenanceChange::Agent(agent, _))
         | RegistryOperation::MarkGone(agent, _) => vec![agent],
+        RegistryOperation::ChangeMaintenance(MaintenanceChange::Schedule(_)) => Vec::new(),
         RegistryOperation::Prune { unreachable, gone } => unreachable.iter().chain(gone).collect(),
         RegistryOperation::SetGrants(_)
         | RegistryOperation::ChangeNetworks(_)
@@ -189,6 +214,8 @@ fn change_of(state: &RegistryState, agent: &AgentId) -> RecordChange {
         owner: state.owners.get(agent).map(|owner| (**owner).clone()),
         hostname: lost.and_then(|lost| text(&lost.hostname)),
         address: lost.and_then(|lost| text(&lost.address)),
+        deactivation: state.maintenance.deactivated.get(agent).map(|one| one.as_ref().into()),
+        schedule: None,
         network: None,
         virtual_address: None,
     };
@@ -219,7 +246,14 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
             state.virtual_addresses.insert(name, kept);
             continue;
         }
+        if let Some(schedule) = record.schedule {
+            state.maintenance.schedule = schedule.into_schedule().map_err(RegistryError::Schedule)?;
+            continue;
+        }
         let agent = AgentId::from(key.as_str());
+        if let Some(deactivation) = record.deactivation {
+            state.maintenance.deactivated.insert(agent.clone(), Arc::new(deactivation.into()));
+        }
         if let Some(owner) = record.owner {
             state.owners.insert(agent.clone(), Arc::new(owner));
         }

@@ -54,17 +54,7 @@ async fn pages_of_an_empty_cluster() {
 #[tokio::test]
 async fn unsupported_changes_are_refused_with_a_message() {
     let master = start(config()).await;
-    for page in [
-        "reserve",
-        "unreserve",
-        "create-volumes",
-        "destroy-volumes",
-        "quota",
-        "weights",
-        "machine/down",
-        "machine/up",
-        "maintenance/schedule",
-    ] {
+    for page in ["reserve", "unreserve", "create-volumes", "destroy-volumes", "quota", "weights"] {
         let path = format!("/master/{page}");
         let answer = client::send(master.address(), Method::POST, &path, &[], "x=y").await;
         assert_eq!(answer.status, StatusCode::NOT_IMPLEMENTED, "{path}");

@@ -99,6 +99,12 @@ answers! {
         /// Problem of the agent in one sentence.
         #[serde(skip_serializing_if = "Option::is_none")]
         problem: Option<String>,
+        /// `deactivated`, or the phase of a drain: `moving`, `draining` or `drained`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        maintenance: Option<String>,
+        /// Start of the window of its machine in the maintenance schedule.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        maintenance_start: Option<f64>,
         total: Amounts,
         used: Amounts,
         tasks: usize,

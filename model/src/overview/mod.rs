@@ -20,6 +20,7 @@ macro_rules! answers {
 }
 
 mod apps;
+mod audit;
 mod cluster;
 mod container_network;
 mod jobs;
@@ -28,6 +29,7 @@ mod reservations;
 mod virtual_addresses;
 
 pub use apps::*;
+pub use audit::*;
 pub use cluster::*;
 pub use container_network::*;
 pub use jobs::*;

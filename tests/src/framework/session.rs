@@ -149,6 +149,8 @@ pub fn master_event<S, R, C>(event: &SchedulerEvent) -> Option<LogicEvent<S, R, 
         SchedulerEvent::Failure { agent, executor: None } => Some(LogicEvent::AgentLost(agent.clone())),
         SchedulerEvent::Rescind(_)
         | SchedulerEvent::UpdateOperation(_)
+        | SchedulerEvent::InverseOffers(_)
+        | SchedulerEvent::RescindInverseOffer(_)
         | SchedulerEvent::Message(_)
         | SchedulerEvent::Failure { .. }
         | SchedulerEvent::Error(_)

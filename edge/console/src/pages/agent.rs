@@ -12,7 +12,7 @@ use wire::query::Query;
 use super::task::{STATISTICS_TIMEOUT, TaskRow, memory_use};
 use super::{Pager, agent_link, agents, link};
 use crate::amounts::number;
-use crate::data::{Agent, Agents, Container, Pressure, Reservations, Tasks};
+use crate::data::{Agent, AgentMoves, Agents, Container, InstanceMove, Pressure, Reservations, Tasks};
 use crate::frame::{Frame, NavItem, change_error, error_page, go_to, page};
 use crate::parts::{Status, Time, UsageBar};
 use crate::servers::{RequestError, encode};
@@ -38,6 +38,12 @@ pub struct AgentPage {
     pager: Pager,
     pressure: Vec<PressureRow>,
     reserved: Reservations,
+    /// `deactivated`, the phase of a drain, or empty.
+    maintenance: String,
+    /// Instances of apps that are to move away.
+    moves: Vec<InstanceMove>,
+    /// Link to its audit log.
+    audit: String,
 }
 
 pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
@@ -62,8 +68,18 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
             let frame = Frame::load(&request, NavItem::Agents, name, data).await;
             // Older masters have no such list.
             let reserved = reserved.unwrap_or_default();
-            let shown =
+            let mut shown =
                 AgentPage { reserved, ..AgentPage::new(frame, agent, &tasks, containers, time::now()) };
+            if shown.maintenance == "moving" {
+                let path = format!("/v2/agents/{}/moves", encode(&id));
+                match async { request.marathon()?.get::<AgentMoves>(&path).await }.await {
+                    Ok(moves) => shown.moves = moves.instances,
+                    Err(why) => shown
+                        .frame
+                        .notes
+                        .push(format!("Marathon did not say how its instances move. {}", why.text())),
+                }
+            }
             page(StatusCode::OK, &shown)
         }
         Err(why) => error_page(&request, NavItem::Agents, "agent", &why),
@@ -128,6 +144,9 @@ impl AgentPage {
             pager: Pager::new(tasks.offset, tasks.tasks.len(), tasks.found, &agent_link(&agent.id)),
             pressure: pressure(&containers),
             reserved: Reservations::default(),
+            maintenance: agent.maintenance.clone().unwrap_or_default(),
+            moves: Vec::new(),
+            audit: link("/ui/audit", &[("agent", &agent.id)]),
             agent,
         }
     }

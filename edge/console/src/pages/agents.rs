@@ -158,12 +158,27 @@ fn column(filter: &AgentFilter, key: &'static str, name: &'static str) -> Column
 
 /// The state of an agent.
 pub fn status(agent: &Agent, now: f64) -> Status {
-    if let Some(problem) = &agent.problem {
-        return Status::new(Look::Bad, problem.clone());
+    let maintenance = agent.maintenance.as_deref().map(|state| match state {
+        "moving" => (Look::Run, "Draining, apps move away"),
+        "draining" => (Look::Run, "Draining, tasks are killed"),
+        "drained" => (Look::Off, "Drained"),
+        _ => (Look::Off, "Deactivated"),
+    });
+    match (&agent.problem, maintenance) {
+        (Some(problem), Some((_, state))) => return Status::new(Look::Bad, format!("{state}; {problem}")),
+        (Some(problem), None) => return Status::new(Look::Bad, problem.clone()),
+        (None, Some((look, state))) => return Status::new(look, state),
+        (None, None) => {}
     }
     match agent.disconnected {
         Some(since) => Status::new(Look::Bad, format!("Away, {}", time::words(now - since))),
-        None if agent.state == "active" => Status::new(Look::Ok, "Active"),
+        None if agent.state == "active" => match agent.maintenance_start {
+            Some(start) if start > now => {
+                Status::new(Look::Warn, format!("Active, maintenance in {}", time::words(start - now)))
+            }
+            Some(_) => Status::new(Look::Warn, "Active, maintenance is due"),
+            None => Status::new(Look::Ok, "Active"),
+        },
         None => Status::new(Look::Bad, "Away"),
     }
 }

@@ -2,11 +2,13 @@
 //! of the same name renders them.
 
 pub mod agent;
+pub mod agent_actions;
 pub mod agents;
 pub mod app;
 pub mod app_actions;
 mod app_state;
 pub mod apps;
+pub mod audit;
 pub mod cluster;
 pub mod edit;
 pub mod files;

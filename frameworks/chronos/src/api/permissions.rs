@@ -21,6 +21,7 @@ impl Route {
         let [read, change] = match self {
             Route::Ping => [Check::Open; 2],
             Route::Start => [Check::Login; 2],
+            Route::Audit => [Check::Gate(&[security::access::Action::ViewRecord]); 2],
             Route::Metrics | Route::Prometheus => [Check::Gate(&[ViewServers]); 2],
             Route::Leader | Route::Info => [Check::Gate(&[ViewCluster]); 2],
             Route::Jobs | Route::Summary | Route::Overview | Route::Search => [Check::Filter(&[ViewApp]); 2],
@@ -43,6 +44,12 @@ impl ApiRequest {
 
     /// Checks the permission for each job that a request changes. Jobs that the client may not see don't exist for it.
     pub(super) fn check_request(&self, request: &Request) -> Result<(), Refusal> {
+        let (Request::Put(name, _)
+        | Request::Delete(name)
+        | Request::Run(name, _)
+        | Request::MarkSuccess(name)
+        | Request::KillTasks(name)) = request;
+        serving::audit::set_target([name]);
         if self.rights.may_all(&[EditApp]) {
             return Ok(());
         }

@@ -8,6 +8,7 @@ pub(super) enum Route {
     Ping,
     Metrics,
     Prometheus,
+    Audit,
     /// The web page.
     Start,
     Leader,
@@ -44,6 +45,7 @@ impl Route {
             [] | ["ui", ..] => return Some(Route::Start),
             ["ping"] => return Some(Route::Ping),
             ["metrics"] => return Some(Route::Metrics),
+            ["audit"] => return Some(Route::Audit),
             ["metrics", "prometheus"] => return Some(Route::Prometheus),
             ["leader"] => return Some(Route::Leader),
             // Marathon's path, so that monitors can use the same one for both.

@@ -22,6 +22,9 @@ pub const FLAGS: &[Flag] = &[
     ZK_SESSION_TIMEOUT.aliases(&["zk_timeout"]),
     HOSTNAME,
     JWT_SECRET_KEY,
+    serving::audit::FILE_FLAG,
+    serving::audit::SIZE_FLAG,
+    serving::client_limits::FLAG,
     Flag::new("framework_name", Text, Some("chronos"), "Name of the framework.")
         .aliases(&["mesos_framework_name"]),
     Flag::new("mesos_role", Text, Some("*"), "Role whose resources the jobs get."),

@@ -1,5 +1,6 @@
 //! Permissions: the check of each route, the part of the state that a client may see, and the checks of changes.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Method;
@@ -24,6 +25,7 @@ impl Route {
         let [read, change] = match self {
             Route::Ping => [Check::Open; 2],
             Route::Start => [Check::Login; 2],
+            Route::Audit => [Check::Gate(&[security::access::Action::ViewRecord]); 2],
             Route::Metrics | Route::Prometheus => [SERVERS; 2],
             Route::Info | Route::Plugins => [CLUSTER; 2],
             Route::Leader => [CLUSTER, MANAGE],
@@ -78,6 +80,7 @@ impl ApiRequest {
         match request {
             Request::Change(change) => self.check_change(change),
             Request::Kill { instances, .. } | Request::Wipe(instances) => {
+                serving::audit::set_target(instances.iter().map(|id| &id.app).collect::<BTreeSet<_>>());
                 instances.iter().try_for_each(|id| self.require(EditApp, &id.app))
             }
             Request::ResetDelay(id) => self.require(EditApp, id),
@@ -91,6 +94,7 @@ impl ApiRequest {
 
     /// Checks the permission for each app and group that a change makes different.
     pub(super) fn check_change(&self, change: &Change) -> Result<(), Refusal> {
+        serving::audit::set_target(change.whole_group.iter().chain(change.apps.keys()));
         if self.rights.may_all(&[EditApp]) {
             return Ok(());
         }

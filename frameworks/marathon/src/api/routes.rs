@@ -10,6 +10,7 @@ pub(super) enum Route {
     Ping,
     Metrics,
     Prometheus,
+    Audit,
     /// The web page.
     Start,
     Info,
@@ -74,6 +75,7 @@ impl Route {
             [] | ["ui", ..] => Route::Start,
             ["ping"] => Route::Ping,
             ["metrics"] => Route::Metrics,
+            ["audit"] => Route::Audit,
             ["metrics", "prometheus"] => Route::Prometheus,
             ["logging"] => Route::Logging,
             ["overview", "apps"] => Route::Overview,

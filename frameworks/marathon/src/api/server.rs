@@ -112,6 +112,10 @@ impl Api {
             _ => None,
         };
         let (subject, check) = (subject_of(&request), route.check(request.method()));
+        if route == Route::Audit {
+            self.permissions.admit(subject, check).await?;
+            return Ok(serving::audit::AuditLog::page_for(request).await);
+        }
         if let Some(response) = own {
             self.permissions.admit(subject, check).await?;
             return response;

@@ -22,6 +22,9 @@ pub const FLAGS: &[Flag] = &[
     ZK_SESSION_TIMEOUT,
     HOSTNAME,
     JWT_SECRET_KEY,
+    serving::audit::FILE_FLAG,
+    serving::audit::SIZE_FLAG,
+    serving::client_limits::FLAG,
     Flag::new("framework_name", Text, Some("marathon"), "Name of the framework."),
     Flag::new(
         "mesos_role",

@@ -116,6 +116,7 @@ fn repair_and_check(
         // The agent was marked gone and has been informed, so it can only register as a new one.
         assert!(matches!(removal, Removal::Gone), "{}", cluster.agent_process().log());
         cluster.kill_agent();
+        std::fs::remove_file(cluster.work_dir().join("meta/slaves/latest")).unwrap();
         cluster.start_agent();
     }
     let now = cluster.agent_id();

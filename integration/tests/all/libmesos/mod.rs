@@ -4,6 +4,7 @@ mod access;
 mod bad_drivers;
 mod compared;
 mod executors;
+mod rate_limits;
 mod raw;
 
 use integration::{Cluster, eventually};

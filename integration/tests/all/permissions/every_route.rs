@@ -122,6 +122,7 @@ fn refused_changes(shop: &Shop) -> Vec<(&'static str, &'static str, String)> {
         ("POST", "/maintenance/schedule", schedule().to_string()),
         ("POST", "/machine/down", machines.clone()),
         ("POST", "/machine/up", machines),
+        ("GET", "/audit", String::new()),
     ]
 }
 

@@ -9,9 +9,11 @@ use libmesos::scheduler::{Context, error, from_event};
 use libmesos::{Link, Login, Message, Peer};
 use model::FrameworkId;
 use serving::server::ConnectionHandle;
+use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::{Drivers, lock};
+use crate::api::audit::SubscriptionAudit;
 use crate::api::{messages, stream};
 use crate::logic::{SchedulerAction, SchedulerEvent};
 use crate::service::StreamReceiver;
@@ -30,6 +32,9 @@ pub(super) struct SessionStart {
     pub(super) token: String,
     pub(super) login: Option<Login>,
     pub(super) epoch: u64,
+    /// The framework's principal, which selects its rate limit.
+    pub(super) principal: Option<String>,
+    pub(super) audit: SubscriptionAudit,
 }
 
 /// A subscribed driver.
@@ -46,6 +51,8 @@ pub(super) struct Session {
     has_executors: AtomicBool,
     /// The error with which the session was aborted.
     error: OnceLock<String>,
+    /// The last call that was queued by a rate limit. It waits for the one before it.
+    pub(super) last_queued: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl std::ops::Deref for Session {
@@ -71,6 +78,7 @@ impl Session {
             has_command_tasks: AtomicBool::new(false),
             has_executors: AtomicBool::new(false),
             error: OnceLock::new(),
+            last_queued: Mutex::default(),
         }
     }
 
@@ -114,7 +122,8 @@ impl Session {
         let ended = async {
             loop {
                 sleep(LAST_CALLS_INTERVAL).await;
-                if lock(&self.incoming).has_ended() {
+                let is_queue_empty = lock(&self.last_queued).as_ref().is_none_or(JoinHandle::is_finished);
+                if lock(&self.incoming).has_ended() && is_queue_empty {
                     return;
                 }
             }
@@ -201,6 +210,7 @@ async fn send_all(
 }
 
 fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Option<Message> {
+    session.audit.observe(&event);
     let about = &drivers.api.about;
     let agent = match &event {
         // The end of its own earlier stream is no failover for the driver, and the offers there are void.

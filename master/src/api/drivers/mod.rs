@@ -158,7 +158,9 @@ impl Drivers {
             // A driver sends this after each error, when it has no session any more.
             FromScheduler::Deactivate(_) if !lock(&self.sessions).contains_key(peer) => return Ok(()),
             FromScheduler::Deactivate(framework) => {
-                return self.act(peer, connection, (&framework).into(), SchedulerAction::Deactivate).await;
+                return self
+                    .act_in_turn((peer, name), connection, (&framework).into(), SchedulerAction::Deactivate)
+                    .await;
             }
         };
         let is_subscribe = call.r#type() == Type::Subscribe;
@@ -167,7 +169,7 @@ impl Drivers {
                 return Box::pin(subscribe::handle(self, peer, connection, *subscription, takes_over)).await;
             }
             Ok(ParsedCall::Act { framework, action }) => {
-                return self.act(peer, connection, framework, action).await;
+                return self.act_in_turn((peer, name), connection, framework, action).await;
             }
             Ok(ParsedCall::Unsupported(what)) => what.to_owned(),
             Err(why) => why,
@@ -177,6 +179,47 @@ impl Drivers {
             self.send(peer, &error(&why)).await?;
         }
         Err(why)
+    }
+
+    /// Handles a call when `--rate_limits` allows it. `name` is that of its message.
+    async fn act_in_turn(
+        self: &Arc<Self>,
+        (peer, name): (&Peer, &str),
+        connection: ConnectionHandle,
+        framework: FrameworkId,
+        action: SchedulerAction,
+    ) -> Result<(), String> {
+        let session = lock(&self.sessions).get(peer).cloned();
+        let limits = &self.api.about.config.rate_limits;
+        let throttle = session.as_ref().and_then(|session| limits.of(session.principal.as_deref()));
+        let Some((session, throttle)) = session.zip(throttle) else {
+            return self.act(peer, connection, framework, action).await;
+        };
+        let Some(turn) = throttle.reserve(tokio::time::Instant::now()) else {
+            // Mesos: this error, since the driver can't repeat the call.
+            let why =
+                format!("Message {name} dropped: capacity({}) exceeded", throttle.capacity.unwrap_or(0));
+            session.abort(&why);
+            return Err(why);
+        };
+        if throttle.capacity.is_none() {
+            // Further calls wait in the connection, where they take no memory.
+            tokio::time::sleep_until(turn).await;
+            return self.act(peer, connection, framework, action).await;
+        }
+        let (drivers, peer, mut last) = (self.clone(), peer.clone(), lock(&session.last_queued));
+        let before = last.take();
+        *last = Some(tokio::spawn(async move {
+            if let Some(before) = before {
+                // Its result was logged.
+                let _ = before.await;
+            }
+            tokio::time::sleep_until(turn).await;
+            if let Err(why) = drivers.act(&peer, connection, framework, action).await {
+                drivers.warnings.warn(&peer, format!("dropped a call that waited for its rate limit: {why}"));
+            }
+        }));
+        Ok(())
     }
 
     /// Handles a call other than SUBSCRIBE. Mesos: no reply if it is refused.
@@ -204,10 +247,6 @@ impl Drivers {
             scheduler::act(&self.api, caller, framework, Some(session.token.clone()), action).await
         };
         let Err(refusal) = done.await.map_err(Response::from) else { return Ok(()) };
-        // Mesos: a driver that exceeds the capacity of its rate limit gets an error, since it can't repeat the call.
-        if refusal.status() == StatusCode::TOO_MANY_REQUESTS {
-            session.abort(&reason(&refusal));
-        }
         Err(reason(&refusal))
     }
 

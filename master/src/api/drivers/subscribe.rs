@@ -11,6 +11,7 @@ use serving::server::ConnectionHandle;
 
 use super::events::{Session, SessionStart, forward};
 use super::{Drivers, caller, lock, reason};
+use crate::api::audit::SubscriptionAudit;
 use crate::api::calls::Subscription;
 use crate::api::scheduler;
 use crate::config::SCHEDULER;
@@ -78,7 +79,9 @@ pub(super) async fn handle(
     if let Some(session) = &earlier {
         session.set_replaced(true);
     }
-    let opened = open_stream(drivers, (peer, login.as_ref()), outgoing.clone(), subscription).await;
+    let audit = SubscriptionAudit::new(&drivers.api.audit, &caller(peer, login.as_ref()), &subscription.info);
+    let principal = subscription.info.principal.clone();
+    let opened = open_stream(drivers, (peer, login.as_ref()), (outgoing.clone(), &audit), subscription).await;
     let (token, framework, events) = match opened {
         Ok(opened) => opened,
         Err(refusal) => {
@@ -89,7 +92,7 @@ pub(super) async fn handle(
     };
     let mut first = if earlier.is_some() { rescinds } else { Vec::new() };
     first.push(registered(&(&framework).into(), &about.master_info(), has_subscribed && !takes_over));
-    let start = SessionStart { framework, token, login, epoch };
+    let start = SessionStart { framework, token, login, epoch, principal, audit };
     let session = Arc::new(Session::new(start, connection, outgoing));
     lock(&drivers.sessions).insert(peer.clone(), session.clone());
     tokio::spawn(forward(drivers.clone(), (peer.clone(), session), link, first, events));
@@ -147,7 +150,7 @@ async fn known(drivers: &Drivers, framework: Option<&FrameworkId>) -> Result<Kno
 async fn open_stream(
     drivers: &Drivers,
     (peer, login): (&Peer, Option<&Login>),
-    outgoing: ConnectionHandle,
+    (outgoing, audit): (ConnectionHandle, &SubscriptionAudit),
     subscription: Subscription,
 ) -> Result<(String, FrameworkId, StreamReceiver<SchedulerEvent>), Option<String>> {
     let opened =
@@ -158,7 +161,7 @@ async fn open_stream(
         first = events.next() => first,
         () = outgoing.close_requested() => None,
     };
-    match first {
+    match first.inspect(|first| audit.observe(first)) {
         Some(SchedulerEvent::Subscribed { framework }) => Ok((token, framework, events)),
         Some(SchedulerEvent::Error(why)) => Err(Some(why)),
         _ => Err(None),

@@ -80,5 +80,6 @@ pub async fn teardown(
     let Some(framework) = form.get("frameworkId").filter(|id| !id.is_empty()) else {
         return Err(bad_request("Missing 'frameworkId' in the body"));
     };
+    serving::audit::set_target([framework]);
     operator::operate(api, OperatorAction::Teardown { framework: framework.into() }, caller).await
 }

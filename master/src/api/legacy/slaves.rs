@@ -4,7 +4,7 @@ use serving::legacy_json::Object;
 use wire::v1;
 
 use crate::api::messages;
-use crate::logic::{Agent, AgentProblem};
+use crate::logic::{Agent, AgentProblem, DrainPhase};
 use crate::view::ClientView;
 
 /// Writes the page for all agents or one.
@@ -57,7 +57,15 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     o.resources("offered_resources", &messages::offered(whole));
     o.resources_by_role("", &agent.total, |o, name, resources| o.resources(name, resources));
     o.value("active", agent.active);
-    o.value("deactivated", false);
+    o.value("deactivated", agent.deactivation.is_some());
+    if let Some(drain) = agent.drain() {
+        o.message_if("drain_info", Some(&drain.to_wire()));
+        o.number("estimated_drain_start_time_seconds", drain.since.as_secs_f64());
+        // Not in Mesos, where a drain kills at once.
+        if drain.phase == DrainPhase::Moving {
+            o.value("moving_tasks", true);
+        }
+    }
     o.text("version", &facts.version);
     o.texts("capabilities", &facts.capabilities);
     o.text_if("problem", agent.problem().map(|problem| problem.text).as_deref());

@@ -9,6 +9,7 @@ use model::Timestamp;
 use model::attributes::attribute_text;
 use model::overview::{self, AgentCounts, Agents, AwayAgent, ListQuery, Named, Registration};
 use model::resources::Amount;
+use security::access::Action;
 use wire::query::Query;
 use wire::v1;
 
@@ -30,6 +31,8 @@ struct Row<'a> {
     used: Amounts,
     tasks: usize,
     problem: Option<AgentProblem>,
+    /// `deactivated`, or the phase of a drain.
+    maintenance: Option<&'static str>,
 }
 
 /// All agents: registered, recovered and unreachable ones.
@@ -45,6 +48,7 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
         used: Amounts::sum(agent.used.values()),
         tasks: 0,
         problem: agent.problem(),
+        maintenance: None,
     });
     let elected = view.elected;
     let recovered = view.recovered.iter().map(move |(id, info)| Row {
@@ -64,7 +68,11 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
         problem: Some(AgentProblem::lost(lost.since)),
         ..Row::default()
     });
-    registered.chain(recovered).chain(lost)
+    registered.chain(recovered).chain(lost).map(|row| {
+        let deactivation = view.maintenance.deactivated.get(row.id);
+        let maintenance = deactivation.map(|one| one.drain.map_or("deactivated", |drain| drain.phase.name()));
+        Row { maintenance, ..row }
+    })
 }
 
 /// Number of agents in each state.
@@ -103,7 +111,8 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Agents {
         order.then_with(|| a.hostname.cmp(b.hostname)).then_with(|| a.id.cmp(b.id))
     });
     let (offset, shown) = list_query.page(&rows);
-    Agents { counts: counts(view), found: rows.len(), offset, agents: shown.iter().map(listed).collect() }
+    let agents = shown.iter().map(|row| listed(row, view)).collect();
+    Agents { counts: counts(view), found: rows.len(), offset, agents }
 }
 
 /// Registered agents with a problem, the oldest problem first.
@@ -149,11 +158,15 @@ fn tasks_by_agent(view: &View) -> HashMap<&str, usize> {
 
 /// The text in which words are searched.
 fn text(row: &Row<'_>) -> String {
-    let own = [row.id, row.hostname, &row.address, row.state].join("\n");
+    let own = [row.id, row.hostname, &row.address, row.state, row.maintenance.unwrap_or_default()].join("\n");
     row.attributes.iter().fold(own, |text, one| format!("{text}\n{}\n{}", one.name, value(one)))
 }
 
-fn listed(row: &Row<'_>) -> overview::Agent {
+fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
+    let machine = row.agent.and_then(|agent| view.maintenance.schedule.machine_of(&agent.facts));
+    let machine = machine.filter(|_| view.may(Action::GetMaintenanceSchedule));
+    let start =
+        machine.map(|machine| Timestamp::from_micros(machine.unavailability.start.nanoseconds / 1000));
     let problem = row.problem.as_ref();
     let disconnected = match row.agent {
         Some(agent) => agent.disconnected.filter(|_| agent.link.is_none()),
@@ -167,6 +180,8 @@ fn listed(row: &Row<'_>) -> overview::Agent {
         state: row.state.to_owned(),
         disconnected: disconnected.map(Timestamp::as_secs_f64),
         problem: problem.map(|problem| problem.text.clone()),
+        maintenance: row.maintenance.map(str::to_owned),
+        maintenance_start: start.map(Timestamp::as_secs_f64),
         total: row.total.as_f64(),
         used: row.used.as_f64(),
         tasks: row.tasks,

@@ -3,17 +3,20 @@
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::list;
 use crate::api::{self, text};
-use crate::context::{CommandResult, Invocation};
+use crate::commands::list;
+use crate::context::CommandResult;
+use crate::flags::{FlagSet, Flags};
 use crate::print::TextTable;
 
-pub fn describe(command: Command) -> Command {
-    list::describe(command, "List agents", "List agents with their resources, total and used")
+pub(super) const FLAGS: FlagSet = list::TABLE;
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("List agents with their state and their resources, total and used")
 }
 
-pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
-    list::run(invocation, matches, "/slaves", table)
+pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    list::print(flags, "/slaves", table)
 }
 
 fn table(answer: &Value) -> TextTable {
@@ -28,11 +31,10 @@ fn table(answer: &Value) -> TextTable {
         false => TextTable::new(&heading[..5]),
     };
     for agent in registered {
-        let active = agent.get("active").and_then(Value::as_bool).unwrap_or(false);
         table.row([
             text(agent, "id").to_owned(),
             host(agent),
-            if active { "active" } else { "inactive" }.to_owned(),
+            state(agent).to_owned(),
             api::resources(agent.get("used_resources")),
             api::resources(agent.get("resources")),
             text(agent, "problem").to_owned(),
@@ -45,6 +47,18 @@ fn table(answer: &Value) -> TextTable {
         }
     }
     table
+}
+
+/// The state of a registered agent.
+fn state(agent: &Value) -> &'static str {
+    match text(&agent["drain_info"], "state") {
+        "DRAINING" if agent["moving_tasks"] == true => "moving",
+        "DRAINING" => "draining",
+        "DRAINED" => "drained",
+        _ if agent["deactivated"] == true => "deactivated",
+        _ if agent["active"] == true => "active",
+        _ => "inactive",
+    }
 }
 
 /// An agent's address, or its host name if the master knows no more.

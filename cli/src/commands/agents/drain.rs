@@ -1,0 +1,71 @@
+//! `tepui agents drain`: has Marathon's instances moved off an agent, and then its other tasks killed. The master carries
+//! the drain out, so it goes on without the command.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use model::flags::FlagType;
+use serde_json::json;
+
+use super::progress::Progress;
+use super::{agent_argument, agent_of, call, check, find, print_state};
+use crate::api;
+use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::task::with_cluster;
+use crate::context::{CommandResult, usage};
+use crate::flags::{FlagSet, Flags, option, switch};
+
+pub(super) const FLAGS: FlagSet = FlagSet {
+    flags: &[
+        api::MASTER,
+        MARATHON,
+        switch(
+            "wait",
+            "Wait until the agent is drained, and show the progress. Exits with 1 if instances can never move.",
+        ),
+        option(
+            "timeout",
+            FlagType::Duration,
+            "Stop waiting after this time, with exit code 1. The drain goes on.",
+        ),
+        switch("force", "Kill all tasks at once, also instances of apps that have not moved or can't."),
+        option("max_grace_period", FlagType::Duration, "Longest time between SIGTERM and SIGKILL of a task."),
+        switch("mark_gone", "Remove the agent from the cluster for good when it is drained."),
+        api::JSON,
+    ],
+    ..api::CONNECTED
+};
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about(
+            "Empty an agent: start no new tasks, move the instances of apps away, then kill the other tasks",
+        )
+        .arg(agent_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (name, values) = (agent_of(matches)?, &flags.values);
+    let (waits, is_forced, marks_gone) =
+        (values.bool("wait")?, values.bool("force")?, values.bool("mark_gone")?);
+    let (timeout, as_json) = (values.duration("timeout")?, values.bool("json")?);
+    if timeout.is_some() && !waits {
+        return Err(usage("--timeout needs --wait"));
+    }
+    let mut fields = json!({"mark_gone": marks_gone});
+    if let Some(grace) = values.duration("max_grace_period")? {
+        fields["max_grace_period"] = json!({"seconds": grace.as_secs(), "nanos": grace.subsec_nanos()});
+    }
+    let (masters, marathon) = (api::master(flags)?, Marathon::from_flags(flags)?);
+    with_cluster(flags, async |cluster| {
+        let agent = find(&cluster, name).await?;
+        let query = if is_forced { "" } else { "?move_tasks=true" };
+        check(&call(&cluster, ("DRAIN_AGENT", query), &agent, fields).await?)?;
+        let mut progress = Progress::new((cluster, masters), marathon, &agent, marks_gone);
+        let state = if waits { progress.wait(timeout).await? } else { progress.report_once().await? };
+        let is_over = ["drained", "gone"].contains(&state.as_str());
+        let remark = if is_over { "" } else { "; `tepui agents list` shows when it is drained" };
+        print_state(as_json, &agent, &state, remark)
+    })?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,59 @@
+//! The audit logs of master, agent and Marathon in one cluster. The page docs/audit.md tests permissions and rate limits.
+
+use std::fs;
+
+use integration::client::{Request, get, post};
+use integration::{Cluster, Marathon, eventually, needs};
+use serde_json::{Value, json};
+
+const SECRET: &str = "hush-hush";
+
+/// Action and target of each entry, oldest first.
+fn entries(page: &Value) -> Vec<String> {
+    let all = page["entries"].as_array().into_iter().flatten().rev();
+    all.map(|one| {
+        format!("{} {}", one["action"].as_str().unwrap_or("?"), one["target"].as_str().unwrap_or("-"))
+    })
+    .collect()
+}
+
+#[test]
+fn each_server_records_its_changes_without_their_contents() {
+    needs!();
+    let mut cluster = Cluster::start();
+    let agent = cluster.agent_id();
+    let marathon = Marathon::start(&cluster, &["--http_rate_limit=100000/1mins".to_owned()]);
+    let app = json!({"id": "/web", "cmd": format!("sleep 1000 # {SECRET}"), "env": {"KEY": SECRET}});
+    post(marathon.address(), "/v2/apps", &app).expect(201);
+    marathon.wait_running("/web", 1);
+    post(marathon.address(), "/v2/apps/web?dryRun=true", &app).expect(200);
+    cluster.cli(&["exec", "web", "echo", SECRET]).wait().expect(0);
+    let path = format!("/ui/agent/{agent}");
+    let form = Request::new("POST", &path).header("Content-Type", "application/x-www-form-urlencoded");
+    form.body("action=deactivate").send(cluster.master()).unwrap().expect(303);
+    get(cluster.master(), "/logging/toggle?level=1&duration=1secs").expect(200);
+    post(cluster.master(), "/api/v1", &json!({"type": "GET_STATE"})).expect(200);
+
+    assert_eq!(entries(&get(marathon.address(), "/audit").json()), ["POST /v2/apps /web"]);
+    let of_agent = entries(&cluster.state(&format!("/agent/{agent}/audit")));
+    assert!(
+        of_agent.iter().any(|entry| entry.starts_with("LAUNCH_NESTED_CONTAINER_SESSION ")),
+        "{of_agent:?}"
+    );
+    let before = cluster.state("/audit");
+    let actions: Vec<String> =
+        entries(&before).iter().filter_map(|entry| Some(entry.split_once(' ')?.0.to_owned())).collect();
+    assert_eq!(actions, ["SUBSCRIBE", "ACCEPT", "DEACTIVATE_AGENT", "GET"], "{before}");
+    let button = &before["entries"][1];
+    assert!(button["target"] == agent.as_str() && button["forwarded_for"].is_string(), "{button}");
+    let page = get(cluster.master(), "/ui/audit?q=deactivate").expect(200).text();
+    assert!(page.contains("DEACTIVATE_AGENT") && !page.contains("SUBSCRIBE"), "{page}");
+    assert!(!before.to_string().contains(SECRET));
+    assert!(!fs::read_to_string(cluster.work_dir().join("audit.log")).unwrap().contains(SECRET));
+
+    cluster.kill_master();
+    cluster.start_master();
+    eventually("the entries outlive the master", || {
+        entries(&cluster.state("/audit")).starts_with(&entries(&before)).then_some(())
+    });
+}

@@ -1,0 +1,130 @@
+//! `--rate_limits`: the pace at which the calls of schedulers are handled, by principal. Mesos: it applies to schedulers on
+//! libmesos only, not to those on the HTTP API.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use model::flags::{BadFlag, FlagValues, invalid_flag};
+use tokio::time::Instant;
+use wire::v1;
+
+const FLAG: &str = "rate_limits";
+/// Longest interval between two calls.
+const MAX_INTERVAL: Duration = Duration::from_secs(86_400);
+
+/// The limits of all principals. Clones share their queues.
+#[derive(Clone, Debug, Default)]
+pub struct RateLimits {
+    /// Listed principals. Those without `qps` have no limit.
+    listed: BTreeMap<String, Option<Arc<Throttle>>>,
+    /// One limit for all other frameworks together.
+    others: Option<Arc<Throttle>>,
+}
+
+/// One limit.
+#[derive(Debug)]
+pub struct Throttle {
+    interval: Duration,
+    /// Most calls that may wait.
+    pub capacity: Option<u64>,
+    /// The turn of the last call.
+    last: Mutex<Option<Instant>>,
+}
+
+impl RateLimits {
+    /// Reads the flag, which has Mesos' `RateLimits` as JSON.
+    pub fn from_flags(values: &FlagValues) -> Result<RateLimits, BadFlag> {
+        let Some(text) = values.non_empty(FLAG) else { return Ok(RateLimits::default()) };
+        let invalid = |why: String| invalid_flag(FLAG, text, &why);
+        let given: v1::RateLimits = wire::json::from_slice(text.as_bytes()).map_err(|why| {
+            invalid(format!(
+                r#"expected {{"limits": [{{"principal": "p", "qps": 10, "capacity": 1000}}]}}: {why}"#
+            ))
+        })?;
+        let throttle = |qps: Option<f64>, capacity| {
+            qps.map(|qps| Throttle::new(qps, capacity)).transpose().map_err(invalid)
+        };
+        let mut listed = BTreeMap::new();
+        for limit in &given.limits {
+            if listed.insert(limit.principal.clone(), throttle(limit.qps, limit.capacity)?).is_some() {
+                return Err(invalid(format!("the principal '{}' is listed twice", limit.principal)));
+            }
+        }
+        Ok(RateLimits {
+            listed,
+            others: throttle(given.aggregate_default_qps, given.aggregate_default_capacity)?,
+        })
+    }
+
+    /// The limit for the frameworks of a principal.
+    pub fn of(&self, principal: Option<&str>) -> Option<&Throttle> {
+        principal.and_then(|principal| self.listed.get(principal)).unwrap_or(&self.others).as_deref()
+    }
+}
+
+impl Throttle {
+    fn new(qps: f64, capacity: Option<u64>) -> Result<Arc<Throttle>, String> {
+        if qps.is_nan() || qps <= 0.0 {
+            return Err(format!("qps must be a positive number, not {qps}"));
+        }
+        let interval = Duration::try_from_secs_f64(1.0 / qps).unwrap_or(MAX_INTERVAL);
+        let interval = interval.clamp(Duration::from_nanos(1), MAX_INTERVAL);
+        Ok(Arc::new(Throttle { interval, capacity, last: Mutex::new(None) }))
+    }
+
+    /// Returns the turn of a call that arrives now; none if too many wait already.
+    pub fn reserve(&self, now: Instant) -> Option<Instant> {
+        // No code panics while it is locked.
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let backlog = last.map_or(Duration::ZERO, |last| last.saturating_duration_since(now));
+        let waiting = backlog.as_nanos().div_ceil(self.interval.as_nanos());
+        if self.capacity.is_some_and(|capacity| waiting >= u128::from(capacity)) {
+            return None;
+        }
+        *last = Some(last.map_or(now, |last| now.max(last + self.interval)));
+        *last
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(text: &str) -> Result<RateLimits, BadFlag> {
+        let mut values = FlagValues::default();
+        values.set(FLAG, text);
+        RateLimits::from_flags(&values)
+    }
+
+    #[test]
+    fn calls_get_turns_until_the_capacity_is_used() {
+        let limits = r#"{"limits": [{"principal": "slow", "qps": 0.5, "capacity": 2}, {"principal": "free"}],
+            "aggregate_default_qps": 1}"#;
+        let (limits, start) = (read(limits).unwrap(), Instant::now());
+        let turn = |principal, at| {
+            let turn = limits.of(principal).unwrap().reserve(start + Duration::from_secs(at));
+            turn.map(|turn| (turn - start).as_secs())
+        };
+        let turns = [0, 0, 0, 0, 2, 60].map(|at| turn(Some("slow"), at));
+        assert_eq!(turns, [Some(0), Some(2), Some(4), None, Some(6), Some(60)]);
+        assert!(limits.of(Some("free")).is_none() && read("").unwrap().of(None).is_none());
+        assert_eq!(
+            [None, Some("a"), Some("b")].map(|principal| turn(principal, 0)),
+            [Some(0), Some(1), Some(2)]
+        );
+    }
+
+    #[test]
+    fn invalid_limits_are_refused() {
+        for (text, why) in [
+            (r#"{"x""#, "expected"),
+            (r#"{"limits": [{"qps": 1}]}"#, "limits[0].principal"),
+            (r#"{"limits": [{"principal": "p", "qps": 0}]}"#, "positive"),
+            (r#"{"aggregate_default_qps": -1}"#, "positive"),
+            (r#"{"limits": [{"principal": "p"}, {"principal": "p"}]}"#, "twice"),
+        ] {
+            assert!(read(text).unwrap_err().to_string().contains(why), "{text}");
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! `/audit` of masters, agents, Marathon and Chronos.
+
+use super::or_default;
+
+answers! {
+    /// The newest entries of an audit log that match a query, newest first.
+    struct AuditEntries {
+        entries: Vec<AuditEntry>,
+        /// Whether older ones match, too.
+        has_more: bool,
+        /// The reason why entries are not written, if any.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        problem: Option<String>,
+    }
+
+    /// One request for a change, and one line of the file.
+    struct AuditEntry {
+        /// Time of the answer in UTC, such as `2026-02-28T23:59:59.123Z`.
+        time: String,
+        /// `master`, `agent`, `marathon` or `chronos`.
+        server: String,
+        /// The authenticated principal.
+        who: Option<String>,
+        /// IP address of the client.
+        from: String,
+        /// The address for which the client claims to act, as a console or proxy does.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        forwarded_for: Option<String>,
+        /// The type of a call, or method and path.
+        action: String,
+        /// The ids or names of the changed objects, if the path doesn't have them.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        target: Option<String>,
+        /// False if the client lacks a login or a permission, or exceeds its rate limit.
+        allowed: bool,
+        /// Status of the answer; none if the client didn't wait for it, or if it was an event.
+        status: Option<u16>,
+        /// Number of entries before this one that were not written.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        omitted: Option<u64>,
+    }
+}

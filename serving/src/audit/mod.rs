@@ -1,0 +1,284 @@
+//! The audit log: one line of JSON for each request that changes something or tries to, with its client and result.
+//!
+//! A server runs each request in [`AuditLog::record`]. Every request with another method than GET, HEAD and OPTIONS gets
+//! an entry, so a new route can't be forgotten. Handlers refine theirs with the functions of this module. An entry has no
+//! query, header or body, which may contain secrets: only the path, and the names that a handler passes.
+
+mod storage;
+#[cfg(test)]
+mod tests;
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use http::{Method, Request, Response, StatusCode};
+use model::Timestamp;
+use model::flags::{BadFlag, Flag, FlagType, FlagValues, invalid_flag, option};
+use model::overview::{AuditEntry, ListQuery};
+use model::size::parse_bytes;
+use security::Caller;
+use wire::query::Query;
+
+use crate::body::Body;
+use crate::responses::{ErrorResponse, blocking, with_type};
+use storage::Storage;
+
+/// `--audit_log`
+pub const FILE_FLAG: Flag = option(
+    "audit_log",
+    FlagType::Path,
+    "File with a line of JSON for each requested change: who, from where, what, allowed or not. Default: audit.log in \
+     --work_dir; without that the last 1000 lines are kept in memory.",
+);
+/// `--audit_log_max_size`
+pub const SIZE_FLAG: Flag = Flag::new(
+    "audit_log_max_size",
+    FlagType::Text,
+    Some("100MB"),
+    "Size of the audit log and its predecessor with the suffix .1 together, at least 64KB. 0 turns the log off.",
+);
+/// Name of the file in `--work_dir`.
+pub const FILE_NAME: &str = "audit.log";
+const DEFAULT_MAX_SIZE: u64 = 100 << 20;
+const MIN_SIZE: u64 = 64 << 10;
+/// Most characters of one text in an entry.
+const MAX_TEXT: usize = 1000;
+/// Most names in the target of an entry.
+const MAX_NAMES: usize = 10;
+
+/// Settings of an audit log. By default it is off.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AuditSettings {
+    /// Name of the server in entries.
+    pub server: String,
+    /// None keeps the entries in memory.
+    pub file: Option<PathBuf>,
+    /// Whether the operator has named the file.
+    pub is_named: bool,
+    /// Size in bytes of both files together; 0 if the log is off.
+    pub max_size: u64,
+}
+
+impl AuditSettings {
+    /// Reads [`FILE_FLAG`], [`SIZE_FLAG`] and `--work_dir`.
+    pub fn from_flags(values: &FlagValues, server: &str) -> Result<AuditSettings, BadFlag> {
+        let max_size = match values.non_empty(SIZE_FLAG.name).map(str::trim) {
+            None => DEFAULT_MAX_SIZE,
+            Some("0") => 0,
+            Some(text) => {
+                parse_bytes(text).filter(|size| *size == 0 || *size >= MIN_SIZE).ok_or_else(|| {
+                    invalid_flag(
+                        SIZE_FLAG.name,
+                        text,
+                        "expected a size of at least 64KB, such as 100MB, or 0",
+                    )
+                })?
+            }
+        };
+        let path = |name| values.non_empty(name).map(PathBuf::from);
+        let named = path(FILE_FLAG.name);
+        let file = named.clone().or_else(|| Some(path("work_dir")?.join(FILE_NAME)));
+        Ok(AuditSettings { server: server.to_lowercase(), file, is_named: named.is_some(), max_size })
+    }
+}
+
+/// Error: the file of `--audit_log` can't be written.
+#[derive(Debug, thiserror::Error)]
+#[error("--audit_log={}: can't be written", path.display())]
+pub struct AuditError {
+    path: PathBuf,
+    source: std::io::Error,
+}
+
+/// The audit log of one server; cheap to clone. By default it is off.
+#[derive(Clone, Debug, Default)]
+pub struct AuditLog {
+    server: Arc<str>,
+    storage: Option<Arc<Storage>>,
+}
+
+/// An entry that is written when it is dropped, so also if the client disconnects before its answer.
+#[derive(Debug)]
+pub struct Draft {
+    log: AuditLog,
+    entry: AuditEntry,
+    is_change: bool,
+}
+
+tokio::task_local! {
+    static DRAFT: RefCell<Draft>;
+}
+
+impl Drop for Draft {
+    fn drop(&mut self) {
+        if self.is_change {
+            self.log.write(std::mem::take(&mut self.entry));
+        }
+    }
+}
+
+impl AuditLog {
+    /// Opens a file that the operator has named, so that a mistake shows at the start. The default one is created with its
+    /// first entry.
+    pub fn open(settings: &AuditSettings) -> Result<AuditLog, AuditError> {
+        if settings.max_size == 0 {
+            return Ok(AuditLog::default());
+        }
+        if let Some(path) = settings.file.as_ref().filter(|_| settings.is_named) {
+            storage::open(path).map_err(|source| AuditError { path: path.clone(), source })?;
+        }
+        let storage = Storage::new(settings.file.clone(), settings.max_size);
+        Ok(AuditLog { server: settings.server.as_str().into(), storage: Some(Arc::new(storage)) })
+    }
+
+    /// Answers a request from `peer` with `handle`, and writes its entry.
+    pub async fn record<B, R, F: Future<Output = Response<R>>>(
+        &self,
+        request: Request<B>,
+        peer: IpAddr,
+        handle: impl FnOnce(Request<B>) -> F,
+    ) -> Response<R> {
+        if self.storage.is_none() {
+            return handle(request).await;
+        }
+        let (method, path) = (request.method(), request.uri().path());
+        // The console passes each change on to another server, which records it.
+        let is_read =
+            [Method::GET, Method::HEAD, Method::OPTIONS].contains(method) || path.starts_with("/ui/");
+        let claimed = request.headers().get("x-forwarded-for").and_then(|list| list.to_str().ok());
+        let claimed = claimed.and_then(|list| list.rsplit(',').next()?.trim().parse::<IpAddr>().ok());
+        let entry = AuditEntry {
+            from: peer.to_canonical().to_string(),
+            forwarded_for: claimed.map(|address| address.to_canonical().to_string()),
+            action: format!("{method} {path}"),
+            allowed: true,
+            ..AuditEntry::default()
+        };
+        let draft = Draft { log: self.clone(), entry, is_change: !is_read };
+        let answered = async {
+            let response = handle(request).await;
+            change_draft(|draft| draft.finish(response.status()));
+            response
+        };
+        DRAFT.scope(RefCell::new(draft), answered).await
+    }
+
+    /// Begins an entry that doesn't belong to a request, with the names of the changed objects.
+    pub fn begin<T: ToString>(
+        &self,
+        caller: &Caller,
+        action: &str,
+        names: impl IntoIterator<Item = T>,
+    ) -> Draft {
+        let (who, from) = (caller.principal.clone(), address_of(caller).unwrap_or_default().to_owned());
+        let (action, target) = (action.to_owned(), target_of(names));
+        let entry = AuditEntry { who, from, action, target, allowed: true, ..AuditEntry::default() };
+        Draft { log: self.clone(), entry, is_change: true }
+    }
+
+    fn write(&self, mut entry: AuditEntry) {
+        let Some(storage) = &self.storage else { return };
+        let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let seconds = (Timestamp::ZERO + since_epoch).to_string();
+        entry.time = format!("{}.{:03}Z", seconds.trim_end_matches('Z'), since_epoch.subsec_millis());
+        entry.server = self.server.to_string();
+        for text in [Some(&mut entry.action), entry.target.as_mut(), entry.who.as_mut()].into_iter().flatten()
+        {
+            if let Some((end, _)) = text.char_indices().nth(MAX_TEXT) {
+                text.replace_range(end.., "…");
+            }
+        }
+        storage.add(entry);
+    }
+
+    /// Answers `GET /audit` of an [`HttpServer`](crate::HttpServer), whose log is in the extensions of the request.
+    pub async fn page_for<B>(request: Request<B>) -> axum::response::Response {
+        set_is_change(false);
+        let log = request.extensions().get::<AuditLog>().cloned().unwrap_or_default();
+        let query = Query::parse(request.uri().query().unwrap_or_default());
+        log.page(&query).await.unwrap_or_else(Into::into).map(axum::body::Body::new)
+    }
+
+    /// Answers `GET /audit`, with the parameters `q`, `offset`, `limit`, and `state=refused`. The caller checks the
+    /// client's permission.
+    pub async fn page(&self, query: &Query) -> Result<Response<Body>, ErrorResponse> {
+        let off = || {
+            ErrorResponse::new(StatusCode::NOT_FOUND, "The audit log is turned off by --audit_log_max_size=0")
+        };
+        let (storage, query) =
+            (self.storage.clone().ok_or_else(off)?, ListQuery::new(|name| query.get(name)));
+        let found = blocking(move || storage.search(&query)).await?.map_err(|why| {
+            ErrorResponse::new(
+                StatusCode::INTERNAL_SERVER_ERROR,
+                &format!("The audit log can't be read: {why}"),
+            )
+        })?;
+        let json = serde_json::to_vec(&found).unwrap_or_default();
+        Ok(with_type(StatusCode::OK, wire::media::JSON, json.into()))
+    }
+}
+
+impl Draft {
+    /// Marks the change as not allowed.
+    pub fn refuse(mut self) {
+        self.entry.allowed = false;
+    }
+
+    /// Sets the status of the answer.
+    pub fn finish(&mut self, status: StatusCode) {
+        let refusals = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::TOO_MANY_REQUESTS];
+        self.entry.allowed = !refusals.contains(&status);
+        self.entry.status = Some(status.as_u16());
+        // The leader records the request when the client repeats it there. A wrong method changes nothing.
+        let is_wrong_method = status == StatusCode::METHOD_NOT_ALLOWED;
+        self.is_change &= status != StatusCode::TEMPORARY_REDIRECT && !is_wrong_method;
+    }
+}
+
+fn change_draft(change: impl FnOnce(&mut Draft)) {
+    // There is none if the log is off.
+    let _ = DRAFT.try_with(|draft| change(&mut draft.borrow_mut()));
+}
+
+fn address_of(caller: &Caller) -> Option<&str> {
+    caller.name.rsplit_once(" at ").map(|(_, address)| address)
+}
+
+/// Sets the client of the current request. One that comes through the master has the address that the master saw.
+pub fn set_caller(caller: &Caller) {
+    change_draft(|draft| {
+        draft.entry.who.clone_from(&caller.principal);
+        if let Some(address) = address_of(caller) {
+            address.clone_into(&mut draft.entry.from);
+        }
+    });
+}
+
+/// Sets whether the current request gets an entry, whatever its method is.
+pub fn set_is_change(is_change: bool) {
+    change_draft(|draft| draft.is_change = is_change);
+}
+
+/// Names the current request by the type of its call. Operator calls that only read get no entry.
+pub fn set_call(kind: &str) {
+    let reads = ["GET_", "LIST_", "READ_", "WAIT_"].iter().any(|start| kind.starts_with(start));
+    change_draft(|draft| {
+        draft.is_change = !reads;
+        kind.clone_into(&mut draft.entry.action);
+    });
+}
+
+/// Sets the names of the objects that the current request changes. They must not be secret.
+pub fn set_target<T: ToString>(names: impl IntoIterator<Item = T>) {
+    change_draft(|draft| draft.entry.target = target_of(names));
+}
+
+fn target_of<T: ToString>(names: impl IntoIterator<Item = T>) -> Option<String> {
+    let mut names = names.into_iter();
+    let first: Vec<String> = names.by_ref().take(MAX_NAMES).map(|name| name.to_string()).collect();
+    let more = Some(names.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+    Some(first.join(", ") + &more.unwrap_or_default()).filter(|target| !target.is_empty())
+}

@@ -1,0 +1,224 @@
+//! Stores the lines of an audit log in two files of bounded size, or in memory, and searches them.
+//!
+//! Requests never wait for the disk: lines are queued, and written on a thread for blocking work. Lines that are not
+//! written are counted in the next one that is.
+
+use std::collections::VecDeque;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use model::overview::{AuditEntries, AuditEntry, ListQuery};
+
+use crate::client_limits::Bucket;
+
+/// Most entries that wait for the disk.
+const MAX_QUEUED: usize = 10_000;
+/// Most entries of a log without a file.
+const MAX_IN_MEMORY: usize = 1000;
+/// Refusals of clients without a login get 100 entries at once, and then one a second. Otherwise anyone who can connect
+/// could quickly push all other entries out of the log.
+const ANONYMOUS_REFUSALS: (u32, Duration) = (100, Duration::from_secs(100));
+/// Number of bytes that a search reads at a time.
+const CHUNK: u64 = 64 << 10;
+
+#[derive(Debug)]
+pub(super) struct Storage {
+    path: Option<PathBuf>,
+    /// Size at which the file becomes the predecessor.
+    max_file_size: u64,
+    queue: Mutex<Queue>,
+    /// Locked while the files are written or opened. It has the reason why the last write failed.
+    problem: Mutex<Option<String>>,
+}
+
+#[derive(Debug, Default)]
+struct Queue {
+    /// Entries that wait for the disk, or all of a log without a file.
+    entries: VecDeque<AuditEntry>,
+    is_write_planned: bool,
+    omitted: u64,
+    anonymous_refusals: Bucket,
+}
+
+/// No code panics while a part is locked.
+fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
+    part.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Opens the file for appending. Only its owner may read a new one.
+pub(super) fn open(path: &Path) -> io::Result<File> {
+    let file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
+}
+
+fn predecessor(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(".1");
+    name.into()
+}
+
+impl Storage {
+    pub(super) fn new(path: Option<PathBuf>, max_size: u64) -> Storage {
+        Storage { path, max_file_size: max_size / 2, queue: Mutex::default(), problem: Mutex::default() }
+    }
+
+    pub(super) fn add(self: &Arc<Self>, mut entry: AuditEntry) {
+        let mut queue = lock(&self.queue);
+        let is_anonymous_refusal = !entry.allowed && entry.who.is_none();
+        if is_anonymous_refusal && queue.anonymous_refusals.take(Instant::now(), ANONYMOUS_REFUSALS).is_err()
+            || queue.entries.len() >= MAX_QUEUED
+        {
+            queue.omitted += 1;
+            return;
+        }
+        entry.omitted = Some(std::mem::take(&mut queue.omitted)).filter(|count| *count > 0);
+        queue.entries.push_back(entry);
+        if self.path.is_none() {
+            let surplus = queue.entries.len().saturating_sub(MAX_IN_MEMORY);
+            queue.entries.drain(..surplus);
+        } else if let Ok(runtime) = tokio::runtime::Handle::try_current()
+            && !std::mem::replace(&mut queue.is_write_planned, true)
+        {
+            let storage = self.clone();
+            runtime.spawn_blocking(move || drop(storage.flush()));
+        }
+    }
+
+    /// Writes the queued entries. The files stay as they are while the result is held.
+    fn flush(&self) -> MutexGuard<'_, Option<String>> {
+        let mut problem = lock(&self.problem);
+        let Some(path) = &self.path else { return problem };
+        let mut entries = {
+            let mut queue = lock(&self.queue);
+            queue.is_write_planned = false;
+            std::mem::take(&mut queue.entries)
+        };
+        if entries.is_empty() {
+            return problem;
+        }
+        let now = self.append(path, &mut entries).err().map(|why| {
+            format!(
+                "the audit log {} can't be written: {why}; changes go on, and are only counted",
+                path.display()
+            )
+        });
+        match (&*problem, &now) {
+            (None, Some(now)) => tracing::error!("{now}"),
+            (Some(_), None) => tracing::info!("the audit log is written again"),
+            _ => {}
+        }
+        *problem = now;
+        lock(&self.queue).omitted += entries.iter().map(|entry| 1 + entry.omitted.unwrap_or(0)).sum::<u64>();
+        problem
+    }
+
+    /// Appends entries to the file, and removes those from the list that are written. The file is opened anew each time, so
+    /// other programs may move it away.
+    fn append(&self, path: &Path, entries: &mut VecDeque<AuditEntry>) -> io::Result<()> {
+        while !entries.is_empty() {
+            let mut file = match (open(path), path.parent()) {
+                // A server with its records in ZooKeeper may have no `--work_dir` yet.
+                (Err(why), Some(folder)) if why.kind() == io::ErrorKind::NotFound => {
+                    fs::create_dir_all(folder).and_then(|()| open(path))?
+                }
+                (file, _) => file?,
+            };
+            let size = file.metadata()?.len();
+            let mut last = *b"\n";
+            if size > 0 {
+                file.read_exact_at(&mut last, size - 1)?;
+            }
+            // A crash may have left a part of a line.
+            let mut lines = if last == *b"\n" { Vec::new() } else { vec![b'\n'] };
+            let mut count = 0;
+            for entry in &*entries {
+                let line = serde_json::to_vec(entry)?;
+                if size + (lines.len() + line.len()) as u64 >= self.max_file_size {
+                    break;
+                }
+                lines.extend(line);
+                lines.push(b'\n');
+                count += 1;
+            }
+            if let Err(why) = file.write_all(&lines) {
+                // The next write ends a part of a line that can't be removed.
+                let _ = file.set_len(size);
+                return Err(why);
+            }
+            entries.drain(..count);
+            if !entries.is_empty() {
+                fs::rename(path, predecessor(path))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Finds the newest entries that match a query. Blocks.
+    pub(super) fn search(&self, query: &ListQuery) -> io::Result<AuditEntries> {
+        let (problem, files) = {
+            let problem = self.flush();
+            let paths = self.path.iter().flat_map(|path| [path.clone(), predecessor(path)]);
+            (problem.clone(), paths.map(File::open).collect::<Vec<_>>())
+        };
+        let (mut found, mut skipped) = (AuditEntries { problem, ..AuditEntries::default() }, 0);
+        // Returns whether more lines are needed.
+        let mut add = |line: &[u8]| {
+            let is_wanted = |entry: &AuditEntry| query.state != "refused" || !entry.allowed;
+            let entry = query.matches(|| String::from_utf8_lossy(line).into_owned());
+            match entry.then(|| serde_json::from_slice(line).ok()).flatten().filter(is_wanted) {
+                Some(_) if skipped < query.offset => skipped += 1,
+                Some(_) if found.entries.len() == query.limit => found.has_more = true,
+                entry => found.entries.extend(entry),
+            }
+            !found.has_more
+        };
+        if self.path.is_none() {
+            let entries = lock(&self.queue).entries.clone();
+            let _ = entries.iter().rev().all(|entry| add(&serde_json::to_vec(entry).unwrap_or_default()));
+        }
+        for file in files {
+            match file {
+                Err(why) if [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory].contains(&why.kind()) => {
+                }
+                file => {
+                    if !read_backwards(&file?, &mut add)? {
+                        break;
+                    }
+                }
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Writes what is left when the server ends.
+impl Drop for Storage {
+    fn drop(&mut self) {
+        drop(self.flush());
+    }
+}
+
+/// Passes the lines of a file to `add`, the last one first, while it returns true. Returns whether it always did.
+fn read_backwards(file: &File, add: &mut impl FnMut(&[u8]) -> bool) -> io::Result<bool> {
+    let (mut end, mut rest) = (file.metadata()?.len(), Vec::new());
+    while end > 0 {
+        let start = end.saturating_sub(CHUNK);
+        let mut chunk = vec![0; usize::try_from(end - start).unwrap_or(0)];
+        file.read_exact_at(&mut chunk, start)?;
+        chunk.append(&mut rest);
+        let mut lines = chunk.split(|byte| *byte == b'\n');
+        if start > 0 {
+            // The line may begin in the chunk before. No entry is as long as a chunk.
+            rest = lines.next().filter(|line| (line.len() as u64) < CHUNK).unwrap_or_default().to_vec();
+        }
+        if !lines.rev().all(&mut *add) {
+            return Ok(false);
+        }
+        end = start;
+    }
+    Ok(true)
+}

@@ -1,0 +1,156 @@
+//! Limits the rate of HTTP requests of each client. Requests beyond it get 429.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use http::StatusCode;
+use http::header::RETRY_AFTER;
+use model::flags::{BadFlag, Flag, FlagType, FlagValues, invalid_flag, option};
+use model::time::format_duration;
+
+use crate::metrics::rate;
+use crate::responses::{ErrorResponse, text};
+
+/// `--http_rate_limit`
+pub const FLAG: Flag = option(
+    "http_rate_limit",
+    FlagType::Text,
+    "Most HTTP requests of each client as N/duration, such as 600/1mins; further ones get 429. A client is a principal, or \
+     without a login an IP address. Default: no limit.",
+);
+/// Most clients that are told apart. Further ones share one limit.
+const MAX_CLIENTS: usize = 100_000;
+/// Interval at which clients are forgotten that have their whole limit again.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(10);
+/// Longest duration of a rate.
+const MAX_PERIOD: Duration = Duration::from_secs(86_400);
+
+/// A number of requests in a time. They may all come at once.
+pub type Rate = (u32, Duration);
+
+/// Reads [`FLAG`].
+pub fn rate_from_flags(values: &FlagValues) -> Result<Option<Rate>, BadFlag> {
+    let Some(text) = values.non_empty(FLAG.name) else { return Ok(None) };
+    let why = "expected N/duration such as 600/1mins, with at most one day";
+    let given = rate(text.trim()).ok().filter(|(_, period)| *period <= MAX_PERIOD);
+    given.map(Some).ok_or_else(|| invalid_flag(FLAG.name, text, why))
+}
+
+/// A token bucket, as the time at which it is full again.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Bucket(Option<Instant>);
+
+impl Bucket {
+    /// Takes one token. The error is the time until there is one.
+    pub(crate) fn take(&mut self, now: Instant, (count, period): Rate) -> Result<(), Duration> {
+        let full = self.0.map_or(now, |full| full.max(now)) + period / count;
+        let wait = (full - now).saturating_sub(period);
+        if !wait.is_zero() {
+            return Err(wait);
+        }
+        self.0 = Some(full);
+        Ok(())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Client {
+    Principal(String),
+    Address(IpAddr),
+    /// All clients beyond [`MAX_CLIENTS`].
+    Others,
+}
+
+/// The limits of a server's clients. By default there are none.
+#[derive(Debug, Default)]
+pub struct ClientLimits {
+    rate: Option<Rate>,
+    clients: Mutex<Clients>,
+}
+
+#[derive(Debug, Default)]
+struct Clients {
+    buckets: HashMap<Client, Bucket>,
+    pruned: Option<Instant>,
+}
+
+impl ClientLimits {
+    pub fn new(rate: Option<Rate>) -> ClientLimits {
+        ClientLimits { rate, clients: Mutex::default() }
+    }
+
+    /// Counts a request of a principal, or else of an address.
+    ///
+    /// # Errors
+    /// 429 with `Retry-After`.
+    pub fn admit(&self, principal: Option<&str>, address: IpAddr) -> Result<(), ErrorResponse> {
+        let Some((count, period)) = self.rate else { return Ok(()) };
+        let address = address.to_canonical();
+        let client = principal.map_or(Client::Address(address), |name| Client::Principal(name.to_owned()));
+        let Err(wait) = self.take(Instant::now(), client, (count, period)) else { return Ok(()) };
+        let (seconds, period) = (wait.as_secs() + 1, format_duration(period));
+        let name = principal.map_or_else(|| address.to_string(), |name| format!("'{name}'"));
+        let why = format!(
+            "Too many requests of {name}: --http_rate_limit allows {count} in {period}. Try again in {seconds} s"
+        );
+        let mut response = text(StatusCode::TOO_MANY_REQUESTS, &why);
+        response.headers_mut().insert(RETRY_AFTER, seconds.into());
+        Err(response.into())
+    }
+
+    fn take(&self, now: Instant, client: Client, rate: Rate) -> Result<(), Duration> {
+        // No code panics while the table is locked.
+        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
+        if clients.pruned.is_none_or(|pruned| now >= pruned + PRUNE_INTERVAL) {
+            clients.buckets.retain(|_, bucket| bucket.0 > Some(now));
+            clients.pruned = Some(now);
+        }
+        let is_told_apart = clients.buckets.len() < MAX_CLIENTS
+            || matches!(client, Client::Principal(_))
+            || clients.buckets.contains_key(&client);
+        clients
+            .buckets
+            .entry(if is_told_apart { client } else { Client::Others })
+            .or_default()
+            .take(now, rate)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn a_client_may_use_its_limit_at_once_and_gets_it_back_evenly() {
+        let (limits, start) = (ClientLimits::default(), Instant::now());
+        let take = |at: u32| limits.take(start + SECOND * at, Client::Others, (3, 6 * SECOND));
+        assert_eq!([0, 0, 0, 0, 1].map(take), [Ok(()), Ok(()), Ok(()), Err(2 * SECOND), Err(SECOND)]);
+        assert_eq!([2, 2].map(take), [Ok(()), Err(2 * SECOND)]);
+        assert_eq!([100, 100, 100, 100].map(|at| take(at).is_ok()), [true, true, true, false]);
+        limits.take(start + 200 * SECOND, Client::Principal("anna".to_owned()), (1, SECOND)).unwrap();
+        assert_eq!(limits.clients.lock().unwrap().buckets.len(), 1);
+    }
+
+    #[test]
+    fn principals_and_addresses_have_their_own_limits() {
+        let mut values = FlagValues::default();
+        values.set("http_rate_limit", "1/1hrs");
+        let limits = ClientLimits::new(rate_from_flags(&values).unwrap());
+        let status = |(principal, last): (Option<&str>, u8)| {
+            limits
+                .admit(principal, [10, 0, 0, last].into())
+                .map_or_else(|error| error.status().as_u16(), |()| 200)
+        };
+        let requests =
+            [(None, 1), (None, 1), (None, 2), (Some("anna"), 1), (Some("anna"), 3), (Some("ben"), 3)];
+        assert_eq!(requests.map(status), [200, 429, 200, 200, 429, 200]);
+        for bad in ["100", "0/1secs", "1/0secs", "1/2weeks"] {
+            values.set("http_rate_limit", bad);
+            assert!(rate_from_flags(&values).is_err(), "{bad}");
+        }
+    }
+}
