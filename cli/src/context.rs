@@ -168,8 +168,21 @@ impl Invocation {
                 "ignoring {ignored}: arguments for Java or a start script have no effect in tepui"
             );
         }
+        if table.speaks_tls() {
+            keep_certificate_renewed(&flags, level)?;
+        }
         Ok(flags)
     }
+}
+
+/// Renews a certificate from `tepui ca` whenever it is due. Commands wait for the first attempt, as they may end before
+/// they would load a new file.
+fn keep_certificate_renewed(flags: &Flags, level: Level) -> Result<(), CommandError> {
+    let Some(dir) = flags.values.non_empty("ssl_dir").map(Path::new) else { return Ok(()) };
+    if level == Level::Command {
+        authority::renew_if_due(dir);
+    }
+    authority::keep_renewed(dir).map_err(failed)
 }
 
 /// Mesos: after the prefix, the case of a variable's name doesn't matter, as in `MESOS_work_dir`.

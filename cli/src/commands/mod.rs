@@ -4,6 +4,7 @@ mod access;
 mod agent;
 mod agents;
 mod app;
+mod ca;
 mod chronos;
 mod completion;
 mod dev;
@@ -48,6 +49,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "dns", describe: dns::describe, run: dns::run },
     Entry { name: "gateway", describe: gateway::describe, run: gateway::run },
     Entry { name: "ensemble", describe: ensemble::describe, run: ensemble::run },
+    Entry { name: "ca", describe: ca::describe, run: ca::run },
     Entry { name: "chronos", describe: chronos::describe, run: chronos::run },
     Entry { name: "dev", describe: dev::describe, run: dev::run },
     Entry { name: "run", describe: run::describe, run: run::run },

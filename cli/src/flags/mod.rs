@@ -125,6 +125,11 @@ impl FlagSet {
         self.rows().find(|flag| flag.name == name || flag.aliases.contains(&name))
     }
 
+    /// Whether the command has the flags about TLS.
+    pub fn speaks_tls(&self) -> bool {
+        self.row("ssl_enabled").is_some()
+    }
+
     /// Flags without effect, without duplicates and without those that this command does use.
     fn ignored(&self) -> BTreeSet<&'static str> {
         self.ignored

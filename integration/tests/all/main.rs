@@ -8,6 +8,7 @@ mod api;
 mod app_commands;
 mod audit;
 mod authentication;
+mod certificate_authority;
 mod chaos;
 mod checks;
 mod chronos;

@@ -34,6 +34,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("ensemble", &["model", "coordination", "serving", "security"]),
     ("master", &["wire", "model", "coordination", "serving", "security", "libmesos"]),
     ("agent", &["wire", "model", "coordination", "serving", "security", "libmesos", "images", "runtime"]),
+    ("authority", &["model", "coordination", "sdk", "serving", "security"]),
     (
         "tepui",
         &[
@@ -56,6 +57,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "gateway",
             "ensemble",
             "sso",
+            "authority",
         ],
     ),
     (

@@ -11,6 +11,12 @@ pub const PREFIX: &str = "LIBPROCESS_";
 pub const TLS: &[Flag] = &[
     option("ssl_enabled", Bool, "Speak TLS 1.2 or 1.3, and nothing else. [default: false]"),
     option(
+        "ssl_dir",
+        Path,
+        "Directory that `tepui ca` has filled, such as /etc/tepui/tls. It turns TLS on, stands for the three files, \
+         and is renewed.",
+    ),
+    option(
         "ssl_cert_file",
         Path,
         "This process's certificate in PEM, followed by any intermediate certificates.",

@@ -20,6 +20,11 @@ pub use names::Certificate;
 pub use stream::{Stream, TlsPeer};
 pub use validity::{Validity, certificate_end};
 
+/// The files in `--ssl_dir`: CA certificates, this host's certificate, and its key.
+pub const CA_FILE: &str = "ca.pem";
+pub const CERT_FILE: &str = "cert.pem";
+pub const KEY_FILE: &str = "key.pem";
+
 /// TLS settings from flags.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct TlsSettings {
@@ -59,7 +64,8 @@ impl TlsSettings {
     /// Reads the flags of [`flags::TLS`]; none when TLS is off.
     pub fn from_flags(values: &FlagValues) -> Result<Option<TlsSettings>, BadFlag> {
         let switch = |name: &str| values.text(name).map(|_| values.bool(name)).transpose();
-        if !values.bool("ssl_enabled")? {
+        let dir = values.non_empty("ssl_dir").map(Path::new);
+        if !switch("ssl_enabled")?.unwrap_or(dir.is_some()) {
             // Flags that add protection must not be ignored silently.
             for name in ["ssl_require_client_cert", "ssl_require_agent_cert"] {
                 if switch(name)? == Some(true) {
@@ -79,13 +85,20 @@ impl TlsSettings {
         let mut settings = TlsSettings {
             cert: path("ssl_cert_file"),
             key: path("ssl_key_file"),
-            ca_file: path("ssl_ca_file"),
+            ca_file: path("ssl_ca_file").or_else(|| Some(dir?.join(CA_FILE))),
             ca_dir: path("ssl_ca_dir"),
             require_client_cert: switch("ssl_require_client_cert")?.unwrap_or(false),
             require_agent_cert: false,
             downgrade: switch("ssl_support_downgrade")?.unwrap_or(false),
             master_names: names::parse_names("ssl_master_names", values)?,
         };
+        if let (Some(dir), None, None) = (dir, &settings.cert, &settings.key) {
+            if dir.join(CERT_FILE).try_exists().is_ok_and(|exists| !exists) {
+                let why = "there is no certificate in it; get one with `tepui ca join`, or start `tepui ca` here";
+                return Err(invalid_flag("ssl_dir", &dir.to_string_lossy(), why));
+            }
+            (settings.cert, settings.key) = (Some(dir.join(CERT_FILE)), Some(dir.join(KEY_FILE)));
+        }
         settings.require_agent_cert = switch("ssl_require_agent_cert")?.unwrap_or(settings.has_ca());
         if settings.cert.is_some() != settings.key.is_some() {
             let (there, missing) = match settings.cert {
@@ -149,6 +162,19 @@ mod tests {
         assert_eq!(settings.pair(), Some((Path::new("/c"), Path::new("/k"))));
         assert!(settings.has_ca() && settings.downgrade && !settings.require_agent_cert);
         assert!(settings.require_client_cert && !settings.is_client_cert_required());
+    }
+
+    #[test]
+    fn a_directory_stands_for_its_files() {
+        let dir = tempfile::tempdir().unwrap();
+        let flag = ("ssl_dir", dir.path().to_str().unwrap());
+        assert!(with(&[flag]).unwrap_err().why.contains("tepui ca join"));
+        std::fs::write(dir.path().join(CERT_FILE), "").unwrap();
+        let settings = with(&[flag]).unwrap().unwrap();
+        assert_eq!(settings.key, Some(dir.path().join(KEY_FILE)));
+        assert!(settings.has_ca() && settings.require_agent_cert);
+        assert_eq!(with(&[flag, ("ssl_ca_file", "/ca")]).unwrap().unwrap().ca_file, Some("/ca".into()));
+        assert_eq!(with(&[flag, ("ssl_enabled", "false")]).unwrap(), None);
     }
 
     #[test]

@@ -1,0 +1,212 @@
+//! Keys, names and certificates. All keys are ECDSA P-256.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
+    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SerialNumber, SignatureAlgorithm,
+    SigningKey as _,
+};
+use ring::digest::{SHA256, digest};
+use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, DnsName};
+use security::tls::Validity;
+use serde::{Deserialize, Serialize};
+
+use crate::{CaError, files};
+
+/// Lifetime of the authority's own certificate in seconds.
+const AUTHORITY_LIFETIME: u64 = 20 * 365 * 86_400;
+/// Certificates begin this many seconds before they are issued at most, for hosts whose clocks are behind.
+const MAX_BACKDATING: u64 = 3600;
+const MAX_NAMES: usize = 32;
+/// The first name of a member is also the name of a file.
+const MAX_NAME_LENGTH: usize = 200;
+
+/// The addresses and host names of a member, at least one. The first one identifies it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Vec<String>")]
+pub struct Names(Vec<String>);
+
+impl TryFrom<Vec<String>> for Names {
+    type Error = String;
+
+    /// Each word may have several names, separated by commas.
+    fn try_from(words: Vec<String>) -> Result<Names, String> {
+        let mut names = Vec::new();
+        for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.trim().is_empty()) {
+            let name = canonical_name(word)?;
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+        if !(1..=MAX_NAMES).contains(&names.len()) {
+            return Err(format!("a certificate has 1 to {MAX_NAMES} addresses and host names"));
+        }
+        Ok(Names(names))
+    }
+}
+
+impl Names {
+    pub fn first(&self) -> &str {
+        &self.0[0]
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.0.iter().any(|own| own == name)
+    }
+}
+
+impl fmt::Display for Names {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.join(","))
+    }
+}
+
+/// The one spelling of an address or host name.
+pub(crate) fn canonical_name(word: &str) -> Result<String, String> {
+    let word = word.trim();
+    if let Ok(address) = word.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
+        return Ok(address.to_canonical().to_string());
+    }
+    let name = word.strip_suffix('.').unwrap_or(word).to_ascii_lowercase();
+    if name.len() > MAX_NAME_LENGTH || DnsName::try_from(name.as_str()).is_err() {
+        return Err(format!(
+            "'{}' is no IP address and no host name of up to {MAX_NAME_LENGTH} characters; give it without a port",
+            word.escape_debug()
+        ));
+    }
+    Ok(name)
+}
+
+/// SHA-256 as text that is safe in file names.
+pub(crate) fn hash(bytes: &[u8]) -> String {
+    URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
+}
+
+pub(crate) fn random<const N: usize>() -> Result<[u8; N], CaError> {
+    let mut bytes = [0; N];
+    getrandom::fill(&mut bytes).map_err(|_| CaError::Random)?;
+    Ok(bytes)
+}
+
+/// The hashes of the certificates in a PEM text.
+pub(crate) fn fingerprints(pem: &str) -> Vec<String> {
+    CertificateDer::pem_slice_iter(pem.as_bytes()).flatten().map(|der| hash(&der)).collect()
+}
+
+/// The validity of the first certificate in a PEM text.
+pub(crate) fn validity(pem: &str) -> Option<Validity> {
+    Validity::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
+}
+
+/// The time from which a certificate is renewed: when a third of its lifetime has passed.
+pub(crate) fn renewal_time(validity: Validity) -> u64 {
+    validity.from + (validity.until - validity.from) / 3
+}
+
+pub(crate) fn new_key() -> Result<KeyPair, CaError> {
+    Ok(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
+}
+
+pub(crate) fn read_key(path: &Path) -> Result<KeyPair, CaError> {
+    let key = KeyPair::from_pem(&files::read(path)?).ok();
+    key.filter(|key| key.algorithm() == &PKCS_ECDSA_P256_SHA256)
+        .ok_or_else(|| files::invalid(path, "this is no key that `tepui ca` has created"))
+}
+
+/// Reads a key. If there is none, a new one is written first.
+pub(crate) fn read_or_create_key(path: &Path) -> Result<KeyPair, CaError> {
+    if files::read_optional(path)?.is_none() {
+        files::replace(path, &new_key()?.serialize_pem(), files::PRIVATE)?;
+    }
+    read_key(path)
+}
+
+/// A public key, in Base64.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PublicKey(String);
+
+impl PublicKey {
+    pub(crate) fn of(key: &KeyPair) -> PublicKey {
+        PublicKey(URL_SAFE_NO_PAD.encode(key.der_bytes()))
+    }
+
+    /// Empty, and so invalid, if the text is no Base64.
+    fn bytes(&self) -> Vec<u8> {
+        URL_SAFE_NO_PAD.decode(&self.0).unwrap_or_default()
+    }
+
+    /// Whether `signature` is the result of [`sign`] with the private key.
+    pub(crate) fn has_signed(&self, message: &str, signature: &str) -> bool {
+        let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, self.bytes());
+        URL_SAFE_NO_PAD.decode(signature).is_ok_and(|bytes| key.verify(message.as_bytes(), &bytes).is_ok())
+    }
+}
+
+pub(crate) fn sign(key: &KeyPair, message: &str) -> Result<String, CaError> {
+    Ok(URL_SAFE_NO_PAD.encode(key.sign(message.as_bytes())?))
+}
+
+struct RawKey(Vec<u8>);
+
+impl PublicKeyData for RawKey {
+    fn der_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    fn algorithm(&self) -> &'static SignatureAlgorithm {
+        &PKCS_ECDSA_P256_SHA256
+    }
+}
+
+/// Sets the common name, a random serial number and the period.
+fn describe(params: &mut CertificateParams, name: &str, period: Validity) -> Result<(), CaError> {
+    let time = |seconds| rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(seconds);
+    // RFC 5280: a common name has at most 64 characters. Only the alternative names are verified.
+    let name: String = name.chars().take(64).collect();
+    params.distinguished_name = DistinguishedName::new();
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.serial_number = Some(SerialNumber::from_slice(&random::<16>()?));
+    (params.not_before, params.not_after) = (time(period.from), time(period.until));
+    Ok(())
+}
+
+/// The authority's name follows from its key, so that clusters have different ones.
+fn authority_params(key: &KeyPair, now: u64) -> Result<CertificateParams, CaError> {
+    let mut params = CertificateParams::default();
+    let period = Validity { from: now.saturating_sub(MAX_BACKDATING), until: now + AUTHORITY_LIFETIME };
+    describe(&mut params, &format!("tepui ca {}", &hash(key.der_bytes())[..12]), period)?;
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(params)
+}
+
+/// Creates the authority's own certificate, in PEM.
+pub(crate) fn self_signed(key: &KeyPair, now: u64) -> Result<String, CaError> {
+    Ok(authority_params(key, now)?.self_signed(key)?.pem())
+}
+
+/// Creates a member's certificate for servers and clients, in PEM. `lifetime` is in seconds.
+pub(crate) fn issue(
+    authority: &KeyPair,
+    (names, key): (&Names, &PublicKey),
+    now: u64,
+    lifetime: u64,
+) -> Result<String, CaError> {
+    let mut params = CertificateParams::new(names.0.clone())?;
+    let from = now.saturating_sub((lifetime / 10).min(MAX_BACKDATING));
+    describe(&mut params, names.first(), Validity { from, until: now + lifetime })?;
+    params.is_ca = IsCa::ExplicitNoCa;
+    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.use_authority_key_identifier_extension = true;
+    let issuer = Issuer::new(authority_params(authority, now)?, authority);
+    Ok(params.signed_by(&RawKey(key.bytes()), &issuer)?.pem())
+}

@@ -1,0 +1,93 @@
+//! Reads and replaces the files of authority and members. Only their owner can read them.
+
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::io::{self, Write as _};
+use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use crate::CaError;
+
+/// Mode of files with keys and records.
+pub(crate) const PRIVATE: u32 = 0o600;
+/// Mode of certificates.
+pub(crate) const PUBLIC: u32 = 0o644;
+
+pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CaError + use<> {
+    let path = path.to_owned();
+    move |source| CaError::File { action, path, source }
+}
+
+pub(crate) fn invalid(path: &Path, why: impl ToString) -> CaError {
+    CaError::Content { path: path.to_owned(), why: why.to_string() }
+}
+
+pub(crate) fn create_dir(path: &Path) -> Result<(), CaError> {
+    DirBuilder::new().recursive(true).mode(0o755).create(path).map_err(failed("create", path))
+}
+
+/// Locks a directory against other processes and threads, until the result is dropped.
+pub(crate) fn lock(dir: &Path) -> Result<File, CaError> {
+    let file = File::open(dir).map_err(failed("open", dir))?;
+    file.lock().map_err(failed("lock", dir))?;
+    Ok(file)
+}
+
+pub(crate) fn read(path: &Path) -> Result<String, CaError> {
+    fs::read_to_string(path).map_err(failed("read", path))
+}
+
+/// Reads a file; none if it doesn't exist.
+pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, CaError> {
+    match fs::read_to_string(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(failed("read", path)),
+    }
+}
+
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CaError> {
+    let parse = |text: String| serde_json::from_str(&text).map_err(|why| invalid(path, why));
+    read_optional(path)?.map(parse).transpose()
+}
+
+/// Reads all JSON files of a directory, sorted by name.
+pub(crate) fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<Vec<(PathBuf, T)>, CaError> {
+    let entries = fs::read_dir(dir).map_err(failed("read", dir))?;
+    let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
+    paths.retain(|path| path.extension().is_some_and(|extension| extension == "json"));
+    paths.sort();
+    let mut all = Vec::new();
+    for path in paths {
+        all.extend(read_json(&path)?.map(|value| (path, value)));
+    }
+    Ok(all)
+}
+
+/// Replaces a file in one step, durably. The caller holds the directory's [`lock`].
+pub(crate) fn replace(path: &Path, content: &str, mode: u32) -> Result<(), CaError> {
+    let new = path.with_added_extension("part");
+    let write = || {
+        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new)?;
+        file.set_permissions(Permissions::from_mode(mode))?;
+        file.write_all(content.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(&new, path)?;
+        File::open(path.with_file_name("."))?.sync_all()
+    };
+    write().map_err(|source| {
+        // The first error is the one to report.
+        let _ = fs::remove_file(&new);
+        failed("write", path)(source)
+    })
+}
+
+pub(crate) fn replace_json(path: &Path, value: &impl Serialize) -> Result<(), CaError> {
+    let text = serde_json::to_string_pretty(value).map_err(|why| invalid(path, why))?;
+    replace(path, &format!("{text}\n"), PRIVATE)
+}
+
+pub(crate) fn remove(path: &Path) -> Result<(), CaError> {
+    fs::remove_file(path).map_err(failed("remove", path))
+}

@@ -1,0 +1,219 @@
+//! A host's directory of certificates (`--ssl_dir`): joins the authority, and renews the certificate.
+
+use std::fs;
+use std::path::Path;
+use std::thread;
+use std::time::Duration;
+
+use coordination::HostPort;
+use model::error_chain;
+use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use security::tls::{CA_FILE, CERT_FILE, KEY_FILE, Validity};
+use security::{ClientTls, TlsSettings};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::certificates::{self, Names, PublicKey, fingerprints, renewal_time, sign};
+use crate::messages::{
+    CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, RenewRequest, join_message, renew_message,
+};
+use crate::{CaError, Token, files, now};
+
+/// File with a [`Membership`].
+const MEMBERSHIP_FILE: &str = "member.json";
+/// The key of a join that hasn't finished. A repeated join uses it again, so that the token still works.
+const NEW_KEY_FILE: &str = "key.pem.new";
+/// File with the time of the last attempt to renew, which all processes of the host share.
+const ATTEMPT_FILE: &str = "last-attempt";
+/// Longest interval of checks and attempts, in seconds.
+const MAX_CHECK_INTERVAL: u64 = 300;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const MAX_ANSWER: usize = 64 << 10;
+
+#[derive(Serialize, Deserialize)]
+struct Membership {
+    /// `host:port` of the authority.
+    authority: String,
+    names: Names,
+}
+
+/// A certificate that was written.
+#[derive(Debug)]
+pub struct HostCertificate {
+    pub names: Names,
+    /// Its end, in seconds since 1970.
+    pub until: u64,
+}
+
+/// Whether the directory has the authority's certificate; false if it has none at all.
+///
+/// # Errors
+/// It has only those of other authorities, which servers of this host may need.
+pub(crate) fn has_authority(dir: &Path, fingerprint: &str) -> Result<bool, CaError> {
+    let path = dir.join(CA_FILE);
+    match files::read_optional(&path)? {
+        Some(pem) if !fingerprints(&pem).iter().any(|known| known == fingerprint) => Err(files::invalid(
+            &path,
+            "this is the certificate of another authority; give another --ssl_dir, remove the directory, or append \
+             the ca.pem of `tepui ca` to this file to trust both",
+        )),
+        pem => Ok(pem.is_some()),
+    }
+}
+
+/// Gets the first certificate of this host, with a new key.
+pub async fn join(dir: &Path, token: &Token) -> Result<HostCertificate, CaError> {
+    files::create_dir(dir)?;
+    let _lock = files::lock(dir)?;
+    if !has_authority(dir, &token.fingerprint)? {
+        files::replace(&dir.join(CA_FILE), &fetch_authority(token).await?, files::PUBLIC)?;
+    }
+    let new_key = dir.join(NEW_KEY_FILE);
+    let key = certificates::read_or_create_key(&new_key)?;
+    let signature = sign(&key, &join_message(&token.secret))?;
+    let request = JoinRequest { secret: token.secret.clone(), key: PublicKey::of(&key), signature };
+    let issued = request_certificate(dir, &token.address, JOIN_PATH, &request).await?;
+    let stored = store(dir, &token.address, &issued)?;
+    fs::rename(&new_key, dir.join(KEY_FILE)).map_err(files::failed("rename", &new_key))?;
+    Ok(stored)
+}
+
+/// Fetches the authority's certificate from a server that can't be verified yet, and compares it with the token.
+async fn fetch_authority(token: &Token) -> Result<String, CaError> {
+    let response = send(ClientTls::unverified()?, &token.address, HttpRequest::get(CERTIFICATE_PATH)).await?;
+    let pem = String::from_utf8_lossy(&response.body).into_owned();
+    // Other readers of PEM may accept a part that is invalid for ours.
+    if pem.matches("-----BEGIN").count() != 1 || fingerprints(&pem) != [token.fingerprint.as_str()] {
+        return Err(CaError::Refused(format!(
+            "the server at {} is not the authority that made this token, so the token wasn't sent to it",
+            token.address
+        )));
+    }
+    Ok(pem)
+}
+
+async fn send(tls: ClientTls, to: &HostPort, request: HttpRequest) -> Result<HttpResponse, CaError> {
+    let request = HttpRequest { limit: MAX_ANSWER, timeout: REQUEST_TIMEOUT, ..request };
+    // This follows no redirects.
+    Ok(HttpClient::secured(Some(tls), None).forward(to, &request).await?)
+}
+
+async fn request_certificate(
+    dir: &Path,
+    authority: &HostPort,
+    path: &str,
+    request: &impl Serialize,
+) -> Result<Issued, CaError> {
+    let tls = ClientTls::load(TlsSettings { ca_file: Some(dir.join(CA_FILE)), ..TlsSettings::default() })?;
+    let body = serde_json::to_vec(request).expect("requests have only texts");
+    let response = send(tls, authority, HttpRequest::post(path, "application/json", body.into())).await?;
+    serde_json::from_slice(&response.body).map_err(|_| {
+        let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        let why = answer["message"].as_str().map_or_else(|| response.status.to_string(), str::to_owned);
+        CaError::Refused(format!("the authority at {authority} gives no certificate: {why}"))
+    })
+}
+
+/// Writes a new certificate. The caller holds the directory's lock.
+pub(crate) fn store(dir: &Path, authority: &HostPort, issued: &Issued) -> Result<HostCertificate, CaError> {
+    let validity = certificates::validity(&issued.certificate);
+    let Some(validity) = validity.filter(|validity| (validity.from..=validity.until).contains(&now())) else {
+        return Err(CaError::Refused(format!(
+            "the new certificate isn't valid now; set the clocks of this host and of {}",
+            authority.host
+        )));
+    };
+    let membership = Membership { authority: authority.to_string(), names: issued.names.clone() };
+    files::replace_json(&dir.join(MEMBERSHIP_FILE), &membership)?;
+    files::replace(&dir.join(CERT_FILE), &issued.certificate, files::PUBLIC)?;
+    Ok(HostCertificate { names: membership.names, until: validity.until })
+}
+
+/// Replaces the certificate by a new one for the same key.
+pub async fn renew(dir: &Path) -> Result<HostCertificate, CaError> {
+    let path = dir.join(MEMBERSHIP_FILE);
+    let Some(membership) = files::read_json::<Membership>(&path)? else {
+        return Err(files::invalid(dir, "this host is no member; `tepui ca join` makes it one"));
+    };
+    let authority = membership.authority.parse();
+    let authority: HostPort = authority.map_err(|_| files::invalid(&path, "expected host:port as authority"))?;
+    let key = certificates::read_key(&dir.join(KEY_FILE))?;
+    let name = membership.names.first().to_owned();
+    let request = RenewRequest { signature: sign(&key, &renew_message(&name))?, name };
+    // Without the lock: on the authority's own host its server may wait for it.
+    let issued = request_certificate(dir, &authority, RENEW_PATH, &request).await?;
+    let _lock = files::lock(dir)?;
+    if PublicKey::of(&certificates::read_key(&dir.join(KEY_FILE))?) != PublicKey::of(&key) {
+        return Err(files::invalid(dir, "this host has joined again during the renewal"));
+    }
+    store(dir, &authority, &issued)
+}
+
+fn current_validity(dir: &Path) -> Option<Validity> {
+    certificates::validity(&files::read(&dir.join(CERT_FILE)).ok()?)
+}
+
+/// Whether the certificate should be renewed, or can't be read.
+pub(crate) fn is_due(dir: &Path) -> bool {
+    current_validity(dir).is_none_or(|validity| now() >= renewal_time(validity))
+}
+
+/// Interval of checks and attempts for certificates with a lifetime in seconds.
+pub(crate) fn check_interval(lifetime: u64) -> Duration {
+    Duration::from_secs((lifetime / 100).clamp(1, MAX_CHECK_INTERVAL))
+}
+
+fn current_interval(dir: &Path) -> Duration {
+    check_interval(current_validity(dir).map_or(u64::MAX, |validity| validity.until - validity.from))
+}
+
+/// Records an attempt to renew. False if a process of this host has just made one.
+fn begin_attempt(dir: &Path) -> Result<bool, CaError> {
+    let path = dir.join(ATTEMPT_FILE);
+    let _lock = files::lock(dir)?;
+    let last = files::read_optional(&path)?.and_then(|text| text.trim().parse::<u64>().ok());
+    if last.is_some_and(|last| last.abs_diff(now()) < current_interval(dir).as_secs()) {
+        return Ok(false);
+    }
+    files::replace(&path, &now().to_string(), files::PUBLIC)?;
+    Ok(true)
+}
+
+/// Renews the certificate if it is from `tepui ca` and due, and logs the result. Blocks, so it must not be called in a
+/// tokio runtime.
+pub fn renew_if_due(dir: &Path) {
+    if !dir.join(MEMBERSHIP_FILE).exists() || !is_due(dir) {
+        return;
+    }
+    let attempt = || {
+        if !begin_attempt(dir)? {
+            return Ok(None);
+        }
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.map_err(files::failed("renew", dir))?.block_on(renew(dir)).map(Some)
+    };
+    match attempt() {
+        Ok(None) => {}
+        Ok(Some(new)) => tracing::info!(names = %new.names, "renewed the certificate of this host"),
+        Err(error) => tracing::warn!(
+            "can't renew the certificate in {}, and will try again: {}",
+            dir.display(),
+            error_chain(&error)
+        ),
+    }
+}
+
+/// Starts a thread that renews the certificate as long as this process runs.
+pub fn keep_renewed(dir: &Path) -> Result<(), CaError> {
+    let own = dir.to_owned();
+    let renew = move || {
+        loop {
+            renew_if_due(&own);
+            // Allowed here: this is a timer, on a thread of its own.
+            #[allow(clippy::disallowed_methods)]
+            thread::sleep(current_interval(&own));
+        }
+    };
+    let started = thread::Builder::new().name("certificate".to_owned()).spawn(renew);
+    started.map(drop).map_err(files::failed("start a thread to renew", dir))
+}

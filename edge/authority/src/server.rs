@@ -1,0 +1,171 @@
+//! The authority's server. It also keeps the certificate of its own host, with which it serves.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::State;
+use axum::routing::{get, post};
+use coordination::HostPort;
+use http::StatusCode;
+use model::error_chain;
+use model::flags::FlagValues;
+use security::tls::{CA_FILE, CERT_FILE, KEY_FILE};
+use serving::server::ConnectionHandle;
+use serving::{ErrorResponse, HttpServer, HttpSettings, Json};
+use tokio::task::{JoinSet, spawn_blocking};
+
+use crate::certificates::{self, Names, PublicKey};
+use crate::messages::{CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, RenewRequest};
+use crate::{Authority, CaError, files, member, now};
+
+/// Largest request body in bytes.
+const MAX_BODY: usize = 4096;
+
+/// Configuration of the authority's server.
+#[derive(Clone, Debug)]
+pub struct Config {
+    /// Address to listen on.
+    pub ip: IpAddr,
+    pub port: u16,
+    /// Names of this host. Members connect to the first one.
+    pub names: Names,
+    pub work_dir: PathBuf,
+    /// Directory for the certificate of this host.
+    pub ssl_dir: PathBuf,
+    /// Lifetime of the certificates.
+    pub lifetime: Duration,
+}
+
+#[derive(Debug)]
+struct Service {
+    authority: Authority,
+    config: Config,
+}
+
+/// A running authority.
+#[derive(Debug)]
+pub struct Server {
+    http: HttpServer,
+    _renewal: JoinSet<()>,
+}
+
+impl Server {
+    /// Creates the authority if there is none, writes the certificate of this host, and listens.
+    pub fn start(config: Config) -> Result<Server, CaError> {
+        let address = HostPort { host: config.names.first().to_owned(), port: config.port };
+        // A server that can't listen must not change the address in tokens, or this host's certificate.
+        let refused = |source| serving::ServerError::Listen { address: (config.ip, config.port).into(), source };
+        drop(serving::server::listen(config.ip, config.port).map_err(refused)?);
+        let authority = Authority::open_or_create(&config.work_dir, &address)?;
+        let service = Arc::new(Service { authority, config });
+        service.write_own_certificate()?;
+        let router = Router::new()
+            .route(CERTIFICATE_PATH, get(certificate))
+            .route(JOIN_PATH, post(join))
+            .route(RENEW_PATH, post(renew))
+            .with_state(service.clone());
+        let http = HttpServer::start(service.http_settings()?, router)?;
+        let dir = service.config.ssl_dir.display();
+        tracing::info!("the certificate authority listens at {address}; servers of this host need --ssl_dir={dir}");
+        let mut renewal = JoinSet::new();
+        renewal.spawn(keep_own_renewed(service));
+        Ok(Server { http, _renewal: renewal })
+    }
+
+    pub async fn stop(self) {
+        self.http.stop().await;
+    }
+}
+
+impl Service {
+    /// Requests are authenticated by their content. No client certificate is requested, since it may have expired.
+    fn http_settings(&self) -> Result<HttpSettings, CaError> {
+        let file = |name| self.config.ssl_dir.join(name).display().to_string();
+        let mut values = FlagValues::default();
+        values.set("http_address", self.config.ip.to_string());
+        values.set("http_port", self.config.port.to_string());
+        values.set("hostname", self.config.names.first());
+        values.set("insecure", "true");
+        values.set("ssl_enabled", "true");
+        values.set("ssl_cert_file", file(CERT_FILE));
+        values.set("ssl_key_file", file(KEY_FILE));
+        Ok(HttpSettings { largest_body: MAX_BODY, ..HttpSettings::from_flags(&values, "tepui ca")? })
+    }
+
+    fn lifetime(&self) -> u64 {
+        self.config.lifetime.as_secs()
+    }
+
+    fn write_own_certificate(&self) -> Result<(), CaError> {
+        let dir = &self.config.ssl_dir;
+        files::create_dir(dir)?;
+        let _lock = files::lock(dir)?;
+        if !member::has_authority(dir, &self.authority.fingerprint()?)? {
+            files::replace(&dir.join(CA_FILE), self.authority.certificate(), files::PUBLIC)?;
+        }
+        let key = certificates::read_or_create_key(&dir.join(KEY_FILE))?;
+        let issued = self.authority.issue_own(self.config.names.clone(), PublicKey::of(&key), self.lifetime())?;
+        member::store(dir, self.authority.address(), &issued).map(drop)
+    }
+}
+
+/// Renews this host's certificate without a connection, which an expired one would prevent; never returns.
+async fn keep_own_renewed(service: Arc<Service>) {
+    loop {
+        tokio::time::sleep(member::check_interval(service.lifetime())).await;
+        let service = service.clone();
+        let renew = move || match member::is_due(&service.config.ssl_dir) {
+            true => service.write_own_certificate(),
+            false => Ok(()),
+        };
+        if let Ok(Err(error)) = spawn_blocking(renew).await {
+            tracing::error!("can't renew the certificate of this host: {}", error_chain(&error));
+        }
+    }
+}
+
+async fn certificate(State(service): State<Arc<Service>>) -> String {
+    service.authority.certificate().to_owned()
+}
+
+async fn join(
+    State(service): State<Arc<Service>>,
+    client: ConnectionHandle,
+    Json(request): Json<JoinRequest>,
+) -> Result<Json<Issued>, ErrorResponse> {
+    answer("join", &client, move || service.authority.join(&request, now(), service.lifetime())).await
+}
+
+async fn renew(
+    State(service): State<Arc<Service>>,
+    client: ConnectionHandle,
+    Json(request): Json<RenewRequest>,
+) -> Result<Json<Issued>, ErrorResponse> {
+    answer("renew", &client, move || service.authority.renew(&request, now(), service.lifetime())).await
+}
+
+/// Decides a request on a thread that may wait for the disk, and logs the result.
+async fn answer(
+    request: &'static str,
+    client: &ConnectionHandle,
+    decide: impl FnOnce() -> Result<Issued, CaError> + Send + 'static,
+) -> Result<Json<Issued>, ErrorResponse> {
+    let peer = client.peer();
+    let why = match spawn_blocking(decide).await {
+        Ok(Ok(issued)) => {
+            tracing::info!(request, %peer, names = %issued.names, "issued a certificate");
+            return Ok(Json(issued));
+        }
+        Ok(Err(CaError::Refused(why))) => {
+            tracing::warn!(request, %peer, "refused a certificate: {why}");
+            return Err(ErrorResponse::new(StatusCode::FORBIDDEN, &why));
+        }
+        Ok(Err(error)) => error_chain(&error),
+        Err(error) => error.to_string(),
+    };
+    tracing::error!(request, %peer, "can't issue a certificate: {why}");
+    Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why))
+}

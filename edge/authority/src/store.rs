@@ -1,0 +1,217 @@
+//! The authority's directory, and its decisions. The server and the operator's commands share it under a lock.
+//!
+//! | file | content |
+//! |---|---|
+//! | `ca.key`, `ca.pem` | key and certificate |
+//! | `address` | `host:port` of the server, for tokens |
+//! | `tokens/HASH.json` | a token, by the hash of its secret |
+//! | `members/NAME.json` | a member, by its first name |
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use coordination::HostPort;
+use rcgen::KeyPair;
+use serde::{Deserialize, Serialize};
+
+use crate::certificates::{self, Names, PublicKey, canonical_name, hash};
+use crate::messages::{Issued, JoinRequest, RenewRequest, join_message, renew_message};
+use crate::{CaError, Token, files, now};
+
+const KEY: &str = "ca.key";
+const CERTIFICATE: &str = "ca.pem";
+const ADDRESS: &str = "address";
+const TOKENS: &str = "tokens";
+const MEMBERS: &str = "members";
+/// Seconds for which an expired token is kept, so that its use gets the exact reason.
+const EXPIRED_TOKEN_AGE: u64 = 7 * 86_400;
+const NEW_TOKEN: &str = "create a new one with `tepui ca token`";
+
+/// A host that has a certificate.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Member {
+    pub names: Names,
+    /// End of its latest certificate, in seconds since 1970.
+    pub until: u64,
+    key: PublicKey,
+}
+
+/// A token, without its secret.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct OpenToken {
+    pub names: Names,
+    /// In seconds since 1970.
+    pub until: u64,
+    /// The key that has joined with it.
+    used_by: Option<PublicKey>,
+}
+
+pub struct Authority {
+    dir: PathBuf,
+    key: KeyPair,
+    /// In PEM.
+    certificate: String,
+    address: HostPort,
+}
+
+/// Hides the key.
+impl fmt::Debug for Authority {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Authority({})", self.dir.display())
+    }
+}
+
+fn refused(why: impl Into<String>) -> CaError {
+    CaError::Refused(why.into())
+}
+
+impl Authority {
+    /// Opens the directory of an authority that has run before.
+    pub fn open(dir: &Path) -> Result<Authority, CaError> {
+        let Some(certificate) = files::read_optional(&dir.join(CERTIFICATE))? else {
+            let why = "there is no certificate authority here; run this on the host of `tepui ca`, with its --work_dir";
+            return Err(files::invalid(dir, why));
+        };
+        let path = dir.join(ADDRESS);
+        let address = files::read(&path)?.trim().parse();
+        let address = address.map_err(|_| files::invalid(&path, "expected host:port"))?;
+        Ok(Authority { dir: dir.to_owned(), key: certificates::read_key(&dir.join(KEY))?, certificate, address })
+    }
+
+    /// Opens the directory for a server at this address. The first start creates key and certificate.
+    pub(crate) fn open_or_create(dir: &Path, address: &HostPort) -> Result<Authority, CaError> {
+        files::create_dir(&dir.join(TOKENS))?;
+        files::create_dir(&dir.join(MEMBERS))?;
+        let _lock = files::lock(dir)?;
+        files::replace(&dir.join(ADDRESS), &format!("{address}\n"), files::PUBLIC)?;
+        if files::read_optional(&dir.join(CERTIFICATE))?.is_none() {
+            let key = certificates::read_or_create_key(&dir.join(KEY))?;
+            files::replace(&dir.join(CERTIFICATE), &certificates::self_signed(&key, now())?, files::PUBLIC)?;
+            tracing::info!(dir = %dir.display(), "created a certificate authority; keep a copy of this directory");
+        }
+        Authority::open(dir)
+    }
+
+    pub(crate) fn certificate(&self) -> &str {
+        &self.certificate
+    }
+
+    pub(crate) fn address(&self) -> &HostPort {
+        &self.address
+    }
+
+    pub(crate) fn fingerprint(&self) -> Result<String, CaError> {
+        let first = certificates::fingerprints(&self.certificate).into_iter().next();
+        first.ok_or_else(|| files::invalid(&self.dir.join(CERTIFICATE), "there is no certificate in it"))
+    }
+
+    fn token_path(&self, secret: &str) -> PathBuf {
+        self.dir.join(TOKENS).join(format!("{}.json", hash(secret.as_bytes())))
+    }
+
+    /// `name` is canonical, so it has no slash.
+    fn member_path(&self, name: &str) -> PathBuf {
+        self.dir.join(MEMBERS).join(format!("{name}.json"))
+    }
+
+    /// Creates a token with which one host gets a certificate for these names.
+    pub fn create_token(&self, names: Names, valid: Duration) -> Result<Token, CaError> {
+        if names.contains(&self.address.host) {
+            return Err(refused(format!(
+                "{} is the authority's own address; its host has a certificate and needs no token",
+                self.address.host
+            )));
+        }
+        let _lock = files::lock(&self.dir)?;
+        for (path, token) in files::read_all::<OpenToken>(&self.dir.join(TOKENS))? {
+            if token.until.saturating_add(EXPIRED_TOKEN_AGE) < now() {
+                files::remove(&path)?;
+            }
+        }
+        let secret = URL_SAFE_NO_PAD.encode(certificates::random::<32>()?);
+        let token = OpenToken { names, until: now().saturating_add(valid.as_secs()), used_by: None };
+        files::replace_json(&self.token_path(&secret), &token)?;
+        Ok(Token { address: self.address.clone(), fingerprint: self.fingerprint()?, secret })
+    }
+
+    pub fn members(&self) -> Result<Vec<Member>, CaError> {
+        Ok(files::read_all(&self.dir.join(MEMBERS))?.into_iter().map(|(_, member)| member).collect())
+    }
+
+    /// The tokens that can still be used.
+    pub fn open_tokens(&self) -> Result<Vec<OpenToken>, CaError> {
+        let all = files::read_all::<OpenToken>(&self.dir.join(TOKENS))?.into_iter().map(|(_, token)| token);
+        Ok(all.filter(|token| token.used_by.is_none() && now() < token.until).collect())
+    }
+
+    /// Removes the members and tokens that have this name. Returns the latest end of the members' certificates; none if
+    /// there were only tokens.
+    pub fn remove(&self, name: &str) -> Result<Option<u64>, CaError> {
+        let name = canonical_name(name).map_err(refused)?;
+        let _lock = files::lock(&self.dir)?;
+        let mut tokens = files::read_all::<OpenToken>(&self.dir.join(TOKENS))?;
+        let mut members = files::read_all::<Member>(&self.dir.join(MEMBERS))?;
+        tokens.retain(|(_, token)| token.names.contains(&name));
+        members.retain(|(_, member)| member.names.contains(&name));
+        if members.iter().any(|(_, member)| member.names.contains(&self.address.host)) {
+            return Err(refused(format!("{name} is the authority's own host, which can't be removed")));
+        }
+        if tokens.is_empty() && members.is_empty() {
+            return Err(refused(format!("no member or token has the name {name}; `tepui ca list` shows them")));
+        }
+        let paths = tokens.iter().map(|(path, _)| path).chain(members.iter().map(|(path, _)| path));
+        paths.into_iter().try_for_each(|path| files::remove(path))?;
+        Ok(members.iter().map(|(_, member)| member.until).max())
+    }
+
+    /// Issues the first certificate of a key. The same key may repeat the request, in case the answer was lost.
+    pub(crate) fn join(&self, request: &JoinRequest, now: u64, lifetime: u64) -> Result<Issued, CaError> {
+        if !request.key.has_signed(&join_message(&request.secret), &request.signature) {
+            return Err(refused("the request is not signed with its key"));
+        }
+        let _lock = files::lock(&self.dir)?;
+        let path = self.token_path(&request.secret);
+        let Some(mut token) = files::read_json::<OpenToken>(&path)? else {
+            return Err(refused(format!("the token is unknown, or was removed; {NEW_TOKEN}")));
+        };
+        if token.used_by.as_ref().is_some_and(|key| *key != request.key) {
+            return Err(refused(format!("the token was used before, and works only once; {NEW_TOKEN}")));
+        }
+        if now >= token.until {
+            return Err(refused(format!("the token has expired; {NEW_TOKEN}")));
+        }
+        token.used_by = Some(request.key.clone());
+        files::replace_json(&path, &token)?;
+        self.record_and_issue(token.names, request.key.clone(), now, lifetime)
+    }
+
+    pub(crate) fn renew(&self, request: &RenewRequest, now: u64, lifetime: u64) -> Result<Issued, CaError> {
+        let name = canonical_name(&request.name).map_err(refused)?;
+        let _lock = files::lock(&self.dir)?;
+        let member = files::read_json::<Member>(&self.member_path(&name))?;
+        match member.filter(|member| member.key.has_signed(&renew_message(&name), &request.signature)) {
+            Some(member) => self.record_and_issue(member.names, member.key, now, lifetime),
+            None => Err(refused(format!(
+                "{name} is no member with this key: it was removed, or another host has joined with its name; join \
+                 again with a new token"
+            ))),
+        }
+    }
+
+    /// Issues a certificate for the authority's own host.
+    pub(crate) fn issue_own(&self, names: Names, key: PublicKey, lifetime: u64) -> Result<Issued, CaError> {
+        let _lock = files::lock(&self.dir)?;
+        self.record_and_issue(names, key, now(), lifetime)
+    }
+
+    /// A member with the same first name is replaced.
+    fn record_and_issue(&self, names: Names, key: PublicKey, now: u64, lifetime: u64) -> Result<Issued, CaError> {
+        let certificate = certificates::issue(&self.key, (&names, &key), now, lifetime)?;
+        let member = Member { names, until: now + lifetime, key };
+        files::replace_json(&self.member_path(member.names.first()), &member)?;
+        Ok(Issued { names: member.names, certificate })
+    }
+}
