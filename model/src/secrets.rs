@@ -1,6 +1,16 @@
-//! Redacts secrets: removes their values before a task is shown or saved. It stays visible that there is a secret.
+//! Secrets of tasks: their paths, references to them, and redaction. Redaction removes the values before a task is shown
+//! or saved. It stays visible that there is a secret.
+
+mod path;
+mod uses;
 
 use wire::v1;
+
+pub use path::SecretPath;
+pub use uses::{SecretTarget, SecretUse};
+
+/// Maximum size of a stored secret's value.
+pub const MAX_SECRET_BYTES: usize = 256 << 10;
 
 /// Removes the values of secrets from a task before it is shown.
 pub fn redact_task(task: &mut v1::Task) {
@@ -12,57 +22,84 @@ pub fn redact_task(task: &mut v1::Task) {
     }
 }
 
-/// Removes the values of secrets from the description of a task. The task can't be launched with it any more.
+/// Removes the values of secrets from the description of a task and its executor. The task can't be launched with it any
+/// more.
 pub fn redact_task_info(task: &mut v1::TaskInfo) {
-    if let Some(container) = &mut task.container {
-        redact_container(container);
+    task.container.iter_mut().for_each(redact_credentials);
+    secrets_of_task(task).into_iter().for_each(redact_secret);
+    if let Some(executor) = &mut task.executor {
+        executor.container.iter_mut().for_each(redact_container);
+        executor.command.iter_mut().for_each(redact_command);
     }
-    let health_check = task.health_check.as_mut().and_then(|check| check.command.as_mut());
-    let check = task.check.as_mut().and_then(|check| check.command.as_mut());
-    let checks = health_check.into_iter().chain(check.map(|check| &mut check.command));
-    task.command.iter_mut().chain(checks).for_each(redact_command);
 }
 
 /// Removes the values of secrets from a command's environment.
 pub fn redact_command(command: &mut v1::CommandInfo) {
-    let environment = command.environment.iter_mut().flat_map(|environment| &mut environment.variables);
-    environment.filter_map(|variable| variable.secret.as_mut()).for_each(redact_secret);
+    secrets_of_command(command).for_each(redact_secret);
 }
 
 /// Removes the values of secrets from a container's image and volumes.
 pub fn redact_container(container: &mut v1::ContainerInfo) {
-    if let Some(image) = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut()) {
-        redact_image(image);
-    }
-    for volume in &mut container.volumes {
-        if let Some(image) = &mut volume.image {
-            redact_image(image);
-        }
-        let Some(source) = &mut volume.source else { continue };
-        if let Some(secret) = &mut source.secret {
-            redact_secret(secret);
-        }
-        if let Some(provisioned) = source.csi_volume.as_mut().and_then(|csi| csi.static_provisioning.as_mut())
-        {
-            provisioned.node_stage_secrets.values_mut().for_each(redact_secret);
-            provisioned.node_publish_secrets.values_mut().for_each(redact_secret);
-        }
-    }
+    redact_credentials(container);
+    secrets_of_container(container).into_iter().for_each(redact_secret);
 }
 
-fn redact_image(image: &mut v1::Image) {
-    let Some(docker) = &mut image.docker else { return };
-    if let Some(credential) = &mut docker.credential {
-        credential.secret = None;
-    }
-    if let Some(config) = &mut docker.config {
-        redact_secret(config);
-    }
+/// Removes the passwords of images, which Mesos had before secrets.
+fn redact_credentials(container: &mut v1::ContainerInfo) {
+    let own = container.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
+    let images =
+        own.into_iter().chain(container.volumes.iter_mut().filter_map(|volume| volume.image.as_mut()));
+    let credentials = images.filter_map(|image| image.docker.as_mut()?.credential.as_mut());
+    credentials.for_each(|credential| credential.secret = None);
 }
 
-/// Removes the value of a secret. A reference stays, since it is only a name.
+/// Removes the value of a secret. A reference stays, since it is only a name. One that the master has resolved gets its
+/// type back.
 fn redact_secret(secret: &mut v1::Secret) {
     secret.value = None;
+    if secret.reference.is_some() {
+        secret.set_type(v1::secret::Type::Reference);
+    }
+}
+
+/// The secrets of a task's command, checks and container, without those of its executor.
+pub fn secrets_of_task(task: &mut v1::TaskInfo) -> Vec<&mut v1::Secret> {
+    let health_check = task.health_check.as_mut().and_then(|check| check.command.as_mut());
+    let check = task.check.as_mut().and_then(|check| check.command.as_mut());
+    let commands = task.command.iter_mut().chain(health_check).chain(check.map(|check| &mut check.command));
+    commands
+        .flat_map(secrets_of_command)
+        .chain(task.container.iter_mut().flat_map(secrets_of_container))
+        .collect()
+}
+
+/// The secrets of an executor's command and container.
+pub fn secrets_of_executor(executor: &mut v1::ExecutorInfo) -> Vec<&mut v1::Secret> {
+    let of_command = executor.command.iter_mut().flat_map(secrets_of_command);
+    of_command.chain(executor.container.iter_mut().flat_map(secrets_of_container)).collect()
+}
+
+fn secrets_of_command(command: &mut v1::CommandInfo) -> impl Iterator<Item = &mut v1::Secret> {
+    let environment = command.environment.iter_mut().flat_map(|environment| &mut environment.variables);
+    environment.filter_map(|variable| variable.secret.as_mut())
+}
+
+fn secrets_of_container(container: &mut v1::ContainerInfo) -> Vec<&mut v1::Secret> {
+    fn of_image(image: &mut Option<v1::Image>) -> Option<&mut v1::Secret> {
+        image.as_mut()?.docker.as_mut()?.config.as_mut()
+    }
+    let mut all = Vec::from_iter(container.mesos.as_mut().and_then(|mesos| of_image(&mut mesos.image)));
+    for volume in &mut container.volumes {
+        all.extend(of_image(&mut volume.image));
+        let Some(source) = &mut volume.source else { continue };
+        all.extend(source.secret.as_mut());
+        if let Some(provisioned) = source.csi_volume.as_mut().and_then(|csi| csi.static_provisioning.as_mut())
+        {
+            all.extend(provisioned.node_stage_secrets.values_mut());
+            all.extend(provisioned.node_publish_secrets.values_mut());
+        }
+    }
+    all
 }
 
 /// Former name of [`redact_task`].

@@ -38,6 +38,7 @@ mod hot_reload;
 pub mod jwt;
 mod login_token;
 pub mod request_guard;
+mod secrets_key;
 pub mod tls;
 
 pub use auth_header::AuthHeader;
@@ -47,6 +48,7 @@ pub use file::{BadFile, readable_secret};
 pub use hot_reload::{HotReload, await_optional};
 pub use login_token::{TokenKey, TokenLogin};
 pub use request_guard::{AccessError, GuardError, GuardSettings, RequestGuard};
+pub use secrets_key::{Sealed, SecretsKeys};
 
 /// The older name of [`AuthHeader`].
 #[deprecated(note = "use AuthHeader")]

@@ -137,14 +137,14 @@ impl TokenKey {
     }
 }
 
-fn random_bytes<const N: usize>() -> Result<[u8; N], SecretError> {
+pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], SecretError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|_| SecretError::Random)?;
     Ok(bytes)
 }
 
 /// Writes a file for this user only, unless another process has just done so.
-fn create(path: &Path, key: &str) -> io::Result<()> {
+pub(crate) fn create(path: &Path, key: &str) -> io::Result<()> {
     let mut name = path.as_os_str().to_owned();
     name.push(format!(".{}", process::id()));
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&name)?;

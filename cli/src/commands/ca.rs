@@ -51,8 +51,12 @@ const SERVER_FLAGS: &[Flag] = &[
     WORK_DIR,
     SSL_DIR,
 ];
-const VALID: Flag =
-    Flag::new("valid", FlagType::Duration, Some("1hrs"), "Time after which the token expires, at most 30days.");
+const VALID: Flag = Flag::new(
+    "valid",
+    FlagType::Duration,
+    Some("1hrs"),
+    "Time after which the token expires, at most 30days.",
+);
 const SERVER: FlagSet = FlagSet { flags: SERVER_FLAGS, shared: &[], ignored: &[LOGGING] };
 const DAY: u64 = 86_400;
 /// Most bytes of standard input that are read for a token.
@@ -88,7 +92,9 @@ const COMMANDS: &[Member] = &[
     Member {
         name: "renew",
         flags: flag_set(&[SSL_DIR]),
-        describe: |command| command.about("Renew the certificate of this host now; servers do that by themselves"),
+        describe: |command| {
+            command.about("Renew the certificate of this host now; servers do that by themselves")
+        },
         run: renew,
     },
     Member {
@@ -112,7 +118,9 @@ const COMMANDS: &[Member] = &[
 
 pub fn describe(command: Command) -> Command {
     SERVER
-        .add_to(command.about("Start the certificate authority of a cluster: it issues and renews certificates"))
+        .add_to(
+            command.about("Start the certificate authority of a cluster: it issues and renews certificates"),
+        )
         .after_help(
             "On the first host:  tepui ca --ip=10.0.0.1\n\
              For another host:   tepui ca token 10.0.0.2 | ssh 10.0.0.2 tepui ca join\n\
@@ -159,7 +167,11 @@ fn config(flags: &Flags) -> Result<Config, BadFlag> {
 }
 
 fn path(flags: &Flags, name: &str) -> Result<PathBuf, BadFlag> {
-    flags.values.non_empty(name).map(PathBuf::from).ok_or_else(|| invalid_flag(name, "", "expected a directory"))
+    flags
+        .values
+        .non_empty(name)
+        .map(PathBuf::from)
+        .ok_or_else(|| invalid_flag(name, "", "expected a directory"))
 }
 
 /// Reads a duration between two limits in seconds.
@@ -204,7 +216,8 @@ fn join(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let token: Token = text.parse().map_err(usage)?;
     let dir = path(flags, "ssl_dir")?;
     let certificate = block_on(async { authority::join(&dir, &token).await.map_err(failed) })?;
-    let text = format!("joined as {}; servers of this host need --ssl_dir={}", certificate.names, dir.display());
+    let text =
+        format!("joined as {}; servers of this host need --ssl_dir={}", certificate.names, dir.display());
     report(flags, &describe_certificate(&certificate), &text)
 }
 

@@ -205,7 +205,8 @@ pub(crate) fn issue(
     describe(&mut params, names.first(), Validity { from, until: now + lifetime })?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages =
+        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     params.use_authority_key_identifier_extension = true;
     let issuer = Issuer::new(authority_params(authority, now)?, authority);
     Ok(params.signed_by(&RawKey(key.bytes()), &issuer)?.pem())

@@ -136,7 +136,8 @@ pub async fn renew(dir: &Path) -> Result<HostCertificate, CaError> {
         return Err(files::invalid(dir, "this host is no member; `tepui ca join` makes it one"));
     };
     let authority = membership.authority.parse();
-    let authority: HostPort = authority.map_err(|_| files::invalid(&path, "expected host:port as authority"))?;
+    let authority: HostPort =
+        authority.map_err(|_| files::invalid(&path, "expected host:port as authority"))?;
     let key = certificates::read_key(&dir.join(KEY_FILE))?;
     let name = membership.names.first().to_owned();
     let request = RenewRequest { signature: sign(&key, &renew_message(&name))?, name };

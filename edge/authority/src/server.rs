@@ -57,7 +57,8 @@ impl Server {
     pub fn start(config: Config) -> Result<Server, CaError> {
         let address = HostPort { host: config.names.first().to_owned(), port: config.port };
         // A server that can't listen must not change the address in tokens, or this host's certificate.
-        let refused = |source| serving::ServerError::Listen { address: (config.ip, config.port).into(), source };
+        let refused =
+            |source| serving::ServerError::Listen { address: (config.ip, config.port).into(), source };
         drop(serving::server::listen(config.ip, config.port).map_err(refused)?);
         let authority = Authority::open_or_create(&config.work_dir, &address)?;
         let service = Arc::new(Service { authority, config });
@@ -69,7 +70,9 @@ impl Server {
             .with_state(service.clone());
         let http = HttpServer::start(service.http_settings()?, router)?;
         let dir = service.config.ssl_dir.display();
-        tracing::info!("the certificate authority listens at {address}; servers of this host need --ssl_dir={dir}");
+        tracing::info!(
+            "the certificate authority listens at {address}; servers of this host need --ssl_dir={dir}"
+        );
         let mut renewal = JoinSet::new();
         renewal.spawn(keep_own_renewed(service));
         Ok(Server { http, _renewal: renewal })
@@ -107,7 +110,8 @@ impl Service {
             files::replace(&dir.join(CA_FILE), self.authority.certificate(), files::PUBLIC)?;
         }
         let key = certificates::read_or_create_key(&dir.join(KEY_FILE))?;
-        let issued = self.authority.issue_own(self.config.names.clone(), PublicKey::of(&key), self.lifetime())?;
+        let issued =
+            self.authority.issue_own(self.config.names.clone(), PublicKey::of(&key), self.lifetime())?;
         member::store(dir, self.authority.address(), &issued).map(drop)
     }
 }

@@ -78,7 +78,12 @@ impl Authority {
         let path = dir.join(ADDRESS);
         let address = files::read(&path)?.trim().parse();
         let address = address.map_err(|_| files::invalid(&path, "expected host:port"))?;
-        Ok(Authority { dir: dir.to_owned(), key: certificates::read_key(&dir.join(KEY))?, certificate, address })
+        Ok(Authority {
+            dir: dir.to_owned(),
+            key: certificates::read_key(&dir.join(KEY))?,
+            certificate,
+            address,
+        })
     }
 
     /// Opens the directory for a server at this address. The first start creates key and certificate.
@@ -160,7 +165,9 @@ impl Authority {
             return Err(refused(format!("{name} is the authority's own host, which can't be removed")));
         }
         if tokens.is_empty() && members.is_empty() {
-            return Err(refused(format!("no member or token has the name {name}; `tepui ca list` shows them")));
+            return Err(refused(format!(
+                "no member or token has the name {name}; `tepui ca list` shows them"
+            )));
         }
         let paths = tokens.iter().map(|(path, _)| path).chain(members.iter().map(|(path, _)| path));
         paths.into_iter().try_for_each(|path| files::remove(path))?;
@@ -208,7 +215,13 @@ impl Authority {
     }
 
     /// A member with the same first name is replaced.
-    fn record_and_issue(&self, names: Names, key: PublicKey, now: u64, lifetime: u64) -> Result<Issued, CaError> {
+    fn record_and_issue(
+        &self,
+        names: Names,
+        key: PublicKey,
+        now: u64,
+        lifetime: u64,
+    ) -> Result<Issued, CaError> {
         let certificate = certificates::issue(&self.key, (&names, &key), now, lifetime)?;
         let member = Member { names, until: now + lifetime, key };
         files::replace_json(&self.member_path(member.names.first()), &member)?;

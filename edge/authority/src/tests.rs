@@ -28,7 +28,11 @@ fn token(authority: &Authority, of: &str) -> Token {
 
 fn join(authority: &Authority, token: &Token, key: &KeyPair, at: u64) -> Result<Issued, CaError> {
     let signature = sign(key, &join_message(&token.secret)).unwrap();
-    authority.join(&JoinRequest { secret: token.secret.clone(), key: PublicKey::of(key), signature }, at, LIFETIME)
+    authority.join(
+        &JoinRequest { secret: token.secret.clone(), key: PublicKey::of(key), signature },
+        at,
+        LIFETIME,
+    )
 }
 
 fn renew(authority: &Authority, name: &str, key: &KeyPair, at: u64) -> Result<Issued, CaError> {
@@ -48,7 +52,8 @@ fn a_token_works_for_one_key_until_it_expires() {
     let (first, second) = (new_key().unwrap(), new_key().unwrap());
     let token = token(&authority, "10.0.0.2 a1");
     assert_refused(join(&authority, &token, &first, now() + 3601), "has expired");
-    let unsigned = JoinRequest { secret: token.secret.clone(), key: PublicKey::of(&first), signature: "AA".into() };
+    let unsigned =
+        JoinRequest { secret: token.secret.clone(), key: PublicKey::of(&first), signature: "AA".into() };
     assert_refused(authority.join(&unsigned, now(), LIFETIME), "not signed");
     assert_eq!(authority.open_tokens().unwrap().len(), 1);
     assert_eq!(join(&authority, &token, &first, now()).unwrap().names.to_string(), "10.0.0.2,a1");

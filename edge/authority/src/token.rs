@@ -36,14 +36,19 @@ impl FromStr for Token {
 
     /// Ignores what copying adds: line breaks, blanks, quotes and a byte order mark.
     fn from_str(text: &str) -> Result<Token, &'static str> {
-        let text: String = text.chars().filter(|c| !c.is_whitespace() && !"\"'\u{feff}".contains(*c)).collect();
+        let text: String =
+            text.chars().filter(|c| !c.is_whitespace() && !"\"'\u{feff}".contains(*c)).collect();
         let parse = || {
             let (address, rest) = text.split_once('/')?;
             let (fingerprint, secret) = rest.split_once('.')?;
             let address = address.parse().ok()?;
-            (fingerprint.len() == PART_LENGTH && secret.len() == PART_LENGTH)
-                .then(|| Token { address, fingerprint: fingerprint.to_owned(), secret: secret.to_owned() })
+            (fingerprint.len() == PART_LENGTH && secret.len() == PART_LENGTH).then(|| Token {
+                address,
+                fingerprint: fingerprint.to_owned(),
+                secret: secret.to_owned(),
+            })
         };
-        parse().ok_or("this is no token, or not the whole one; give the line that `tepui ca token` has printed")
+        parse()
+            .ok_or("this is no token, or not the whole one; give the line that `tepui ca token` has printed")
     }
 }

@@ -15,7 +15,11 @@ fn start_authority(cluster: &Cluster, name: &str, lifetime: &str) -> Daemon {
     let ip = Ipv4Addr::new(first, second ^ 0xc0, third, fourth);
     let mut command = pdeathsig_command(binary());
     command.args(["ca", &format!("--ip={ip}"), &format!("--port={}", cluster.master().port())]);
-    command.args([format!("--work_dir={name}"), format!("--ssl_dir={name}-tls"), format!("--lifetime={lifetime}")]);
+    command.args([
+        format!("--work_dir={name}"),
+        format!("--ssl_dir={name}-tls"),
+        format!("--lifetime={lifetime}"),
+    ]);
     let log = cluster.path(&format!("{name}.log"));
     fs::write(&log, "").or_fail(log.display());
     let daemon = Daemon::start(name, command.current_dir(cluster.path("")), &log);
@@ -78,7 +82,8 @@ fn servers_outlive_their_first_certificates() {
     join(&cluster, "host", &token(&cluster, &cluster.master().ip().to_string())).expect(0);
     // No process runs for this member while its certificate expires.
     join(&cluster, "idle", &token(&cluster, "idle")).expect(0);
-    let flags = vec![format!("--ssl_dir={}", cluster.path("host").display()), "--ssl_require_client_cert".into()];
+    let flags =
+        vec![format!("--ssl_dir={}", cluster.path("host").display()), "--ssl_require_client_cert".into()];
     (cluster.options().master, cluster.options().agent) = (flags.clone(), flags);
     cluster.launch_master();
     cluster.launch_agent();

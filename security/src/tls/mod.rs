@@ -94,7 +94,8 @@ impl TlsSettings {
         };
         if let (Some(dir), None, None) = (dir, &settings.cert, &settings.key) {
             if dir.join(CERT_FILE).try_exists().is_ok_and(|exists| !exists) {
-                let why = "there is no certificate in it; get one with `tepui ca join`, or start `tepui ca` here";
+                let why =
+                    "there is no certificate in it; get one with `tepui ca join`, or start `tepui ca` here";
                 return Err(invalid_flag("ssl_dir", &dir.to_string_lossy(), why));
             }
             (settings.cert, settings.key) = (Some(dir.join(CERT_FILE)), Some(dir.join(KEY_FILE)));

@@ -1,0 +1,97 @@
+//! The path of a secret in the master's store, and the rule that decides which tasks may use it.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// Maximum length of a path in bytes.
+const MAX_LENGTH: usize = 512;
+
+/// A folder and a name, such as `/shop/db-password`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct SecretPath(String);
+
+impl FromStr for SecretPath {
+    type Err = String;
+
+    /// DC/OS: a path begins at the root, with or without the first slash.
+    fn from_str(text: &str) -> Result<SecretPath, String> {
+        if text.len() > MAX_LENGTH {
+            return Err(format!("the path of a secret has at most {MAX_LENGTH} characters"));
+        }
+        let names: Vec<&str> = text.trim().split('/').filter(|name| !name.is_empty()).collect();
+        let is_valid = |name: &&str| {
+            *name != "."
+                && !name.starts_with("..")
+                && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte))
+        };
+        // The text isn't quoted: it may be a value that was given in the wrong place.
+        if names.is_empty() || !names.iter().all(is_valid) {
+            return Err("the path of a secret is like /shop/db-password: letters, digits, '-', '_' and '.' \
+                        between slashes"
+                .to_owned());
+        }
+        Ok(SecretPath(format!("/{}", names.join("/"))))
+    }
+}
+
+impl SecretPath {
+    /// The path, with its first slash.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// The path without the name: `/shop` for `/shop/db-password`, `/` for `/license`.
+    pub fn folder(&self) -> &str {
+        self.0.rsplit_once('/').map(|(folder, _)| folder).filter(|folder| !folder.is_empty()).unwrap_or("/")
+    }
+
+    /// Checks that an app, job or task with this path may use the secret. DC/OS: it must be the secret's folder, or
+    /// below it.
+    pub fn check_use(&self, user: &str) -> Result<(), String> {
+        let rest = user.strip_prefix(self.folder().trim_end_matches('/'));
+        if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+            return Ok(());
+        }
+        let (folder, user) = (self.folder(), user.escape_debug());
+        Err(format!("the secret {self} is for {folder} and all below it, not for {user}"))
+    }
+}
+
+impl fmt::Display for SecretPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_have_one_spelling() {
+        for text in ["/shop/DB_1.pem", "shop/DB_1.pem", " //shop//DB_1.pem/ "] {
+            assert_eq!(text.parse::<SecretPath>().unwrap().as_str(), "/shop/DB_1.pem");
+        }
+        for text in ["", "/", "a/../b", "./a", "a b", "a=hush", "ü", "a%2Fb", &"a".repeat(513)] {
+            assert!(!text.parse::<SecretPath>().unwrap_err().contains("hush"), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_secret_is_for_its_folder_and_all_below() {
+        for (secret, user, is_allowed) in [
+            ("/license", "/", true),
+            ("/license", "/shop/web", true),
+            ("/shop/db", "/shop", true),
+            ("/shop/db", "/shop/eu/web", true),
+            ("/shop/web/key", "/shop/web", true),
+            ("/shop/web/key", "/shop/worker", false),
+            ("/shop/web/key", "/shop", false),
+            ("/shop/db", "/shopping", false),
+            ("/shop/db", "/", false),
+        ] {
+            let path: SecretPath = secret.parse().unwrap();
+            assert_eq!(path.check_use(user).is_ok(), is_allowed, "{secret} {user}");
+        }
+    }
+}

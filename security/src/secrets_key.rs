@@ -1,0 +1,150 @@
+//! The keys with which masters encrypt stored secrets: ChaCha20-Poly1305 with a random nonce. The secret's path is
+//! authenticated, so a value can't be moved to another path in the store.
+
+use std::fmt;
+use std::path::Path;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::hmac;
+
+use crate::credentials::SecretError;
+use crate::file::{BadFile, read_secret};
+use crate::login_token::{create, random_bytes};
+
+/// The flag that names the file with the keys.
+const FLAG: &str = "secrets_key_file";
+/// Random bytes of a new key, and fewest characters of a key in a file.
+const KEY_LENGTH: usize = 32;
+
+/// An encrypted value.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Sealed {
+    /// Id of the key, which reveals nothing about it.
+    pub key_id: String,
+    /// Nonce, ciphertext and tag.
+    pub bytes: Vec<u8>,
+}
+
+impl fmt::Debug for Sealed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Sealed({}, …)", self.key_id)
+    }
+}
+
+/// One or more keys with their ids. The first one encrypts, and all decrypt.
+pub struct SecretsKeys(Vec<(String, LessSafeKey)>);
+
+impl fmt::Debug for SecretsKeys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "SecretsKeys({})", self.ids())
+    }
+}
+
+fn derive(text: &[u8]) -> (String, LessSafeKey) {
+    let secret = hmac::Key::new(hmac::HMAC_SHA256, text);
+    let id = hmac::sign(&secret, b"id of secrets").as_ref()[..6]
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
+    let key = UnboundKey::new(&CHACHA20_POLY1305, hmac::sign(&secret, b"encrypt secrets").as_ref());
+    (id, LessSafeKey::new(key.expect("a hash has the length of a key")))
+}
+
+impl SecretsKeys {
+    /// A key that only this process has.
+    pub fn random() -> Result<SecretsKeys, SecretError> {
+        Ok(SecretsKeys(vec![derive(&random_bytes::<KEY_LENGTH>()?)]))
+    }
+
+    /// Parses a key a line. The error has no part of a key.
+    pub fn parse(text: &str) -> Result<SecretsKeys, String> {
+        let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+        let keys: Vec<&str> = lines.filter(|line| !line.is_empty()).collect();
+        if keys.is_empty() || keys.iter().any(|key| key.len() < KEY_LENGTH) {
+            return Err(format!("expected a key of at least {KEY_LENGTH} random characters on each line"));
+        }
+        Ok(SecretsKeys(keys.iter().map(|key| derive(key.as_bytes())).collect()))
+    }
+
+    pub fn read(path: &Path) -> Result<SecretsKeys, SecretError> {
+        let text = String::from_utf8(read_secret(FLAG, path, "a file with a key")?);
+        let text = text.map_err(|_| "expected text in UTF-8, as `openssl rand -hex 32` prints it".to_owned());
+        Ok(text
+            .and_then(|text| SecretsKeys::parse(&text))
+            .map_err(|why| BadFile::content(FLAG, path, why))?)
+    }
+
+    /// Writes a new key, unless the file exists, and reads the file.
+    pub fn create(path: &Path) -> Result<SecretsKeys, SecretError> {
+        let key = URL_SAFE_NO_PAD.encode(random_bytes::<KEY_LENGTH>()?);
+        // The key must be on disk before any secret that needs it.
+        let sync = |()| std::fs::File::open(path.with_file_name("."))?.sync_all();
+        let created = create(path, &key).and_then(sync);
+        created.map_err(|source| BadFile::Write { flag: FLAG, path: path.to_owned(), source })?;
+        SecretsKeys::read(path)
+    }
+
+    /// The ids of all keys, for messages.
+    pub fn ids(&self) -> String {
+        self.0.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>().join(", ")
+    }
+
+    pub fn has(&self, key_id: &str) -> bool {
+        self.0.iter().any(|(id, _)| id == key_id)
+    }
+
+    pub fn seal(&self, path: &str, value: &[u8]) -> Result<Sealed, SecretError> {
+        let ((key_id, key), nonce) = (&self.0[0], random_bytes::<NONCE_LEN>()?);
+        let mut sealed = value.to_vec();
+        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(path), &mut sealed)
+            .map_err(|_| SecretError::Random)?;
+        Ok(Sealed { key_id: key_id.clone(), bytes: [&nonce[..], &sealed].concat() })
+    }
+
+    /// The value; none if its key is missing, or it was changed or moved.
+    pub fn open(&self, path: &str, sealed: &Sealed) -> Option<Vec<u8>> {
+        let (_, key) = self.0.iter().find(|(id, _)| *id == sealed.key_id)?;
+        let (nonce, rest) = sealed.bytes.split_first_chunk::<NONCE_LEN>()?;
+        let mut value = rest.to_vec();
+        let length =
+            key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(path), &mut value).ok()?.len();
+        value.truncate(length);
+        Some(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OLD: &str = "0123456789abcdef0123456789abcdef";
+    const NEW: &str = "fedcba9876543210fedcba9876543210";
+
+    #[test]
+    fn a_value_opens_only_with_its_key_at_its_path() {
+        let old = SecretsKeys::parse(OLD).unwrap();
+        let sealed = old.seal("/a", b"hush").unwrap();
+        assert_ne!(sealed, old.seal("/a", b"hush").unwrap());
+        assert!(!sealed.bytes.windows(4).any(|part| part == b"hush"));
+        assert_eq!(old.open("/b", &sealed), None);
+        assert_eq!(old.open("/a", &Sealed { bytes: sealed.bytes[..20].to_vec(), ..sealed.clone() }), None);
+        assert_eq!(SecretsKeys::parse(NEW).unwrap().open("/a", &sealed), None);
+        let both = SecretsKeys::parse(&format!("\u{feff}{NEW}\r\n\r\n {OLD} \r\n")).unwrap();
+        assert_eq!(both.open("/a", &sealed).unwrap(), b"hush");
+        assert!(!old.has(&both.seal("/a", b"").unwrap().key_id));
+    }
+
+    #[test]
+    fn a_key_file_is_never_replaced() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key");
+        assert_eq!(SecretsKeys::create(&path).unwrap().ids(), SecretsKeys::create(&path).unwrap().ids());
+        for text in ["", "hush"] {
+            std::fs::write(&path, text).unwrap();
+            let why = SecretsKeys::create(&path).unwrap_err().to_string();
+            assert!(why.contains("at least 32") && !why.contains("hush"), "{why}");
+        }
+    }
+}
