@@ -33,6 +33,9 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause between two tries to connect; doubles up to the second value.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Pause after a working link broke: the master has most likely ended, and needs a moment to start again. Mesos'
+/// agents wait up to a second there.
+const PAUSE_AFTER_BREAK: Duration = Duration::from_millis(700);
 /// After a link that lasted this long, the next try comes soon. The same applies if the master sent a message, unless
 /// the agent closed the link.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
@@ -80,8 +83,10 @@ pub(crate) struct MasterLink {
 enum DisconnectReason {
     /// Reconnect after a longer pause.
     Lost,
-    /// The link worked before, or the master named the leader: reconnect soon.
+    /// The link worked before: reconnect soon.
     Broken,
+    /// The master named the leader: connect to it after the shortest pause.
+    Redirected,
     /// The agent ends.
     Closed,
 }
@@ -119,15 +124,17 @@ impl MasterLink {
         let mut pause = MIN_BACKOFF;
         loop {
             let began = tokio::time::Instant::now();
-            pause = match self.connect_and_run().await {
+            let reason = self.connect_and_run().await;
+            pause = match reason {
                 DisconnectReason::Closed => return,
-                DisconnectReason::Broken => MIN_BACKOFF,
+                DisconnectReason::Broken | DisconnectReason::Redirected => MIN_BACKOFF,
                 DisconnectReason::Lost if began.elapsed() > STABLE_AFTER => MIN_BACKOFF,
                 DisconnectReason::Lost => (pause * 2).min(MAX_BACKOFF),
             };
+            let limit = if matches!(reason, DisconnectReason::Broken) { PAUSE_AFTER_BREAK } else { pause };
             // The pause protects a master that was tried; a new leader is tried at once.
             let new_leader = new_leader(self.detector.leader(), self.tried.iter().cloned().collect());
-            match self.wait(tokio::time::timeout(pause, new_leader)).await {
+            match self.wait(tokio::time::timeout(limit, new_leader)).await {
                 None => return,
                 Some(Ok(())) => pause = MIN_BACKOFF,
                 Some(Err(_)) => {}
@@ -236,8 +243,11 @@ impl MasterLink {
                 (why, redirect) = &mut receiving => {
                     tracing::warn!(master = %address, "lost the connection to the master: {why}; reconnecting");
                     self.redirect = redirect.filter(|leader| *leader != address);
-                    let has_worked = self.redirect.is_some() || has_received.load(Ordering::Relaxed);
-                    return if has_worked { DisconnectReason::Broken } else { DisconnectReason::Lost };
+                    return match self.redirect {
+                        Some(_) => DisconnectReason::Redirected,
+                        None if has_received.load(Ordering::Relaxed) => DisconnectReason::Broken,
+                        None => DisconnectReason::Lost,
+                    };
                 }
                 () = &mut new_leader => {
                     tracing::info!(master = %address, "another master leads");

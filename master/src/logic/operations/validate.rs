@@ -274,7 +274,7 @@ fn create(agent: &Agent, requester: Requester<'_>, volumes: &[Resource]) -> Resu
 fn destroy(agent: &Agent, volumes: &[Resource]) -> Result<(), String> {
     let volumes: Vec<Resource> = volumes.iter().map(|volume| volume.clone().allocated_to(None)).collect();
     volume_list(&volumes)?;
-    if !agent.total.contains(&volumes.iter().cloned().collect()) {
+    if !volumes.iter().all(|volume| agent.total.contains(&[volume.clone()].into_iter().collect())) {
         return Err("Persistent volumes not found".to_owned());
     }
     if volumes.iter().any(|volume| is_in_use(agent, volume)) {
