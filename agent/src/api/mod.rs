@@ -258,7 +258,7 @@ impl Api {
         Ok(client.caller)
     }
 
-    /// Handles a request for a page that only agents have. Mesos: accepts any method while there is no authorization.
+    /// Handles a request for a page that only agents have. Mesos: accepts any method.
     async fn page(
         &self,
         page: Page,

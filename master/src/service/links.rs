@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use coordination::Leader;
 use futures_util::Stream;
-use security::access::{Action, Object, Policy, Subject};
+use model::Resources;
+use security::access::{Action, Denied, Object, Policy, Subject};
 use security::authenticator::Authenticator;
 use security::{GuardError, RequestGuard, TlsPeer, TlsSettings, await_optional};
 use serving::server::ConnectionHandle;
@@ -26,7 +27,7 @@ use super::registration::{self, RegistrationMessage};
 use super::throttle::RegistrationThrottle;
 use crate::config::Config;
 use crate::leader_readiness;
-use crate::logic::{Event, Identity, LinkId, PeerAuthentication};
+use crate::logic::{AgentRegistration, Event, Identity, LinkId, PeerAuthentication};
 use crate::server_info::ServerInfo;
 
 /// Timeout for the registration of an agent on a new link.
@@ -183,12 +184,6 @@ impl AgentLink for AgentLinkService {
                 return Err(Status::unauthenticated(why));
             }
         };
-        let subject = Subject { name: proof.identity.principal.clone(), ..Subject::default() };
-        let policy = Policy { acls: self.about.config.acls.clone(), ..Policy::default() };
-        if let Err(denied) = policy.require(&subject, Action::RegisterAgent, &Object::cluster()) {
-            tracing::warn!(%peer, "refused an agent: {denied}");
-            return Err(Status::permission_denied(denied.to_string()));
-        }
         leader_readiness::wait(&self.about, &self.leading, &self.leader).await;
         let epoch = self.handle.epoch().ok_or_else(|| self.not_leading())?;
         let throttle = request.extensions().get::<RegistrationThrottle>().cloned();
@@ -219,6 +214,10 @@ impl AgentLink for AgentLinkService {
                 return Ok(Response::new(refusal(epoch, error.to_string())));
             }
         };
+        if let Err(denied) = check_acls(&self.about.config, &message.report.registration) {
+            tracing::warn!(%peer, "refused an agent: {denied}");
+            return Ok(Response::new(refusal(epoch, denied.to_string())));
+        }
         if message.epoch > epoch {
             let seen = message.epoch;
             tracing::error!(
@@ -244,6 +243,17 @@ impl AgentLink for AgentLinkService {
         response.metadata_mut().insert(link::HEARTBEATS, MetadataValue::from_static("1"));
         Ok(response)
     }
+}
+
+/// Checks a registration by the ACL file. Mesos: an agent's static reservations need `reserve_resources`.
+fn check_acls(config: &Config, registration: &AgentRegistration) -> Result<(), Denied> {
+    let Some(acls) = config.acls.clone() else { return Ok(()) };
+    let policy = Policy { acls: Some(acls), ..Policy::default() };
+    let subject = Subject { name: registration.proof.identity.principal.clone(), ..Subject::default() };
+    policy.require(&subject, Action::RegisterAgent, &Object::cluster())?;
+    let resources = Resources::from_wire(&registration.info.resources).unwrap_or_default();
+    let mut reserved = resources.iter().filter_map(|resource| resource.kind.reservations.last());
+    reserved.try_for_each(|last| policy.require(&subject, Action::ReserveResources, &Object::role(last.role.as_str())))
 }
 
 fn refusal(epoch: u64, message: String) -> MessagesToAgent {

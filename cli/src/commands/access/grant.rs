@@ -1,24 +1,38 @@
 //! `tepui access grant`: gives a role at a path.
 
+use std::collections::BTreeSet;
+
 use clap::{ArgMatches, Command};
-use security::access::{Change, Grant};
+use model::flags::{Flag, FlagType};
+use security::access::{Change, Grant, Who};
+use serde_json::json;
 
-use super::{CHANGING, apply, parsed, path_argument, path_of, role_argument, who_argument};
-use crate::context::CommandResult;
-use crate::flags::{FlagSet, Flags};
+use super::{FORCE, apply, parsed, path_argument, path_of, post, role_argument, send, who_argument};
+use crate::api;
+use crate::context::{CommandResult, usage};
+use crate::flags::{FlagSet, Flags, option};
 
-pub(super) const FLAGS: FlagSet = CHANGING;
+const MEMBERS: Flag = option("members", FlagType::Text, "For team:NAME, names to add to the team, with commas.");
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, MEMBERS, FORCE, api::JSON], ..api::CONNECTED };
 
 pub(super) fn describe(command: Command) -> Command {
     command
         .about("Give a role at a path, in place of an earlier one there")
         .args([who_argument(), role_argument(), path_argument()])
-        .after_help("Example: tepui access grant anna edit /shop")
+        .after_help(
+            "Examples:\n  tepui access grant anna edit /shop\n  tepui access grant team:bank view /bank --members=ben,carl",
+        )
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let grant =
-        Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
+    let grant = Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
+    if let Some(members) = flags.values.non_empty("members") {
+        let Who::Team(name) = grant.who.clone() else {
+            return Err(usage(format!("--members is for teams; write team:{}", grant.who)));
+        };
+        let add = members.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        send(flags, &post("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })))?;
+    }
     let done = format!("granted: {grant}");
     apply(flags, &Change::Grant(grant), &done)
 }

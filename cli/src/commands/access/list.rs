@@ -6,12 +6,13 @@ use clap::{ArgMatches, Command};
 use sdk::http::HttpRequest;
 use security::access::{Grants, Who};
 
-use super::{READING, note_if_open, send};
+use super::{note_if_open, send};
+use crate::api;
 use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = READING;
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("List the grants at the paths that you may view")

@@ -22,14 +22,11 @@ use super::group::{self, Member, members};
 use super::task::with_cluster;
 use crate::api::{self, master_error};
 use crate::context::{CommandError, CommandResult, Invocation, failed, usage};
-use crate::flags::{FlagSet, Flags, switch};
+use crate::flags::{Flags, switch};
 use crate::print::{self, visible};
 
 const COMMANDS: &[Member] = members![list, grant, revoke, check, team, token];
 const FORCE: Flag = switch("force", "Make the change even if subscribed frameworks lose their rights.");
-/// Flags of the commands that read, and of those that change grants.
-const READING: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
-const CHANGING: FlagSet = FlagSet { flags: &[api::MASTER, FORCE, api::JSON], ..api::CONNECTED };
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Grant roles to people, teams and tokens, and check permissions", COMMANDS)

@@ -3,11 +3,12 @@
 use clap::{ArgMatches, Command};
 use security::access::{Change, Who};
 
-use super::{CHANGING, apply, parsed, path_argument, path_of, who_argument};
+use super::{FORCE, apply, parsed, path_argument, path_of, who_argument};
+use crate::api;
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
 
-pub(super) const FLAGS: FlagSet = CHANGING;
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, FORCE, api::JSON], ..api::CONNECTED };
 
 pub(super) fn describe(command: Command) -> Command {
     command

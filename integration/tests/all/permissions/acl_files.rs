@@ -87,3 +87,19 @@ fn a_strict_file_without_agents_names_the_missing_list() {
     });
     assert!(cluster.master_process().log().contains("no agent can register"));
 }
+
+#[test]
+fn static_reservations_of_an_agent_need_a_permission() {
+    let nobody = json!({"reserve_resources": [{"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]});
+    let resources = Some("cpus(web):1;mem:512".to_owned());
+    let mut cluster = Cluster::empty(Options { resources, ..Options::default() }.master(&format!("--acls={nobody}")));
+    cluster.start_master();
+    cluster.launch_agent();
+    eventually("the agent is refused", || {
+        cluster.agent_process().log().contains("rule reserve_resources[0] of the ACL file").then_some(())
+    });
+    cluster.kill_agent();
+    cluster.options().resources = None;
+    cluster.launch_agent();
+    cluster.agent_id();
+}

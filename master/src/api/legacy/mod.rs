@@ -20,7 +20,7 @@ use crate::server_info::ServerInfo;
 use crate::view::ClientView;
 use wire::query::Query;
 
-/// Handles a request for a page. Mesos: any method is accepted while there is no authorization.
+/// Handles a request for a page. Mesos: any method is accepted.
 pub async fn page(
     api: &Api,
     page: LegacyEndpoint,
