@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use model::{ContainerId, Role};
+use model::resources::resources_of_operation;
+use model::{ContainerId, Resource, Role};
 use security::access::{Acls, Action, Object, Path, Policy, Rights, Subject};
 use wire::v1;
 
@@ -112,13 +113,21 @@ impl View {
             rights.acls_allow(Action::ViewFramework, user.as_deref()).then_some(row)
         });
         let is_shown = |role: &str| role == "*" || rights.may(Action::ViewRole, &Object::role(role));
+        let shows = |one: &Resource| one.kind.reservations.iter().all(|by| is_shown(by.role.as_str()));
+        let shows_message = |one: &v1::Resource| {
+            let reserved = one.reservations.iter().map(|by| by.role());
+            reserved.chain(one.allocation_info.as_ref().map(|to| to.role())).chain([one.role()]).all(is_shown)
+        };
+        view.total = view.total.filter(shows).into();
         let settings = Arc::make_mut(&mut view.settings);
-        settings.total =
-            settings.total.filter(|one| one.kind.reservations.iter().all(|by| is_shown(by.role.as_str())));
-        settings
-            .info
-            .resources
-            .retain(|one| is_shown(one.role()) && one.reservations.iter().all(|by| is_shown(by.role())));
+        settings.total = settings.total.filter(shows);
+        settings.info.resources.retain(shows_message);
+        let shows_operation = |operation: &v1::Operation| {
+            let mut info = operation.info.clone();
+            resources_of_operation(&mut info).is_some_and(|all| all.into_iter().all(|one| shows_message(one)))
+        };
+        Arc::make_mut(&mut view.ended_operations).retain(shows_operation);
+        view.pending_operations.retain(shows_operation);
         Some(view)
     }
 

@@ -5,6 +5,7 @@
 //! returning agent replaces what the master had, and an operation that is missing there has never happened.
 
 mod feedback;
+mod permissions;
 mod requests;
 #[cfg(test)]
 mod tests;

@@ -161,7 +161,6 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
             require_control(state, &rights, row)
         }
         OperatorAction::MarkAgentGone { .. } => in_cluster(Action::MarkAgentGone),
-        OperatorAction::Operation { .. } => in_cluster(Action::ManageServers),
         OperatorAction::Maintenance(action) => in_cluster(match action {
             MaintenanceAction::UpdateSchedule(_) => Action::UpdateMaintenanceSchedule,
             MaintenanceAction::MachinesDown(_) => Action::StartMaintenance,
@@ -170,6 +169,8 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
             MaintenanceAction::Deactivate(_) => Action::DeactivateAgent,
             MaintenanceAction::Reactivate(_) => Action::ReactivateAgent,
         }),
+        // `operations/permissions.rs` checks its resources when they are parsed.
+        OperatorAction::Operation { .. } => in_cluster(Action::ViewCluster),
         OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
         OperatorAction::Grants(request) => {
             rights.require(Action::ChangeGrants, &Object::at(request.change.path()))

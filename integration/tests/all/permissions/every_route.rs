@@ -126,6 +126,18 @@ fn refused_changes(shop: &Shop) -> Vec<(&'static str, &'static str, String)> {
     ]
 }
 
+/// Gives the hidden role a reservation, a volume, a weight and quota.
+fn hide_resources(shop: &Shop) {
+    let send = |request| shop.send("ops", shop.cluster.master(), request);
+    for (path, field, volume) in [("/reserve", "resources", None), ("/create-volumes", "volumes", Some("shop-data"))] {
+        let disk = disk(volume).to_string().replace("shop", HIDDEN).replace("vera", "ops");
+        send(Request::new("POST", path).body(format!("slaveId={}&{field}=[{disk}]", shop.agent))).expect(202);
+    }
+    send(Request::new("PUT", "/weights").body(json!([{"role": HIDDEN, "weight": 2}]).to_string())).expect(200);
+    let cpus = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}});
+    send(Request::post("/quota", &json!({"role": HIDDEN, "guarantee": [cpus]}))).expect(200);
+}
+
 /// Everything that a request could change, as an admin sees it.
 fn snapshot(shop: &Shop) -> BTreeMap<String, Value> {
     let get = |path: &str| shop.get("ops", path).expect(200);
@@ -242,6 +254,7 @@ fn a_viewer_of_one_path_sees_nothing_of_others_and_changes_nothing() {
     let shop = Shop::closed();
     let (master, agent, tunnel) =
         (shop.cluster.master(), shop.cluster.agent(), format!("/agent/{}", shop.agent));
+    hide_resources(&shop);
     let task_page = |task: &str| format!("/ui/task/{}/{task}", shop.scheduler.id());
     let log = format!("{tunnel}/files/read?offset=0&path={}/stdout", shop.sandbox("t-hidden"));
     // What is searched for is there for an admin, and the viewer sees her own.

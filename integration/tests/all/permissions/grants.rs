@@ -153,3 +153,23 @@ fn event_streams_show_only_a_clients_own_paths() {
     assert_eq!(next_event(&nora), None);
     while next_event(&vera).or_fail("an event")["type"] != "FRAMEWORK_REMOVED" {}
 }
+
+#[test]
+fn an_editor_reserves_only_for_roles_at_his_path() {
+    needs!("openssl");
+    let shop = Shop::closed();
+    let disk = |role: &str, principal: &str, size: u32| {
+        let reservations = json!([{"type": "DYNAMIC", "role": role, "principal": principal}]);
+        json!([{"name": "disk", "type": "SCALAR", "scalar": {"value": size}, "reservations": reservations}])
+    };
+    let reserve = |name: &str, resources: Value, source: Value| {
+        let reserve = json!({"agent_id": {"value": shop.agent}, "resources": resources, "source": source});
+        let call = json!({"type": "RESERVE_RESOURCES", "reserve_resources": reserve});
+        shop.send(name, shop.cluster.master(), Request::post("/api/v1", &call))
+    };
+    reserve("ops", disk(HIDDEN, "ops", 10), json!([])).expect(202);
+    reserve("ed", disk("shop/db", "ed", 10), json!([])).expect(202);
+    reserve("ed", disk(HIDDEN, "ed", 10), json!([])).expect(403);
+    reserve("ed", disk("shop", "ed", 10), disk(HIDDEN, "ops", 10)).expect(403);
+    assert!(!reserve("ed", disk("shop", "ed", 5000), json!([])).expect(409).text().contains(HIDDEN));
+}

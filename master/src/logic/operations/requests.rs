@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::resources::Conversion;
 use model::{AgentId, FrameworkId, OfferId, Resources};
 use security::Caller;
+use security::access::{Action, Object};
 use wire::v1;
 use wire::v1::OperationState;
 use wire::v1::offer::Operation;
@@ -48,6 +49,7 @@ pub(in crate::logic) fn of_framework(
                     format!("Invalid {} operation: {why}", kind.as_str_name())
                 }
                 Refusal::Missing(why) => why,
+                Refusal::Denied(error) => error.message(),
             };
             return refuse(state, framework, &operation, why);
         }
@@ -138,7 +140,12 @@ fn check_call(
         (Refusal::Invalid(why), _) => {
             CallError::Invalid(format!("Invalid {name} operation on agent {}: {why}", describe(agent)))
         }
+        // The message lists all resources of the agent.
+        (Refusal::Missing(_), _) if !state.policy.may(&caller.subject(), Action::ViewServers, &Object::cluster()) => {
+            CallError::Conflict(format!("Agent {} doesn't have these resources, or they are in use", agent.facts.id))
+        }
         (Refusal::Missing(why), _) => CallError::Conflict(why),
+        (Refusal::Denied(error), _) => error.denied.into(),
     })
 }
 

@@ -13,6 +13,7 @@ use wire::v1::offer::operation::Type;
 use wire::v1::resource::disk_info::source;
 
 use super::operations_on;
+use super::permissions::{self, OperationDenied};
 use crate::logic::state::{Agent, Framework, State};
 
 /// Capability of agents that execute operations.
@@ -65,6 +66,8 @@ pub(super) enum Refusal {
     Invalid(String),
     /// The resources that it needs are not available.
     Missing(String),
+    /// The requester lacks a permission.
+    Denied(Box<OperationDenied>),
 }
 
 /// Validates each operation of frameworks and operators, and returns its steps for the agent's total. It gives the
@@ -76,11 +79,21 @@ pub(super) fn validate(
     operation: &mut Operation,
 ) -> Result<Vec<Conversion>, Refusal> {
     let resources = normalize(requester, operation).map_err(Refusal::Malformed)?;
+    let subject = match requester {
+        Requester::Framework { framework, .. } => state.subject_of(framework),
+        Requester::Operator(caller) => caller.subject(),
+    };
+    // Mesos: the ACL file decides about valid operations only. Grants come first, since errors reveal what an agent has.
+    let by_acls = match permissions::check(&state.policy, &subject, operation, &resources) {
+        Err(error) if !error.denied.is_by_acls() => return Err(Refusal::Denied(error)),
+        checked => checked,
+    };
     let steps = rules(agent, requester, operation, &resources)
         .and_then(|()| usable(requester, &resources))
         .and_then(|()| Conversion::of(operation, None))
         .and_then(|steps| volumes_stay_apart(agent, &steps).map(|()| steps))
         .map_err(Refusal::Invalid)?;
+    by_acls.map_err(Refusal::Denied)?;
     if !agent.facts.capabilities.iter().any(|name| name == AGENT_CAPABILITY) {
         let why = "The agent is older than its master and has no reservations or volumes: upgrade it";
         return Err(Refusal::Invalid(why.to_owned()));
