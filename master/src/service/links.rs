@@ -253,7 +253,9 @@ fn check_acls(config: &Config, registration: &AgentRegistration) -> Result<(), D
     policy.require(&subject, Action::RegisterAgent, &Object::cluster())?;
     let resources = Resources::from_wire(&registration.info.resources).unwrap_or_default();
     let mut reserved = resources.iter().filter_map(|resource| resource.kind.reservations.last());
-    reserved.try_for_each(|last| policy.require(&subject, Action::ReserveResources, &Object::role(last.role.as_str())))
+    reserved.try_for_each(|last| {
+        policy.require(&subject, Action::ReserveResources, &Object::role(last.role.as_str()))
+    })
 }
 
 fn refusal(epoch: u64, message: String) -> MessagesToAgent {

@@ -12,8 +12,10 @@ use crate::api;
 use crate::context::{CommandResult, usage};
 use crate::flags::{FlagSet, Flags, option};
 
-const MEMBERS: Flag = option("members", FlagType::Text, "For team:NAME, names to add to the team, with commas.");
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, MEMBERS, FORCE, api::JSON], ..api::CONNECTED };
+const MEMBERS: Flag =
+    option("members", FlagType::Text, "For team:NAME, names to add to the team, with commas.");
+pub(super) const FLAGS: FlagSet =
+    FlagSet { flags: &[api::MASTER, MEMBERS, FORCE, api::JSON], ..api::CONNECTED };
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -25,12 +27,14 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let grant = Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
+    let grant =
+        Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
     if let Some(members) = flags.values.non_empty("members") {
         let Who::Team(name) = grant.who.clone() else {
             return Err(usage(format!("--members is for teams; write team:{}", grant.who)));
         };
-        let add = members.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
+        let add =
+            members.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect();
         send(flags, &post("/access", &json!(Change::Team { name, add, remove: BTreeSet::new() })))?;
     }
     let done = format!("granted: {grant}");

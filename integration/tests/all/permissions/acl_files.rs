@@ -92,7 +92,8 @@ fn a_strict_file_without_agents_names_the_missing_list() {
 fn static_reservations_of_an_agent_need_a_permission() {
     let nobody = json!({"reserve_resources": [{"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]});
     let resources = Some("cpus(web):1;mem:512".to_owned());
-    let mut cluster = Cluster::empty(Options { resources, ..Options::default() }.master(&format!("--acls={nobody}")));
+    let mut cluster =
+        Cluster::empty(Options { resources, ..Options::default() }.master(&format!("--acls={nobody}")));
     cluster.start_master();
     cluster.launch_agent();
     eventually("the agent is refused", || {

@@ -129,11 +129,14 @@ fn refused_changes(shop: &Shop) -> Vec<(&'static str, &'static str, String)> {
 /// Gives the hidden role a reservation, a volume, a weight and quota.
 fn hide_resources(shop: &Shop) {
     let send = |request| shop.send("ops", shop.cluster.master(), request);
-    for (path, field, volume) in [("/reserve", "resources", None), ("/create-volumes", "volumes", Some("shop-data"))] {
+    for (path, field, volume) in
+        [("/reserve", "resources", None), ("/create-volumes", "volumes", Some("shop-data"))]
+    {
         let disk = disk(volume).to_string().replace("shop", HIDDEN).replace("vera", "ops");
         send(Request::new("POST", path).body(format!("slaveId={}&{field}=[{disk}]", shop.agent))).expect(202);
     }
-    send(Request::new("PUT", "/weights").body(json!([{"role": HIDDEN, "weight": 2}]).to_string())).expect(200);
+    send(Request::new("PUT", "/weights").body(json!([{"role": HIDDEN, "weight": 2}]).to_string()))
+        .expect(200);
     let cpus = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}});
     send(Request::post("/quota", &json!({"role": HIDDEN, "guarantee": [cpus]}))).expect(200);
 }

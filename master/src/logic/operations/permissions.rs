@@ -52,7 +52,8 @@ pub(super) fn check(
         })
     };
     let kind = operation.r#type();
-    let sources = operation.reserve.as_ref().filter(|_| kind == Type::Reserve).map_or(0, |it| it.source.len());
+    let sources =
+        operation.reserve.as_ref().filter(|_| kind == Type::Reserve).map_or(0, |it| it.source.len());
     let (targets, sources) = resources.split_at(resources.len().saturating_sub(sources));
     for resource in targets {
         let role = resource.reserved_for();
@@ -72,7 +73,9 @@ pub(super) fn check(
         require(action, name, role.as_str(), resource)?;
     }
     // A RESERVE with a source removes the reservations that only the source has, and adds those of the target.
-    for (source, target) in sources.iter().flat_map(|source| targets.iter().map(move |target| (source, target))) {
+    for (source, target) in
+        sources.iter().flat_map(|source| targets.iter().map(move |target| (source, target)))
+    {
         let (before, after) = (&source.kind.reservations, &target.kind.reservations);
         let common = before.iter().zip(after).take_while(|(before, after)| before == after).count();
         for removed in &before[common..] {

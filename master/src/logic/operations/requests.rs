@@ -141,8 +141,13 @@ fn check_call(
             CallError::Invalid(format!("Invalid {name} operation on agent {}: {why}", describe(agent)))
         }
         // The message lists all resources of the agent.
-        (Refusal::Missing(_), _) if !state.policy.may(&caller.subject(), Action::ViewServers, &Object::cluster()) => {
-            CallError::Conflict(format!("Agent {} doesn't have these resources, or they are in use", agent.facts.id))
+        (Refusal::Missing(_), _)
+            if !state.policy.may(&caller.subject(), Action::ViewServers, &Object::cluster()) =>
+        {
+            CallError::Conflict(format!(
+                "Agent {} doesn't have these resources, or they are in use",
+                agent.facts.id
+            ))
         }
         (Refusal::Missing(why), _) => CallError::Conflict(why),
         (Refusal::Denied(error), _) => error.denied.into(),
