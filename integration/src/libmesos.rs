@@ -72,6 +72,12 @@ impl Driver {
         Driver::spawn(python("many_drivers.py").args([master.to_string(), count.to_string()]))
     }
 
+    /// Starts `reservations.py`.
+    #[track_caller]
+    pub fn reserving(master: SocketAddr) -> Driver {
+        Driver::spawn(python("reservations.py").arg(master.to_string()))
+    }
+
     #[track_caller]
     fn spawn(command: &mut Command) -> Driver {
         let env = TestEnv::new();

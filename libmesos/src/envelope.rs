@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use http::header::USER_AGENT;
-use http::{HeaderMap, Method, Request};
+use http::{HeaderMap, Method, Request, Version};
 use security::TlsPeer;
 use serving::address::is_own;
 use serving::server::ConnectionHandle;
@@ -37,7 +37,12 @@ impl Envelope {
     /// Like [`Envelope::of`], and has the server handle the message even if its sender closes the connection. Call
     /// this before the handler's future is first polled.
     pub fn receive<B>(request: &Request<B>, connection: &ConnectionHandle) -> Option<Envelope> {
-        Envelope::of(request).inspect(|_| connection.set_one_way())
+        let envelope = Envelope::of(request)?;
+        // A connection with HTTP/2 may have endless responses at the same time, which must end with it.
+        if request.version() <= Version::HTTP_11 {
+            connection.set_one_way();
+        }
+        Some(envelope)
     }
 }
 

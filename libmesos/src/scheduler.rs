@@ -8,6 +8,8 @@ use wire::v1::task_status::Reason;
 use crate::Message;
 use crate::messages::{self, NO_PID, decode, decode_v1, encode_v1, message, short_name};
 
+const CALL: &str = "mesos.scheduler.Call";
+
 /// A message of a scheduler driver.
 #[derive(Clone, Debug, PartialEq)]
 pub enum FromScheduler {
@@ -27,7 +29,7 @@ impl FromScheduler {
     /// The type is unknown, or the body is invalid.
     pub fn decode(name: &str, body: Bytes) -> Result<FromScheduler, String> {
         match short_name(name) {
-            _ if name == "mesos.scheduler.Call" => decode_call(&body),
+            _ if name == CALL => decode_call(&body),
             "DeactivateFrameworkMessage" => {
                 Ok(FromScheduler::Deactivate(decode::<messages::Deactivate>(body)?.framework_id))
             }
@@ -50,6 +52,12 @@ impl FromScheduler {
             _ => Err("the master doesn't know this type of message".to_owned()),
         }
     }
+}
+
+/// Whether a message is SUBSCRIBE. It takes no memory for the message's parts.
+pub fn is_subscribe(name: &str, body: Bytes) -> bool {
+    let kind = || decode::<messages::CallHead>(body).ok()?.kind;
+    name == CALL && kind() == Some(call::Type::Subscribe.into())
 }
 
 fn decode_call(body: &Bytes) -> Result<FromScheduler, String> {

@@ -115,6 +115,7 @@ fn the_login_for_http_schedulers_is_required_and_can_be_revoked() {
     anonymous.subscribe();
     let (name, body) = anonymous.receive();
     assert!(name == "FrameworkErrorMessage" && contains(&body, "is not authenticated"), "{name}");
+    anonymous.send(CALL, &vec![0; 100_000]).expect(413);
 
     let mut driver = Driver::start(cluster.master(), &["--principal=fw", "--secret=hush"]);
     driver.registered();
@@ -166,4 +167,28 @@ fn with_tls_both_directions_have_verified_certificates() {
         plain.drop_connections() == 0 && !cluster.master_process().log().contains("framework subscribed")
     );
     assert_eq!(check_output(&mut subscribe("driver", "IP:127.0.0.1")).trim(), "FrameworkRegisteredMessage");
+}
+
+#[test]
+fn permissions_are_those_of_the_login() {
+    needs!();
+    if !is_installed("libmesos::permissions") {
+        return;
+    }
+    let mut cluster = Cluster::empty(Options::default());
+    let credentials = format!("--credentials={}", file(&cluster, "credentials", "fw hush\n").display());
+    let (fw, web) = (json!({"values": ["fw"]}), json!({"values": ["web"]}));
+    let acls = json!({
+        "register_frameworks": [{"principals": fw, "roles": web}, {"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}],
+        "run_tasks": [{"principals": fw, "users": {"type": "NONE"}}],
+    });
+    cluster.options().master =
+        vec!["--authenticate_frameworks".to_owned(), credentials, format!("--acls={acls}")];
+    cluster.start_master();
+    cluster.start_agent();
+    let start = |role| Driver::start(cluster.master(), &["--principal=fw", "--secret=hush", role]);
+    assert!(start("--role=db").wait_for("error").contains("Not authorized to register"));
+    let mut driver = start("--role=web");
+    driver.wait_for("resourceOffers");
+    assert!(driver.expect_states("launch true", &["ERROR"]).contains("REASON_TASK_UNAUTHORIZED"));
 }

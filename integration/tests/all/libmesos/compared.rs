@@ -245,3 +245,20 @@ fn a_killed_leader_gives_the_callbacks_of_mesos() {
     let own = across_leaders(&masters.url(), || masters.kill(masters.leader()));
     assert_eq!(callbacks(&own.end("stop")), callbacks(&real.end("stop")));
 }
+
+#[test]
+fn reservations_and_volumes_have_the_older_format_as_with_mesos() {
+    needs!("python3");
+    if !is_installed("libmesos::reservations") {
+        return;
+    }
+    let resources = "cpus:2;mem:512;disk:1024;ports:[31000-31009];mem(web):64";
+    let cluster =
+        Cluster::start_with(Options { resources: Some(resources.to_owned()), ..Options::default() });
+    let mesos = RealMesos::start(&[&format!("resources={resources}")]);
+    let [own, real] = [cluster.master(), mesos.master()].map(Driver::reserving).map(|mut driver| {
+        driver.wait_for("done");
+        std::mem::take(&mut driver.lines)
+    });
+    assert!(own == real, "tepui: {own:#?}\nMesos: {real:#?}");
+}

@@ -11,22 +11,25 @@ use std::time::Instant;
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use libmesos::authentication::{AUTHENTICATOR, Authentications, is_authentication};
-use libmesos::scheduler::{FromScheduler, error};
+use libmesos::scheduler::{FromScheduler, error, is_subscribe};
 use libmesos::{Connector, Envelope, Link, Login, Logins, Message, Peer, Warnings};
 use model::FrameworkId;
 use security::{Caller, GuardError, HotReload, await_optional};
+use serving::body::BodyReader;
 use serving::server::{ConnectionHandle, RequestBody};
-use wire::v1::scheduler::call::Type;
 
 use super::calls::{self, ParsedCall};
 use super::routes::{self, Route};
 use super::{Api, Body, ErrorResponse, bad_request, empty, scheduler};
+use crate::config::SCHEDULER;
 use crate::logic::SchedulerAction;
 use crate::{MasterError, leader_readiness};
 use events::Session;
 
 /// Id of the master's process.
 const PROCESS: &str = "master";
+/// Largest message of a driver that needs a login and has none.
+const MAX_ANONYMOUS_BODY: usize = 32 << 10;
 
 /// The drivers of a master.
 #[derive(Debug)]
@@ -40,6 +43,7 @@ pub struct Drivers {
     subscribing: Mutex<BTreeSet<Peer>>,
     /// PIDs of the agents in recent offers, by agent id.
     agents: Mutex<BTreeMap<String, Arc<str>>>,
+    anonymous_bodies: BodyReader,
     warnings: Warnings,
 }
 
@@ -61,6 +65,7 @@ impl Drivers {
             sessions: Mutex::default(),
             subscribing: Mutex::default(),
             agents: Mutex::default(),
+            anonymous_bodies: BodyReader::new(MAX_ANONYMOUS_BODY),
             warnings: Warnings::default(),
             api,
         })
@@ -117,7 +122,20 @@ impl Drivers {
         // A firewall rule against schedulers is one against drivers, too.
         self.api.guard.admit(&request, None, |listed| routes::find(listed) == Ok(Route::Scheduler))?;
         let peer = Peer::of(request.headers(), connection).map_err(bad_request)?;
-        Ok((peer, self.api.bodies.read(request).await?))
+        let bodies = if self.lacks_login(&peer) { &self.anonymous_bodies } else { &self.api.bodies };
+        Ok((peer, bodies.read(request).await?))
+    }
+
+    /// Mesos has a flag for each protocol. Here the one for HTTP covers both, or this protocol would be a way around it.
+    fn is_login_required(&self) -> bool {
+        self.api.about.config.libmesos.needs_login || self.api.guard.protects(SCHEDULER)
+    }
+
+    /// Whether a driver needs a login, and has neither a recent one nor a session.
+    fn lacks_login(&self, peer: &Peer) -> bool {
+        self.is_login_required()
+            && !lock(&self.sessions).contains_key(peer)
+            && lock(&self.authentications).login(Instant::now(), peer).is_none()
     }
 
     /// Waits if this master was just elected. Mesos: a master that doesn't lead doesn't reply.
@@ -153,6 +171,17 @@ impl Drivers {
         body: Bytes,
         connection: ConnectionHandle,
     ) -> Result<(), String> {
+        let is_subscribe = is_subscribe(name, body.clone());
+        // Before the message is decoded, which may take many times its size.
+        if self.lacks_login(peer) {
+            if is_subscribe {
+                self.need_leader().await?;
+                self.send(peer, &error(&not_authenticated(peer))).await?;
+            }
+            return Err(
+                "the driver has not logged in; give its framework a principal and a secret".to_owned()
+            );
+        }
         let (call, takes_over) = match FromScheduler::decode(name, body)? {
             FromScheduler::Call { call, takes_over } => (call, takes_over),
             // A driver sends this after each error, when it has no session any more.
@@ -163,7 +192,6 @@ impl Drivers {
                     .await;
             }
         };
-        let is_subscribe = call.r#type() == Type::Subscribe;
         let why = match calls::parse_call(*call) {
             Ok(ParsedCall::Subscribe(subscription)) => {
                 return Box::pin(subscribe::handle(self, peer, connection, *subscription, takes_over)).await;
@@ -268,6 +296,11 @@ impl Drivers {
             .await
             .map_err(|why| why.to_string())
     }
+}
+
+/// Mesos: this text.
+fn not_authenticated(peer: &Peer) -> String {
+    format!("Framework at {} is not authenticated", peer.pid)
 }
 
 fn caller(peer: &Peer, login: Option<&Login>) -> Caller {

@@ -10,11 +10,10 @@ use model::FrameworkId;
 use serving::server::ConnectionHandle;
 
 use super::events::{Session, SessionStart, forward};
-use super::{Drivers, caller, lock, reason};
+use super::{Drivers, caller, lock, not_authenticated, reason};
 use crate::api::audit::SubscriptionAudit;
 use crate::api::calls::Subscription;
 use crate::api::scheduler;
-use crate::config::SCHEDULER;
 use crate::logic::SchedulerEvent;
 use crate::service::StreamReceiver;
 
@@ -99,7 +98,7 @@ pub(super) async fn handle(
     Ok(())
 }
 
-/// Checks the driver's login, if it has or needs one. Mesos: these texts.
+/// Checks the driver's login, if it has or needs one. Mesos: this text.
 fn check_login(
     drivers: &Drivers,
     peer: &Peer,
@@ -108,14 +107,8 @@ fn check_login(
 ) -> Result<Option<Login>, String> {
     let recent = lock(&drivers.authentications).login(std::time::Instant::now(), peer);
     let login = recent.or_else(|| earlier?.login.clone()).filter(|login| drivers.logins().accepts(login));
-    // Mesos has a flag for each protocol. Here the one for HTTP covers both, or this protocol would be a way around it.
-    let is_required = drivers.api.about.config.libmesos.needs_login || drivers.api.guard.protects(SCHEDULER);
     let Some(Login { principal, .. }) = &login else {
-        return if is_required {
-            Err(format!("Framework at {} is not authenticated", peer.pid))
-        } else {
-            Ok(None)
-        };
+        return if drivers.is_login_required() { Err(not_authenticated(peer)) } else { Ok(None) };
     };
     scheduler::check_principal(Some(principal.clone()), &mut subscription.info).map_err(|_| {
         let named = subscription.info.principal();
