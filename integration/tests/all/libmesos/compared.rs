@@ -202,6 +202,9 @@ fn logins_give_the_callbacks_of_mesos() {
     cluster.start_master();
     cluster.start_agent();
     compare(cluster.master(), &RealMesos::start(&["authenticate_frameworks=true", &credentials]), logins);
+    eventually("the audit log has both wrong logins", || {
+        (cluster.state("/audit?state=refused").to_string().matches("AUTHENTICATE").count() == 2).then_some(())
+    });
 }
 
 /// Runs a task before and after the leader is killed.

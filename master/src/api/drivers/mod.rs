@@ -158,6 +158,7 @@ impl Drivers {
         let reply =
             lock(&self.authentications).step((Instant::now(), nonce), &logins, helper, (name, body))?;
         if reply.is_refusal {
+            self.api.audit.begin(&caller(helper, None), "AUTHENTICATE", ["libmesos"]).refuse();
             self.warnings.warn(helper, "refused its login: principal and secret are not in --credentials");
         }
         let own = self.api.about.pid().replacen(PROCESS, AUTHENTICATOR, 1);
