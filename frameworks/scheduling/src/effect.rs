@@ -40,6 +40,8 @@ pub enum Effect<Launch, Record, Answer, Notice> {
     UseRoles(Vec<String>),
     /// Request offers.
     Revive,
+    /// Request offers for these roles only.
+    ReviveRoles(Vec<String>),
     /// Stop receiving offers.
     Suppress,
     /// Stop receiving offers for these roles.

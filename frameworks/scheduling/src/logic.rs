@@ -93,6 +93,9 @@ pub trait SchedulerLogic: Send + Sized + 'static {
                 ..launch::call_of_type(call::Type::UpdateFramework)
             },
             Effect::Revive => launch::call_of_type(call::Type::Revive),
+            Effect::ReviveRoles(roles) => {
+                Call { revive: Some(call::Revive { roles }), ..launch::call_of_type(call::Type::Revive) }
+            }
             Effect::Suppress => launch::call_of_type(call::Type::Suppress),
             Effect::SuppressRoles(roles) => Call {
                 suppress: Some(call::Suppress { roles }),

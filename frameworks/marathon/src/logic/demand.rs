@@ -66,15 +66,16 @@ impl State {
         }
     }
 
-    /// The roles that need no offers. An agent is offered to one role at a time, so they would hold up the others.
-    fn idle_roles(&self) -> Vec<String> {
+    /// The roles that need offers, and the others. An agent is offered to one role at a time, so these would hold up
+    /// the former.
+    fn roles_by_demand(&self) -> (Vec<String>, Vec<String>) {
         let apps = self.pending.keys().chain(&self.apps_on_all_agents).chain(&self.moves.awaiting_room);
         let goals = apps.filter_map(|id| self.apps.get(id)?.record.active.as_ref());
         let mut needed: BTreeSet<&String> = goals.map(|goal| self.settings.role_of(&goal.spec)).collect();
         let reservations = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);
         let reservations = reservations.chain(&self.released).filter_map(|id| self.reservations.get(id));
         needed.extend(reservations.map(|reservation| &reservation.record.role));
-        self.all_roles().filter(|role| !needed.contains(role)).cloned().collect()
+        self.all_roles().cloned().partition(|role| needed.contains(role))
     }
 
     pub(super) fn update_offer_demand(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
@@ -99,7 +100,11 @@ impl State {
         self.timers.extend(times.map(|when| (when, Timer::OfferDemand)));
         let has_revived = needs_offers && out.len() > before;
         if has_revived && now >= suppress_from && !self.roles.is_empty() {
-            out.extend(Some(self.idle_roles()).filter(|roles| !roles.is_empty()).map(Effect::SuppressRoles));
+            let (needed, idle) = self.roles_by_demand();
+            if !needed.is_empty() && !idle.is_empty() {
+                out.truncate(before);
+                out.extend([Effect::SuppressRoles(idle), Effect::ReviveRoles(needed)]);
+            }
         }
     }
 }

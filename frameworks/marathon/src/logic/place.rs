@@ -221,7 +221,9 @@ impl State {
     fn match_offers(&mut self, now: Timestamp, candidates: Vec<Candidate>, out: &mut Vec<Effect>) {
         let mut pending = std::mem::take(&mut self.pending);
         let free = |last: &Arc<LastOffer>| (last.offer.resources.cpus(), last.offer.resources.mem());
-        let is_partial = !pending.is_empty() && candidates.len() < self.last_offers.len();
+        let has_other_roles = || candidates.iter().any(|one| one.offer.role != candidates[0].offer.role);
+        let is_partial =
+            !pending.is_empty() && (candidates.len() < self.last_offers.len() || has_other_roles());
         let known = if is_partial { self.last_offers.values().map(free).collect() } else { Vec::new() };
         let avoided = self.failing_agents.avoided(now, &self.instances);
         let mut round = Round { candidates, start: 0, known, avoided };

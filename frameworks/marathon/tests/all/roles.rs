@@ -1,10 +1,10 @@
 //! Tests the roles whose resources apps use.
 
-use marathon::logic::{Effect, Event, PathId, Settings, State, StoredState};
+use marathon::logic::{Effect, Event, Offer, PathId, Settings, State, StoredState};
 use model::FrameworkId;
 use serde_json::json;
 
-use crate::scheduler::Scheduler;
+use crate::scheduler::{Scheduler, launches};
 
 #[test]
 fn apps_that_name_no_roles_get_the_resources_of_the_default_ones() {
@@ -45,8 +45,16 @@ fn roles_without_waiting_instances_get_no_offers() {
     scheduler.wait(20);
     let effects = scheduler.put("/shop/web", json!({"cmd": "serve", "role": "shop"}));
     let last = &effects[effects.len() - 2..];
-    assert!(
-        matches!(last, [Effect::Revive, Effect::SuppressRoles(idle)] if *idle == ["*", "blog"]),
-        "{last:?}"
-    );
+    let [Effect::SuppressRoles(idle), Effect::ReviveRoles(needed)] = last else { panic!("{last:?}") };
+    assert!(*idle == ["*", "blog"] && *needed == ["shop"], "{last:?}");
+}
+
+#[test]
+fn instances_wait_a_moment_for_agents_that_are_offered_to_another_role() {
+    let mut scheduler = Scheduler::new();
+    let room = "cpus:4;mem:4000;ports:[31000-32000]";
+    scheduler.put("/web", json!({"cmd": "serve", "instances": 2}));
+    let other = Offer { role: "shop".to_owned(), ..scheduler.one_offer(1, room) };
+    let offers = vec![scheduler.one_offer(0, room), other];
+    assert_eq!(launches(&scheduler.step(Event::Offers(offers))).len(), 1);
 }
