@@ -5,6 +5,7 @@ use std::net::{Shutdown, TcpListener};
 
 use integration::certificates::Authority;
 use integration::libmesos::{Driver, is_installed};
+use integration::masters::leads;
 use integration::process::{check_output, pdeathsig_command};
 use integration::third_party::script;
 use integration::{Cluster, Options, OrFail, eventually, needs};
@@ -19,6 +20,7 @@ fn master_with(flags: &[&str]) -> Cluster {
     let mut cluster =
         Cluster::empty(flags.iter().fold(Options::default(), |options, flag| options.master(flag)));
     cluster.start_master();
+    eventually("the master leads", || leads(cluster.master()).then_some(()));
     cluster
 }
 

@@ -170,7 +170,7 @@ fn commands_failover_and_executors_give_the_callbacks_of_mesos() {
         return;
     }
     let (cluster, mesos) = (Cluster::start(), RealMesos::start(&[]));
-    for scenario in [commands, failover, custom_executor] {
+    for scenario in [failover, custom_executor, commands] {
         compare(cluster.master(), &mesos, scenario);
     }
 }
