@@ -3,6 +3,14 @@
 
 use crate::schema::{Cardinality, Field, FieldType, Message, Schema};
 
+/// Lists that are written even if they are empty. Mesos: its master writes these responses without protobuf's rules.
+const ALWAYS_WRITTEN: &[(&str, &[&str])] = &[
+    ("mesos.v1.master.Response.GetAgents", &["agents", "recovered_agents"]),
+    ("mesos.v1.master.Response.GetExecutors", &["executors"]),
+    ("mesos.v1.master.Response.GetFrameworks", &["frameworks", "completed_frameworks"]),
+    ("mesos.v1.master.Response.GetTasks", &["tasks", "unreachable_tasks", "completed_tasks"]),
+];
+
 /// One `impl V1Message` for each message and one `impl EnumName` for each enum.
 pub fn generate(schema: &Schema) -> String {
     let mut code = String::new();
@@ -35,7 +43,7 @@ fn implementation(message: &Message) -> String {
     let mut reads = String::new();
     for field in &message.fields {
         let bit = required.iter().position(|other| other.number == field.number).unwrap_or(0);
-        writes += &format!("        {};\n", write_call(field));
+        writes += &format!("        {};\n", write_call(message, field));
         reads += &format!("            {:?} => {},\n", field.name, read_call(field, bit));
     }
     format!(
@@ -60,8 +68,11 @@ fn implementation(message: &Message) -> String {
     )
 }
 
-fn write_call(field: &Field) -> String {
+fn write_call(message: &Message, field: &Field) -> String {
     let (name, ident) = (&field.name, &field.ident);
+    if ALWAYS_WRITTEN.iter().any(|(of, lists)| *of == message.name && lists.contains(&name.as_str())) {
+        return format!("o.always_repeated({name:?}, &self.{ident})");
+    }
     match (&field.cardinality, &field.field_type) {
         // prost's getter returns the declared default.
         (Cardinality::Optional, FieldType::Scalar) if field.prints_default => {

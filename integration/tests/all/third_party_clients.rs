@@ -179,11 +179,9 @@ fn pymesos_makes_operator_calls() {
         );
         assert_eq!(call_operator_api(to, "getState")["type"], "GET_STATE");
         assert_eq!(call_operator_api(to, "getFrameworks")["type"], "GET_FRAMEWORKS");
-        assert_eq!(
-            call_operator_api(to, "getTasks"),
-            json!({"type": "GET_TASKS", "get_tasks": {}}),
-            "no task yet"
-        );
+        let none = json!({"tasks": [], "unreachable_tasks": [], "completed_tasks": []});
+        let none = if to == "master" { none } else { json!({}) };
+        assert_eq!(call_operator_api(to, "getTasks"), json!({"type": "GET_TASKS", "get_tasks": none}));
     }
     assert_eq!(call_operator_api("master", "getRoles")["type"], "GET_ROLES");
     assert_eq!(

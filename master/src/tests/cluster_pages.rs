@@ -297,7 +297,7 @@ async fn agents_that_are_not_back_yet() {
     let agents = get_agents().await;
     assert_eq!(each(&agents, "recovered_agents", "hostname"), ["a1"]);
     assert_eq!(agents["recovered_agents"][0]["id"]["value"], id.as_str());
-    assert!(agents["agents"].is_null(), "{agents}");
+    assert_eq!(agents["agents"], json!([]));
     for path in ["/slaves", "/state", &format!("/slaves?slave_id={id}")] {
         assert_eq!(each(&get(to, path).await.json(), "recovered_slaves", "id"), [id.as_str()], "{path}");
     }
@@ -305,7 +305,7 @@ async fn agents_that_are_not_back_yet() {
     assert_eq!(none, json!({"slaves": [], "recovered_slaves": []}));
     let _back = Agent::registered(to, agent::reregister("a1", &id)).await;
     let agents = get_agents().await;
-    assert!(agents["recovered_agents"].is_null(), "{agents}");
+    assert_eq!(agents["recovered_agents"], json!([]));
     assert_eq!(agents["agents"][0]["agent_info"]["id"]["value"], id.as_str());
     master.stop().await.unwrap();
 }

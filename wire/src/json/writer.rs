@@ -61,8 +61,13 @@ impl Object<'_> {
 
     pub fn repeated<T: Value>(&mut self, name: &str, values: &[T]) {
         if !values.is_empty() {
-            list(values, self.key(name), |value, out| value.write(out));
+            self.always_repeated(name, values);
         }
+    }
+
+    /// Writes a list even if it is empty.
+    pub fn always_repeated<T: Value>(&mut self, name: &str, values: &[T]) {
+        list(values, self.key(name), |value, out| value.write(out));
     }
 
     pub fn map<T: Value>(&mut self, name: &str, map: &std::collections::BTreeMap<String, T>) {

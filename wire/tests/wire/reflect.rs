@@ -17,6 +17,18 @@ fn reflected(message: &DynamicMessage) -> Json {
     message.serialize_with_options(serde_json::value::Serializer, &options).unwrap()
 }
 
+/// Removes empty lists, which some responses of the master have.
+fn without_empty_lists(json: Json) -> Json {
+    match json {
+        Json::Array(items) => items.into_iter().map(without_empty_lists).collect(),
+        Json::Object(fields) => {
+            let kept = fields.into_iter().filter(|(_, value)| !value.as_array().is_some_and(Vec::is_empty));
+            kept.map(|(name, value)| (name, without_empty_lists(value))).collect()
+        }
+        other => other,
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
@@ -48,7 +60,7 @@ proptest! {
             let message = random(functions, seed);
             let ours = (functions.to_json)(&message.encode_to_vec()).unwrap();
             let theirs = reflected(&message);
-            let parsed: Json = serde_json::from_slice(&ours).unwrap();
+            let parsed = without_empty_lists(serde_json::from_slice(&ours).unwrap());
             prop_assert_eq!(&parsed, &theirs, "{}", functions.name);
 
             let options = DeserializeOptions::new().deny_unknown_fields(true);
