@@ -6,11 +6,12 @@ use integration::client::{Next, Request, Stream};
 use integration::eventually::DEFAULT_TIMEOUT;
 use integration::scheduler::PATH as SCHEDULER;
 use integration::task::framework;
-use integration::{OrFail, eventually, needs};
+use integration::{Cluster, Masters, Options, OrFail, eventually, needs};
+use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{HIDDEN, Shop, task_at};
-use crate::authentication::file;
+use crate::authentication::{file, login, send_request};
 
 #[track_caller]
 fn assert_has(text: &str, part: &str) {
@@ -155,7 +156,7 @@ fn event_streams_show_only_a_clients_own_paths() {
 }
 
 #[test]
-fn an_editor_reserves_only_for_roles_at_his_path() {
+fn an_editor_reserves_only_for_roles_at_the_own_path() {
     needs!("openssl");
     let shop = Shop::closed();
     let disk = |role: &str, principal: &str, size: u32| {
@@ -172,4 +173,31 @@ fn an_editor_reserves_only_for_roles_at_his_path() {
     reserve("ed", disk(HIDDEN, "ed", 10), json!([])).expect(403);
     reserve("ed", disk("shop", "ed", 10), disk(HIDDEN, "ops", 10)).expect(403);
     assert!(!reserve("ed", disk("shop", "ed", 5000), json!([])).expect(409).text().contains(HIDDEN));
+}
+
+#[test]
+fn standby_masters_obey_the_grants_and_a_new_leader_has_them() {
+    needs!("java", "openssl");
+    let files = Cluster::empty(Options::default());
+    let logins = format!("--credentials={}", file(&files, "logins", "ops hush-1\nnora hush-2").display());
+    let mut masters = Masters::start(2, &[&logins]);
+    let (ops, nora) = (login("ops", "hush-1"), login("nora", "hush-2"));
+    let leader = masters.leader();
+    let standby = masters.address(1 - leader);
+    let grant = json!({"grant": {"who": "ops", "role": "admin", "path": "/"}});
+    for change in [grant, json!({"revoke": {"who": "everyone", "path": "/"}})] {
+        let request = Request::post("/access", &change).header("Authorization", &ops);
+        request.send(masters.address(leader)).or_fail("a change").expect(200);
+    }
+    let statuses = |path| {
+        [Some(&*ops), Some(&*nora), None].map(|header| send_request(standby, "GET", path, header).status)
+    };
+    eventually("the standby master refuses all but ops", || {
+        (statuses("/flags") == [200, 403, 401]).then_some(())
+    });
+    masters.signal(leader, Signal::TERM);
+    masters.wait(leader);
+    eventually("the new leader refuses all but ops", || {
+        (statuses("/state") == [200, 403, 401]).then_some(())
+    });
 }
