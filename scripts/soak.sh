@@ -32,6 +32,9 @@ seeds() {
     step "the simulation: ${SIM_CHRONOS_COUNT:=$SIM_SEEDS} seeds of the Chronos scheduler"
     SIM_CHRONOS_COUNT="$SIM_CHRONOS_COUNT" cargo nextest run --profile soak --cargo-profile soak --no-capture \
         -p simulation -E 'test(=chronos::seeds::whatever_happens_each_due_run_starts_once_or_is_reported)'
+    step "the simulation: as many seeds with changes of quota"
+    SIM_SEEDS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
+        -p simulation -E 'test(/^sharing::/)'
     step "the simulation: 50,000 agents and 500,000 tasks"
     SOAK=1 cargo nextest run --profile soak --cargo-profile soak --no-capture -p simulation -E 'test(/^large::/)'
 }

@@ -1,12 +1,13 @@
 //! The benchmarks behind `make bench`. Each result stands beside that of a comparable program from the same run, as a
 //! ratio.
 //!
-//! `bench [container] [launch] [networks] [throughput] [pull] [scale] [marathon] [jobs] [names] [gateway] [console]
+//! `bench [container] [launch] [networks] [throughput] [pull] [scale] [allocator] [marathon] [jobs] [names] [gateway] [console]
 //! [log_pages] [failover] [kills]` runs the named benchmarks, or all. If a result exceeds its limit, the exit code is 1. The
 //! binaries under test must be in the same folder as this one (a release build).
 
 #![forbid(unsafe_code)]
 
+mod allocator;
 mod cluster;
 mod console;
 mod container;
@@ -37,6 +38,7 @@ fn main() -> Result<()> {
         "throughput",
         "pull",
         "scale",
+        "allocator",
         "marathon",
         "jobs",
         "names",
@@ -68,6 +70,9 @@ fn main() -> Result<()> {
     }
     if is_wanted("scale") {
         scale::run(&mut figures)?;
+    }
+    if is_wanted("allocator") {
+        allocator::run(&mut figures)?;
     }
     if is_wanted("marathon") {
         marathon::run(&mut figures)?;

@@ -114,7 +114,7 @@ pub fn start_master(dir: &Path, flags: &[&str]) -> Result<(Process, u16)> {
 }
 
 /// Simulated agents with a link each. They answer pings until this is dropped.
-struct SimulatedAgents {
+pub struct SimulatedAgents {
     count: usize,
     /// Whether the agents may send their first message.
     may_register: watch::Sender<bool>,
@@ -140,7 +140,7 @@ struct Shared {
 
 impl SimulatedAgents {
     /// Opens links for agents with these tasks. They register at once, or send nothing yet.
-    async fn connect(
+    pub async fn connect(
         port: u16,
         count: usize,
         tasks: Vec<v1::Task>,
@@ -174,7 +174,7 @@ impl SimulatedAgents {
     }
 
     /// Lets the agents register, and waits until the master has admitted all of them.
-    async fn register(mut self) -> Result<SimulatedAgents> {
+    pub async fn register(mut self) -> Result<SimulatedAgents> {
         self.may_register.send_replace(true);
         all_of(self.count, &mut self.admitted).await.context("registering the agents")?;
         Ok(self)

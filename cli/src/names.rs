@@ -16,8 +16,18 @@ pub const SHORT: &[(&str, &str)] = &[
     ("kill", "kill"),
 ];
 /// Commands whose plural alone means `list`, as in `tepui apps`.
-const LISTED: [&str; 8] =
-    ["agents", "apps", "frameworks", "images", "jobs", "networks", "reservations", "tasks"];
+const LISTED: &[&str] = &[
+    "agents",
+    "apps",
+    "frameworks",
+    "images",
+    "jobs",
+    "networks",
+    "quotas",
+    "reservations",
+    "roles",
+    "tasks",
+];
 const HELP: [&str; 4] = ["-h", "--help", "-V", "--version"];
 
 /// A command with its alternative names.
@@ -29,6 +39,8 @@ pub fn command(name: &'static str) -> Command {
         "image" => "images",
         "network" => "networks",
         "reservation" => "reservations",
+        "quota" => "quotas",
+        "role" => "roles",
         "frameworks" => "framework",
         "list" => "ls",
         "remove" | "delete" => "rm",

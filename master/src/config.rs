@@ -1,5 +1,7 @@
 //! Configuration of a master, parsed from flags.
 
+mod sharing;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -37,7 +39,7 @@ const REALMS: &[(&str, &str)] = &[
 
 /// Flags that protect or change a Mesos cluster and are refused with any value.
 const REFUSED_SETTINGS: &[&str] =
-    &["whitelist", "roles", "modules", "modules_dir", "hooks", "master_contender", "master_detector"];
+    &["whitelist", "modules", "modules_dir", "hooks", "master_contender", "master_detector"];
 
 /// Storage of the registry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -177,6 +179,7 @@ fn settings(values: &FlagValues) -> Result<Settings, BadFlag> {
         allocation_interval: allocation_interval(values)?,
         heartbeat_interval: Duration::from_secs(15),
         offer_timeout: values.duration("offer_timeout")?,
+        sharing: sharing::from_flags(values)?.into(),
         max_completed_frameworks: number(values, "max_completed_frameworks", 50)?,
         max_completed_tasks: number(values, "max_completed_tasks_per_framework", 1000)?,
         max_unreachable_tasks: number(values, "max_unreachable_tasks_per_framework", 1000)?,
@@ -220,9 +223,6 @@ fn default_registry(ensemble: bool) -> &'static str {
 
 /// Warns of flags that have less effect than an operator may expect.
 fn warn_of_gaps(values: &FlagValues) -> Result<(), BadFlag> {
-    if values.non_empty("weights").is_some() {
-        tracing::warn!("--weights has no effect yet: all roles get offers as if they had the same weight");
-    }
     if values.bool("authenticate_frameworks")? && !values.bool("authenticate_http_frameworks")? {
         tracing::warn!(
             "--authenticate_frameworks is only for schedulers on libmesos. Those on the HTTP API need no login until \
@@ -433,7 +433,7 @@ mod tests {
     #[test]
     fn all_refused_flags_are_named_at_once() {
         let refused =
-            with(&[("modules", "{}"), ("hooks", "x"), ("modules_dir", "/m"), ("roles", "")]).unwrap_err();
+            with(&[("modules", "{}"), ("hooks", "x"), ("modules_dir", "/m"), ("whitelist", "")]).unwrap_err();
         let message = refused.to_string();
         assert!(message.contains("--modules={}") && message.contains("--hooks=x"), "{message}");
         assert_eq!(message.lines().count(), 3, "{message}");

@@ -5,7 +5,7 @@
 
 #![forbid(unsafe_code)]
 
-mod allocator;
+pub mod allocator;
 mod api;
 pub mod config;
 pub mod flags;

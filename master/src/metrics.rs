@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use model::{Milli, Resources, Role, TaskState, Timestamp};
+use model::{Milli, Resources, TaskState, Timestamp};
 use serving::metrics::{MetricKind, Snapshot, add_process};
 
 mod descriptions;
 mod frameworks;
 mod operations;
+mod roles;
 
 pub use descriptions::DESCRIPTIONS;
 
@@ -168,15 +169,7 @@ fn allocator(snapshot: &mut Snapshot, inputs: &MetricInputs, view: &View) {
         snapshot.gauge(format!("allocator/mesos/resources/{name}/total"), total.as_f64());
         snapshot.gauge(format!("allocator/mesos/resources/{name}/offered_or_allocated"), held.as_f64());
     }
-    let roles = view.frameworks.values().flat_map(|framework| &framework.roles);
-    let roles: std::collections::BTreeSet<&Role> = roles.chain(view.refusals.keys()).collect();
-    for role in roles {
-        let active = view.refusals.get(role).copied().unwrap_or(0);
-        let key = format!("allocator/mesos/offer_filters/roles/{role}/active");
-        let value = u32::try_from(active).map_or(f64::INFINITY, f64::from);
-        let family = "allocator/mesos/offer_filters_active";
-        snapshot.labelled(key, (MetricKind::Gauge, value), family, &[("role", role.as_str())]);
-    }
+    roles::add(snapshot, view);
 }
 
 fn registrar(snapshot: &mut Snapshot, inputs: &MetricInputs, view: &View) {

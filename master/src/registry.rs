@@ -3,6 +3,7 @@
 
 mod maintenance;
 mod networks;
+mod roles;
 mod virtual_addresses;
 
 use std::path::{Path, PathBuf};
@@ -163,6 +164,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "owners": contents.owners.iter().map(owner).collect::<Vec<_>>(),
         "access": *contents.grants,
         "maintenance": maintenance::to_json(&contents.maintenance),
+        "roles": roles::to_json(&contents.roles),
         "networks": networks::to_json(&contents.networks),
         "virtual_addresses": virtual_addresses::to_json(&contents.virtual_addresses),
     });
@@ -227,6 +229,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         contents.grants = Arc::new(Grants::deserialize(grants).map_err(|why| format!("its grants: {why}"))?);
     }
     contents.maintenance = maintenance::from_json(&all["maintenance"])?;
+    contents.roles = roles::from_json(&all["roles"])?;
     contents.networks = networks::from_json(&all["networks"])?;
     contents.virtual_addresses = virtual_addresses::from_json(&all["virtual_addresses"])?;
     contents.forget_unknown_agents();
@@ -300,6 +303,7 @@ mod tests {
             gone: [("d".into(), Timestamp::from_micros(-6))].into(),
             owners: [("a".into(), Arc::new(owner))].into(),
             maintenance: Default::default(),
+            roles: Default::default(),
             networks: [("vnet1".to_owned(), Arc::new(network()))].into(),
             virtual_addresses: virtual_addresses(),
         }

@@ -8,6 +8,7 @@ use serving::address::{advertised_ip, name_of, source_for};
 use serving::files::AttachedPaths;
 use serving::version::VERSION;
 use wire::v1;
+use wire::v1::master_info::capability::Type as Capability;
 
 use crate::config::Config;
 
@@ -113,9 +114,10 @@ impl ServerInfo {
                 port: self.port.into(),
             }),
             domain: self.config.settings.domain.clone(),
-            // This version has none of the capabilities AGENT_UPDATE, AGENT_DRAINING and QUOTA_V2 that Mesos' masters
-            // announce.
-            capabilities: Vec::new(),
+            // Mesos' masters announce AGENT_UPDATE, too.
+            capabilities: [Capability::AgentDraining, Capability::QuotaV2]
+                .map(|kind| v1::master_info::Capability { r#type: Some(kind.into()) })
+                .into(),
         }
     }
 }

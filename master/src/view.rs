@@ -16,7 +16,7 @@ pub use visible::Visibility;
 
 use crate::logic::{
     Agent, AgentNeeds, Executor, ExecutorKey, Framework, LostAgent, MaintenanceTables, MasterCounters,
-    NetworkTable, Offer, PortInstances, State, Task, VirtualAddressTable,
+    NetworkTable, Offer, PortInstances, RoleConfig, SharingSettings, State, Task, VirtualAddressTable,
 };
 
 /// Snapshot of a leading master's tables, which [`State`] describes. Rows are shared with the state and other views.
@@ -34,6 +34,8 @@ pub struct View {
     pub offers: CowMap<OfferId, Offer>,
     pub operations: CowMap<crate::logic::OperationKey, crate::logic::Operation>,
     pub maintenance: MaintenanceTables,
+    pub roles: CowMap<Role, RoleConfig>,
+    pub sharing: Arc<SharingSettings>,
     pub networks: Arc<NetworkTable>,
     pub network_needs: CowMap<AgentId, AgentNeeds>,
     pub virtual_addresses: Arc<VirtualAddressTable>,
@@ -63,12 +65,14 @@ impl View {
             offers: state.offers.clone(),
             operations: state.operations.clone(),
             maintenance: state.maintenance.clone(),
+            roles: state.roles.clone(),
+            sharing: state.settings.sharing.clone(),
             networks: state.networks.clone(),
             network_needs: state.network_needs.clone(),
             virtual_addresses: state.virtual_addresses.clone(),
             virtual_ports: state.virtual_ports.clone(),
             counters: state.counters.clone(),
-            refusals: state.allocator.filters.by_role().clone(),
+            refusals: state.allocator.filters_by_role(),
             operator_subscribers: state.operator_subscribers(),
             queued_writes: state.pending_writes.len(),
         }

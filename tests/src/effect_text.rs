@@ -25,6 +25,11 @@ pub fn change_text(change: &RegistryOperation) -> String {
             format!("prune unreachable {unreachable:?} gone {gone:?}")
         }
         RegistryOperation::ChangeMaintenance(change) => crate::maintenance::change_text(change),
+        RegistryOperation::ChangeRoles(changes) => changes
+            .iter()
+            .map(|(role, config)| format!("role {role}: {config}"))
+            .collect::<Vec<_>>()
+            .join("; "),
         RegistryOperation::ChangeNetworks(changes) => {
             changes.iter().map(network_change_text).collect::<Vec<_>>().join(", ")
         }

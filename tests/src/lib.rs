@@ -4,7 +4,7 @@
 //! invariants after each step, with one master at a time or with several that contend in an ensemble (`multi_master`).
 //! `scenarios` are scripted and compared with golden text. `large` is one cluster of tens of thousands of agents.
 //! `election` has only masters that contend for leadership. `marathon` and `chronos` use the logic of these schedulers
-//! instead of simple ones.
+//! instead of simple ones. `sharing` changes quota and weights.
 //!
 //! Faults: links and streams break and lose messages, and each end notices it later. Hosts are partitioned. Messages
 //! are late or repeated. Calls overtake each other, are lost or repeated. Masters, agents and schedulers die and
@@ -121,6 +121,8 @@ mod script_launch;
 mod scripted_agent;
 #[cfg(test)]
 mod seeds;
+#[cfg(test)]
+mod sharing;
 #[cfg(test)]
 mod subscriber_checker;
 #[cfg(test)]

@@ -333,6 +333,7 @@ impl MasterFuzzer {
                 // A stream's number is not reused while the stream is open.
                 self.step(Event::StreamLost { stream });
                 Event::Subscribe {
+                    constraints: None,
                     stream,
                     stream_token,
                     caller: Default::default(),
@@ -402,7 +403,7 @@ impl MasterFuzzer {
                 info.checkpoint = Some(self.chance(50));
                 info.role = Some(if self.chance(50) { "*" } else { "other" }.to_owned());
                 let suppressed_roles = if self.chance(30) { vec!["*".to_owned()] } else { Vec::new() };
-                SchedulerAction::UpdateFramework { info: Box::new(info), suppressed_roles }
+                SchedulerAction::UpdateFramework { constraints: None, info: Box::new(info), suppressed_roles }
             }
             77 => {
                 let (agent, executor) = (self.agent(), self.executor());

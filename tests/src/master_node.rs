@@ -113,6 +113,7 @@ pub fn settings(instance: u64, epoch: u64) -> Settings {
         allocation_interval: Duration::from_secs(1),
         heartbeat_interval: Duration::from_secs(15),
         offer_timeout: None,
+        sharing: Default::default(),
         max_completed_frameworks: 50,
         max_completed_tasks: 1000,
         max_unreachable_tasks: 1000,

@@ -129,6 +129,7 @@ impl World {
         let scheduler = &self.schedulers[index];
         let info = v1::FrameworkInfo { id: scheduler.id.as_ref().map(Into::into), ..scheduler.info.clone() };
         let event = Event::Subscribe {
+            constraints: None,
             stream: StreamId(id),
             stream_token: scheduler.token().into(),
             caller: Default::default(),

@@ -143,7 +143,14 @@ impl Scenario {
         self.schedulers.insert(name.to_owned(), scheduler);
         info.id = id.as_ref().map(Into::into);
         let (stream_token, caller, info) = (token.into(), Caller::default(), Box::new(info));
-        self.step(Event::Subscribe { stream, stream_token, caller, info, suppressed_roles });
+        self.step(Event::Subscribe {
+            constraints: None,
+            stream,
+            stream_token,
+            caller,
+            info,
+            suppressed_roles,
+        });
     }
 
     /// UPDATE_FRAMEWORK with the last description, changed by these options.
@@ -155,7 +162,10 @@ impl Scenario {
         for option in options {
             assert!(describe(&mut info, &mut suppressed_roles, option), "no such option: {option}");
         }
-        self.call(name, SchedulerAction::UpdateFramework { info: Box::new(info), suppressed_roles });
+        self.call(
+            name,
+            SchedulerAction::UpdateFramework { constraints: None, info: Box::new(info), suppressed_roles },
+        );
     }
 
     fn scheduler(&mut self, name: &str, words: &[&str], line: &str) {

@@ -10,6 +10,7 @@ mod completion;
 mod dev;
 mod dns;
 mod ensemble;
+mod explain;
 mod frameworks;
 mod gateway;
 mod group;
@@ -22,8 +23,10 @@ mod logs;
 mod marathon;
 mod master;
 mod network;
+mod quota;
 mod registry;
 mod reservation;
+mod role;
 mod run;
 mod scheduler;
 mod service;
@@ -61,6 +64,9 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "access", describe: access::describe, run: access::run },
     Entry { name: "reservation", describe: reservation::describe, run: reservation::run },
     Entry { name: "frameworks", describe: frameworks::describe, run: frameworks::run },
+    Entry { name: "role", describe: role::describe, run: role::run },
+    Entry { name: "quota", describe: quota::describe, run: quota::run },
+    Entry { name: "explain", describe: explain::describe, run: explain::run },
     Entry { name: "image", describe: image::describe, run: image::run },
     Entry { name: "registry", describe: registry::describe, run: registry::run },
     Entry { name: "login", describe: login::describe, run: login::run },

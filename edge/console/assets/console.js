@@ -176,7 +176,7 @@
     if (await isReady()) location.href = link.href;
   };
 
-  const pages = { c: "cluster", a: "apps", j: "jobs", n: "agents", w: "networks", f: "frameworks" };
+  const pages = { c: "cluster", a: "apps", j: "jobs", n: "agents", w: "networks", f: "frameworks", r: "roles" };
   let going = 0;
   const keysOn = () => store.get("keys") !== "off";
   addEventListener("keydown", event => {

@@ -35,6 +35,7 @@ pub enum NavItem {
     Networks,
     Frameworks,
     Audit,
+    Roles,
     /// The page belongs to no entry.
     #[default]
     Other,

@@ -81,6 +81,7 @@ pub fn pages(settings: ConsoleSettings) -> Pages {
         .route("/ui/audit", get(pages::audit::show))
         .route("/ui/networks", get(pages::networks::show))
         .route("/ui/frameworks", get(pages::frameworks::show))
+        .route("/ui/roles", get(pages::roles::show))
         .route("/ui/task/{framework}/{task}", get(pages::task::show))
         .route("/ui/task/{framework}/{task}/log", get(pages::files::log))
         .route("/ui/task/{framework}/{task}/download", get(pages::files::download))

@@ -19,7 +19,7 @@ use serde_json::Value;
 /// and the reason.
 const MISSING: &[(&str, &str)] = &[
     ("frameworks/<principal>/", "frameworks of drivers of v0 only"),
-    ("allocator/mesos/quota/", "quotas"),
+    ("allocator/mesos/quota/", "only for roles with quota"),
     ("log_storage/", "the replicated log"),
     ("containerizer/docker/", "Docker's containerizer, which is not wanted"),
     ("containerizer/mesos/provisioner/bind/", "another backend, which is not wanted"),

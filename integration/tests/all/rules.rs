@@ -85,7 +85,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "gateway",
         ],
     ),
-    ("bench", &["wire", "model", "coordination", "sdk", "scheduling", "runtime", "integration"]),
+    ("bench", &["wire", "model", "coordination", "sdk", "scheduling", "runtime", "master", "integration"]),
 ];
 
 /// Folders whose code does no input or output.

@@ -1,159 +1,116 @@
 //! Offer filters: resources that a framework declined are not offered to it again for some time.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
-use model::{AgentId, FrameworkId, Resources, Role, Timestamp};
+use model::{Resources, Timestamp};
+
+use super::accounts::AgentSlot;
+use super::roles::MemberId;
 
 /// Maximum number of filters for one framework, role and agent. Beyond it, the one that ends first is removed.
 const MAX_PER_AGENT: usize = 16;
 
-/// Filter of a framework that declined these resources of this agent for this role. It lasts until `until`.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Filter {
-    pub framework: FrameworkId,
-    pub role: Role,
-    pub agent: AgentId,
-    /// Declined resources, allocated to the role.
-    pub refused: Resources,
-    pub until: Timestamp,
+/// Declined resources, not allocated to a role.
+#[derive(Clone, Debug)]
+pub(super) struct Filter {
+    pub(super) until: Timestamp,
+    pub(super) refused: Arc<Resources>,
 }
 
-type Refusals = VecDeque<(Timestamp, Resources)>;
-type Key = (FrameworkId, Role, AgentId);
-
-/// All filters, indexed by framework, role and agent, and by their end.
 #[derive(Clone, Debug, Default)]
-pub struct Filters {
-    by_client: BTreeMap<FrameworkId, BTreeMap<Role, BTreeMap<AgentId, Refusals>>>,
-    ends: BTreeSet<(Timestamp, Key)>,
-    /// Number of entries in `ends`, by role.
-    counts: BTreeMap<Role, usize>,
+struct AgentFilters {
+    /// The lists are ordered by the end, and not empty.
+    by_member: BTreeMap<MemberId, Vec<Filter>>,
+    /// Most frameworks decline the same resources, which are then stored once.
+    last_refused: Arc<Resources>,
+}
+
+/// All filters, by agent, and indexed by member and by their end.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Filters {
+    by_agent: Vec<AgentFilters>,
+    by_member: BTreeMap<MemberId, (usize, BTreeSet<AgentSlot>)>,
+    /// The first end of each list.
+    ends: BTreeSet<(Timestamp, AgentSlot, MemberId)>,
 }
 
 impl Filters {
     /// Adds a filter, unless an existing one covers its resources and lasts as long.
-    pub fn add(&mut self, filter: Filter) {
-        let Filter { framework, role, agent, refused, until } = filter;
-        let key = (framework.clone(), role.clone(), agent.clone());
-        let refusals =
-            self.by_client.entry(framework).or_default().entry(role).or_default().entry(agent).or_default();
-        if refusals.iter().any(|(end, have)| *end >= until && have.contains(&refused)) {
-            return;
+    pub(super) fn add(&mut self, agent: AgentSlot, member: MemberId, refused: Resources, until: Timestamp) {
+        if self.by_agent.len() <= agent {
+            self.by_agent.resize_with(agent + 1, AgentFilters::default);
         }
-        let before: Vec<Timestamp> = refusals.iter().map(|(end, _)| *end).collect();
-        refusals.retain(|(end, have)| *end > until || !refused.contains(have));
-        if refusals.len() >= MAX_PER_AGENT {
-            refusals.pop_front();
+        let last = &mut self.by_agent[agent].last_refused;
+        if **last != refused {
+            *last = Arc::new(refused);
         }
-        let at = refusals.partition_point(|(end, _)| *end <= until);
-        refusals.insert(at, (until, refused));
-        for end in before.into_iter().filter(|end| refusals.iter().all(|(kept, _)| kept != end)) {
-            Filters::drop_end(&mut self.ends, &mut self.counts, &(end, key.clone()));
-        }
-        let role = key.1.clone();
-        if self.ends.insert((until, key)) {
-            *self.counts.entry(role).or_default() += 1;
-        }
-    }
-
-    fn drop_end(
-        ends: &mut BTreeSet<(Timestamp, Key)>,
-        counts: &mut BTreeMap<Role, usize>,
-        end: &(Timestamp, Key),
-    ) {
-        if ends.remove(end) {
-            Filters::count_down(counts, &end.1.1);
-        }
-    }
-
-    fn count_down(counts: &mut BTreeMap<Role, usize>, role: &Role) {
-        if let Some(count) = counts.get_mut(role) {
-            *count -= 1;
-            if *count == 0 {
-                counts.remove(role);
+        let refused = last.clone();
+        self.edit(agent, member, |filters| {
+            if filters.iter().any(|filter| filter.until >= until && filter.refused.contains(&refused)) {
+                return;
             }
+            filters.retain(|filter| filter.until > until || !refused.contains(&filter.refused));
+            if filters.len() >= MAX_PER_AGENT {
+                filters.remove(0);
+            }
+            filters
+                .insert(filters.partition_point(|filter| filter.until <= until), Filter { until, refused });
+        });
+    }
+
+    /// Changes one list together with the indexes.
+    fn edit(&mut self, agent: AgentSlot, member: MemberId, edit: impl FnOnce(&mut Vec<Filter>)) {
+        let lists = &mut self.by_agent[agent].by_member;
+        let mut filters = lists.remove(&member).unwrap_or_default();
+        if let Some(first) = filters.first() {
+            self.ends.remove(&(first.until, agent, member));
+        }
+        let (count, agents) = self.by_member.entry(member).or_default();
+        *count -= filters.len();
+        edit(&mut filters);
+        *count += filters.len();
+        super::accounts::set_contains(agents, agent, !filters.is_empty());
+        if let Some(first) = filters.first() {
+            self.ends.insert((first.until, agent, member));
+            lists.insert(member, filters);
+        } else if agents.is_empty() {
+            self.by_member.remove(&member);
         }
     }
 
-    /// Whether a filter prevents an offer of `part`. Mesos: only if all of it was declined; a larger offer passes.
-    pub fn hides(
-        &self,
-        framework: &FrameworkId,
-        role: &Role,
-        agent: &AgentId,
-        part: &Resources,
-        now: Timestamp,
-    ) -> bool {
-        let refusals = self.by_client.get(framework).and_then(|roles| roles.get(role)?.get(agent));
-        refusals.is_some_and(|all| all.iter().any(|(end, refused)| *end > now && refused.contains(part)))
+    /// The filters of a member for an agent.
+    pub(super) fn of(&self, agent: AgentSlot, member: MemberId) -> &[Filter] {
+        self.by_agent.get(agent).and_then(|agent| agent.by_member.get(&member)).map_or(&[], Vec::as_slice)
     }
 
-    /// Number of filters by role.
-    pub fn by_role(&self) -> &BTreeMap<Role, usize> {
-        &self.counts
+    /// Number of filters of each member that has some.
+    pub(super) fn counts(&self) -> impl Iterator<Item = (MemberId, usize)> {
+        self.by_member.iter().map(|(member, (count, _))| (*member, *count))
     }
 
     /// When the next filter ends.
-    pub fn next_expiry(&self) -> Option<Timestamp> {
-        self.ends.first().map(|(end, _)| *end)
+    pub(super) fn next_expiry(&self) -> Option<Timestamp> {
+        self.ends.first().map(|(end, ..)| *end)
     }
 
-    /// Removes the filters that have ended. Returns their agents.
-    pub fn expire(&mut self, now: Timestamp) -> BTreeSet<AgentId> {
-        let mut agents = BTreeSet::new();
-        while self.ends.first().is_some_and(|(end, _)| *end <= now) {
-            let Some((_, key)) = self.ends.pop_first() else { break };
-            Filters::count_down(&mut self.counts, &key.1);
-            self.prune(&key, now);
-            agents.insert(key.2);
-        }
-        agents
+    /// Removes the ended filters of one list, and returns their agent; none if no filter has ended.
+    pub(super) fn expire_next(&mut self, now: Timestamp) -> Option<AgentSlot> {
+        let (_, agent, member) = *self.ends.first().filter(|(end, ..)| *end <= now)?;
+        self.edit(agent, member, |filters| filters.retain(|filter| filter.until > now));
+        Some(agent)
     }
 
-    /// Removes the filters of a framework for a role.
-    pub fn forget_role(&mut self, framework: &FrameworkId, role: &Role) {
-        let Some(roles) = self.by_client.get_mut(framework) else { return };
-        let gone = roles.remove(role);
-        if roles.is_empty() {
-            self.by_client.remove(framework);
-        }
-        self.forget_ends(framework, role, gone);
-    }
-
-    /// Removes all filters of a framework.
-    pub fn forget(&mut self, framework: &FrameworkId) {
-        for (role, agents) in self.by_client.remove(framework).unwrap_or_default() {
-            self.forget_ends(framework, &role, Some(agents));
+    pub(super) fn forget_member(&mut self, member: MemberId) {
+        for agent in self.by_member.get(&member).map(|(_, agents)| agents.clone()).unwrap_or_default() {
+            self.edit(agent, member, Vec::clear);
         }
     }
 
-    fn forget_ends(
-        &mut self,
-        framework: &FrameworkId,
-        role: &Role,
-        agents: Option<BTreeMap<AgentId, Refusals>>,
-    ) {
-        for (agent, refusals) in agents.unwrap_or_default() {
-            for (end, _) in refusals {
-                let key = (framework.clone(), role.clone(), agent.clone());
-                Filters::drop_end(&mut self.ends, &mut self.counts, &(end, key));
-            }
-        }
-    }
-
-    fn prune(&mut self, (framework, role, agent): &Key, now: Timestamp) {
-        let Some(roles) = self.by_client.get_mut(framework) else { return };
-        let Some(agents) = roles.get_mut(role) else { return };
-        let Some(refusals) = agents.get_mut(agent) else { return };
-        refusals.retain(|(end, _)| *end > now);
-        if refusals.is_empty() {
-            agents.remove(agent);
-        }
-        if agents.is_empty() {
-            roles.remove(role);
-        }
-        if roles.is_empty() {
-            self.by_client.remove(framework);
+    pub(super) fn forget_agent(&mut self, agent: AgentSlot) {
+        let members = self.by_agent.get(agent).into_iter().flat_map(|agent| agent.by_member.keys());
+        for member in members.copied().collect::<Vec<_>>() {
+            self.edit(agent, member, Vec::clear);
         }
     }
 }
@@ -166,65 +123,36 @@ mod tests {
         Timestamp::from_micros(seconds * 1_000_000)
     }
 
-    fn filter(agent: &str, refused: &str, until: i64) -> Filter {
-        Filter {
-            framework: FrameworkId::from("f"),
-            role: Role::star(),
-            agent: AgentId::from(agent),
-            refused: of(refused),
-            until: at(until),
-        }
-    }
-
     fn of(text: &str) -> Resources {
-        model::resources::parse(text, &Role::star()).unwrap()
-    }
-
-    fn hides(filters: &Filters, agent: &str, part: &str, now: i64) -> bool {
-        filters.hides(&FrameworkId::from("f"), &Role::star(), &AgentId::from(agent), &of(part), at(now))
+        model::resources::parse(text, &model::Role::star()).unwrap()
     }
 
     #[test]
-    fn smaller_offers_are_hidden_and_bigger_ones_pass() {
+    fn filters_end_in_order_and_leave_nothing_behind() {
         let mut filters = Filters::default();
-        filters.add(filter("a", "cpus:2;mem:100", 5));
-        assert!(hides(&filters, "a", "cpus:2;mem:100", 4));
-        assert!(hides(&filters, "a", "cpus:1", 4));
-        assert!(!hides(&filters, "a", "cpus:2.001;mem:100", 4));
-        assert!(!hides(&filters, "b", "cpus:1", 4));
-        assert!(!hides(&filters, "a", "cpus:1", 5));
+        filters.add(0, 7, of("cpus:4"), at(5));
+        filters.add(0, 7, of("mem:4"), at(9));
+        filters.add(3, 7, of("cpus:4"), at(7));
+        filters.add(3, 8, of("cpus:4"), at(20));
+        assert_eq!(filters.counts().collect::<Vec<_>>(), [(7, 3), (8, 1)]);
+        assert_eq!([0; 3].map(|_| filters.expire_next(at(8))), [Some(0), Some(3), None]);
+        assert_eq!(filters.next_expiry(), Some(at(9)));
+        filters.forget_member(7);
+        filters.forget_agent(3);
+        assert!(filters.ends.is_empty() && filters.by_member.is_empty() && filters.of(0, 7).is_empty());
     }
 
     #[test]
-    fn ended_filters_name_their_agents_and_leave_nothing() {
+    fn covered_filters_are_not_kept_and_the_rest_is_bounded() {
         let mut filters = Filters::default();
-        filters.add(filter("a", "cpus:2", 5));
-        filters.add(filter("b", "cpus:2", 7));
-        filters.add(filter("b", "cpus:1", 6));
-        assert_eq!(filters.next_expiry(), Some(at(5)));
-        assert_eq!(filters.by_role().get(&Role::star()), Some(&2));
-        assert!(filters.expire(at(4)).is_empty());
-        assert_eq!(filters.expire(at(5)).into_iter().collect::<Vec<_>>(), [AgentId::from("a")]);
-        assert!(hides(&filters, "b", "cpus:2", 6));
-        assert_eq!(filters.expire(at(7)).len(), 1);
-        assert!(filters.by_client.is_empty() && filters.ends.is_empty() && filters.counts.is_empty());
-    }
-
-    #[test]
-    fn the_number_of_filters_is_bounded() {
-        let mut filters = Filters::default();
-        for n in 1..100 {
-            filters.add(filter("a", &format!("cpus:{n};mem:{}", 200 - n), n + 10));
+        filters.add(0, 0, of("cpus:2"), at(5));
+        filters.add(0, 0, of("cpus:4"), at(6));
+        filters.add(0, 0, of("cpus:3"), at(4));
+        assert_eq!(filters.of(0, 0).len(), 1);
+        for number in 0..100 {
+            filters.add(0, 0, of(&format!("cpus:{}", 200 - number)), at(1 + number));
+            filters.add(0, 0, of(&format!("name{number}:1")), at(1 + number));
         }
-        let refusals: usize = filters
-            .by_client
-            .values()
-            .flat_map(|r| r.values())
-            .flat_map(|a| a.values())
-            .map(VecDeque::len)
-            .sum();
-        assert_eq!(refusals, MAX_PER_AGENT);
-        filters.forget(&FrameworkId::from("f"));
-        assert!(filters.by_client.is_empty() && filters.ends.is_empty() && filters.counts.is_empty());
+        assert_eq!((filters.of(0, 0).len(), filters.ends.len()), (MAX_PER_AGENT, 1));
     }
 }

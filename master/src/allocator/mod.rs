@@ -1,54 +1,42 @@
-//! Resource allocator: decides which resources are offered to which framework, by dominant resource fairness (DRF).
+//! Resource allocator: decides which resources are offered to which framework.
 //!
-//! [`Allocator`] stores what a round needs: allocations, frameworks that want offers, filters, and agents that changed.
-//! [`Allocator::round`] looks only at agents that changed. When a framework starts to want offers, every agent with
-//! free resources counts as changed. So the cost of a round depends on the resources to offer, not on the size of the
+//! Roles form a tree with weights and quota (`roles`), in which the smallest share is served first (`order`). For each
+//! agent a round first asks roles with an unmet guarantee, then all others (`round`). `selection` decides what one
+//! framework gets of one agent, and `obstacles` explains it.
+//!
+//! A round looks at the agents that have changed. It looks again at agents that quota held back only if quota has
+//! eased, and after a REVIVE it asks only the framework that sent it. So its work grows with the changes, not with the
 //! cluster.
 
-pub mod drf_sorter;
-pub mod filters;
+mod accounts;
+mod constraints;
+mod filters;
+mod obstacles;
+mod order;
+mod pattern;
+mod quantities;
+mod requirements;
+mod roles;
+mod round;
+mod selection;
+mod slots;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use model::random::SeededRng;
-use model::{AgentId, FrameworkId, Milli, Resources, Role, Timestamp};
+use model::{AgentId, FrameworkId, Resources, Role, Timestamp};
 
-use drf_sorter::{Allocations, Quantities, Sorter};
+pub use accounts::{AgentState, Described};
+pub use constraints::{RoleConstraints, parse_constraints};
+pub use obstacles::Obstacle;
+pub use quantities::Quantities;
+pub use requirements::{AllocatorSettings, Capabilities, Minimum, OfferRequirements, counted};
+pub(crate) use requirements::{MIN_CPUS, MIN_MEM};
+pub use roles::Quota;
+
+use accounts::{Accounts, is_unreserved, set_contains, unreserved_scalars};
 use filters::Filters;
-
-/// Mesos' `--min_allocatable_resources`: resources below both minimums are not offered.
-pub(crate) const MIN_CPUS: Milli = Milli::from_millis(10);
-pub(crate) const MIN_MEM: Milli = Milli::from_millis(32_000);
-
-/// Requirements of a framework for offers, from its capabilities and `offer_filters`.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct OfferRequirements {
-    /// Accepts agents with GPUs (GPU_RESOURCES).
-    pub gpus: bool,
-    /// Accepts revocable resources (REVOCABLE_RESOURCES).
-    pub revocable: bool,
-    /// Accepts shared volumes (SHARED_RESOURCES).
-    pub shared: bool,
-    /// Supports refined reservations (RESERVATION_REFINEMENT).
-    pub refinement: bool,
-    /// Accepts agents in another region than the master's (REGION_AWARE).
-    pub regions: bool,
-    /// The framework's own minimums by role. An offer must have all quantities of at least one list entry.
-    pub minimum: BTreeMap<Role, Vec<Quantities>>,
-}
-
-/// Resources of one agent that can be offered.
-#[derive(Clone, Debug, PartialEq)]
-pub struct AvailableResources {
-    /// Resources that are neither used nor offered, and not allocated to a role.
-    pub resources: Resources,
-    /// Whether the agent has GPUs at all.
-    pub has_gpus: bool,
-    /// Whether the agent is in another region than the master.
-    pub remote: bool,
-}
+use roles::{MemberId, RoleTree};
 
 /// Decision of a round to offer resources to a framework.
 #[derive(Clone, Debug, PartialEq)]
@@ -61,137 +49,210 @@ pub struct Grant {
 }
 
 /// Resource allocator. Rounds run in batches, or at once when they are urgent.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub struct Allocator {
     /// Time from which the intervals between batches are counted.
     origin: Timestamp,
     interval: Duration,
-    /// Resources that were offered to or are used by frameworks.
-    pub allocations: Allocations,
-    pub filters: Filters,
-    /// Active frameworks.
-    clients: BTreeMap<FrameworkId, OfferRequirements>,
-    /// Frameworks that want offers now, by role.
-    open: BTreeMap<Role, BTreeSet<FrameworkId>>,
-    /// Agents with resources to offer.
-    idle: BTreeSet<AgentId>,
-    /// Agents that the next round looks at.
-    candidates: BTreeSet<AgentId>,
-    own_minimums: usize,
+    roles: RoleTree,
+    agents: Accounts,
+    filters: Filters,
+    /// Number of members that want offers.
+    open_members: usize,
+    /// Open members that accept less than the usual minimum.
+    modest: BTreeSet<MemberId>,
+    /// Open members that want offers anew since the last round.
+    revived: BTreeSet<MemberId>,
+    /// Free unreserved resources beyond all promises, after the last round.
+    last_spare: Quantities,
+    /// Promised resources that were not free after offers were last checked against quota.
+    checked_shortage: Quantities,
     batch: Option<Timestamp>,
     urgent: bool,
     /// Time since which agents wait for the planned batch.
     waits_since: Option<Timestamp>,
     /// Time that agents waited for the last round.
     pub latency: Duration,
+    /// Number of agents that the last round looked at.
+    pub visited_agents: usize,
 }
 
 impl Allocator {
     /// Creates an empty allocator that runs a batch every `interval` since `origin`.
-    pub fn new(origin: Timestamp, interval: Duration) -> Allocator {
-        Allocator { origin, interval, ..Allocator::default() }
-    }
-
-    /// Adds the total resources of a new agent.
-    pub fn add_agent(&mut self, total: &Resources) {
-        self.allocations.grow(total);
-    }
-
-    /// Removes an agent and its total resources.
-    pub fn remove_agent(&mut self, agent: &AgentId, total: &Resources) {
-        self.allocations.shrink(total);
-        self.set_available(agent, None);
-    }
-
-    /// Sets the resources to offer of an agent that changed. The next round looks at the agent.
-    pub fn set_available(&mut self, agent: &AgentId, free: Option<&Resources>) {
-        if free.is_some_and(|free| self.worth_offering(free)) {
-            self.idle.insert(agent.clone());
-            self.candidates.insert(agent.clone());
-        } else {
-            self.idle.remove(agent);
-            self.candidates.remove(agent);
+    pub fn new(origin: Timestamp, interval: Duration, settings: AllocatorSettings) -> Allocator {
+        Allocator {
+            origin,
+            interval,
+            roles: RoleTree::new(settings),
+            agents: Accounts::default(),
+            filters: Filters::default(),
+            open_members: 0,
+            modest: BTreeSet::new(),
+            revived: BTreeSet::new(),
+            last_spare: Quantities::default(),
+            checked_shortage: Quantities::default(),
+            batch: None,
+            urgent: false,
+            waits_since: None,
+            latency: Duration::ZERO,
+            visited_agents: 0,
         }
     }
 
-    /// Sets the remaining resources of an agent after a round. The next round skips the agent, because no framework
-    /// wants them now.
-    pub fn set_left_over(&mut self, agent: &AgentId, free: Option<&Resources>) {
-        if free.is_some_and(|free| self.worth_offering(free)) {
-            self.idle.insert(agent.clone());
-        } else {
-            self.idle.remove(agent);
+    /// Sets the weight and the quota of a role.
+    pub fn configure_role(&mut self, role: &Role, weight: f64, quota: Quota) {
+        self.roles.configure(role, weight, quota);
+        self.urgent = true;
+    }
+
+    /// Counts resources that a framework uses, for the roles that they are allocated to.
+    pub fn hold(&mut self, framework: &FrameworkId, resources: &Resources) {
+        for (role, all, unreserved) in by_role(resources) {
+            let member = self.roles.member(framework, role);
+            self.roles.change_held(member, &all, &unreserved);
         }
     }
 
-    /// Starts offers to a framework for these roles. Returns whether the caller must set the available resources of all
-    /// agents again, because the framework accepts less than the usual minimum.
-    #[must_use]
-    pub fn activate_framework<'a>(
+    /// Ends the count of resources that a framework was offered or has used.
+    pub fn release(&mut self, framework: &FrameworkId, resources: &Resources) {
+        for (role, all, unreserved) in by_role(resources) {
+            let Some(member) = self.roles.find_member(framework, role) else { continue };
+            let [all, unreserved] = [all, unreserved].map(|part| Quantities::default().minus(&part));
+            self.roles.change_held(member, &all, &unreserved);
+            self.roles.prune_member(member);
+        }
+    }
+
+    /// Starts offers to a connected framework, or changes its roles and requirements. Mesos: a role that is no longer
+    /// suppressed loses its filters.
+    pub fn set_framework(
         &mut self,
         framework: &FrameworkId,
-        requirements: OfferRequirements,
-        roles: impl Iterator<Item = &'a Role>,
-    ) -> bool {
-        self.deactivate_framework(framework);
-        let lower = !requirements.minimum.is_empty();
-        self.own_minimums += usize::from(lower);
-        self.clients.insert(framework.clone(), requirements);
-        for role in roles {
-            self.open.entry(role.clone()).or_default().insert(framework.clone());
+        requirements: &OfferRequirements,
+        roles: &[Role],
+        suppressed: &[Role],
+    ) {
+        let suppressed: BTreeSet<&Role> = suppressed.iter().collect();
+        let members: BTreeSet<MemberId> =
+            roles.iter().map(|role| self.roles.member(framework, role)).collect();
+        for member in self.roles.members_of(framework) {
+            if !members.contains(&member) {
+                self.disconnect(member);
+                continue;
+            }
+            let role = &self.roles.rows[self.roles.members[member].role].name;
+            let is_open = !suppressed.contains(role);
+            let row = &mut self.roles.members[member];
+            row.requirements = Some(requirements.of_role(role));
+            if is_open && !row.order.is_open {
+                self.filters.forget_member(member);
+            }
+            self.set_open(member, is_open);
         }
-        self.reconsider_all_agents();
-        lower && self.own_minimums == 1
+        self.urgent = true;
     }
 
-    /// Changes the requirements of an active framework. Returns the same as [`Allocator::activate_framework`].
-    #[must_use]
-    pub fn update_requirements(&mut self, framework: &FrameworkId, requirements: OfferRequirements) -> bool {
-        let lower = !requirements.minimum.is_empty();
-        let Some(before) = self.clients.insert(framework.clone(), requirements) else {
-            self.clients.remove(framework);
-            return false;
-        };
-        self.own_minimums -= usize::from(!before.minimum.is_empty());
-        self.own_minimums += usize::from(lower);
-        self.reconsider_all_agents();
-        lower && self.own_minimums == 1
-    }
-
+    /// Stops offers to a framework. Mesos: its filters are removed.
     pub fn deactivate_framework(&mut self, framework: &FrameworkId) {
-        if let Some(requirements) = self.clients.remove(framework) {
-            self.own_minimums -= usize::from(!requirements.minimum.is_empty());
-        }
-        self.open.retain(|_, frameworks| {
-            frameworks.remove(framework);
-            !frameworks.is_empty()
-        });
+        self.roles.members_of(framework).into_iter().for_each(|member| self.disconnect(member));
+    }
+
+    fn disconnect(&mut self, member: MemberId) {
+        self.set_open(member, false);
+        self.filters.forget_member(member);
+        self.roles.members[member].requirements = None;
+        self.roles.prune_member(member);
+    }
+
+    fn set_open(&mut self, member: MemberId, is_open: bool) {
+        let row = &mut self.roles.members[member];
+        self.open_members -= usize::from(std::mem::replace(&mut row.order.is_open, is_open));
+        self.open_members += usize::from(is_open);
+        let own = row.requirements.as_ref().and_then(|requirements| requirements.minimum.as_ref());
+        let is_modest = own.is_some_and(|own| own.is_below(&self.roles.settings.minimum));
+        set_contains(&mut self.modest, member, is_open && is_modest);
+        set_contains(&mut self.revived, member, is_open);
+        let role = row.role;
+        self.roles.place_member(member);
+        self.roles.update(role);
+    }
+
+    fn connected_member(&self, framework: &FrameworkId, role: &Role) -> Option<MemberId> {
+        let member = self.roles.find_member(framework, role);
+        member.filter(|member| self.roles.members[*member].requirements.is_some())
     }
 
     /// Stops offers to a framework for one role, until [`Allocator::revive_role`].
     pub fn suppress_role(&mut self, framework: &FrameworkId, role: &Role) {
-        if let Some(frameworks) = self.open.get_mut(role) {
-            frameworks.remove(framework);
-            if frameworks.is_empty() {
-                self.open.remove(role);
-            }
+        if let Some(member) = self.connected_member(framework, role) {
+            self.set_open(member, false);
         }
     }
 
-    /// Starts offers to an active framework for one role, and removes its filters for the role.
+    /// Starts offers to a connected framework for one role, and removes its filters for the role.
     pub fn revive_role(&mut self, framework: &FrameworkId, role: &Role) {
-        if self.clients.contains_key(framework) {
-            self.filters.forget_role(framework, role);
-            self.open.entry(role.clone()).or_default().insert(framework.clone());
-            self.reconsider_all_agents();
+        if let Some(member) = self.connected_member(framework, role) {
+            self.filters.forget_member(member);
+            self.set_open(member, true);
+            self.urgent = true;
         }
     }
 
-    /// Removes a framework that has no resources any more.
-    pub fn remove_framework(&mut self, framework: &FrameworkId) {
-        self.deactivate_framework(framework);
-        self.filters.forget(framework);
-        self.allocations.forget(framework);
+    /// Adds a filter: until then the framework isn't offered these resources, or a part of them, for the role.
+    pub fn refuse(&mut self, refused: &Grant, until: Timestamp) {
+        let member = self.connected_member(&refused.framework, &refused.role);
+        if let (Some(member), Some(agent)) = (member, self.agents.ids.get(&refused.agent)) {
+            self.filters.add(*agent, member, refused.resources.allocated_to(None), until);
+        }
+    }
+
+    /// Number of filters by role.
+    pub fn filters_by_role(&self) -> BTreeMap<Role, usize> {
+        let mut counts = BTreeMap::new();
+        for (member, count) in self.filters.counts() {
+            let role = &self.roles.rows[self.roles.members[member].role].name;
+            *counts.entry(role.clone()).or_default() += count;
+        }
+        counts
+    }
+
+    /// Scalars that are offered to frameworks or used by them, where there are any.
+    pub fn allocations(&self) -> impl Iterator<Item = (&Role, &FrameworkId, &Quantities)> {
+        let all = self.roles.frameworks.iter().flat_map(move |(framework, roles)| {
+            roles
+                .iter()
+                .map(move |(role, member)| (role, framework, &self.roles.members[*member].held.scalars))
+        });
+        all.filter(|(.., scalars)| !scalars.is_zero())
+    }
+
+    /// Scalars that count against the quota of a role: its reservations, and unreserved ones that are offered or used.
+    pub fn consumed(&self, role: &Role) -> Quantities {
+        self.roles.names.get(role).map(|role| self.roles.rows[*role].consumed.clone()).unwrap_or_default()
+    }
+
+    /// Promised resources that are not free.
+    fn shortage(&self) -> Quantities {
+        self.roles.all_promised().clone().minus(&self.agents.available).or_zero()
+    }
+
+    /// Whether offers may have come into conflict with quota since [`Allocator::mark_offers_checked`].
+    pub fn must_check_offers(&self) -> bool {
+        self.roles.has_tightened
+            || !self.roles.all_promised().is_zero() && !self.shortage().fits_in(&self.checked_shortage)
+    }
+
+    /// Whether an offer must be rescinded, because it passes a limit or has resources that a guarantee needs.
+    pub fn is_excess(&self, role: &Role, offered: &Resources) -> bool {
+        let is_excess =
+            |role: &usize| self.roles.is_excess(*role, &unreserved_scalars(offered), &self.agents.available);
+        self.roles.names.get(role).is_some_and(is_excess)
+    }
+
+    /// Notes that no offer is in conflict with quota.
+    pub fn mark_offers_checked(&mut self) {
+        self.roles.has_tightened = false;
+        self.checked_shortage = self.shortage();
     }
 
     /// Requests a round now, without waiting for the next batch.
@@ -204,9 +265,10 @@ impl Allocator {
         self.urgent
     }
 
-    /// Sets the time of the next batch if agents wait for one.
+    /// Sets the time of the next batch if there is work for one.
     pub fn plan_batch(&mut self, now: Timestamp) {
-        if self.batch.is_none() && !self.candidates.is_empty() && !self.open.is_empty() {
+        let has_agents = || self.open_members > 0 && (!self.agents.candidates.is_empty() || self.has_eased());
+        if self.batch.is_none() && (has_agents() || self.must_check_offers()) {
             self.batch = Some(self.after(now));
             self.waits_since.get_or_insert(now);
         }
@@ -219,46 +281,6 @@ impl Allocator {
         self.batch.into_iter().chain(expiry).min()
     }
 
-    /// Runs a round: offers the resources of the candidates to the frameworks with the smallest shares. `free` returns
-    /// the resources that an agent can offer now, if any.
-    ///
-    /// Mesos: agents in random order; for each the roles by their share, then the frameworks of the role by theirs.
-    pub fn round(
-        &mut self,
-        now: Timestamp,
-        random: &mut SeededRng,
-        free: impl Fn(&AgentId) -> Option<AvailableResources>,
-    ) -> Vec<Grant> {
-        self.urgent = false;
-        self.batch = None;
-        self.latency = self.waits_since.take().map_or(Duration::ZERO, |since| now.since(since));
-        for agent in self.filters.expire(now) {
-            if self.idle.contains(&agent) {
-                self.candidates.insert(agent);
-            }
-        }
-        let mut agents: Vec<AgentId> = std::mem::take(&mut self.candidates).into_iter().collect();
-        let mut grants = Vec::new();
-        if self.open.is_empty() || agents.is_empty() {
-            return grants;
-        }
-        random.shuffle(&mut agents);
-        let mut order = Sorter::new(&mut self.allocations, &self.open);
-        for agent in agents {
-            let Some(free) = free(&agent) else { continue };
-            let part = |role: &Role, framework: &FrameworkId, left: &Resources| {
-                let requirements = self.clients.get(framework)?;
-                let part = suitable(requirements, role, left, &free);
-                let enough = !part.is_empty() && requirements.enough(role, &part);
-                (enough && !self.filters.hides(framework, role, &agent, &part, now)).then_some(part)
-            };
-            for (framework, role, resources) in order.distribute(free.resources.clone(), part) {
-                grants.push(Grant { agent: agent.clone(), framework, role, resources });
-            }
-        }
-        grants
-    }
-
     /// The first batch time after `now`.
     fn after(&self, now: Timestamp) -> Timestamp {
         let step = i64::try_from(self.interval.as_micros()).unwrap_or(i64::MAX).max(1);
@@ -266,61 +288,25 @@ impl Allocator {
         let next = (passed / step).saturating_add(1).saturating_mul(step);
         Timestamp::from_micros(self.origin.micros().saturating_add(next))
     }
-
-    fn reconsider_all_agents(&mut self) {
-        self.candidates.extend(self.idle.iter().cloned());
-        self.urgent = true;
-    }
-
-    fn worth_offering(&self, free: &Resources) -> bool {
-        if self.own_minimums > 0 { !free.is_empty() } else { usual_minimum(free) }
-    }
 }
 
-impl OfferRequirements {
-    fn enough(&self, role: &Role, part: &Resources) -> bool {
-        match self.minimum.get(role) {
-            None => usual_minimum(part),
-            // Mesos: an empty list means that there is no minimum.
-            Some(lists) => {
-                lists.is_empty()
-                    || lists.iter().any(|list| list.iter().all(|(name, least)| part.scalar(name) >= *least))
-            }
+/// The scalars of resources for each role that they are allocated to: all of them, and the unreserved ones. Shared
+/// volumes don't count in shares.
+fn by_role(resources: &Resources) -> Vec<(&Role, Quantities, Quantities)> {
+    let mut sums: Vec<(&Role, Quantities, Quantities)> = Vec::new();
+    for resource in resources.iter().filter(|resource| !resource.kind.shared) {
+        let scalar = Quantities::of([resource]);
+        let Some(role) = resource.kind.allocated_to.as_ref().filter(|_| !scalar.is_zero()) else { continue };
+        let at = sums.iter().position(|(known, ..)| *known == role).unwrap_or_else(|| {
+            sums.push((role, Quantities::default(), Quantities::default()));
+            sums.len() - 1
+        });
+        sums[at].1.add(&scalar);
+        if is_unreserved(resource) {
+            sums[at].2.add(&scalar);
         }
     }
-}
-
-fn usual_minimum(part: &Resources) -> bool {
-    part.cpus() >= MIN_CPUS || part.mem() >= MIN_MEM
-}
-
-/// Selects the resources that a framework may get for a role, and allocates them to the role.
-fn suitable(
-    requirements: &OfferRequirements,
-    role: &Role,
-    left: &Resources,
-    of: &AvailableResources,
-) -> Resources {
-    if of.has_gpus && !requirements.gpus || of.remote && !requirements.regions {
-        return Resources::none();
-    }
-    let part = left.usable_by(role).filter(|resource| {
-        let kind = &resource.kind;
-        (requirements.revocable || !kind.revocable)
-            && (requirements.shared || !kind.shared)
-            && (requirements.refinement || kind.reservations.len() <= 1)
-    });
-    part.allocated_to(Some(role))
-}
-
-/// Scalar quantities of a message such as `OfferFilters`, by name.
-pub fn quantities<'a>(pairs: impl Iterator<Item = (&'a String, f64)>) -> Option<Quantities> {
-    pairs
-        .map(|(name, value)| {
-            let amount = Milli::from_f64(value).filter(|amount| *amount >= Milli::ZERO)?;
-            Some((Arc::from(name.as_str()), amount))
-        })
-        .collect()
+    sums
 }
 
 #[cfg(test)]

@@ -1,9 +1,15 @@
 //! Tests of complete allocator rounds.
 
+use std::sync::Arc;
+
+use model::Milli;
+use model::random::SeededRng;
+use wire::v1;
+
 use super::*;
-use filters::Filter;
 
 const INTERVAL: Duration = Duration::from_secs(1);
+const TEN: &str = "cpus:10;mem:10000";
 
 fn at(millis: i64) -> Timestamp {
     Timestamp::from_micros(millis * 1000)
@@ -13,212 +19,411 @@ fn of(text: &str) -> Resources {
     model::resources::parse(text, &Role::star()).unwrap()
 }
 
-/// An allocator whose agents have only free resources.
+fn role(name: &str) -> Role {
+    Role::new(name).unwrap()
+}
+
+fn amounts(text: &str) -> Vec<(&str, Milli)> {
+    let parts = text.split(';').filter_map(|part| part.split_once(':'));
+    parts.map(|(name, value)| (name, Milli::from_f64(value.parse().unwrap()).unwrap())).collect()
+}
+
+/// An allocator with the agents' resources. Each framework has the name of its role, unless the test gives one.
 struct Cluster {
     allocator: Allocator,
-    agents: BTreeMap<AgentId, Resources>,
+    /// Description, total and free resources.
+    agents: BTreeMap<AgentId, (Arc<v1::AgentInfo>, Resources, Resources)>,
+    offers: Vec<Grant>,
     random: SeededRng,
+    now: Timestamp,
 }
 
 impl Cluster {
     fn new(agents: &[(&str, &str)]) -> Cluster {
-        let mut allocator = Allocator::new(at(0), INTERVAL);
-        let agents: BTreeMap<AgentId, Resources> =
-            agents.iter().map(|(name, total)| (AgentId::from(*name), of(total))).collect();
-        for (agent, total) in &agents {
-            allocator.add_agent(total);
-            allocator.set_available(agent, Some(total));
-        }
-        Cluster { allocator, agents, random: SeededRng::new(1) }
+        Cluster::with(AllocatorSettings::default(), agents)
     }
 
-    fn open(&mut self, framework: &str, roles: &[&str], requirements: OfferRequirements) {
-        let roles: Vec<Role> = roles.iter().map(|role| Role::new(role).unwrap()).collect();
-        let again =
-            self.allocator.activate_framework(&FrameworkId::from(framework), requirements, roles.iter());
-        if again {
-            for (agent, free) in &self.agents {
-                self.allocator.set_available(agent, Some(free));
-            }
-        }
+    fn with(settings: AllocatorSettings, agents: &[(&str, &str)]) -> Cluster {
+        let (allocator, random) = (Allocator::new(at(0), INTERVAL, settings), SeededRng::new(1));
+        let mut cluster =
+            Cluster { allocator, agents: BTreeMap::new(), offers: Vec::new(), random, now: at(0) };
+        agents.iter().for_each(|(name, total)| cluster.add_agent(name, total, ""));
+        cluster
     }
 
-    /// Runs a round. Granted resources are no longer free.
-    fn round(&mut self, now: Timestamp) -> Vec<String> {
-        let agents = self.agents.clone();
-        let free = |agent: &AgentId| {
-            let resources = agents.get(agent)?.clone();
-            Some(AvailableResources {
-                has_gpus: resources.scalar("gpus") > Milli::ZERO,
-                remote: false,
-                resources,
-            })
-        };
-        let mut grants = self.allocator.round(now, &mut self.random, free);
-        for grant in &grants {
-            let free = self.agents.get_mut(&grant.agent).unwrap();
-            assert!(free.try_subtract(&grant.resources.allocated_to(None)), "{grant:?} is more than {free}");
-            self.allocator.set_left_over(&grant.agent, Some(free));
-        }
-        grants.sort_by(|a, b| (&a.agent, &a.framework, &a.role).cmp(&(&b.agent, &b.framework, &b.role)));
-        let plain = |grant: &Grant| {
+    fn add_agent(&mut self, name: &str, total: &str, attributes: &str) {
+        let attributes = model::attributes::parse(attributes).unwrap();
+        let info = v1::AgentInfo { hostname: name.to_owned(), attributes, ..Default::default() };
+        self.agents.insert(name.into(), (Arc::new(info), of(total), of(total)));
+        self.update(&name.into());
+    }
+
+    fn update(&mut self, agent: &AgentId) {
+        let (info, total, free) = &self.agents[agent];
+        self.allocator.set_agent(AgentState {
+            id: agent,
+            info: info.clone(),
+            total,
+            free: Some(free.clone()),
+            is_remote: false,
+        });
+    }
+
+    fn open(&mut self, roles: &[&str]) {
+        roles.iter().for_each(|name| self.open_with(name, name, &OfferRequirements::default()));
+    }
+
+    fn open_with(&mut self, framework: &str, name: &str, requirements: &OfferRequirements) {
+        self.allocator.set_framework(&framework.into(), requirements, &[role(name)], &[]);
+    }
+
+    fn quota(&mut self, name: &str, guarantee: &str, limit: &str) {
+        let guarantee = Quantities::default().with(amounts(guarantee));
+        let quota = Quota { guarantee, limit: Quantities::unlimited().with(amounts(limit)) };
+        self.allocator.configure_role(&role(name), 1.0, quota);
+    }
+
+    /// Runs a round, and returns its offers.
+    fn round(&mut self) -> Vec<String> {
+        let mut texts = Vec::new();
+        for grant in self.allocator.round(self.now, &mut self.random) {
             let resources = grant.resources.allocated_to(None);
-            format!("{} {} {} {resources}", grant.agent, grant.framework, grant.role)
-        };
-        grants.iter().map(plain).collect()
+            assert!(self.agents.get_mut(&grant.agent).unwrap().2.try_subtract(&resources), "{grant:?}");
+            texts.push(format!("{} {} {resources}", grant.agent, grant.framework));
+            self.offers.push(grant);
+        }
+        texts.sort();
+        texts
+    }
+
+    /// Returns the offers of a framework, with a filter if `until` is given.
+    fn decline(&mut self, framework: &str, until: Option<Timestamp>) {
+        let (own, others) = self.offers.drain(..).partition(|offer| offer.framework.as_str() == framework);
+        self.offers = others;
+        for offer in own as Vec<Grant> {
+            self.allocator.release(&offer.framework, &offer.resources);
+            until.into_iter().for_each(|until| self.allocator.refuse(&offer, until));
+            self.agents.get_mut(&offer.agent).unwrap().2.add(&offer.resources.allocated_to(None));
+            self.update(&offer.agent);
+        }
+    }
+
+    fn count(&self, framework: &str) -> usize {
+        self.offers.iter().filter(|offer| offer.framework.as_str() == framework).count()
+    }
+
+    fn obstacle(&self, agent: &str, name: &str) -> Obstacle {
+        self.allocator.obstacle(&agent.into(), &name.into(), &role(name), self.now)
+    }
+}
+
+fn many(count: usize, total: &str) -> Cluster {
+    let mut cluster = Cluster::new(&[]);
+    (0..count).for_each(|number| cluster.add_agent(&format!("a{number}"), total, ""));
+    cluster
+}
+
+#[test]
+fn the_smallest_dominant_share_comes_first() {
+    for (excluded, first) in [("", "g"), ("cpus", "f")] {
+        let settings =
+            AllocatorSettings { excluded_from_shares: vec![excluded.to_owned()], ..Default::default() };
+        let mut cluster = Cluster::with(settings, &[("a", "cpus:12;mem:300")]);
+        for (framework, held) in [("f", "cpus:4;mem:1"), ("g", "cpus:0.5;mem:50")] {
+            cluster.allocator.hold(&framework.into(), &of(held).allocated_to(Some(&Role::star())));
+            cluster.open_with(framework, "*", &OfferRequirements::default());
+        }
+        assert_eq!(cluster.round(), [format!("a {first} cpus:12; mem:300")]);
     }
 }
 
 #[test]
-fn the_smallest_share_comes_first() {
-    let mut cluster =
-        Cluster::new(&[("a", "cpus:4;mem:100"), ("b", "cpus:4;mem:100"), ("c", "cpus:4;mem:100")]);
-    // f has a third of the CPUs, g a sixth of the memory: the dominant share decides.
-    cluster
-        .allocator
-        .allocations
-        .add(&FrameworkId::from("f"), &of("cpus:4;mem:1").allocated_to(Some(&Role::star())));
-    cluster
-        .allocator
-        .allocations
-        .add(&FrameworkId::from("g"), &of("cpus:0.5;mem:50").allocated_to(Some(&Role::star())));
-    cluster.agents.retain(|name, _| name.as_str() == "a");
-    cluster.open("f", &["*"], OfferRequirements::default());
-    cluster.open("g", &["*"], OfferRequirements::default());
-    assert_eq!(cluster.round(at(0)), ["a g * cpus:4; mem:100"]);
+fn equal_shares_take_turns_also_with_a_new_framework() {
+    let mut cluster = many(1, TEN);
+    cluster.open(&["f"]);
+    let mut turns = String::new();
+    for turn in 0..7 {
+        if turn == 3 {
+            cluster.open(&["g"]);
+        }
+        cluster.round();
+        let framework = cluster.offers[0].framework.to_string();
+        cluster.decline(&framework, None);
+        turns += &framework;
+    }
+    assert_eq!(turns, "fffgfgf");
 }
 
 #[test]
-fn equal_shares_take_turns() {
-    let mut cluster = Cluster::new(&[("a", "cpus:4;mem:100")]);
-    cluster.open("f", &["*"], OfferRequirements::default());
-    cluster.open("g", &["*"], OfferRequirements::default());
-    let mut got = Vec::new();
-    for turn in 0..4 {
-        got.extend(cluster.round(at(turn * 1000)));
-        // The resources are returned at once.
-        let whole = of("cpus:4;mem:100");
-        let name = FrameworkId::from(got.last().unwrap().split(' ').nth(1).unwrap());
-        cluster.allocator.allocations.subtract(&name, &whole.allocated_to(Some(&Role::star())));
-        cluster.agents.insert(AgentId::from("a"), whole.clone());
-        cluster.allocator.set_available(&AgentId::from("a"), Some(&whole));
-    }
-    let names: Vec<&str> = got.iter().map(|line| line.split(' ').nth(1).unwrap()).collect();
-    assert_eq!(names, ["f", "g", "f", "g"]);
+fn each_level_of_the_tree_shares_by_its_weights() {
+    let mut cluster = many(24, TEN);
+    cluster.allocator.configure_role(&role("eng"), 2.0, Quota::default());
+    cluster.allocator.configure_role(&role("eng/b"), 2.0, Quota::default());
+    cluster.open(&["eng", "eng/a", "eng/b", "ops"]);
+    cluster.round();
+    assert_eq!(["eng", "eng/a", "eng/b", "ops"].map(|name| cluster.count(name)), [4, 4, 8, 8]);
 }
 
 #[test]
 fn unsuitable_resources_go_to_the_next_framework() {
-    let mut cluster = Cluster::new(&[("a", "cpus:1;cpus(web):2;mem:64;gpus:1"), ("b", "cpus(ads):1;mem:64")]);
-    cluster.open("f", &["web"], OfferRequirements { gpus: true, ..OfferRequirements::default() });
-    cluster.open("g", &["ads"], OfferRequirements::default());
+    let mut cluster =
+        Cluster::new(&[("a", "cpus:1;cpus(web):2;mem:64;gpus:1"), ("b", "cpus(ads):1;mem(ads):64")]);
+    cluster.open(&["ads", "web"]);
     assert_eq!(
-        cluster.round(at(0)),
-        ["a f web cpus:1; cpus(web):2; mem:64; gpus:1", "b g ads cpus(ads):1; mem:64"]
+        [cluster.obstacle("a", "ads"), cluster.obstacle("b", "web")],
+        [Obstacle::Gpus, Obstacle::Reserved(vec![role("ads")])]
+    );
+    let capabilities = Capabilities { gpus: true, ..Capabilities::default() };
+    cluster.open_with("f", "web/shop", &OfferRequirements { capabilities, ..Default::default() });
+    assert_eq!(
+        cluster.round(),
+        ["a f cpus:1; cpus(web):2; mem:64; gpus:1", "b ads cpus(ads):1; mem(ads):64"]
     );
 }
 
 #[test]
-fn a_second_round_looks_only_at_what_changed() {
-    let mut cluster = Cluster::new(&[("a", "cpus:4"), ("b", "cpus:4")]);
-    assert!(cluster.round(at(0)).is_empty());
-    assert_eq!(cluster.allocator.next_batch(), None);
-    cluster.open("f", &["*"], OfferRequirements::default());
+fn a_round_looks_only_at_agents_that_changed() {
+    let mut cluster = many(200, "cpus:4");
+    assert!(cluster.round().is_empty());
+    cluster.open(&["f"]);
     assert!(cluster.allocator.is_urgent());
-    assert_eq!(cluster.round(at(10)).len(), 2);
-    // A task of f on b ends.
-    cluster.agents.insert(AgentId::from("b"), of("cpus:1"));
-    cluster.allocator.set_available(&AgentId::from("b"), Some(&of("cpus:1")));
+    assert_eq!(cluster.round().len(), 200);
+    cluster.decline("f", Some(at(9000)));
+    assert!(cluster.round().is_empty());
+    cluster.add_agent("new", "cpus:4", "");
     cluster.allocator.plan_batch(at(1500));
     assert_eq!(cluster.allocator.next_batch(), Some(at(2000)));
-    assert_eq!(cluster.round(at(2000)), ["b f * cpus:1"]);
-    assert_eq!(cluster.allocator.next_batch(), None);
+    assert_eq!((cluster.round().len(), cluster.allocator.visited_agents), (1, 1));
+    assert_eq!((cluster.round().len(), cluster.allocator.visited_agents), (0, 0));
 }
 
 #[test]
-fn a_round_reads_only_agents_that_changed() {
-    let names: Vec<String> = (0..200).map(|n| format!("a{n}")).collect();
-    let pairs: Vec<(&str, &str)> = names.iter().map(|name| (name.as_str(), "cpus:4")).collect();
-    let mut cluster = Cluster::new(&pairs);
-    cluster.open("f", &["*"], OfferRequirements::default());
-    assert_eq!(cluster.round(at(0)).len(), 200);
-    for name in ["a3", "a7"] {
-        cluster.allocator.set_available(&AgentId::from(name), Some(&of("cpus:1")));
-    }
-    let asked = std::cell::RefCell::new(Vec::new());
-    cluster.allocator.round(at(1000), &mut cluster.random, |agent| {
-        asked.borrow_mut().push(agent.to_string());
-        None
-    });
-    asked.borrow_mut().sort();
-    assert_eq!(*asked.borrow(), ["a3", "a7"]);
-}
-
-#[test]
-fn refused_resources_come_back_at_the_batch_after_the_end_of_the_filter() {
-    let mut cluster = Cluster::new(&[("a", "cpus:4")]);
-    cluster.open("f", &["*"], OfferRequirements::default());
-    cluster.allocator.filters.add(Filter {
-        framework: FrameworkId::from("f"),
-        role: Role::star(),
-        agent: AgentId::from("a"),
-        refused: of("cpus:4").allocated_to(Some(&Role::star())),
-        until: at(2500),
-    });
-    assert!(cluster.round(at(0)).is_empty());
+fn declined_resources_come_back_after_the_filter_or_with_more() {
+    let mut cluster = Cluster::new(&[("a", "cpus:4"), ("b", "cpus:4"), ("c", "cpus:4")]);
+    cluster.open(&["f"]);
+    cluster.round();
+    cluster.decline("f", Some(at(2500)));
+    cluster.add_agent("b", "cpus:5", "");
+    cluster.add_agent("c", "cpus:3", "");
+    assert_eq!(cluster.round(), ["b f cpus:5"]);
+    assert_eq!(cluster.obstacle("a", "f"), Obstacle::Declined(at(2500)));
     assert_eq!(cluster.allocator.next_batch(), Some(at(3000)));
-    assert_eq!(cluster.round(at(3000)), ["a f * cpus:4"]);
+    cluster.now = at(3000);
+    assert_eq!(cluster.round(), ["a f cpus:4", "c f cpus:3"]);
 }
 
 #[test]
 fn lower_minimums_apply_only_to_their_framework() {
-    let mut cluster = Cluster::new(&[("a", "cpus:0.001;disk:500"), ("b", "cpus:0.001;disk:50")]);
-    cluster.open("f", &["*"], OfferRequirements::default());
-    assert!(cluster.round(at(0)).is_empty());
-    let minimum =
-        [(Role::star(), vec![[(Arc::from("disk"), Milli::from_millis(100_000))].into_iter().collect()])];
-    cluster.open(
-        "g",
-        &["*"],
-        OfferRequirements { minimum: minimum.into_iter().collect(), ..OfferRequirements::default() },
+    let mut cluster = Cluster::new(&[("a", "cpus:0.001;disk:500"), ("b", "disk:50"), ("c", "ports:[1-3]")]);
+    cluster.open(&["f"]);
+    assert!(cluster.round().is_empty());
+    assert!(matches!(cluster.obstacle("a", "f"), Obstacle::Minimum(..)));
+    let minimums = [(role("g"), Minimum::new([amounts("disk:100"), amounts("ports:3")]))].into();
+    cluster.open_with("g", "g", &OfferRequirements { minimums, ..Default::default() });
+    assert_eq!(cluster.round(), ["a g cpus:0.001; disk:500", "c g ports:[1-3]"]);
+    cluster.decline("g", None);
+    assert_eq!(cluster.round().len(), 2);
+}
+
+/// The offers of one agent with these quotas, as role, guarantee and limit, to frameworks of these roles.
+fn offers(total: &str, quotas: &[(&str, &str, &str)], roles: &[&str]) -> Vec<String> {
+    let mut cluster = Cluster::new(&[("a", total)]);
+    quotas.iter().for_each(|(name, guarantee, limit)| cluster.quota(name, guarantee, limit));
+    cluster.open(roles);
+    cluster.round().into_iter().map(|offer| offer[2..].to_owned()).collect()
+}
+
+#[test]
+fn guarantees_hold_resources_back() {
+    let both = ["r1", "r2"];
+    assert_eq!(
+        offers(TEN, &[("r1", "cpus:3", ""), ("r2", "cpus:3", "")], &both),
+        ["r1 cpus:7; mem:10000", "r2 cpus:3"]
     );
-    assert_eq!(cluster.round(at(0)), ["a g * cpus:0.001; disk:500"]);
+    assert_eq!(
+        offers(TEN, &[("r1", "cpus:3", ""), ("r2", "mem:4000", "")], &both),
+        ["r1 cpus:10; mem:6000", "r2 mem:4000"]
+    );
+    assert_eq!(offers("cpus:4", &[("r2", "cpus:3", "")], &["r1"]), ["r1 cpus:1"]);
+    assert_eq!(
+        offers("cpus:10", &[("r1", "cpus:8", ""), ("r2", "cpus:8", "")], &["r1", "r3"]),
+        ["r1 cpus:8"]
+    );
+    assert_eq!(offers(TEN, &[("r1", "gpus:1", "")], &["r0", "r1"]), ["r0 cpus:10; mem:10000"]);
+    assert_eq!(offers("cpus:1;fpga:4", &[("r2", "fpga:3", "")], &["r1"]), ["r1 cpus:1; fpga:1"]);
+}
+
+#[test]
+fn limits_are_kept_and_reservations_count() {
+    assert_eq!(
+        offers(TEN, &[("r1", "cpus:3", "cpus:3")], &["r1", "r2"]),
+        ["r1 cpus:3; mem:10000", "r2 cpus:7"]
+    );
+    assert_eq!(offers("cpus:7;cpus(r1):3", &[("r1", "", "cpus:4")], &["r1"]), ["r1 cpus:1; cpus(r1):3"]);
+    assert_eq!(offers("cpus:7;cpus(r2):3", &[("r2", "cpus:4", "")], &["r1"]), ["r1 cpus:6"]);
+    assert_eq!(
+        offers("cpus:2;mem:64;cpus(r1):2", &[("r1", "", "cpus:1;mem:0")], &["r1/a"]),
+        ["r1/a cpus(r1):2"]
+    );
+}
+
+#[test]
+fn quota_covers_subroles_and_guarantees_nest() {
+    assert_eq!(offers("cpus:10", &[("eng", "", "cpus:4")], &["eng/a", "eng/b"]), ["eng/a cpus:4"]);
+    let nested = [("eng", "cpus:6", "cpus:8"), ("eng/b", "cpus:4", "")];
+    assert_eq!(offers("cpus:10", &nested, &["eng/a", "ops"]), ["eng/a cpus:4", "ops cpus:2"]);
+}
+
+#[test]
+fn agents_that_quota_held_back_are_offered_when_it_eases() {
+    let mut cluster = many(3, "cpus:4");
+    cluster.quota("f", "", "cpus:1;mem:0");
+    cluster.open(&["f"]);
+    assert_eq!(cluster.round().len(), 1);
+    assert_eq!((cluster.round().len(), cluster.allocator.visited_agents), (0, 0));
+    assert!(matches!(cluster.obstacle("a1", "f"), Obstacle::Limit { name, .. } if name == "cpus"));
+    for _ in 0..3 {
+        cluster.decline("f", Some(at(60_000)));
+        cluster.round();
+    }
+    // The framework has declined the little that its limit allowed, and not the whole agents.
+    assert!(cluster.offers.is_empty());
+    cluster.quota("f", "", "");
+    assert_eq!(cluster.round(), ["a0 f cpus:4", "a1 f cpus:4", "a2 f cpus:4"]);
+}
+
+#[test]
+fn missing_agents_count_against_limits() {
+    let mut cluster = many(1, "cpus:10");
+    cluster.allocator.add_missing_agent(&"away".into(), &of("cpus:4"));
+    cluster.quota("f", "", "cpus:5");
+    cluster.open(&["f"]);
+    assert_eq!(cluster.round(), ["a0 f cpus:1"]);
+    cluster.allocator.remove_missing_agent(&"away".into());
+    assert_eq!(cluster.round(), ["a0 f cpus:4"]);
+}
+
+#[test]
+fn offers_beyond_new_quota_are_found() {
+    for (quotas, is_excess) in [
+        (vec![("ops", "cpus:1", "")], true),
+        (vec![("ops", "gpus:1", ""), ("eng", "", "cpus:4")], false),
+        (vec![("eng", "", "cpus:3")], true),
+        (vec![("eng", "cpus:4", ""), ("ops", "cpus:4", "")], false),
+        (vec![("eng", "cpus:4", "cpus:4"), ("eng/b", "cpus:1", "")], true),
+    ] {
+        let mut cluster = many(1, "cpus:4");
+        cluster.open(&["eng/a"]);
+        cluster.round();
+        assert!(!cluster.allocator.must_check_offers());
+        quotas.iter().for_each(|(name, guarantee, limit)| cluster.quota(name, guarantee, limit));
+        assert!(cluster.allocator.must_check_offers());
+        assert_eq!(
+            cluster.allocator.is_excess(&role("eng/a"), &cluster.offers[0].resources),
+            is_excess,
+            "{quotas:?}"
+        );
+    }
+}
+
+#[test]
+fn roles_that_nothing_needs_are_removed() {
+    let mut cluster = Cluster::new(&[("a", "cpus:4;cpus(db/x):1")]);
+    cluster.quota("q/r", "", "cpus:1");
+    cluster.open(&["eng/a/b"]);
+    cluster.round();
+    cluster.allocator.deactivate_framework(&"eng/a/b".into());
+    assert_eq!(cluster.allocator.roles.names.len(), 7);
+    cluster.decline("eng/a/b", Some(at(5000)));
+    cluster.quota("q/r", "", "");
+    cluster.allocator.remove_agent(&"a".into());
+    assert!(cluster.allocator.roles.names.is_empty() && cluster.allocator.roles.frameworks.is_empty());
+}
+
+#[test]
+fn constraints_select_agents() {
+    let one = |selector: &str, predicate: &str| {
+        format!(r#"{{"selector":{{{selector}}},"predicate":{{{predicate}}}}}"#)
+    };
+    let rack = |predicate: &str| one(r#""attribute_name":"rack""#, predicate);
+    let host = one(r#""pseudoattribute_type":"HOSTNAME""#, r#""text_matches":{"regex":"[ac]"}"#);
+    for (groups, expected) in [
+        (vec![rack(r#""exists":{}"#)], "abd"),
+        (vec![rack(r#""not_exists":{}"#)], "c"),
+        (vec![rack(r#""text_equals":{"value":"r1"}"#)], "ad"),
+        (vec![rack(r#""text_not_equals":{"value":"r1"}"#)], "bcd"),
+        (vec![rack(r#""text_matches":{"regex":"r"}"#)], "d"),
+        (vec![rack(r#""text_not_matches":{"regex":"r."}"#)], "cd"),
+        (vec![one(r#""pseudoattribute_type":"ZONE""#, r#""exists":{}"#)], ""),
+        (vec![format!("{},{host}", rack(r#""exists":{}"#))], "a"),
+        (vec![rack(r#""text_equals":{"value":"r2"}"#), host.clone()], "abcd"),
+    ] {
+        let mut cluster = Cluster::new(&[]);
+        for (name, attributes) in [("a", "rack:r1"), ("b", "rack:r2;rack:r1"), ("c", ""), ("d", "rack:7")] {
+            cluster.add_agent(name, "cpus:1", attributes);
+        }
+        let groups: Vec<String> =
+            groups.iter().map(|all| format!(r#"{{"attribute_constraints":[{all}]}}"#)).collect();
+        let json = format!(r#"{{"role_constraints":{{"f":{{"groups":[{}]}}}}}}"#, groups.join(","));
+        let constraints = parse_constraints(&wire::json::from_slice(json.as_bytes()).unwrap(), 100).unwrap();
+        let requirements = OfferRequirements { constraints, ..Default::default() };
+        cluster.open_with("f", "f", &requirements);
+        assert_eq!(cluster.round().iter().map(|offer| &offer[..1]).collect::<String>(), expected, "{json}");
+        // They don't apply to other roles.
+        cluster.open_with("f", "other", &requirements);
+        assert_eq!(cluster.round().len(), 4 - expected.len());
+    }
 }
 
 mod properties {
-    use super::*;
     use proptest::prelude::*;
 
+    use super::*;
+
+    const ROLES: [&str; 6] = ["a", "a/x", "a/y", "b", "b/x/y", "c"];
+
     proptest! {
-        /// All resources are granted once, only to frameworks that may have them, and the framework with the smallest
-        /// share gets some.
+        /// After any history, a round passes no limit and leaves nothing that a framework could be offered.
         #[test]
-        fn rounds_are_fair(
-            agents in proptest::collection::vec((1u32..9, 1u32..9), 1..12),
-            held in proptest::collection::vec(0u32..20, 1..5),
-            seed in any::<u64>(),
-        ) {
-            let named: Vec<(String, String)> = agents
-                .iter()
-                .enumerate()
-                .map(|(n, (cpus, mem))| (format!("a{n}"), format!("cpus:{cpus};mem:{}", mem * 64)))
-                .collect();
-            let pairs: Vec<(&str, &str)> = named.iter().map(|(n, t)| (n.as_str(), t.as_str())).collect();
-            let mut cluster = Cluster::new(&pairs);
-            cluster.random = SeededRng::new(seed);
-            for (n, cpus) in held.iter().enumerate() {
-                let name = format!("f{n}");
-                let holds = of(&format!("cpus:{cpus}")).allocated_to(Some(&Role::star()));
-                cluster.allocator.allocations.add(&FrameworkId::from(name.as_str()), &holds);
-                cluster.open(&name, &["*"], OfferRequirements::default());
+        fn rounds_miss_nothing(steps in proptest::collection::vec((0u8..9, 0usize..6, 0u32..8, 0u32..8), 1..60)) {
+            let mut cluster = Cluster::new(&[]);
+            let mut limits = BTreeMap::new();
+            for (number, (kind, which, first, second)) in steps.into_iter().enumerate() {
+                let name = ROLES[which];
+                match kind {
+                    0 => cluster.add_agent(&format!("n{number}"), &format!("cpus:{first};mem:{};disk:9", second * 20), ""),
+                    1 => cluster.add_agent(&format!("n{number}"), &format!("cpus:{first};cpus({name}):{second}"), ""),
+                    2 => cluster.open(&[name]),
+                    3 => {
+                        let minimums = [(role(name), Minimum::new([amounts(["disk:1", "cpus:3"][first as usize % 2])]))].into();
+                        cluster.open_with(name, name, &OfferRequirements { minimums, ..Default::default() });
+                    }
+                    4 => {
+                        let limit = [format!("cpus:{}", first + second), format!("cpus:{};mem:40", first + second), String::new()];
+                        let limit = &limit[number % 3];
+                        cluster.quota(name, &format!("cpus:{first}"), limit);
+                        limits.insert(name, Quantities::unlimited().with(amounts(limit)));
+                    }
+                    5 => cluster.decline(name, None),
+                    6 => cluster.decline(name, Some(cluster.now + INTERVAL * first)),
+                    7 => cluster.allocator.suppress_role(&name.into(), &role(name)),
+                    _ => cluster.allocator.revive_role(&name.into(), &role(name)),
+                }
+                if second % 3 == 0 {
+                    continue;
+                }
+                cluster.now = cluster.now + INTERVAL;
+                let before = ROLES.map(|name| cluster.allocator.consumed(&role(name)));
+                cluster.round();
+                for (name, before) in ROLES.into_iter().zip(before) {
+                    let most = limits.get(name).cloned().unwrap_or_else(Quantities::unlimited).at_least(&before);
+                    prop_assert!(cluster.allocator.consumed(&role(name)).fits_in(&most), "{name}");
+                    for agent in cluster.agents.keys() {
+                        let obstacle = cluster.obstacle(agent.as_str(), name);
+                        prop_assert!(!matches!(obstacle, Obstacle::None(_)), "{name} on {agent}: {obstacle:?}");
+                    }
+                }
             }
-            let grants = cluster.round(at(0));
-            prop_assert_eq!(grants.len(), agents.len());
-            prop_assert!(cluster.agents.values().all(Resources::is_empty));
-            // The framework with the smallest allocation must get something.
-            let got = |n: usize| grants.iter().filter(|g| g.contains(&format!(" f{n} "))).count();
-            let least = (0..held.len()).min_by_key(|n| held[*n]).unwrap();
-            prop_assert!(got(least) > 0);
         }
     }
 }

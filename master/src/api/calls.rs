@@ -16,10 +16,8 @@ use crate::logic::SchedulerAction;
 pub enum ParsedCall {
     /// SUBSCRIBE.
     Subscribe(Box<Subscription>),
-    /// Any other supported call.
+    /// Any other call.
     Act { framework: FrameworkId, action: SchedulerAction },
-    /// A call that is not supported yet; answered with 501.
-    Unsupported(&'static str),
 }
 
 /// Contents of a SUBSCRIBE call.
@@ -28,6 +26,7 @@ pub struct Subscription {
     pub info: Box<v1::FrameworkInfo>,
     /// Roles for which the framework wants no offers for now.
     pub suppressed_roles: Vec<String>,
+    pub constraints: Option<Box<OfferConstraints>>,
 }
 
 /// Parses and validates a call. Errors are texts for status 400.
@@ -44,23 +43,18 @@ pub fn parse_call(call: Call) -> Result<ParsedCall, String> {
     Ok(ParsedCall::Act { framework, action: action(kind, call)? })
 }
 
-fn has_constraints(constraints: Option<&OfferConstraints>) -> bool {
-    constraints.is_some_and(|constraints| !constraints.role_constraints.is_empty())
-}
-
 fn update_framework(framework: FrameworkId, call: Call) -> Result<ParsedCall, String> {
     let update = require(call.update_framework, "update_framework")?;
     // Mesos: both ids must be there and equal, or both missing.
     if call.framework_id != update.framework_info.id {
         return Err("'framework_id' differs from 'update_framework.framework_info.id'".to_owned());
     }
-    if has_constraints(update.offer_constraints.as_ref()) {
-        return Ok(ParsedCall::Unsupported(
-            "'update_framework.offer_constraints' are not supported yet; leave them out",
-        ));
-    }
+    let constraints = update.offer_constraints.map(Box::new);
     let (info, suppressed_roles) = (Box::new(update.framework_info), update.suppressed_roles);
-    Ok(ParsedCall::Act { framework, action: SchedulerAction::UpdateFramework { info, suppressed_roles } })
+    Ok(ParsedCall::Act {
+        framework,
+        action: SchedulerAction::UpdateFramework { info, suppressed_roles, constraints },
+    })
 }
 
 fn missing(field: &str) -> String {
@@ -88,13 +82,9 @@ fn subscribe(call: Call) -> Result<ParsedCall, String> {
     if let Some(id) = &info.id {
         checked_id::<FrameworkId>(&id.value, "framework_id")?;
     }
-    if has_constraints(subscribe.offer_constraints.as_ref()) {
-        return Ok(ParsedCall::Unsupported(
-            "'subscribe.offer_constraints' are not supported yet; leave them out",
-        ));
-    }
+    let constraints = subscribe.offer_constraints.map(Box::new);
     let suppressed_roles = subscribe.suppressed_roles;
-    Ok(ParsedCall::Subscribe(Box::new(Subscription { info: Box::new(info), suppressed_roles })))
+    Ok(ParsedCall::Subscribe(Box::new(Subscription { info: Box::new(info), suppressed_roles, constraints })))
 }
 
 fn action(kind: Type, call: Call) -> Result<SchedulerAction, String> {

@@ -35,7 +35,6 @@ impl Route {
             Route::Agent { .. } => Check::Gate(&[Action::ViewCluster]),
             Route::Operator | Route::Scheduler => Check::ByCall,
             Route::Teardown => TEARDOWN,
-            Route::Empty(_) | Route::Absent => Check::Gate(&[Action::ViewCluster]),
             Route::Operation(kind) => call_check(match kind {
                 operation::Type::Reserve => Type::ReserveResources,
                 operation::Type::Unreserve => Type::UnreserveResources,
@@ -53,8 +52,12 @@ impl Route {
             Route::Overview(page) => match page {
                 OverviewPage::Cluster | OverviewPage::Agents | OverviewPage::Frameworks => STATE,
                 OverviewPage::Reservations => STATE,
+                OverviewPage::Roles => STATE,
                 OverviewPage::Tasks | OverviewPage::Task => TASKS,
             },
+            Route::Offers => STATE,
+            Route::Quota => by_method(call_check(Type::GetQuota), call_check(Type::UpdateQuota)),
+            Route::Weights => by_method(call_check(Type::GetWeights), call_check(Type::UpdateWeights)),
             Route::Networks => {
                 by_method(Check::Gate(&[Action::ViewCluster]), Check::Gate(&[Action::ChangeNetworks]))
             }

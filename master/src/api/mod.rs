@@ -17,6 +17,7 @@ mod networks;
 mod operator;
 mod overview;
 mod process;
+mod quota;
 mod reservations;
 mod routes;
 mod scheduler;
@@ -186,6 +187,9 @@ impl Api {
             Ok(Route::Legacy(page)) => legacy::page(self, page, request.uri(), caller).await,
             Ok(Route::Maintenance(page)) => maintenance::handle(self, page, request, caller).await,
             Ok(Route::Audit) => self.audit.page(&query_of(request.uri())).await,
+            Ok(Route::Quota) => quota::quota(self, request, caller).await,
+            Ok(Route::Weights) => quota::weights(self, request, caller).await,
+            Ok(Route::Offers) => overview::explain(self, request.uri(), caller).await,
             Ok(Route::Networks) => networks::handle(self, request, caller).await,
             Ok(Route::VirtualAddresses) => virtual_addresses::handle(self, request, caller).await,
             Ok(Route::Overview(page)) => overview::page(self, page, request.uri(), caller).await,
@@ -207,8 +211,6 @@ impl Api {
                 None => Err(NoRoute::Unknown.into()),
             },
             Ok(Route::Home) => Ok(with_type(StatusCode::OK, "text/html; charset=utf-8", HOME.into())),
-            Ok(Route::Empty(page)) => legacy::empty_page(page, &request),
-            Ok(Route::Absent) => Err(legacy::absent(request.uri())),
             // Mesos: this text.
             Err(NoRoute::Unknown) => Err(ErrorResponse::new(StatusCode::NOT_FOUND, "404 Not Found.")),
             Err(none) => Err(none.into()),

@@ -52,6 +52,9 @@ pub async fn handle(
         kind if super::reservations::is_call(kind) => {
             Box::pin(super::reservations::call(api, call, caller)).await
         }
+        Type::UpdateQuota | Type::SetQuota | Type::RemoveQuota | Type::UpdateWeights => {
+            operate(api, super::quota::action(kind, call), caller).await
+        }
         Type::Subscribe => subscribe(api, (media, &query), caller, connection).await,
         Type::Unknown => Err(not_implemented()),
         kind => {
@@ -166,9 +169,8 @@ fn response_to(kind: Type, about: &ServerInfo, view: &ClientView<'_>) -> Option<
             let operations = view.operations.values().map(|row| row.message.clone()).collect();
             message.get_operations = Some(response::GetOperations { operations });
         }
-        // This version has no weights or quotas, so these lists are empty.
-        Type::GetWeights => message.get_weights = Some(Default::default()),
-        Type::GetQuota => message.get_quota = Some(Default::default()),
+        Type::GetQuota => message.get_quota = Some(super::quota::get_quota(view)),
+        Type::GetWeights => message.get_weights = super::quota::get_weights(view),
         _ => return None,
     }
     // Mesos: the types of call and response have the same name.

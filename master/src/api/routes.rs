@@ -26,10 +26,6 @@ pub enum Route {
     Redirect,
     /// `/`
     Home,
-    /// Lists and objects of features that this master doesn't support yet. Read requests get an empty one.
-    Empty(EmptyPage),
-    /// Endpoints for changes that this master doesn't support yet.
-    Absent,
     /// One of the older JSON pages.
     Legacy(LegacyEndpoint),
     /// A page that agents have as well. It works on leading and standby masters.
@@ -42,6 +38,12 @@ pub enum Route {
     Maintenance(MaintenancePage),
     /// `/audit`: the audit log of this master, whether it leads or not.
     Audit,
+    /// `/overview/offers`
+    Offers,
+    /// `/quota` and `/quota/{role}`
+    Quota,
+    /// `/weights`
+    Weights,
     /// `/networks` and `/networks/{name}`
     Networks,
     /// `/virtual_addresses`
@@ -55,13 +57,6 @@ pub enum Route {
         /// Whether the endpoint may change something.
         may_write: bool,
     },
-}
-
-/// JSON of an empty page.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum EmptyPage {
-    Object,
-    List,
 }
 
 /// The older JSON pages.
@@ -93,19 +88,19 @@ impl Route {
             | Route::Console
             | Route::Redirect
             | Route::Process(ProcessPage::Version | ProcessPage::System) => None,
-            Route::Operator | Route::Teardown | Route::Absent | Route::Process(ProcessPage::Logging) => {
-                Some(READWRITE)
-            }
+            Route::Operator | Route::Teardown | Route::Process(ProcessPage::Logging) => Some(READWRITE),
             Route::Operation(_) => Some(READWRITE),
             Route::Maintenance(MaintenancePage::Status) => Some(READONLY),
             Route::Maintenance(_) => Some(READWRITE),
             Route::Agent { may_write: true } => Some(READWRITE),
             Route::Agent { may_write: false } => Some(READONLY),
+            // Mesos: also for reading.
+            Route::Quota | Route::Weights => Some(READWRITE),
+            Route::Offers => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
             Route::Legacy(_)
             | Route::Process(_)
             | Route::Prometheus
-            | Route::Empty(_)
             | Route::Audit
             | Route::Networks
             | Route::Access(_)
@@ -145,9 +140,11 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("overview/agents", Route::Overview(OverviewPage::Agents)),
     ("overview/frameworks", Route::Overview(OverviewPage::Frameworks)),
     ("overview/reservations", Route::Overview(OverviewPage::Reservations)),
+    ("overview/offers", Route::Offers),
+    ("overview/roles", Route::Overview(OverviewPage::Roles)),
     ("overview/task", Route::Overview(OverviewPage::Task)),
     ("overview/tasks", Route::Overview(OverviewPage::Tasks)),
-    ("quota", Route::Empty(EmptyPage::Object)),
+    ("quota", Route::Quota),
     ("redirect", Route::Redirect),
     ("registrar(1)/registry", Route::Legacy(LegacyEndpoint::Registry)),
     ("reserve", Route::Operation(operation::Type::Reserve)),
@@ -161,7 +158,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("unreserve", Route::Operation(operation::Type::Unreserve)),
     ("version", Route::Process(ProcessPage::Version)),
     ("virtual_addresses", Route::VirtualAddresses),
-    ("weights", Route::Empty(EmptyPage::List)),
+    ("weights", Route::Weights),
 ];
 
 /// Finds the route of a request's path, with or without `/master` in front.

@@ -63,7 +63,6 @@ pub async fn handle(
             }
             Ok(empty(done))
         }
-        ParsedCall::Unsupported(what) => Err(ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, what)),
     }
 }
 
@@ -93,9 +92,10 @@ pub(super) async fn open_stream(
 ) -> Result<(String, StreamReceiver<SchedulerEvent>), ErrorResponse> {
     let token =
         uuid().map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
-    let Subscription { info, suppressed_roles } = subscription;
+    let Subscription { info, suppressed_roles, constraints } = subscription;
     let stream_token = token.as_str().into();
-    let subscribe = |stream| Event::Subscribe { stream, stream_token, caller, info, suppressed_roles };
+    let subscribe =
+        |stream| Event::Subscribe { stream, stream_token, caller, info, suppressed_roles, constraints };
     Ok((token, api.handle.stream(connection, subscribe).await.map_err(stopped)?))
 }
 

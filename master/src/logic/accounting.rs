@@ -3,6 +3,7 @@
 //!
 //! No other file inserts or removes rows of agents, tasks and offers.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -11,8 +12,8 @@ use model::{AgentId, CowMap, FrameworkId, OfferId, Resources, Role, TaskId, Time
 
 use super::event::Offer;
 use super::launch_id::{LaunchId, LaunchKey};
-use super::state::{Agent, State, Task, TaskKey};
-use crate::allocator::AvailableResources;
+use super::state::{Agent, AgentFacts, State, Task, TaskKey};
+use crate::allocator::{AgentState, Described};
 
 /// Added tasks of one agent whose indexes and resources are not updated yet; see [`State::index_tasks`].
 #[derive(Default)]
@@ -32,11 +33,16 @@ impl UnindexedTasks {
     }
 }
 
+impl Described for AgentFacts {
+    fn info(&self) -> &wire::v1::AgentInfo {
+        &self.info
+    }
+}
+
 impl State {
     /// Adds a registered agent without tasks and offers.
     pub(super) fn add_agent(&mut self, agent: Agent) {
         let id = agent.facts.id.clone();
-        self.allocator.add_agent(&agent.total);
         self.addresses.insert(agent.facts.address.clone(), id.clone());
         if let Some(link) = agent.link {
             self.links.insert(link, id.clone());
@@ -48,7 +54,7 @@ impl State {
     /// Removes an agent whose tasks, executors, offers and stale tasks were removed before.
     pub(super) fn drop_agent(&mut self, id: &AgentId) -> Option<Arc<Agent>> {
         let agent = self.agents.remove(id)?;
-        self.allocator.remove_agent(id, &agent.total);
+        self.allocator.remove_agent(id);
         if self.addresses.get(&agent.facts.address) == Some(id) {
             self.addresses.remove(&agent.facts.address);
         }
@@ -60,21 +66,47 @@ impl State {
         Some(agent)
     }
 
-    /// Returns the resources of an agent that are neither used nor offered, or none while the agent may not be offered.
-    pub(super) fn available_on(&self, id: &AgentId) -> Option<AvailableResources> {
-        let agent = self.agents.get(id)?;
-        if !agent.active || agent.reported_problem.is_some() || self.transitions.contains_key(id) {
-            return None;
+    /// Returns the resources of an agent that are neither used nor offered, without shared volumes. The error says why
+    /// the agent may not be offered now.
+    pub(super) fn available_on(&self, id: &AgentId) -> Result<Resources, Cow<'static, str>> {
+        let agent = self.agents.get(id).ok_or("the agent is not registered")?;
+        if !agent.active {
+            return Err(self.maintenance_obstacle(id).unwrap_or("the agent is not connected").into());
+        } else if let Some(problem) = &agent.reported_problem {
+            return Err(format!("the agent can't run new tasks: {}", problem.text).into());
+        } else if self.transitions.contains_key(id) {
+            return Err("a change of the agent is being written to the registry".into());
         }
-        let mut resources = agent.total.clone();
+        let is_exclusive = |resource: &model::Resource| !resource.kind.shared;
+        let mut free = agent.total.filter(is_exclusive);
         for taken in agent.used.values().chain(agent.offers.values()) {
-            // An agent that reports to use more than its total has nothing to offer.
-            if !resources.try_subtract(&taken.allocated_to(None)) {
-                return None;
+            let mut taken = taken.allocated_to(None);
+            if !taken.iter().all(is_exclusive) {
+                taken = taken.filter(is_exclusive);
+            }
+            if !free.try_subtract(&taken) {
+                return Err("the agent's tasks use more resources than it has".into());
             }
         }
-        let has_gpus = agent.total.scalar("gpus") > model::Milli::ZERO;
-        Some(AvailableResources { resources, has_gpus, remote: self.is_remote(agent) })
+        Ok(free)
+    }
+
+    /// Updates the allocator's accounts of the agents that have changed.
+    pub(super) fn update_accounts(&mut self) {
+        for id in std::mem::take(&mut self.changed_agents) {
+            if !self.recovered.contains(&id) {
+                self.allocator.remove_missing_agent(&id);
+            }
+            let Some(agent) = self.agents.get(&id) else { continue };
+            let (free, is_remote) = (self.available_on(&id).ok(), self.is_remote(agent));
+            self.allocator.set_agent(AgentState {
+                id: &id,
+                info: agent.facts.clone(),
+                total: &agent.total,
+                free,
+                is_remote,
+            });
+        }
     }
 
     /// Mesos: an agent is remote when its region is not the master's; one without a domain is not.
@@ -186,14 +218,13 @@ impl State {
         self.tasks_of_agent.get(agent).into_iter().flatten().cloned().collect()
     }
 
-    /// Adds an offer. The allocator has charged its resources to the framework already.
+    /// Adds an offer. The allocator has counted it already, for the framework and the agent.
     pub(super) fn add_offer(&mut self, offer: Offer) {
         if let Some(agent) = self.agents.get_mut(&offer.agent) {
             agent.offers.insert(offer.id.clone(), offer.resources.clone());
         }
         let of_framework = self.offers_of_framework.entry(offer.framework.clone()).or_default();
         of_framework.insert(offer.id.clone());
-        self.changed_agents.insert(offer.agent.clone());
         self.offers.insert(offer.id.clone(), offer);
     }
 
@@ -204,7 +235,7 @@ impl State {
             agent.offers.remove(id);
         }
         remove_from(&mut self.offers_of_framework, &offer.framework, id);
-        self.allocator.allocations.subtract(&offer.framework, &offer.resources);
+        self.allocator.release(&offer.framework, &offer.resources);
         self.changed_agents.insert(offer.agent.clone());
         Some(offer)
     }
@@ -253,7 +284,7 @@ impl State {
     pub(super) fn use_resources(&mut self, agent: &AgentId, framework: &FrameworkId, resources: &Resources) {
         let Some(row) = self.agents.get_mut(agent).filter(|_| !resources.is_empty()) else { return };
         row.used.entry(framework.clone()).or_default().add(resources);
-        self.allocator.allocations.add(framework, resources);
+        self.allocator.hold(framework, resources);
         self.changed_agents.insert(agent.clone());
     }
 
@@ -265,7 +296,7 @@ impl State {
                 row.used.remove(framework);
             }
         }
-        self.allocator.allocations.subtract(framework, resources);
+        self.allocator.release(framework, resources);
         self.changed_agents.insert(agent.clone());
     }
 

@@ -278,8 +278,6 @@ pub(super) fn refresh(state: &mut State, agent: &AgentId, registration: &AgentRe
     if total != registration.total {
         offers::rescind_of_agent(state, agent);
         state.changed_agents.insert(agent.clone());
-        state.allocator.remove_agent(agent, &total);
-        state.allocator.add_agent(&registration.total);
     }
     if address != facts.address && state.addresses.get(&address) == Some(agent) {
         state.addresses.remove(&address);

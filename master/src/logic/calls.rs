@@ -31,9 +31,9 @@ pub(super) fn scheduler(
     // Mesos: UPDATE_FRAMEWORK is answered when it was executed. Every other call is answered after its checks, before
     // it is executed.
     let action = match action {
-        SchedulerAction::UpdateFramework { info, suppressed_roles } => {
+        SchedulerAction::UpdateFramework { info, suppressed_roles, constraints } => {
             if outcome.is_ok() {
-                outcome = update_framework_info(state, framework, *info, &suppressed_roles);
+                outcome = update_framework_info(state, framework, *info, (&suppressed_roles, constraints));
             }
             None
         }
@@ -167,6 +167,7 @@ pub(super) fn operator(state: &mut State, (call, caller): (CallId, &Caller), act
         OperatorAction::Operation { agent, operation } => {
             operations::of_operator(state, (call, caller), &agent, *operation);
         }
+        OperatorAction::Roles(action) => super::roles::on_call(state, (call, caller), action),
         OperatorAction::MarkAgentGone { agent } => {
             agent_removal::mark_gone(state, (call, caller), agent);
         }

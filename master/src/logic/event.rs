@@ -20,6 +20,7 @@ use super::maintenance::MaintenanceAction;
 use super::networks::NetworkAction;
 use super::registry::RegistryState;
 use super::report::{AgentRegistration, AgentReport, ReportedTask};
+use super::roles::RoleAction;
 
 /// One agent link, numbered by the service; a number is never used again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -106,6 +107,8 @@ pub enum Event {
         info: Box<v1::FrameworkInfo>,
         /// Roles for which the framework wants no offers for now.
         suppressed_roles: Vec<String>,
+        /// The agents that the framework wants offers of.
+        constraints: Option<Box<v1::scheduler::OfferConstraints>>,
     },
     /// Any other call of a scheduler.
     Scheduler {
@@ -189,6 +192,8 @@ pub enum SchedulerAction {
         info: Box<v1::FrameworkInfo>,
         /// Roles for which the framework wants no offers from now on.
         suppressed_roles: Vec<String>,
+        /// The agents that the framework wants offers of from now on.
+        constraints: Option<Box<v1::scheduler::OfferConstraints>>,
     },
     /// Send data to an executor.
     Message { agent: AgentId, executor: ExecutorId, data: Vec<u8> },
@@ -244,6 +249,8 @@ pub enum OperatorAction {
     MarkAgentGone { agent: AgentId },
     /// Change the maintenance schedule, or drain, deactivate or reactivate an agent.
     Maintenance(MaintenanceAction),
+    /// Change quota or weights.
+    Roles(RoleAction),
     /// Create or remove a named network.
     Network(NetworkAction),
     /// Change the grants.

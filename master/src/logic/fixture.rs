@@ -20,6 +20,7 @@ pub fn settings() -> Settings {
         allocation_interval: second,
         heartbeat_interval: second,
         offer_timeout: None,
+        sharing: Default::default(),
         max_completed_frameworks: 5,
         max_completed_tasks: 5,
         max_unreachable_tasks: 5,

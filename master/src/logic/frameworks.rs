@@ -33,11 +33,6 @@ impl Framework {
     pub fn partition_aware(&self) -> bool {
         self.has(Capability::PartitionAware)
     }
-
-    /// Roles for which the framework wants offers.
-    pub(super) fn open_roles(&self) -> impl Iterator<Item = &Role> {
-        self.roles.iter().filter(|role| !self.suppressed.contains(role))
-    }
 }
 
 /// Executes SUBSCRIBE. `token` is the `Mesos-Stream-Id` that later calls must contain.
@@ -46,10 +41,11 @@ pub(super) fn subscribe(
     (stream, token): (StreamId, Arc<str>),
     caller: &Caller,
     info: v1::FrameworkInfo,
-    suppressed: &[String],
+    (suppressed, constraints): (&[String], Option<Box<v1::scheduler::OfferConstraints>>),
 ) {
     let valid = subscription::check(state, info, suppressed);
-    let valid = match valid.and_then(|valid| permissions::check_subscription(state, caller, valid)) {
+    let valid = valid.and_then(|valid| permissions::check_subscription(state, caller, valid));
+    let valid = match valid.and_then(|valid| valid.with_constraints(state, constraints)) {
         Ok(valid) => valid,
         Err(why) => {
             tracing::info!("subscription of {} refused: {why}", caller.name);
@@ -83,7 +79,7 @@ fn add(state: &mut State, id: &FrameworkId, valid: ValidSubscription) {
     tracing::info!(framework_id = %id, name = %valid.info.name, "framework subscribed");
     let info = v1::FrameworkInfo { id: Some(id.into()), ..valid.info };
     let row = disconnected_framework(state.now, id, info, valid.roles, valid.suppressed);
-    insert(state, row);
+    insert(state, Framework { constraints: valid.constraints, ..row });
 }
 
 fn insert(state: &mut State, row: Framework) {
@@ -105,6 +101,7 @@ fn disconnected_framework(
         info: Arc::new(info),
         roles,
         suppressed,
+        constraints: None,
         stream: None,
         stream_token: None,
         active: false,
@@ -122,7 +119,7 @@ fn update(state: &mut State, id: &FrameworkId, valid: ValidSubscription) {
     tracing::info!(framework_id = %id, name = %valid.info.name, "framework subscribed again");
     // Mesos: outstanding offers are dropped without RESCIND.
     offers::drop_of_framework(state, id);
-    state.allocator.filters.forget(id);
+    offers::stop_offers(state, id);
     if let Some(before) = state.frameworks.get_mut(id).and_then(|row| row.stream.take()) {
         state.streams.remove(&before);
         end_stream(state, before, "Framework failed over".to_owned());
@@ -139,6 +136,7 @@ fn update(state: &mut State, id: &FrameworkId, valid: ValidSubscription) {
     row.info = Arc::new(info);
     row.roles = valid.roles;
     row.suppressed = valid.suppressed;
+    row.constraints = valid.constraints;
     if !row.recovered {
         row.reregistered = Some(state.now);
     }
@@ -230,7 +228,7 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
     state.drop_stale_tasks_of(id);
     state.drop_executors_of(id);
     operations::on_framework_removed(state, id);
-    state.allocator.remove_framework(id);
+    offers::stop_offers(state, id);
     cancel_failover_timer(state, id);
     if let Some(stream) = stream {
         state.streams.remove(&stream);

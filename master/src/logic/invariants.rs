@@ -4,14 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::resources::Amount;
-use model::{AgentId, CowMap, FrameworkId, Milli, OfferId, Resources, Role};
+use model::{AgentId, CowMap, FrameworkId, OfferId, Resources, Role};
 
 use super::event::Offer;
 use super::executors::{Executor, ExecutorKey};
 use super::networks::NetworkTable;
 use super::state::{Agent, Framework, State, Task, TaskKey};
-use crate::allocator::drf_sorter::Quantities;
+use crate::allocator::Quantities;
 
 /// Tables that were already checked.
 #[derive(Clone, Debug, Default)]
@@ -72,6 +71,7 @@ impl State {
         }
         if agents || offers {
             self.check_allocations()?;
+            self.check_accounts()?;
         }
         if agents || !Arc::ptr_eq(&self.networks, &checked.networks) {
             self.check_networks()?;
@@ -100,14 +100,14 @@ impl State {
                 agent.used, agent.offers, agent.total
             ));
         }
-        if let Some(free) = self.available_on(id) {
-            let mut sum = free.resources;
+        if let Ok(free) = self.available_on(id) {
+            let mut sum = free;
+            sum.add(&agent.total.filter(|resource| resource.kind.shared));
             agent
                 .used
                 .values()
                 .chain(agent.offers.values())
-                .for_each(|part| sum.add(&part.allocated_to(None)));
-            let sum = sum.without_copies();
+                .for_each(|part| sum.add(&part.filter(|resource| !resource.kind.shared).allocated_to(None)));
             if !(sum.contains(&agent.total) && agent.total.contains(&sum)) {
                 return Err(format!("free, used and offered are {sum} of {}", agent.total));
             }
@@ -256,28 +256,60 @@ impl State {
         }
     }
 
+    /// Checks that the allocator has the free resources of each agent, and the consumption of each role with quota.
+    fn check_accounts(&self) -> Result<(), String> {
+        if self.stepped_down {
+            return Ok(());
+        }
+        for id in self.agents.keys() {
+            let (free, believed) = (self.available_on(id).unwrap_or_default(), self.allocator.free_on(id));
+            if believed != Some(&free) {
+                return Err(format!("agent {id}: {free} is free, the allocator has {believed:?}"));
+            }
+        }
+        for role in self.roles.keys() {
+            let (consumed, believed) = (self.consumed_by(role), self.allocator.consumed(role));
+            if consumed != believed {
+                return Err(format!("role {role} consumes {consumed}, the allocator has {believed}"));
+            }
+        }
+        Ok(())
+    }
+
+    /// Sums up the reservations of a role and those below it, and the unreserved scalars that they hold.
+    pub fn consumed_by(&self, role: &Role) -> Quantities {
+        let mut sum = Quantities::default();
+        for agent in self.agents.values() {
+            let reserved = agent.total.iter().filter(|resource| {
+                resource.kind.reservations.last().is_some_and(|last| last.role.is_within(role))
+            });
+            let held = agent.used.values().chain(agent.offers.values()).flatten().filter(|resource| {
+                let kind = &resource.kind;
+                let is_its = kind.allocated_to.as_ref().is_some_and(|to| to.is_within(role));
+                is_its && kind.reservations.is_empty() && !kind.shared
+            });
+            sum.add(&Quantities::of(reserved.chain(held)));
+        }
+        sum
+    }
+
     /// Checks that the allocator's allocations equal the used and offered resources.
     fn check_allocations(&self) -> Result<(), String> {
         let mut held: BTreeMap<(Role, FrameworkId), Quantities> = BTreeMap::new();
         let mut count = |framework: &FrameworkId, resources: &Resources| {
-            for resource in resources {
+            for resource in resources.iter().filter(|resource| !resource.kind.shared) {
                 let Some(role) = resource.kind.allocated_to.clone() else { continue };
-                let sum = held.entry((role, framework.clone())).or_default();
-                if let Amount::Scalar(amount) = resource.amount {
-                    let have = sum.entry(resource.name.clone()).or_insert(Milli::ZERO);
-                    *have = *have + amount;
-                }
+                held.entry((role, framework.clone())).or_default().add(&Quantities::of([resource]));
             }
         };
         for agent in self.agents.values() {
             agent.used.iter().for_each(|(framework, used)| count(framework, used));
         }
         self.offers.values().for_each(|offer| count(&offer.framework, &offer.resources));
-        held.retain(|_, sum| !sum.is_empty());
+        held.retain(|_, sum| !sum.is_zero());
         let believed: BTreeMap<_, _> = self
             .allocator
-            .allocations
-            .iter()
+            .allocations()
             .map(|(role, framework, sum)| ((role.clone(), framework.clone()), sum.clone()))
             .collect();
         if held == believed {

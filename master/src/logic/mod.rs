@@ -36,6 +36,7 @@ mod recovery;
 mod registry;
 mod report;
 mod reregistration;
+mod roles;
 mod state;
 mod status;
 mod subscription;
@@ -78,9 +79,15 @@ pub use operations::{Operation, OperationKey, operations_on};
 pub use problems::AgentProblem;
 pub use registry::{RegistryOperation, RegistryState};
 pub use report::{AgentRegistration, AgentReport, ReportedExecutor, ReportedTask};
+pub use roles::{
+    ExplainRequest, ExplainSubject, ExplainedPart, RoleAction, RoleChange, RoleConfig, RoleQuota, RoleTable,
+    SharingSettings, VisibleNames,
+};
+pub(crate) use roles::{RoleUsage, check_stored, role_usage};
 pub use security::Caller;
 pub use state::{Agent, AgentFacts, Framework, KillRequest, LostAgent, Settings, State, Task};
 pub(crate) use status::time_info;
+pub use subscription::FrameworkConstraints;
 pub(crate) use virtual_addresses::address_in;
 pub use virtual_addresses::{
     AddressOwner, KeptAddress, PortInstances, VirtualAddressChange, VirtualAddressTable,
@@ -93,7 +100,7 @@ impl State {
     /// Creates the state of a master that was just elected, before [`Event::Elected`]. `seed` determines every random
     /// choice.
     pub fn new(settings: Settings, seed: u64, now: Timestamp) -> State {
-        let allocator = Allocator::new(now, settings.allocation_interval);
+        let allocator = Allocator::new(now, settings.allocation_interval, settings.sharing.allocator.clone());
         State {
             settings: Arc::new(settings),
             agents: CowMap::new(),
@@ -107,6 +114,8 @@ impl State {
             executors: CowMap::new(),
             offers: CowMap::new(),
             operations: CowMap::new(),
+            roles: CowMap::new(),
+            planned_roles: CowMap::new(),
             networks: Default::default(),
             network_needs: CowMap::new(),
             maintenance: Default::default(),
@@ -212,8 +221,14 @@ impl State {
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
             Event::LinkSilence { link, since } => problems::on_link_silence(self, link, since),
             Event::LinkLost { link } => pings::on_link_lost(self, link),
-            Event::Subscribe { stream, stream_token, caller, info, suppressed_roles } => {
-                frameworks::subscribe(self, (stream, stream_token), &caller, *info, &suppressed_roles);
+            Event::Subscribe { stream, stream_token, caller, info, suppressed_roles, constraints } => {
+                frameworks::subscribe(
+                    self,
+                    (stream, stream_token),
+                    &caller,
+                    *info,
+                    (&suppressed_roles, constraints),
+                );
             }
             Event::Scheduler { call, framework, caller, stream_token, action } => {
                 calls::scheduler(self, (call, *caller), &framework, stream_token, action);
@@ -265,10 +280,7 @@ impl State {
         let before = self.effects.len();
         maintenance::finish_step(self);
         virtual_addresses::finish_step(self);
-        for agent in std::mem::take(&mut self.changed_agents) {
-            let free = self.available_on(&agent);
-            self.allocator.set_available(&agent, free.as_ref().map(|free| &free.resources));
-        }
+        self.update_accounts();
         if self.allocator.is_urgent() {
             offers::run_round(self);
         }

@@ -11,10 +11,9 @@ use super::effect::{OfferOut, SchedulerEvent};
 use super::event::Offer;
 use super::executors::executor_ids;
 use super::state::State;
-use super::subscription;
 use super::timers::Timer;
+use super::{roles, subscription};
 use crate::allocator::Grant;
-use crate::allocator::filters::Filter;
 
 /// Default duration of a filter. Mesos: 5 s, and at most 365 days.
 const DEFAULT_REFUSAL: Duration = Duration::from_secs(5);
@@ -25,20 +24,13 @@ const MAX_OFFERS_PER_EVENT: usize = 1000;
 
 /// Runs a round of the allocator and sends its offers.
 pub(super) fn run_round(state: &mut State) {
-    let mut allocator = std::mem::take(&mut state.allocator);
-    let mut random = state.random.clone();
-    let grants = allocator.round(state.now, &mut random, |agent| state.available_on(agent));
-    state.random = random;
-    state.allocator = allocator;
+    roles::rescind_excess_offers(state);
+    let grants = state.allocator.round(state.now, &mut state.random);
     let mut by_framework: BTreeMap<FrameworkId, Vec<OfferOut>> = BTreeMap::new();
     for grant in grants {
         if let Some(offer) = offer(state, grant) {
             by_framework.entry(offer.offer.framework.clone()).or_default().push(offer);
         }
-    }
-    for agent in std::mem::take(&mut state.changed_agents) {
-        let free = state.available_on(&agent);
-        state.allocator.set_left_over(&agent, free.as_ref().map(|free| &free.resources));
     }
     state.counters.increment(CounterName::AllocationRuns);
     for (framework, mut offers) in by_framework {
@@ -94,9 +86,9 @@ pub(super) fn refuse(state: &mut State, offer: Offer, refuse_seconds: Option<f64
     let Some(length) = refusal(refuse_seconds) else { return };
     // Mesos: a filter lasts at least until after the next batch.
     let until = state.now + length.max(state.settings.allocation_interval);
-    let Offer { framework, role, agent, resources: refused, .. } = offer;
-    if !refused.is_empty() {
-        state.allocator.filters.add(Filter { framework, role, agent, refused, until });
+    let Offer { framework, role, agent, resources, .. } = offer;
+    if !resources.is_empty() {
+        state.allocator.refuse(&Grant { agent, framework, role, resources }, until);
     }
 }
 
@@ -145,19 +137,16 @@ fn named_roles(state: &State, framework: &FrameworkId, names: &[String]) -> Opti
     names.iter().map(|name| state.role_of(framework, name)).collect()
 }
 
-/// Starts offers to a subscribed framework, except for the roles that it suppresses.
+/// Starts offers to a subscribed framework, except for the roles that it suppresses, or applies its new description.
 pub(super) fn start_offers(state: &mut State, id: &FrameworkId) {
-    let Some(row) = state.frameworks.get(id) else { return };
+    let Some(row) = state.frameworks.get(id).filter(|row| row.active) else { return };
     let requirements = subscription::offer_requirements(row);
-    if state.allocator.activate_framework(id, requirements, row.open_roles()) {
-        state.changed_agents.extend(state.agents.keys().cloned());
-    }
+    state.allocator.set_framework(id, &requirements, &row.roles, &row.suppressed);
 }
 
 /// Stops offers to a disconnected framework. Mesos: its filters are removed.
 pub(super) fn stop_offers(state: &mut State, id: &FrameworkId) {
     state.allocator.deactivate_framework(id);
-    state.allocator.filters.forget(id);
 }
 
 /// Removes all offers of a framework without a RESCIND event.

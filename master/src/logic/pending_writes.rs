@@ -9,6 +9,7 @@ use super::event::{CallId, LinkId};
 use super::maintenance::MaintenanceChange;
 use super::networks::NetworkRound;
 use super::report::{AgentRegistration, AgentReport};
+use super::roles::RoleWrite;
 use super::state::LostAgent;
 use super::virtual_addresses::VirtualAddressChange;
 
@@ -64,6 +65,8 @@ pub enum PendingWrite {
         /// The call of the operator; none if a drain goes on to its next phase.
         call: Option<CallId>,
     },
+    /// Change quota and weights.
+    Roles(RoleWrite),
     /// Change named networks.
     Networks(Box<NetworkRound>),
     /// Change virtual addresses.

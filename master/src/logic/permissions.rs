@@ -160,6 +160,11 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
                 .map_err(Denied::without_path)?;
             require_control(state, &rights, row)
         }
+        OperatorAction::Roles(change) => {
+            let is_weight = matches!(change, super::RoleAction::UpdateWeights(_));
+            let action = if is_weight { Action::UpdateWeight } else { Action::UpdateQuota };
+            change.roles().into_iter().try_for_each(|role| rights.require(action, &Object::role(role)))
+        }
         OperatorAction::MarkAgentGone { .. } => in_cluster(Action::MarkAgentGone),
         OperatorAction::Maintenance(action) => in_cluster(match action {
             MaintenanceAction::UpdateSchedule(_) => Action::UpdateMaintenanceSchedule,

@@ -120,6 +120,7 @@ mod tests {
             cluster.give(Event::Elected(Box::default()));
             let info = v1::FrameworkInfo { user: "u".to_owned(), name: "f".to_owned(), ..Default::default() };
             let subscribe = Event::Subscribe {
+                constraints: None,
                 stream: StreamId(1),
                 stream_token: "t".into(),
                 caller: Default::default(),

@@ -31,6 +31,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     state.gone = contents.gone;
     state.owners = contents.owners;
     state.policy.grants = contents.grants;
+    super::roles::on_elected(state, contents.roles);
     state.networks = contents.networks.into();
     state.virtual_addresses = contents.virtual_addresses.into();
     maintenance::on_elected(state, contents.maintenance);
@@ -126,6 +127,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         }
         PendingWrite::Grants { grants, call } => super::grants::on_written(state, grants, call),
         PendingWrite::Maintenance { change, call } => maintenance::on_written(state, change, call),
+        PendingWrite::Roles(write) => super::roles::on_written(state, write),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
         PendingWrite::VirtualAddresses(changes) => virtual_addresses::on_written(state, &changes),
     }
@@ -178,6 +180,7 @@ impl PendingWrite {
             PendingWrite::Prune { .. }
             | PendingWrite::Grants { .. }
             | PendingWrite::Maintenance { .. }
+            | PendingWrite::Roles(_)
             | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
@@ -190,6 +193,7 @@ impl PendingWrite {
             PendingWrite::Remove { then, .. } => then.as_ref().map(|then| then.0),
             PendingWrite::Unreachable { .. }
             | PendingWrite::Gone { .. }
+            | PendingWrite::Roles(_)
             | PendingWrite::Prune { .. }
             | PendingWrite::Grants { .. }
             | PendingWrite::Maintenance { .. }
@@ -205,6 +209,7 @@ impl PendingWrite {
             PendingWrite::Remove { agent, .. } => format!("the removal of agent {agent}"),
             PendingWrite::Unreachable { agent, .. } => format!("that agent {agent} is unreachable"),
             PendingWrite::Gone { agent, .. } => format!("that agent {agent} is gone"),
+            PendingWrite::Roles(_) => "a change of quota or weights".to_owned(),
             PendingWrite::Prune { .. } => "the removal of old entries".to_owned(),
             PendingWrite::Grants { .. } => "a change of permissions".to_owned(),
             PendingWrite::Maintenance { .. } => "a change of maintenance".to_owned(),

@@ -10,6 +10,7 @@ use wire::v1;
 use super::identity::Identity;
 use super::maintenance::{MaintenanceChange, MaintenanceRecords};
 use super::networks::{NetworkChange, NetworkTable, remove_agents};
+use super::roles::{RoleChange, RoleTable, apply_role_changes};
 use super::state::LostAgent;
 use super::virtual_addresses::{VirtualAddressChange, VirtualAddressTable};
 
@@ -28,6 +29,8 @@ pub struct RegistryState {
     pub owners: BTreeMap<AgentId, Arc<Identity>>,
     /// The maintenance schedule and deactivated agents.
     pub maintenance: MaintenanceRecords,
+    /// Quota and weights.
+    pub roles: RoleTable,
     /// Named networks, with the addresses of admitted and unreachable agents.
     pub networks: NetworkTable,
     /// Grants and teams.
@@ -58,6 +61,8 @@ pub enum RegistryOperation {
     SetGrants(Arc<Grants>),
     /// Changes the maintenance schedule, or the deactivation of an agent.
     ChangeMaintenance(MaintenanceChange),
+    /// Changes quota and weights.
+    ChangeRoles(Vec<RoleChange>),
     /// Changes named networks.
     ChangeNetworks(Vec<NetworkChange>),
     /// Changes virtual addresses.
@@ -114,6 +119,7 @@ impl RegistryState {
                 self.maintenance
                     .apply(change, |agent| admitted.contains_key(agent) || unreachable.contains_key(agent));
             }
+            RegistryOperation::ChangeRoles(changes) => apply_role_changes(&mut self.roles, changes),
             RegistryOperation::ChangeNetworks(changes) => {
                 let (admitted, unreachable) = (&self.admitted, &self.unreachable);
                 let is_known =

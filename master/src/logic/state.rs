@@ -26,6 +26,8 @@ use super::networks::{AgentNeeds, NetworkQueue, NetworkTable};
 use super::operations::{Operation, OperationKey};
 use super::pending_writes::PendingWrite;
 use super::problems::AgentProblem;
+use super::roles::{RoleConfig, SharingSettings};
+use super::subscription::FrameworkConstraints;
 use super::task_log::TaskLog;
 use super::timers::{TimerKey, Timers};
 use super::unreachable_queue::UnreachableQueue;
@@ -54,6 +56,8 @@ pub struct Settings {
     pub heartbeat_interval: std::time::Duration,
     /// Time after which unused offers are rescinded, if set.
     pub offer_timeout: Option<std::time::Duration>,
+    /// Roles, weights and the allocator.
+    pub sharing: Arc<SharingSettings>,
     /// Maximum number of completed frameworks kept. Mesos: 50.
     pub max_completed_frameworks: usize,
     /// Maximum number of completed tasks kept per framework. Mesos: 1000.
@@ -151,6 +155,8 @@ pub struct Framework {
     pub roles: Vec<Role>,
     /// Roles for which the framework wants no offers.
     pub suppressed: Vec<Role>,
+    /// The agents that the framework wants offers of, if it has said so.
+    pub constraints: Option<Arc<FrameworkConstraints>>,
     /// Its event stream while the framework is connected.
     pub stream: Option<StreamId>,
     /// The stream's `Mesos-Stream-Id`, which calls must contain.
@@ -236,6 +242,10 @@ pub struct State {
     pub offers: CowMap<OfferId, Offer>,
     /// Operations on reservations and volumes that are pending, or whose status is not acknowledged yet.
     pub operations: CowMap<OperationKey, Operation>,
+    /// Quota and weights, as the registry has them.
+    pub roles: CowMap<Role, RoleConfig>,
+    /// Quota and weights with the changes that are being written.
+    pub(super) planned_roles: CowMap<Role, RoleConfig>,
     /// Named networks, as the registry has them.
     pub networks: Arc<NetworkTable>,
     /// What registered agents need in named networks, as far as they have stated it.

@@ -1,14 +1,17 @@
 //! Validation of subscriptions: the rules for FrameworkInfo.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use model::{FrameworkId, Role};
+use model::{FrameworkId, Milli, Role};
 use wire::v1;
 use wire::v1::FrameworkInfo;
 use wire::v1::framework_info::capability::Type as Capability;
+use wire::v1::scheduler::OfferConstraints;
 
 use super::state::{Framework, State};
-use crate::allocator::{OfferRequirements, quantities};
+use crate::allocator::{Capabilities, Minimum, OfferRequirements, RoleConstraints, parse_constraints};
 
 /// Largest number of whole seconds in an i64 of nanoseconds.
 const MAX_TIMEOUT_SECS: f64 = 9_223_372_036.0;
@@ -19,6 +22,35 @@ pub(super) struct ValidSubscription {
     pub(super) info: FrameworkInfo,
     pub(super) roles: Vec<Role>,
     pub(super) suppressed: Vec<Role>,
+    pub(super) constraints: Option<Arc<FrameworkConstraints>>,
+}
+
+/// Offer constraints of a framework.
+#[derive(Debug)]
+pub struct FrameworkConstraints {
+    /// As the framework sent them.
+    pub message: OfferConstraints,
+    by_role: BTreeMap<Role, Arc<RoleConstraints>>,
+}
+
+impl ValidSubscription {
+    /// Validates and adds the framework's offer constraints.
+    pub(super) fn with_constraints(
+        self,
+        state: &State,
+        constraints: Option<Box<OfferConstraints>>,
+    ) -> Result<ValidSubscription, String> {
+        let Some(message) = constraints.map(|message| *message) else { return Ok(self) };
+        let known = self.info.id.as_ref().and_then(|id| state.frameworks.get(&FrameworkId::from(id)));
+        let constraints = match known.and_then(|row| row.constraints.as_ref()) {
+            Some(known) if known.message == message => known.clone(),
+            _ => {
+                let by_role = parse_constraints(&message, state.settings.sharing.max_regex_size)?;
+                Arc::new(FrameworkConstraints { message, by_role })
+            }
+        };
+        Ok(ValidSubscription { constraints: Some(constraints), ..self })
+    }
 }
 
 /// Validates a subscription. The error is the text of the ERROR event.
@@ -28,6 +60,11 @@ pub(super) fn check(
     suppressed: &[String],
 ) -> Result<ValidSubscription, String> {
     let roles = roles(&info)?;
+    let unlisted: Vec<&str> =
+        roles.iter().map(Role::as_str).filter(|role| !state.settings.sharing.allows(role)).collect();
+    if !unlisted.is_empty() {
+        return Err(format!("Roles {{ {} }} are not present in the master's --roles", unlisted.join(", ")));
+    }
     let suppressed = suppressed_roles(&roles, suppressed)?;
     failover_timeout(&info)?;
     if model::user::names_root(&info.user) && !state.settings.root_submissions {
@@ -46,27 +83,30 @@ pub(super) fn check(
             return Err("Changing framework's principal is not allowed".to_owned());
         }
     }
-    minimums(&info, &roles)?;
-    Ok(ValidSubscription { info, roles, suppressed })
+    minimums(&info)?;
+    Ok(ValidSubscription { info, roles, suppressed, constraints: None })
 }
 
 fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
-    let role = |name: &str| Role::new(name).map_err(|bad| bad.to_string());
     if !info.capabilities.iter().any(|c| c.r#type() == Capability::MultiRole) {
         if !info.roles.is_empty() {
             let text = "'FrameworkInfo.roles' must not be set when the framework is not MULTI_ROLE capable";
             return Err(text.to_owned());
         }
-        return Ok(vec![role(info.role.as_deref().unwrap_or("*"))?]);
+        let role = Role::new(info.role.as_deref().unwrap_or("*"));
+        return Ok(vec![role.map_err(|bad| format!("'FrameworkInfo.role' is not a valid role: {bad}"))?]);
     }
     if info.role.is_some() {
         let text = "'FrameworkInfo.role' must not be set when the framework is MULTI_ROLE capable";
         return Err(text.to_owned());
     }
-    let mut roles = info.roles.iter().map(|name| role(name)).collect::<Result<Vec<_>, _>>()?;
+    let roles = info.roles.iter().map(|name| Role::new(name)).collect::<Result<Vec<_>, _>>();
+    let mut roles = roles.map_err(|bad| format!("'FrameworkInfo.roles' contains invalid role: {bad}"))?;
     roles.sort();
-    if let Some(twice) = roles.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(format!("'FrameworkInfo.roles' contains duplicate items: {}", twice[0]));
+    let twice: Vec<&str> =
+        roles.chunk_by(|a, b| a == b).filter_map(|same| same.get(1)).map(Role::as_str).collect();
+    if !twice.is_empty() {
+        return Err(format!("'FrameworkInfo.roles' contains duplicate items: {{ {} }}", twice.join(", ")));
     }
     Ok(roles)
 }
@@ -96,38 +136,45 @@ pub(super) fn failover_timeout(info: &FrameworkInfo) -> Result<Duration, String>
     Ok(Duration::from_secs_f64(seconds.max(0.0)))
 }
 
-fn minimums(
-    info: &FrameworkInfo,
-    roles: &[Role],
-) -> Result<std::collections::BTreeMap<Role, Vec<crate::allocator::drf_sorter::Quantities>>, String> {
-    let mut all = std::collections::BTreeMap::new();
+/// Returns the minimums in a framework's `offer_filters`. Mesos: those for roles that it doesn't have are no error.
+fn minimums(info: &FrameworkInfo) -> Result<BTreeMap<Role, Minimum>, String> {
+    fn alternative(list: &v1::offer_filters::ResourceQuantities) -> Result<Vec<(&str, Milli)>, String> {
+        if list.quantities.is_empty() {
+            return Err("Resource quantities must contain at least one quantity".to_owned());
+        }
+        let amounts = list.quantities.iter().map(|(name, scalar)| match Milli::from_f64(scalar.value) {
+            Some(amount) if scalar.value >= 0.0 => Ok((name.as_str(), amount)),
+            _ => {
+                let kind = if scalar.value < 0.0 { "Negative" } else { "Such large" };
+                Err(format!(
+                    "Invalid resource quantity for '{}': {kind} values not supported",
+                    name.escape_default()
+                ))
+            }
+        });
+        amounts.collect()
+    }
+    let mut all = BTreeMap::new();
     for (name, filters) in &info.offer_filters {
-        let Some(role) = roles.iter().find(|role| role.as_str() == name) else {
-            let name = name.escape_default();
-            return Err(format!(
-                "Offer filters are given for role '{name}', which is not one of the framework's"
-            ));
-        };
         let Some(least) = &filters.min_allocatable_resources else { continue };
-        let one = |list: &v1::offer_filters::ResourceQuantities| {
-            quantities(list.quantities.iter().map(|(name, scalar)| (name, scalar.value)))
-                .ok_or_else(|| format!("Invalid minimal allocatable resources for role '{role}'"))
-        };
-        let lists = least.quantities.iter().map(one).collect::<Result<Vec<_>, _>>()?;
-        all.insert(role.clone(), lists);
+        let alternatives = least.quantities.iter().map(alternative).collect::<Result<Vec<_>, _>>()?;
+        all.extend(Role::new(name).ok().map(|role| (role, Minimum::new(alternatives))));
     }
     Ok(all)
 }
 
-/// Returns the requirements for offers from a framework's capabilities and `offer_filters`.
+/// Returns the requirements for offers from a framework's capabilities, `offer_filters` and `offer_constraints`.
 pub(super) fn offer_requirements(framework: &Framework) -> OfferRequirements {
     OfferRequirements {
-        gpus: framework.has(Capability::GpuResources),
-        revocable: framework.has(Capability::RevocableResources),
-        shared: framework.has(Capability::SharedResources),
-        refinement: framework.has(Capability::ReservationRefinement),
-        regions: framework.has(Capability::RegionAware),
-        minimum: minimums(&framework.info, &framework.roles).unwrap_or_default(),
+        capabilities: Capabilities {
+            gpus: framework.has(Capability::GpuResources),
+            revocable: framework.has(Capability::RevocableResources),
+            shared: framework.has(Capability::SharedResources),
+            refinement: framework.has(Capability::ReservationRefinement),
+            regions: framework.has(Capability::RegionAware),
+        },
+        minimums: minimums(&framework.info).unwrap_or_default(),
+        constraints: framework.constraints.as_ref().map(|all| all.by_role.clone()).unwrap_or_default(),
     }
 }
 
@@ -158,8 +205,8 @@ mod tests {
         for (bad, why) in [
             (info(None, &["a"], false), "must not be set when the framework is not MULTI_ROLE"),
             (info(Some("a"), &[], true), "must not be set when the framework is MULTI_ROLE"),
-            (info(None, &["a", "a"], true), "duplicate items: a"),
-            (info(Some("a//b"), &[], false), "double slash"),
+            (info(None, &["a", "a"], true), "duplicate items: { a }"),
+            (info(Some("a//b"), &[], false), "two adjacent slashes"),
         ] {
             assert!(roles(&bad).unwrap_err().contains(why), "{why}");
         }

@@ -16,7 +16,7 @@ pub(super) fn update_framework_info(
     state: &mut State,
     framework: &FrameworkId,
     info: v1::FrameworkInfo,
-    suppressed: &[String],
+    (suppressed, constraints): (&[String], Option<Box<v1::scheduler::OfferConstraints>>),
 ) -> Result<(), CallError> {
     let Some(row) = state.frameworks.get(framework).cloned() else {
         return Err(CallError::UnknownFramework);
@@ -26,6 +26,9 @@ pub(super) fn update_framework_info(
     let valid = subscription::check(state, info, suppressed);
     let valid = valid.map_err(|why| invalid("Supplied FrameworkInfo", why))?;
     super::permissions::require_roles(state, &state.subject_of(&row), &valid)?;
+    let valid = valid.with_constraints(state, constraints).map_err(|why| {
+        CallError::Invalid(format!("'UpdateFramework.offer_constraints' are not valid: {why}"))
+    })?;
     apply(state, framework, &row, valid);
     Ok(())
 }
@@ -53,18 +56,10 @@ fn apply(state: &mut State, id: &FrameworkId, before: &Framework, valid: ValidSu
     row.info = info.clone();
     row.roles = valid.roles;
     row.suppressed = valid.suppressed;
-    let requirements = subscription::offer_requirements(row);
-    let open: Vec<Role> = row.open_roles().cloned().collect();
+    row.constraints = valid.constraints;
     let removed: Vec<Role> = before.roles.iter().filter(|role| !row.roles.contains(role)).cloned().collect();
     rescind_of_roles(state, id, &removed);
-    if state.allocator.update_requirements(id, requirements) {
-        state.changed_agents.extend(state.agents.keys().cloned());
-    }
-    let was_open: Vec<&Role> = before.open_roles().collect();
-    let closed = was_open.iter().filter(|role| !open.contains(role));
-    closed.for_each(|role| state.allocator.suppress_role(id, role));
-    let opened = open.iter().filter(|role| !was_open.contains(role));
-    opened.for_each(|role| state.allocator.revive_role(id, role));
+    offers::start_offers(state, id);
     // Mesos: agents and operators get the new description only if it really changed.
     if before.info != info {
         state.update_virtual_ports_of(id);

@@ -301,6 +301,10 @@ impl EventLoop {
                 // The caller may be gone.
                 let _ = answer.send(self.view());
             }
+            Input::Explain(request, answer) => {
+                // The caller may be gone.
+                let _ = answer.send(self.state.explain_offers(&request, self.handle.clock().now()));
+            }
             Input::OpenTunnel(agent, request, answer) => {
                 // The caller may be gone.
                 let _ = answer.send(self.open_tunnel(&agent, *request));

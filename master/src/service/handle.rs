@@ -18,7 +18,9 @@ use super::outbox::{Budget, Full, Growth, Limits, MemorySize, Outbox, OutboxRece
 use super::service_metrics::ServiceMetrics;
 use super::tunnels::TunnelError;
 use super::view_reclaimer::SharedView;
-use crate::logic::{CallError, CallId, Event, LinkId, SchedulerEvent, StreamId};
+use crate::logic::{
+    CallError, CallId, Event, ExplainRequest, ExplainedPart, LinkId, SchedulerEvent, StreamId,
+};
 
 /// Capacity of the event loop's queue. When it is full, senders wait.
 const QUEUE_CAPACITY: usize = 4096;
@@ -57,6 +59,8 @@ pub enum Input {
     Call(CallId, oneshot::Sender<Result<(), CallError>>, Event),
     /// A request for a view of the tables.
     View(oneshot::Sender<Arc<SharedView>>),
+    /// A request for a part of an explanation of offers.
+    Explain(Box<ExplainRequest>, oneshot::Sender<ExplainedPart>),
     /// A request for a connection to an agent's HTTP API.
     OpenTunnel(AgentId, Box<OpenTunnel>, oneshot::Sender<Result<(), TunnelError>>),
 }
@@ -243,6 +247,13 @@ impl Handle {
     pub async fn view(&self) -> Result<Arc<SharedView>, Stopped> {
         let (answer, answered) = oneshot::channel();
         self.send_input(Input::View(answer)).await?;
+        answered.await.map_err(|_| Stopped)
+    }
+
+    /// Returns a part of an explanation of offers, which needs the allocator and so can't be made from a view.
+    pub async fn explain(&self, request: ExplainRequest) -> Result<ExplainedPart, Stopped> {
+        let (answer, answered) = oneshot::channel();
+        self.send_input(Input::Explain(request.into(), answer)).await?;
         answered.await.map_err(|_| Stopped)
     }
 

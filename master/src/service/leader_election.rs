@@ -55,7 +55,8 @@ pub async fn lead(
     let result = loop {
         let Some(term) = elected(&mut leadership, &mut sources, &mut stop).await? else { break Ok(()) };
         let id = if std::mem::replace(&mut led, true) { Some(MasterId::new(uuid()?)) } else { None };
-        let (end, returned) = run_term(&mut context, (&term, id), &mut leadership, sources, &mut stop).await;
+        let (end, returned) =
+            Box::pin(run_term(&mut context, (&term, id), &mut leadership, sources, &mut stop)).await;
         sources = returned;
         let why = match end {
             TermEnd::Stopped => break Ok(()),

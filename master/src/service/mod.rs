@@ -15,6 +15,7 @@ mod registry_format1;
 mod registry_grants;
 mod registry_maintenance;
 mod registry_networks;
+mod registry_roles;
 pub mod registry_store;
 mod registry_virtual_addresses;
 mod server;

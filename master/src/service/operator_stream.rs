@@ -151,6 +151,7 @@ mod tests {
             info: Arc::default(),
             roles: Vec::new(),
             suppressed: Vec::new(),
+            constraints: None,
             stream: None,
             stream_token: None,
             active: true,

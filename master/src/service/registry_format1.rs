@@ -109,6 +109,7 @@ mod tests {
         let owner = Identity { principal: Some("p".to_owned()), names: vec!["n".to_owned()] };
         let lost = LostAgent { since: Timestamp::from_micros(5), ..LostAgent::default() };
         let state = RegistryState {
+            roles: Default::default(),
             grants: Default::default(),
             epoch: 17,
             admitted: [("a".into(), info("a")), ("b".into(), info("b"))].into(),

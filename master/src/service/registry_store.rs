@@ -15,6 +15,7 @@ use super::registry_format1::old_tables;
 use super::registry_grants;
 use super::registry_maintenance::{self, DeactivationRecord, ScheduleRecord};
 use super::registry_networks::{self, NetworkRecord};
+use super::registry_roles::{self, RolesRecord};
 use super::registry_virtual_addresses::{self, VirtualAddressRecord};
 use crate::logic::{Identity, LostAgent, MaintenanceChange, NetworkTable, RegistryOperation, RegistryState};
 
@@ -75,12 +76,21 @@ pub(super) struct AgentRecord {
     /// The maintenance schedule. No other field is set then.
     #[prost(message, optional, tag = "12")]
     schedule: Option<ScheduleRecord>,
+    /// Quota and weights of all roles. No other field is set then.
+    #[prost(message, optional, tag = "33")]
+    roles: Option<RolesRecord>,
     /// A named network. No other field is set then.
     #[prost(message, optional, tag = "7")]
     network: Option<NetworkRecord>,
     /// A virtual address. No other field is set then.
     #[prost(message, optional, tag = "8")]
     virtual_address: Option<VirtualAddressRecord>,
+}
+
+impl From<RolesRecord> for AgentRecord {
+    fn from(roles: RolesRecord) -> AgentRecord {
+        AgentRecord { roles: Some(roles), ..AgentRecord::default() }
+    }
 }
 
 impl From<ScheduleRecord> for AgentRecord {
@@ -149,6 +159,9 @@ impl RegistryStore {
         let has_grants =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
         changes.extend(has_grants.then(|| registry_grants::change(&self.state.grants)));
+        let has_roles =
+            operations.iter().any(|operation| matches!(operation, RegistryOperation::ChangeRoles(_)));
+        changes.extend(has_roles.then(|| registry_roles::change_of(&self.state.roles)));
         Ok(self.store.write(changes).await?)
     }
 
@@ -163,6 +176,7 @@ impl RegistryStore {
         let agents = agents(state);
         let mut kept: BTreeSet<String> = agents.iter().map(ToString::to_string).collect();
         kept.insert(registry_maintenance::KEY.to_owned());
+        kept.insert(registry_roles::KEY.to_owned());
         kept.extend(registry_networks::keys(&state.networks));
         kept.extend(registry_virtual_addresses::keys(&state.virtual_addresses));
         kept.insert(registry_grants::KEY.to_owned());
@@ -172,6 +186,7 @@ impl RegistryStore {
         let networks = registry_networks::changes(&none, &state.networks);
         let written = agents.iter().map(|agent| change_of(state, agent)).chain(networks);
         let written = written.chain([registry_maintenance::change_of(&state.maintenance.schedule)]);
+        let written = written.chain([registry_roles::change_of(&state.roles)]);
         let written = written.chain(registry_virtual_addresses::all(&state.virtual_addresses));
         let written = written.chain([registry_grants::change(&state.grants)]);
         Ok(self.store.write(written.chain(removed).collect()).await?)
@@ -192,6 +207,7 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         | RegistryOperation::ChangeMaintenance(MaintenanceChange::Agent(agent, _))
         | RegistryOperation::MarkGone(agent, _) => vec![agent],
         RegistryOperation::ChangeMaintenance(MaintenanceChange::Schedule(_)) => Vec::new(),
+        RegistryOperation::ChangeRoles(_) => Vec::new(),
         RegistryOperation::Prune { unreachable, gone } => unreachable.iter().chain(gone).collect(),
         RegistryOperation::SetGrants(_)
         | RegistryOperation::ChangeNetworks(_)
@@ -216,6 +232,7 @@ fn change_of(state: &RegistryState, agent: &AgentId) -> RecordChange {
         address: lost.and_then(|lost| text(&lost.address)),
         deactivation: state.maintenance.deactivated.get(agent).map(|one| one.as_ref().into()),
         schedule: None,
+        roles: None,
         network: None,
         virtual_address: None,
     };
@@ -235,6 +252,10 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
         }
         let record: AgentRecord = prost::Message::decode(&*value)
             .map_err(|source| RegistryError::Damaged { agent: key.escape_default().to_string(), source })?;
+        if let Some(roles) = record.roles {
+            state.roles = roles.into();
+            continue;
+        }
         if let (Some(name), Some(network)) = (registry_networks::name_in(&key), record.network) {
             state.networks.insert(name.to_owned(), Arc::new(network.into()));
             continue;

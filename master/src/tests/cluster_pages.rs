@@ -52,19 +52,6 @@ async fn pages_of_an_empty_cluster() {
 }
 
 #[tokio::test]
-async fn unsupported_changes_are_refused_with_a_message() {
-    let master = start(config()).await;
-    for page in ["reserve", "unreserve", "create-volumes", "destroy-volumes", "quota", "weights"] {
-        let path = format!("/master/{page}");
-        let answer = client::send(master.address(), Method::POST, &path, &[], "x=y").await;
-        assert_eq!(answer.status, StatusCode::NOT_IMPLEMENTED, "{path}");
-        assert_eq!(answer.text(), format!("{path} is not supported yet"));
-    }
-    master.stop().await.unwrap();
-}
-
-/// http.md 5, S: a disconnected agent is listed as not active; `slave_id` selects one agent.
-#[tokio::test]
 async fn two_agents_of_which_one_is_away() {
     let master = start(config()).await;
     let to = master.address();

@@ -88,6 +88,7 @@ mod networks;
 mod pages;
 mod parity;
 mod process;
+mod quota;
 mod scheduler;
 mod secrets;
 mod virtual_addresses;

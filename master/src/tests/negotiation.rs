@@ -143,14 +143,6 @@ async fn checks_of_the_scheduler_endpoint_come_in_mesos_order() {
             "cannot be found",
         ),
         (
-            "what is not there yet is 501 and named",
-            Method::POST,
-            &[JSON],
-            r#"{"type":"UPDATE_FRAMEWORK","framework_id":{"value":"F"},"update_framework":{"framework_info":{"id":{"value":"F"},"user":"u","name":"n"},"offer_constraints":{"role_constraints":{"r":{"groups":[]}}}}}"#,
-            501,
-            "offer_constraints",
-        ),
-        (
             "UPDATE_FRAMEWORK needs its part",
             Method::POST,
             &[JSON],
@@ -250,14 +242,6 @@ async fn checks_of_the_operator_endpoint_come_in_mesos_order() {
         ("an unknown number of a type is dropped", Method::POST, &[PROTOBUF], "\x08\x7f", 400, "'type'"),
         ("Accept", Method::POST, &[JSON, accept_text], r#"{"type":"GET_HEALTH"}"#, 406, "Accept"),
         ("UNKNOWN is 501", Method::POST, &[JSON], r#"{"type":"UNKNOWN"}"#, 501, "501 Not Implemented."),
-        (
-            "what is not there is 501 and named",
-            Method::POST,
-            &[JSON],
-            r#"{"type":"UPDATE_WEIGHTS","update_weights":{}}"#,
-            501,
-            "UPDATE_WEIGHTS",
-        ),
         (
             "SUBSCRIBE looks at Accept",
             Method::POST,

@@ -176,7 +176,6 @@ async fn calls_that_read_answer_all_of_their_kind() {
         "GET_OPERATIONS",
         "GET_TASKS",
         "GET_ROLES",
-        "GET_WEIGHTS",
         "GET_MASTER",
         "GET_MAINTENANCE_STATUS",
         "GET_MAINTENANCE_SCHEDULE",

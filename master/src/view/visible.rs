@@ -88,6 +88,7 @@ impl Visibility<'_> {
         row.roles.retain(|role| self.is_role_granted(role.as_str()));
         if row.roles.len() != framework.roles.len() {
             row.suppressed.retain(|role| self.is_role_granted(role.as_str()));
+            row.constraints = None;
             let info = Arc::make_mut(&mut row.info);
             info.roles.retain(|role| self.is_role_granted(role));
             info.role.take_if(|role| !self.is_role_granted(role));

@@ -26,6 +26,7 @@ mod container_network;
 mod jobs;
 mod networks;
 mod reservations;
+mod roles;
 mod virtual_addresses;
 
 pub use apps::*;
@@ -35,6 +36,7 @@ pub use container_network::*;
 pub use jobs::*;
 pub use networks::*;
 pub use reservations::*;
+pub use roles::*;
 pub use virtual_addresses::*;
 
 /// Default and largest number of rows in an answer.

@@ -55,6 +55,7 @@ impl World {
             ..framework_info(name, &[])
         };
         let event = Event::Subscribe {
+            constraints: None,
             stream: StreamId(connection.stream),
             stream_token: token(connection.stream).into(),
             caller: Default::default(),

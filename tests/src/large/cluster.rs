@@ -95,6 +95,7 @@ impl Cluster {
         info.id = framework.id.as_ref().map(Into::into);
         let suppressed_roles = if framework.is_full() { vec!["*".to_owned()] } else { Vec::new() };
         let event = Event::Subscribe {
+            constraints: None,
             stream,
             stream_token: framework.token().into(),
             caller: Default::default(),

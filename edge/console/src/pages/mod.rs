@@ -17,6 +17,7 @@ pub mod job;
 pub mod jobs;
 pub mod networks;
 mod review;
+pub mod roles;
 pub mod sign_in;
 pub mod task;
 pub mod terminal;

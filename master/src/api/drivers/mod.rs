@@ -200,7 +200,6 @@ impl Drivers {
             Ok(ParsedCall::Act { framework, action }) => {
                 return self.act_in_turn((peer, name), connection, framework, action).await;
             }
-            Ok(ParsedCall::Unsupported(what)) => what.to_owned(),
             Err(why) => why,
         };
         if is_subscribe {

@@ -52,7 +52,8 @@ fn full(o: &mut Object<'_>, framework: &Framework, view: &View, index: &Index<'_
     });
     o.labels(info.labels.as_ref());
     // Not supported yet, but Mesos always has the field.
-    o.object("offer_constraints", |_| ());
+    let constraints = framework.constraints.as_ref().map(|constraints| &constraints.message);
+    o.message_if("offer_constraints", constraints.or(Some(&Default::default())));
 }
 
 /// Writes the fields that `/state-summary` has as well.

@@ -7,13 +7,13 @@ mod state;
 mod summary;
 mod tasks;
 
-use http::{Method, Request, Response, StatusCode, Uri};
+use http::{Request, Response, Uri};
 use security::Caller;
 use serving::jsonp;
 use serving::legacy_json::{Object, object};
 use serving::server::RequestBody;
 
-use super::routes::{EmptyPage, LegacyEndpoint};
+use super::routes::LegacyEndpoint;
 use super::{Api, Body, ErrorResponse, bad_request, need_post, operator, query_of};
 use crate::logic::OperatorAction;
 use crate::server_info::ServerInfo;
@@ -46,25 +46,6 @@ fn write(page: LegacyEndpoint, o: &mut Object<'_>, about: &ServerInfo, view: &Cl
         LegacyEndpoint::Roles => roles::write(o, view),
         LegacyEndpoint::Registry => slaves::registry(o, view),
     }
-}
-
-/// Responds for a feature that is not supported yet. Mesos: the same response as in a cluster that doesn't use the
-/// feature.
-pub fn empty_page(page: EmptyPage, request: &Request<RequestBody>) -> Result<Response<Body>, ErrorResponse> {
-    if ![Method::GET, Method::HEAD].contains(request.method()) {
-        return Err(absent(request.uri()));
-    }
-    let function = jsonp::callback(&query_of(request.uri())).map_err(bad_request)?;
-    let json: &[u8] = match page {
-        EmptyPage::Object => b"{}",
-        EmptyPage::List => b"[]",
-    };
-    Ok(jsonp::response(function.as_deref(), json.to_vec()))
-}
-
-/// The error for a feature that is not supported yet.
-pub fn absent(uri: &Uri) -> ErrorResponse {
-    ErrorResponse::new(StatusCode::NOT_IMPLEMENTED, &format!("{} is not supported yet", uri.path()))
 }
 
 /// Handles `POST /teardown` with `frameworkId=…`. The Content-Type is ignored, as in Mesos.

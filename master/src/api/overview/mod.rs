@@ -7,6 +7,7 @@ mod agents;
 mod cluster;
 mod frameworks;
 mod reservations;
+mod roles;
 mod tasks;
 
 use http::{Response, StatusCode, Uri};
@@ -17,6 +18,8 @@ use security::Caller;
 use serde_json::json;
 use wire::query::Query;
 use wire::v1;
+
+pub use roles::explain;
 
 use super::{Api, Body, ErrorResponse, text, with_type};
 
@@ -31,6 +34,8 @@ pub enum OverviewPage {
     Frameworks,
     /// `/overview/reservations`: `q`, `agent_id`, `id`, `offset`, `limit`.
     Reservations,
+    /// `/overview/roles`: `q`, `offset`, `limit`; or `role` for one role with its reservations.
+    Roles,
     /// `/overview/tasks`: `q`, `state`, `framework_id`, `agent_id`, `offset`, `limit`; newest first.
     Tasks,
     /// `/overview/task`: all details of the task `task_id`, of `framework_id` if that is given.
@@ -53,6 +58,7 @@ pub async fn page(
             OverviewPage::Agents => Some(json!(agents::list(view, &query))),
             OverviewPage::Frameworks => Some(json!(frameworks::list(view))),
             OverviewPage::Reservations => Some(json!(reservations::list(view, &query))),
+            OverviewPage::Roles => Some(json!(roles::list(view, &query))),
             OverviewPage::Tasks => Some(json!(tasks::list(view, &query))),
             OverviewPage::Task => tasks::one(view, &query).map(|task| json!(task)),
         };

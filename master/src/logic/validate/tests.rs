@@ -45,6 +45,7 @@ fn framework() -> Framework {
         info: Arc::default(),
         roles: vec![Role::star()],
         suppressed: Vec::new(),
+        constraints: None,
         stream: None,
         stream_token: None,
         active: true,

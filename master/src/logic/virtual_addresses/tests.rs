@@ -246,7 +246,14 @@ fn a_task_drains_as_soon_as_its_kill_is_requested() {
     cluster.report(101, &[web("t1", 31_001), web("t2", 31_002)]);
     let info = Box::new(framework(&v1::FrameworkId { value: "marathon".to_owned() }));
     let (stream, stream_token, caller) = (StreamId(1), "token".into(), Caller::default());
-    cluster.step(Event::Subscribe { stream, stream_token, caller, info, suppressed_roles: Vec::new() });
+    cluster.step(Event::Subscribe {
+        constraints: None,
+        stream,
+        stream_token,
+        caller,
+        info,
+        suppressed_roles: Vec::new(),
+    });
     cluster.step(Event::Scheduler {
         call: CallId(1),
         framework: "marathon".into(),

@@ -1,0 +1,40 @@
+//! `tepui quota list`: lists the roles that have quota or a weight.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use model::overview::RoleRow;
+use serde_json::json;
+
+use crate::api;
+use crate::commands::role::{cell, fetch_all};
+use crate::commands::task::with_cluster;
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags};
+use crate::print::{self, TextTable};
+
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("List the roles that have quota or a weight").after_help(
+        "CONSUMED has what the tasks of a role and its subroles use, and their unused reservations.",
+    )
+}
+
+pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let as_json = flags.values.bool("json")?;
+    let mut roles = with_cluster(flags, async |cluster| fetch_all(&cluster).await)?.roles;
+    roles.retain(|role| role.has_quota || role.weight != 1.0);
+    let printed = if as_json { print::json(&json!({"roles": roles})) } else { table(&roles).print() };
+    printed.map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn table(roles: &[RoleRow]) -> TextTable {
+    let mut table = TextTable::new(&["ROLE", "WEIGHT", "GUARANTEE", "LIMIT", "CONSUMED"]);
+    for role in roles {
+        let [guarantee, limit, consumed] = [&role.guarantee, &role.limit, &role.consumed].map(cell);
+        table.row([role.name.clone(), role.weight.to_string(), guarantee, limit, consumed]);
+    }
+    table
+}

@@ -1,0 +1,289 @@
+//! A round: shares out the free resources of the agents that may have something to offer.
+
+use std::borrow::Cow;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use model::random::SeededRng;
+use model::{Resources, Timestamp};
+
+use super::accounts::{AgentSlot, is_unreserved, set_contains, unreserved_scalars};
+use super::order::List;
+use super::quantities::Quantities;
+use super::roles::{Allowance, MemberId, ROOT, RoleId};
+use super::selection::{Selection, is_for};
+use super::{Allocator, Grant};
+
+/// If more members than this want offers anew, a round asks all members: the walk is cheaper than sorting so many.
+const MAX_REVIVED: usize = 16;
+
+/// The passes over the frameworks for one agent, in their order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Pass {
+    /// Roles with an unmet guarantee, while the agent has some of the promised resources.
+    Claims,
+    /// All roles below their limits, while the agent has enough unreserved resources.
+    Everybody,
+    /// A role and those below it, also at their limits, while the agent has reservations for them.
+    Reserved(RoleId),
+}
+
+struct Round<'a> {
+    allocator: &'a mut Allocator,
+    now: Timestamp,
+    grants: Vec<Grant>,
+    /// No role may take more than this. Allowances only shrink during a round.
+    ceiling: Quantities,
+    /// The largest allowances that the current pass has met.
+    largest: Quantities,
+    /// The agent that is being shared out.
+    agent: AgentSlot,
+    /// Whether quota has kept a framework from some of its resources.
+    is_cut: bool,
+}
+
+impl Allocator {
+    /// Runs a round, and returns its decisions. They count as offered from now on.
+    ///
+    /// Mesos: agents in random order; for each the roles by their share, then the frameworks of the role by theirs.
+    pub fn round(&mut self, now: Timestamp, random: &mut SeededRng) -> Vec<Grant> {
+        self.urgent = false;
+        self.batch = None;
+        self.latency = self.waits_since.take().map_or(Duration::ZERO, |since| now.since(since));
+        while let Some(agent) = self.filters.expire_next(now) {
+            self.reconsider(agent);
+        }
+        let revived: Vec<MemberId> = std::mem::take(&mut self.revived).into_iter().collect();
+        let mut agents = self.agents_to_visit(&revived);
+        self.visited_agents = agents.len();
+        let mut grants = Vec::new();
+        if !agents.is_empty() {
+            self.roles.sort();
+            random.shuffle(&mut agents);
+            let (ceiling, largest) = (Quantities::unlimited(), Quantities::default());
+            let mut round = Round { allocator: self, now, grants, ceiling, largest, agent: 0, is_cut: false };
+            for (agent, is_for_all) in agents {
+                round.share_out(agent, (!is_for_all).then_some(&revived[..]));
+            }
+            grants = round.grants;
+        }
+        self.roles.has_eased = false;
+        self.last_spare = self.spare();
+        grants
+    }
+
+    /// The agents of a round, each with whether all members are asked or only the revived ones. The others have
+    /// declined all that is free on an agent that hasn't changed, unless quota kept them from it.
+    fn agents_to_visit(&mut self, revived: &[MemberId]) -> Vec<(AgentSlot, bool)> {
+        let candidates = std::mem::take(&mut self.agents.candidates);
+        if self.open_members == 0 {
+            return Vec::new();
+        }
+        let mut agents = BTreeMap::new();
+        if !revived.is_empty() {
+            let remnants = self.agents.remnants.iter();
+            let has_modest = revived.iter().any(|member| self.modest.contains(member));
+            let all = self.agents.idle.iter().chain(remnants.take_while(|_| has_modest));
+            agents = all.map(|agent| (*agent, revived.len() > MAX_REVIVED)).collect();
+        }
+        if self.has_eased() {
+            agents.extend(self.agents.held_back.iter().map(|agent| (*agent, true)));
+        }
+        agents.extend(candidates.into_iter().map(|agent| (agent, true)));
+        agents.into_iter().collect()
+    }
+
+    /// Whether agents that quota held back may be offered now.
+    pub(super) fn has_eased(&self) -> bool {
+        !self.agents.held_back.is_empty() && (self.roles.has_eased || !self.spare().fits_in(&self.last_spare))
+    }
+
+    /// Free unreserved resources beyond all promises.
+    fn spare(&self) -> Quantities {
+        self.agents.available.clone().minus(self.roles.all_promised()).or_zero()
+    }
+}
+
+impl Round<'_> {
+    /// Offers the free resources of an agent to all members, or only to some.
+    fn share_out(&mut self, agent: AgentSlot, only: Option<&[MemberId]>) {
+        (self.agent, self.is_cut) = (agent, false);
+        let first = self.grants.len();
+        match only {
+            Some(members) => self.ask_some(members),
+            None => self.ask_all(),
+        }
+        let allocator = &mut *self.allocator;
+        if self.grants.len() > first {
+            allocator.index_agent(agent);
+        }
+        let unreserved = &allocator.agents.rows[agent].unreserved;
+        let is_held_back = !unreserved.is_zero()
+            && (self.is_cut
+                || allocator.roles.left_out > 0
+                || !unreserved.fits_in(&allocator.spare().at_most(&self.ceiling)));
+        if is_held_back || only.is_none() {
+            set_contains(&mut allocator.agents.held_back, agent, is_held_back);
+        }
+    }
+
+    fn ask_all(&mut self) {
+        if self.allocator.roles.has_claims() && self.is_worthwhile(Pass::Claims) {
+            let _ = self.walk(ROOT, List::Claims, Pass::Claims);
+        }
+        if self.is_worthwhile(Pass::Everybody) {
+            self.largest = Quantities::default();
+            if self.walk(ROOT, List::Ready, Pass::Everybody).is_continue() {
+                self.ceiling = std::mem::take(&mut self.largest);
+            }
+        }
+        let roles = &self.allocator.roles;
+        let reservations = self.free().iter().filter_map(|resource| resource.kind.reservations.last());
+        let mut reserved: Vec<RoleId> =
+            reservations.filter_map(|it| roles.names.get(&it.role).copied()).collect();
+        reserved.sort_unstable();
+        reserved.dedup();
+        reserved.sort_by_cached_key(|role| roles.path_of_role(*role));
+        for role in reserved {
+            let _ = self.walk_all(role, Pass::Reserved(role));
+        }
+        if !self.allocator.modest.is_empty() && !self.free().is_empty() {
+            self.ask_some(&self.allocator.modest.iter().copied().collect::<Vec<_>>());
+        }
+    }
+
+    fn free(&self) -> &Resources {
+        &self.allocator.agents.rows[self.agent].free
+    }
+
+    /// Whether the agent still has resources for a pass.
+    fn is_worthwhile(&self, pass: Pass) -> bool {
+        let (roles, account) = (&self.allocator.roles, &self.allocator.agents.rows[self.agent]);
+        match pass {
+            Pass::Claims => account.unreserved.overlaps(roles.all_promised()),
+            Pass::Everybody => {
+                account.free.iter().any(is_unreserved) && {
+                    let most = self.allocator.spare().at_most(&self.ceiling).at_most(&account.unreserved);
+                    roles.settings.minimum.may_be_met(&most)
+                }
+            }
+            Pass::Reserved(role) => {
+                let name = &roles.rows[role].name;
+                account.free.iter().any(|resource| !is_unreserved(resource) && is_for(resource, name))
+            }
+        }
+    }
+
+    /// Asks the members at and below a role in their order. A role or member that got an offer moves on in the order,
+    /// and may come up again. It then gets nothing, because it has all that it may have.
+    fn walk(&mut self, role: RoleId, list: List, pass: Pass) -> ControlFlow<()> {
+        let mut last = None;
+        while let Some(place) = self.allocator.roles.next_in(role, list, last) {
+            last = Some(place);
+            if place.id == role {
+                self.walk_members(role, pass)?;
+            } else if matches!(pass, Pass::Reserved(_)) {
+                self.walk_all(place.id, pass)?;
+            } else if self.allocator.roles.rows[place.id].has_unmet_guarantee() {
+                self.walk(place.id, List::Ready, pass)?;
+            } else {
+                self.walk(place.id, list, pass)?;
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// The same, and then those at their limits.
+    fn walk_all(&mut self, role: RoleId, pass: Pass) -> ControlFlow<()> {
+        self.walk(role, List::Ready, pass)?;
+        self.walk(role, List::AtLimit, pass)
+    }
+
+    fn walk_members(&mut self, role: RoleId, pass: Pass) -> ControlFlow<()> {
+        let mut allowance = self.allowance(role);
+        if pass == Pass::Everybody {
+            self.largest = std::mem::take(&mut self.largest).at_least(&allowance.scalars);
+        }
+        let mut last = None;
+        while let Some(place) = self.allocator.roles.next_member(role, last) {
+            last = Some(place);
+            if pass == Pass::Claims && !self.has_claim(&allowance) {
+                break;
+            }
+            if self.ask(place.id, &allowance) {
+                if !self.is_worthwhile(pass) {
+                    return ControlFlow::Break(());
+                }
+                allowance = self.allowance(role);
+            }
+        }
+        ControlFlow::Continue(())
+    }
+
+    /// Asks some members in the order in which the passes would meet them.
+    fn ask_some(&mut self, members: &[MemberId]) {
+        let allowance = |round: &mut Self, member: MemberId| {
+            let role = round.allocator.roles.members[member].role;
+            round.allowance(role)
+        };
+        let mut sorted = Vec::new();
+        if members.len() > 1 {
+            for member in members {
+                let allowance = allowance(self, *member);
+                if self.allocator.select((self.agent, *member), &allowance.scalars, self.now).is_ok() {
+                    let path = self.allocator.roles.path_of_member(*member);
+                    sorted.push((!self.has_claim(&allowance), path, *member));
+                }
+            }
+            sorted.sort_unstable();
+        }
+        let only = members.first().filter(|_| members.len() == 1);
+        for member in sorted.into_iter().map(|(.., member)| member).chain(only.copied()) {
+            if !self.free().is_empty() {
+                let allowance = allowance(self, member);
+                self.ask(member, &allowance);
+            }
+        }
+    }
+
+    /// The allowance of a role. Notes whether it is less than the agent has.
+    fn allowance(&mut self, role: RoleId) -> Allowance {
+        let agents = &self.allocator.agents;
+        let allowance = self.allocator.roles.allowance(role, &agents.available);
+        self.is_cut |= !agents.rows[self.agent].unreserved.fits_in(&allowance.scalars);
+        allowance
+    }
+
+    fn has_claim(&self, allowance: &Allowance) -> bool {
+        self.allocator.agents.rows[self.agent].unreserved.overlaps(&allowance.claim)
+    }
+
+    /// Grants a member all that it may have of the agent. Returns whether that is anything.
+    fn ask(&mut self, member: MemberId, allowance: &Allowance) -> bool {
+        let selected = self.allocator.select((self.agent, member), &allowance.scalars, self.now);
+        let Ok(Selection { exclusive, shared, scalars }) = selected else { return false };
+        let row = &self.allocator.roles.members[member];
+        let (framework, role) = (row.framework.clone(), self.allocator.roles.rows[row.role].name.clone());
+        let mut resources = exclusive.allocated_to(Some(&role));
+        if !shared.is_empty() {
+            resources.add(&shared.allocated_to(Some(&role)));
+        }
+        let unreserved = unreserved_scalars(&exclusive);
+        let part = match exclusive {
+            Cow::Borrowed(_) => None,
+            Cow::Owned(part) => Some(part),
+        };
+        let Allocator { agents, roles, .. } = &mut *self.allocator;
+        let account = &mut agents.rows[self.agent];
+        match part {
+            None => account.free = Resources::none(),
+            Some(part) => account.free.subtract_up_to(&part),
+        }
+        account.unreserved.subtract(&unreserved);
+        agents.available.subtract(&unreserved);
+        roles.grant(member, &scalars, &unreserved);
+        self.grants.push(Grant { agent: account.id.clone(), framework, role, resources });
+        true
+    }
+}

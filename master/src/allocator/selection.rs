@@ -1,0 +1,142 @@
+//! Selects the resources of an agent that a framework is offered for a role. Rounds and explanations both use this.
+
+use std::borrow::Cow;
+
+use model::resources::Amount;
+use model::{Milli, Resource, Resources, Role, Timestamp};
+use wire::v1::resource::disk_info::source::Type as SourceType;
+
+use super::Allocator;
+use super::accounts::{AgentSlot, is_unreserved};
+use super::quantities::Quantities;
+use super::requirements::{Capabilities, RoleRequirements};
+use super::roles::{Member, MemberId};
+
+/// Why a framework is offered nothing of an agent.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Refusal {
+    Disconnected,
+    Suppressed,
+    Gpus,
+    Region,
+    Constraints,
+    /// The resources that the framework may have are less than its minimum.
+    TooLittle,
+    /// A filter hides the resources until then.
+    Declined(Timestamp),
+}
+
+/// Resources for an offer.
+#[derive(Debug)]
+pub(super) struct Selection<'a> {
+    /// Borrowed if they are all that is free.
+    pub(super) exclusive: Cow<'a, Resources>,
+    pub(super) shared: Resources,
+    /// The scalars of `exclusive`.
+    pub(super) scalars: Quantities,
+}
+
+impl Allocator {
+    /// Selects the reservations of a member's role and its parents, and unreserved resources up to `allowance`.
+    pub(super) fn select(
+        &self,
+        (agent, member): (AgentSlot, MemberId),
+        allowance: &Quantities,
+        now: Timestamp,
+    ) -> Result<Selection<'_>, Refusal> {
+        let (account, row) = (&self.agents.rows[agent], &self.roles.members[member]);
+        let requirements = wanted(row)?;
+        let (capabilities, settings) = (requirements.capabilities, &self.roles.settings);
+        if account.has_gpus && settings.filter_gpus && !capabilities.gpus {
+            return Err(Refusal::Gpus);
+        } else if account.is_remote && !capabilities.regions {
+            return Err(Refusal::Region);
+        }
+        // Mesos: a filter hides an offer only if all of it was declined.
+        let filters = self.filters.of(agent, member);
+        let check_filters = |exclusive: &Resources, shared: &Resources| {
+            let mut running = filters.iter().rev().take_while(|filter| filter.until > now);
+            let hiding = running.find(|it| it.refused.contains(exclusive) && it.refused.contains(shared));
+            hiding.map_or(Ok(()), |filter| Err(Refusal::Declined(filter.until)))
+        };
+        // The most frequent case, which needs no selection.
+        check_filters(&account.free, &account.shared)?;
+        if requirements.constraints.as_ref().is_some_and(|wanted| !wanted.accepts(account.described.info())) {
+            return Err(Refusal::Constraints);
+        }
+        let role = &self.roles.rows[row.role].name;
+        let minimum = requirements.minimum.as_ref().unwrap_or(&settings.minimum);
+        let is_usable = |resource: &Resource| is_for(resource, role) && is_supported(resource, capabilities);
+        let is_whole = account.unreserved.fits_in(allowance);
+        let exclusive = if is_whole && account.free.iter().all(is_usable) {
+            Cow::Borrowed(&account.free)
+        } else if account.free.iter().any(|resource| !is_unreserved(resource) && is_usable(resource))
+            || minimum.may_be_met(&account.unreserved.clone().at_most(allowance))
+        {
+            Cow::Owned(cut(account.free.iter().filter(|resource| is_usable(resource)), allowance.clone()))
+        } else {
+            return Err(Refusal::TooLittle);
+        };
+        // Shared volumes don't count here. They are always free, so alone they would be offered again and again.
+        let scalars = Quantities::of(&*exclusive);
+        if !minimum.is_met(&exclusive, &scalars) {
+            return Err(Refusal::TooLittle);
+        }
+        let shared = account.shared.filter(is_usable);
+        check_filters(&exclusive, &shared)?;
+        Ok(Selection { exclusive, shared, scalars })
+    }
+}
+
+/// The requirements of a member that wants offers.
+pub(super) fn wanted(member: &Member) -> Result<&RoleRequirements, Refusal> {
+    let requirements = member.requirements.as_ref().ok_or(Refusal::Disconnected)?;
+    if member.order.is_open { Ok(requirements) } else { Err(Refusal::Suppressed) }
+}
+
+/// Whether a resource is unreserved, or reserved for a role or one of its parents.
+pub(super) fn is_for(resource: &Resource, role: &Role) -> bool {
+    resource.kind.reservations.last().is_none_or(|reservation| role.is_within(&reservation.role))
+}
+
+/// The capability that a framework lacks for a resource, if any.
+pub(super) fn missing_capability(resource: &Resource, capabilities: Capabilities) -> Option<&'static str> {
+    let kind = &resource.kind;
+    if kind.revocable && !capabilities.revocable {
+        Some("REVOCABLE_RESOURCES")
+    } else if kind.shared && !capabilities.shared {
+        Some("SHARED_RESOURCES")
+    } else {
+        (kind.reservations.len() > 1 && !capabilities.refinement).then_some("RESERVATION_REFINEMENT")
+    }
+}
+
+fn is_supported(resource: &Resource, capabilities: Capabilities) -> bool {
+    missing_capability(resource, capabilities).is_none()
+}
+
+/// Reduces the unreserved scalars among these resources to an allowance.
+fn cut<'a>(resources: impl Iterator<Item = &'a Resource>, mut allowance: Quantities) -> Resources {
+    let one = |resource: &Resource| {
+        let (Amount::Scalar(amount), true) = (&resource.amount, is_unreserved(resource)) else {
+            return Some(resource.clone());
+        };
+        let part = allowance.get(&resource.name).min(*amount);
+        if part <= Milli::ZERO || part < *amount && !is_divisible(resource) {
+            return None;
+        }
+        allowance.add_one(&resource.name, -i128::from(part.millis()));
+        Some(Resource {
+            name: resource.name.clone(),
+            amount: Amount::Scalar(part),
+            kind: resource.kind.clone(),
+        })
+    };
+    resources.filter_map(one).collect()
+}
+
+/// Mesos: a disk that is a device or a mount of its own is offered whole or not at all.
+fn is_divisible(resource: &Resource) -> bool {
+    let source = resource.kind.disk.as_ref().and_then(|disk| disk.source.as_ref());
+    source.is_none_or(|source| source.r#type() == SourceType::Path)
+}

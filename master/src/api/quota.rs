@@ -1,0 +1,214 @@
+//! `/quota`, `/weights` and the operator calls about quota and weights.
+
+use http::{Method, Request, Response};
+use security::Caller;
+use security::access::Action;
+use serving::jsonp;
+use serving::responses::need_method;
+use serving::routes;
+use serving::server::RequestBody;
+use wire::json::JsonError;
+use wire::media::ContentType;
+use wire::v1;
+use wire::v1::master::call::Type;
+use wire::v1::master::{Call, response};
+use wire::v1::quota::{QuotaInfo, QuotaRequest, QuotaStatus};
+
+use super::routes::ROUTES;
+use super::{Api, Body, ErrorResponse, bad_request, operator, query_of};
+use crate::logic::{OperatorAction, RoleAction};
+use crate::view::ClientView;
+
+/// Most characters of an invalid body that an error shows.
+const MAX_SHOWN: usize = 1000;
+
+/// Handles `/quota` and `/quota/ROLE`.
+pub async fn quota(
+    api: &Api,
+    request: Request<RequestBody>,
+    caller: Caller,
+) -> Result<Response<Body>, ErrorResponse> {
+    api.need_leader(request.uri())?;
+    let action = match *request.method() {
+        Method::POST => {
+            let body = api.bodies.read(request).await?;
+            let request = wire::json::from_slice::<QuotaRequest>(&body);
+            let converting = "Failed to validate set quota request JSON";
+            RoleAction::SetQuota(
+                request.map_err(|error| invalid_body("set quota", converting, &body, &error))?,
+            )
+        }
+        Method::DELETE => removal(request.uri().path())?,
+        _ => {
+            return read(api, &request, &[Method::GET, Method::POST, Method::DELETE], caller, quota_json)
+                .await;
+        }
+    };
+    change(api, action, caller).await
+}
+
+/// Mesos: errors show the path with `/master` in front.
+fn removal(path: &str) -> Result<RoleAction, ErrorResponse> {
+    let role = routes::find(ROUTES, "master", path)?.rest.join("/");
+    if role.is_empty() {
+        let slash = if path.ends_with('/') { "/" } else { "" };
+        return Err(bad_request(format!(
+            "Failed to parse remove quota request for path '/master/quota{slash}': expected 3 tokens, found 2 tokens"
+        )));
+    }
+    Ok(RoleAction::RemoveQuota { path: Some(format!("/master/quota/{}", role.escape_default())), role })
+}
+
+/// Handles `/weights`.
+pub async fn weights(
+    api: &Api,
+    request: Request<RequestBody>,
+    caller: Caller,
+) -> Result<Response<Body>, ErrorResponse> {
+    api.need_leader(request.uri())?;
+    if request.method() != Method::PUT {
+        return read(api, &request, &[Method::GET, Method::PUT], caller, weights_json).await;
+    }
+    let body = api.bodies.read(request).await?;
+    let converting = "Failed to convert weights JSON array to protobuf";
+    let weights = wire::json::list_from_slice(&body);
+    let weights = weights.map_err(|error| invalid_body("update weights", converting, &body, &error))?;
+    change(api, RoleAction::UpdateWeights(weights), caller).await
+}
+
+async fn change(api: &Api, action: RoleAction, caller: Caller) -> Result<Response<Body>, ErrorResponse> {
+    serving::audit::set_target(action.roles());
+    operator::operate(api, OperatorAction::Roles(action), caller).await
+}
+
+async fn read(
+    api: &Api,
+    request: &Request<RequestBody>,
+    methods: &[Method],
+    caller: Caller,
+    json: fn(&ClientView<'_>) -> Vec<u8>,
+) -> Result<Response<Body>, ErrorResponse> {
+    if request.method() != Method::HEAD {
+        need_method(request.method(), methods)?;
+    }
+    let function = jsonp::callback(&query_of(request.uri())).map_err(bad_request)?;
+    api.encode(&api.small_encoders, caller, move |_, view| jsonp::response(function.as_deref(), json(view)))
+        .await
+}
+
+fn quota_json(view: &ClientView<'_>) -> Vec<u8> {
+    wire::json::to_vec(&get_quota(view).status)
+}
+
+fn weights_json(view: &ClientView<'_>) -> Vec<u8> {
+    let mut json = Vec::new();
+    wire::json::write_list(&get_weights(view).unwrap_or_default().weight_infos, &mut json);
+    json
+}
+
+/// 400 for the body of a request. Mesos: one text for a body that is no JSON of the right type, and `converting` for
+/// one whose fields don't fit.
+fn invalid_body(request: &str, converting: &str, body: &[u8], error: &JsonError) -> ErrorResponse {
+    let shown: String = String::from_utf8_lossy(body).chars().take(MAX_SHOWN).collect();
+    let parsing = format!("Failed to parse {request} request JSON '{shown}'");
+    if serde_json::from_slice::<serde_json::Value>(body).is_err() {
+        let why = wire::calls::decode::<QuotaRequest>(ContentType::Json, body).err().unwrap_or_default();
+        let why = why.strip_prefix("Failed to parse body into JSON: ").map(str::to_owned);
+        let why = why.unwrap_or_else(|| format!("syntax error at line 1 near: {shown}"));
+        return bad_request(format!("{parsing}: {why}"));
+    }
+    let why = match error {
+        JsonError::Type { path, .. } if path.is_empty() => {
+            return bad_request(format!("{parsing}: Unexpected JSON type parsed"));
+        }
+        error => field_error(body, error),
+    };
+    bad_request(format!("{converting} '{shown}': {why}"))
+}
+
+/// Mesos: names a field without the fields around it, and a missing one without the position in the outermost list.
+fn field_error(body: &[u8], error: &JsonError) -> String {
+    let path = match error {
+        JsonError::Type { path, .. } | JsonError::Field { path, .. } => path,
+        JsonError::Missing(paths) => {
+            let inner = |path: &String| match path.split_once("].") {
+                Some((_, inner)) if path.starts_with('[') => inner.to_owned(),
+                _ => path.clone(),
+            };
+            return JsonError::Missing(paths.iter().map(inner).collect()).to_string();
+        }
+        _ => return error.to_string(),
+    };
+    match (path.rsplit('.').next().unwrap_or_default(), text_at(body, path), error) {
+        (field @ ("weight" | "value"), Some(text), _) => {
+            format!(
+                "Failed to parse '{text}' as a JSON number for field '{field}': syntax error at line 1 near: {text}"
+            )
+        }
+        (field, _, JsonError::Type { .. }) if field.starts_with('[') => "Expecting a JSON object".to_owned(),
+        (field, _, JsonError::Type { found, .. }) => {
+            format!(
+                "Not expecting a JSON {found} for field '{}'",
+                field.split('[').next().unwrap_or_default()
+            )
+        }
+        _ => error.to_string(),
+    }
+}
+
+/// The string at a path such as `[0].weight` in a JSON text.
+fn text_at(body: &[u8], path: &str) -> Option<String> {
+    let pointer: String =
+        path.split(['.', '[', ']']).filter(|part| !part.is_empty()).flat_map(|part| ["/", part]).collect();
+    let json: serde_json::Value = serde_json::from_slice(body).ok()?;
+    Some(json.pointer(&pointer)?.as_str()?.chars().take(MAX_SHOWN).collect())
+}
+
+/// The action of a call that changes quota or weights.
+pub fn action(kind: Type, call: Call) -> OperatorAction {
+    OperatorAction::Roles(match kind {
+        Type::SetQuota => RoleAction::SetQuota(call.set_quota.unwrap_or_default().quota_request),
+        Type::RemoveQuota => {
+            RoleAction::RemoveQuota { role: call.remove_quota.unwrap_or_default().role, path: None }
+        }
+        Type::UpdateWeights => {
+            RoleAction::UpdateWeights(call.update_weights.unwrap_or_default().weight_infos)
+        }
+        _ => {
+            let update = call.update_quota.unwrap_or_default();
+            RoleAction::UpdateQuota { force: update.force(), configs: update.quota_configs }
+        }
+    })
+}
+
+/// Builds the answer of GET_QUOTA. Mesos: each quota is in it twice, the second time in the older form.
+#[allow(deprecated)]
+pub fn get_quota(view: &ClientView<'_>) -> response::GetQuota {
+    let mut status = QuotaStatus::default();
+    for (role, config) in view.roles.iter().filter(|(role, _)| view.shows_role(Action::GetQuota, role)) {
+        let Some(quota) = &config.quota else { continue };
+        let guarantee = quota.guarantees.iter().map(|(name, value)| scalar_resource(name, *value)).collect();
+        status.infos.push(QuotaInfo { role: Some(role.to_string()), principal: None, guarantee });
+        status.configs.push(quota.to_wire(role));
+    }
+    response::GetQuota { status }
+}
+
+/// Builds the answer of GET_WEIGHTS. Mesos: none without weights.
+pub fn get_weights(view: &ClientView<'_>) -> Option<response::GetWeights> {
+    let shown = view.roles.iter().filter(|(role, _)| view.shows_role(Action::ViewRole, role));
+    let infos = shown.filter_map(|(role, config)| {
+        Some(v1::WeightInfo { weight: config.weight?, role: Some(role.to_string()) })
+    });
+    Some(response::GetWeights { weight_infos: infos.collect() }).filter(|all| !all.weight_infos.is_empty())
+}
+
+/// An amount as a resource. Mesos: without role and reservation.
+pub fn scalar_resource(name: &str, value: f64) -> v1::Resource {
+    v1::Resource {
+        name: name.to_owned(),
+        r#type: v1::value::Type::Scalar.into(),
+        scalar: Some(v1::value::Scalar { value }),
+        ..v1::Resource::default()
+    }
+}

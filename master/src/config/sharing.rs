@@ -1,0 +1,108 @@
+//! Parses the flags for roles, weights and the allocator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::{Milli, Role};
+
+use crate::allocator::{AllocatorSettings, Minimum};
+use crate::logic::SharingSettings;
+
+pub(super) fn from_flags(values: &FlagValues) -> Result<SharingSettings, BadFlag> {
+    let defaults = SharingSettings::default();
+    let excluded = values.text("fair_sharing_excluded_resource_names").unwrap_or_default();
+    let settings = SharingSettings {
+        roles: parse(values, "roles", roles)?.filter(|roles| !roles.is_empty()),
+        weights: parse(values, "weights", weights)?.unwrap_or_default(),
+        quota_for_subroles: values.bool("quota_for_subroles")?,
+        max_regex_size: values
+            .number("offer_constraints_re2_max_program_size")?
+            .unwrap_or(defaults.max_regex_size),
+        allocator: AllocatorSettings {
+            minimum: parse(values, "min_allocatable_resources", minimum)?
+                .unwrap_or(defaults.allocator.minimum),
+            excluded_from_shares: items(excluded, ',').map(str::to_owned).collect(),
+            filter_gpus: values.text("filter_gpu_resources").is_none()
+                || values.bool("filter_gpu_resources")?,
+        },
+    };
+    if let Some(role) = settings.weights.keys().find(|role| !settings.allows(role.as_str())) {
+        let text = values.text("weights").unwrap_or_default();
+        return Err(invalid_flag("weights", text, &format!("the role '{role}' is not in --roles")));
+    }
+    Ok(settings)
+}
+
+fn parse<T>(
+    values: &FlagValues,
+    name: &str,
+    parse: fn(&str) -> Result<T, String>,
+) -> Result<Option<T>, BadFlag> {
+    values.text(name).map(|text| parse(text).map_err(|why| invalid_flag(name, text, &why))).transpose()
+}
+
+fn items(text: &str, separator: char) -> impl Iterator<Item = &str> {
+    text.split(separator).map(str::trim).filter(|item| !item.is_empty())
+}
+
+fn roles(text: &str) -> Result<BTreeSet<Role>, String> {
+    items(text, ',').map(|name| Role::new(name).map_err(|bad| bad.to_string())).collect()
+}
+
+fn weights(text: &str) -> Result<BTreeMap<Role, f64>, String> {
+    let one = |item: &str| {
+        let (role, weight) = item.rsplit_once('=').ok_or("expected role=weight,role=weight")?;
+        let role = Role::new(role.trim()).map_err(|bad| bad.to_string())?;
+        let weight = weight.trim().parse::<f64>().ok().filter(|weight| *weight > 0.0 && weight.is_finite());
+        let weight = weight.ok_or_else(|| format!("the weight of '{role}' must be a number above 0"))?;
+        Ok((role, weight))
+    };
+    items(text, ',').map(one).collect()
+}
+
+/// Parses alternatives such as `cpus:2;mem:100|disk:5000`. Mesos: an empty text means no minimum.
+fn minimum(text: &str) -> Result<Minimum, String> {
+    fn amount(item: &str) -> Option<(&str, Milli)> {
+        let (name, value) = item.split_once(':').filter(|(name, _)| !name.trim().is_empty())?;
+        Some((
+            name.trim(),
+            Milli::from_f64(value.trim().parse().ok()?).filter(|amount| *amount >= Milli::ZERO)?,
+        ))
+    }
+    let alternatives = items(text, '|').map(|all| items(all, ';').map(amount).collect::<Option<Vec<_>>>());
+    let alternatives = alternatives.collect::<Option<Vec<_>>>();
+    Ok(Minimum::new(alternatives.ok_or("expected amounts such as cpus:0.01|mem:32 or cpus:1;mem:128")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with(flags: &[(&str, &str)]) -> Result<SharingSettings, BadFlag> {
+        let mut values = FlagValues::defaults(crate::FLAGS);
+        flags.iter().for_each(|(name, value)| values.set(name, *value));
+        from_flags(&values)
+    }
+
+    #[test]
+    fn flags_are_parsed_and_wrong_ones_refused() {
+        assert_eq!(with(&[]).unwrap().allocator.minimum, AllocatorSettings::default().minimum);
+        let settings = with(&[("roles", "a, b/c,"), ("weights", " a = 2.5 ,*=3")]).unwrap();
+        assert_eq!(
+            ["a", "b/c", "*", "b", "a/x"].map(|role| settings.allows(role)),
+            [true, true, true, false, false]
+        );
+        assert_eq!(settings.weights.into_values().collect::<Vec<_>>(), [3.0, 2.5]);
+        let minimum =
+            with(&[("min_allocatable_resources", "cpus:2; mem:100|disk:5")]).unwrap().allocator.minimum;
+        let texts: Vec<String> = minimum.alternatives().iter().map(ToString::to_string).collect();
+        assert_eq!(texts, ["cpus:2; mem:100", "disk:5"]);
+        for wrong in ["a", "a=-1", "a=x", "a=0", "a=inf", "=1"] {
+            assert!(with(&[("weights", wrong)]).is_err(), "{wrong}");
+        }
+        for wrong in ["cpus", "cpus:-1", ":1", "cpus:1,mem:2"] {
+            assert!(with(&[("min_allocatable_resources", wrong)]).is_err(), "{wrong}");
+        }
+        assert!(with(&[("roles", "a//b")]).is_err() && with(&[("roles", "a"), ("weights", "b=1")]).is_err());
+    }
+}

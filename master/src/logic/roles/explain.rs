@@ -1,0 +1,277 @@
+//! Explains for each agent the first thing that prevents an offer to a role or a framework.
+
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use model::overview::{NamedAmounts, OfferExplanation, OfferObstacle, amount_text, amounts_text};
+use model::{AgentId, FrameworkId, Milli, Role, Timestamp};
+
+use crate::allocator::{Obstacle, Quantities, counted};
+use crate::logic::{Agent, Framework, State};
+
+/// Most pairs of an agent and a framework in one part of an explanation, so that the main loop isn't held up.
+const MAX_QUESTIONS: usize = 500;
+
+/// The role or framework of an explanation.
+#[derive(Clone, Debug)]
+pub enum ExplainSubject {
+    Role(Role),
+    Framework(FrameworkId),
+}
+
+/// A request for a part of an explanation.
+#[derive(Clone, Debug)]
+pub struct ExplainRequest {
+    pub subject: ExplainSubject,
+    /// None if the client sees everything.
+    pub visible: Option<Arc<VisibleNames>>,
+    /// The last agent of the part before; none for the first part.
+    pub after: Option<AgentId>,
+}
+
+/// The roles and frameworks that a client may see.
+#[derive(Debug)]
+pub struct VisibleNames {
+    pub roles: BTreeSet<Role>,
+    pub frameworks: BTreeSet<FrameworkId>,
+}
+
+impl ExplainRequest {
+    fn shows_role(&self, role: &Role) -> bool {
+        self.visible.as_ref().is_none_or(|visible| visible.roles.contains(role))
+    }
+
+    fn shows_framework(&self, framework: &FrameworkId) -> bool {
+        self.visible.as_ref().is_none_or(|visible| visible.frameworks.contains(framework))
+    }
+}
+
+/// A part of an explanation. Only the first one has the subject and the notes.
+#[derive(Clone, Debug, Default)]
+pub struct ExplainedPart {
+    pub explanation: OfferExplanation,
+    /// The last agent of this part, if there may be more.
+    pub last: Option<AgentId>,
+}
+
+impl State {
+    /// Explains the next agents.
+    pub fn explain_offers(&self, request: &ExplainRequest, now: Timestamp) -> ExplainedPart {
+        let (mut roles, mut frameworks): (Vec<&Role>, Vec<&Framework>) = match &request.subject {
+            ExplainSubject::Role(role) => {
+                let frameworks = self.frameworks.values().filter(|framework| framework.roles.contains(role));
+                (vec![role], frameworks.map(|framework| &**framework).collect())
+            }
+            ExplainSubject::Framework(id) => match self.frameworks.get(id) {
+                Some(framework) => (framework.roles.iter().collect(), vec![&**framework]),
+                None => Default::default(),
+            },
+        };
+        roles.retain(|role| request.shows_role(role));
+        frameworks.retain(|framework| request.shows_framework(&framework.id));
+        let mut part = ExplainedPart::default();
+        if request.after.is_none() {
+            part.explanation = self.introduction(request, &roles, &frameworks);
+        }
+        let Some(count) = MAX_QUESTIONS.checked_div(roles.len() * frameworks.len()) else { return part };
+        let from = request.after.clone().map_or(Bound::Unbounded, Bound::Excluded);
+        for (id, agent) in self.agents.range((from, Bound::Unbounded)).take(count.max(1)) {
+            let rows = roles.iter().map(|role| self.explain_agent(request, agent, role, &frameworks, now));
+            part.explanation.agents.extend(rows);
+            part.last = Some(id.clone());
+        }
+        part
+    }
+
+    fn introduction(
+        &self,
+        request: &ExplainRequest,
+        roles: &[&Role],
+        frameworks: &[&Framework],
+    ) -> OfferExplanation {
+        let mut notes = Vec::new();
+        let subject = match &request.subject {
+            ExplainSubject::Role(role) if frameworks.is_empty() => {
+                notes.push(format!("No framework has the role {role}, so nothing is offered to it."));
+                format!("role {role}")
+            }
+            ExplainSubject::Role(role) => format!("role {role}"),
+            ExplainSubject::Framework(id) => {
+                if roles.is_empty() {
+                    notes.push("The framework has no role, so nothing is offered to it.".to_owned());
+                }
+                format!(
+                    "framework {} ({id})",
+                    frameworks.first().map_or("", |framework| &framework.info.name)
+                )
+            }
+        };
+        let chains = roles.iter().flat_map(|role| std::iter::successors(Some((*role).clone()), Role::parent));
+        for role in chains.collect::<BTreeSet<Role>>().into_iter().filter(|role| request.shows_role(role)) {
+            let Some(quota) = self.roles.get(&role).and_then(|config| config.quota.as_ref()) else {
+                continue;
+            };
+            let consumed = self.allocator.consumed(&role);
+            for (kind, amounts) in [("guarantee", &quota.guarantees), ("limit", &quota.limits)] {
+                let has: NamedAmounts =
+                    amounts.keys().map(|name| (name.clone(), consumed.get(name).as_f64())).collect();
+                if !has.is_empty() {
+                    let (amounts, has) = (amounts_text(amounts), amounts_text(&has));
+                    notes.push(format!(
+                        "Role {role} has a {kind} of {amounts}; used, reserved or offered are {has}."
+                    ));
+                }
+            }
+        }
+        if self.agents.is_empty() {
+            notes.push("No agent is registered.".to_owned());
+        }
+        for (count, state) in
+            [(self.recovered.len(), "not back since the election"), (self.unreachable.len(), "unreachable")]
+        {
+            if count > 0 {
+                notes.push(format!("Agents that are {state}, and not listed here: {count}."));
+            }
+        }
+        OfferExplanation { subject, notes, agents: Vec::new() }
+    }
+
+    /// Explains one agent for the framework that comes closest to an offer.
+    fn explain_agent(
+        &self,
+        request: &ExplainRequest,
+        agent: &Agent,
+        role: &Role,
+        frameworks: &[&Framework],
+        now: Timestamp,
+    ) -> OfferObstacle {
+        let id = &agent.facts.id;
+        let row = |framework: Option<&Framework>, (word, message): (&str, String)| OfferObstacle {
+            agent_id: id.to_string(),
+            hostname: agent.facts.info.hostname.clone(),
+            role: role.to_string(),
+            framework_id: framework.map(|framework| framework.id.to_string()).unwrap_or_default(),
+            obstacle: word.to_owned(),
+            message,
+        };
+        if let Err(why) = self.available_on(id) {
+            return row(None, ("agent", why.into_owned()));
+        }
+        let obstacles = frameworks.iter().map(|it| (*it, self.allocator.obstacle(id, &it.id, role, now)));
+        let Some((framework, obstacle)) =
+            obstacles.min_by_key(|(_, obstacle)| std::cmp::Reverse(closeness(obstacle)))
+        else {
+            return row(None, ("disconnected", "no framework has the role".to_owned()));
+        };
+        let offers = agent.offers.keys().filter_map(|offer| self.offers.get(offer));
+        let (own, others): (Vec<_>, Vec<_>) = offers
+            .partition(|offer| offer.role == *role && frameworks.iter().any(|it| it.id == offer.framework));
+        let (word, mut message) = describe(request, &obstacle, &framework.info.name, now);
+        let is_taken =
+            matches!(obstacle, Obstacle::NothingFree | Obstacle::Minimum(..) | Obstacle::Reserved(_));
+        if let Some(other) = others.first().filter(|_| is_taken) {
+            let name = self.frameworks.get(&other.framework).map_or("", |row| &row.info.name);
+            if request.shows_framework(&other.framework) && request.shows_role(&other.role) {
+                message += &format!("; framework {name} holds an offer of it for role {}", other.role);
+            } else {
+                message += "; another framework holds an offer of it";
+            }
+        }
+        let Some(first) = own.first() else {
+            return row((obstacle != Obstacle::NothingFree).then_some(framework), (word, message));
+        };
+        let holder = frameworks.iter().copied().find(|it| it.id == first.framework).unwrap_or(framework);
+        let held = own.iter().filter(|offer| offer.framework == holder.id).flat_map(|offer| &offer.resources);
+        let held = format!("{} holds an offer of {}", holder.info.name, text_of(&counted(held)));
+        if is_taken && others.is_empty() {
+            row(Some(holder), ("offered", held))
+        } else {
+            row(Some(holder), (word, format!("{held}; for the rest, {message}")))
+        }
+    }
+}
+
+/// Grows with the number of checks that a framework has passed.
+fn closeness(obstacle: &Obstacle) -> u8 {
+    match obstacle {
+        Obstacle::Disconnected => 0,
+        Obstacle::Suppressed => 1,
+        Obstacle::Gpus | Obstacle::Region | Obstacle::Constraints(_) => 2,
+        Obstacle::NothingFree | Obstacle::Reserved(_) | Obstacle::Capability(_) | Obstacle::Minimum(..) => 3,
+        Obstacle::Declined(_) => 4,
+        Obstacle::Limit { .. } | Obstacle::Guarantees(..) => 5,
+        Obstacle::None(_) => 6,
+    }
+}
+
+fn text_of(quantities: &Quantities) -> String {
+    let amounts = quantities.named();
+    if amounts.is_empty() { "nothing".to_owned() } else { amounts_text(&amounts) }
+}
+
+/// The word and the sentence for an obstacle of the framework with this name.
+fn describe(
+    request: &ExplainRequest,
+    obstacle: &Obstacle,
+    framework: &str,
+    now: Timestamp,
+) -> (&'static str, String) {
+    let lacks = |capability: &str| format!("{framework} lacks the capability {capability}");
+    match obstacle {
+        Obstacle::NothingFree => ("in_use", "nothing is free".to_owned()),
+        Obstacle::Disconnected => ("disconnected", format!("{framework} is not connected")),
+        Obstacle::Suppressed => {
+            ("suppressed", format!("{framework} wants no offers now: it has suppressed them"))
+        }
+        Obstacle::Gpus => ("gpus", format!("the agent has GPUs, and {}", lacks("GPU_RESOURCES"))),
+        Obstacle::Region => {
+            ("region", format!("the agent is in another region, and {}", lacks("REGION_AWARE")))
+        }
+        Obstacle::Constraints(unmet) => ("constraints", format!("offer constraints of {framework}: {unmet}")),
+        Obstacle::Reserved(roles) if !roles.iter().all(|role| request.shows_role(role)) => {
+            ("reserved", "the free resources are reserved for other roles".to_owned())
+        }
+        Obstacle::Reserved(roles) => {
+            let roles: Vec<&str> = roles.iter().map(Role::as_str).collect();
+            ("reserved", format!("the free resources are reserved for {}", roles.join(", ")))
+        }
+        Obstacle::Capability(name) => {
+            ("capability", format!("{}, which the free resources need", lacks(name)))
+        }
+        Obstacle::Minimum(free, minimum) => {
+            let least: Vec<String> = minimum.alternatives().iter().map(text_of).collect();
+            let (free, least) = (text_of(&counted(free)), least.join(" or "));
+            ("minimum", format!("too little is free: {free}, and an offer needs {least}"))
+        }
+        Obstacle::Limit { role, name, .. } if !request.shows_role(role) => {
+            ("limit", format!("role {role} has reached its limit of {}", name.escape_debug()))
+        }
+        Obstacle::Limit { role, name, limit, consumed, promised, missing } => {
+            let amount = |amount: &Milli| amount_text(name, amount.as_f64());
+            let mut text = format!("role {role} has {} of its limit of {}", amount(consumed), amount(limit));
+            if *promised > Milli::ZERO {
+                text += &format!(", and keeps {} for guarantees of subroles", amount(promised));
+            }
+            if *missing > Milli::ZERO {
+                text += &format!(
+                    ", and may use {} on agents that aren't back since the election",
+                    amount(missing)
+                );
+            }
+            ("limit", text)
+        }
+        Obstacle::Guarantees(name, amount) => {
+            let amount = amount_text(name, amount.as_f64());
+            ("guarantees", format!("the cluster keeps {amount} free for guarantees of other roles"))
+        }
+        Obstacle::Declined(until) => {
+            let seconds = until.since(now).as_secs_f64().ceil();
+            ("declined", format!("{framework} has declined these resources, for another {seconds} s"))
+        }
+        Obstacle::None(resources) => (
+            "none",
+            format!("nothing is in the way: the next round can offer {}", text_of(&counted(resources))),
+        ),
+    }
+}

@@ -1,0 +1,76 @@
+//! Sums up the resources of each role from the tables.
+
+use std::collections::BTreeMap;
+
+use model::{AgentId, CowMap, Role};
+
+use crate::allocator::{Quantities, counted};
+use crate::logic::Agent;
+
+/// Resources of a role and all roles below it. Mesos: ports count with their number.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct RoleUsage {
+    pub(crate) allocated: Quantities,
+    pub(crate) offered: Quantities,
+    pub(crate) reserved: Quantities,
+    /// The part of `reserved` that tasks use.
+    reserved_used: Quantities,
+}
+
+impl RoleUsage {
+    /// Resources that count against a quota. Mesos: allocated resources, and unused reserved ones.
+    pub(crate) fn consumed(&self) -> Quantities {
+        self.reserved.clone().minus(&self.reserved_used).or_zero().plus(&self.allocated)
+    }
+
+    fn add(&mut self, below: &RoleUsage) {
+        self.allocated.add(&below.allocated);
+        self.offered.add(&below.offered);
+        self.reserved.add(&below.reserved);
+        self.reserved_used.add(&below.reserved_used);
+    }
+}
+
+/// Returns the usage of `listed`, of each role with an allocation or a reservation, and of all roles above those.
+pub(crate) fn role_usage<'a>(
+    agents: &CowMap<AgentId, Agent>,
+    listed: impl Iterator<Item = &'a Role>,
+) -> BTreeMap<Role, RoleUsage> {
+    let mut own: BTreeMap<Role, RoleUsage> =
+        listed.map(|role| (role.clone(), RoleUsage::default())).collect();
+    for agent in agents.values() {
+        // A shared volume counts once, however many frameworks use it.
+        let mut shared = Vec::new();
+        for resource in agent.used.values().flatten() {
+            if resource.kind.shared {
+                let volume = resource.clone().allocated_to(None);
+                if shared.contains(&volume) {
+                    continue;
+                }
+                shared.push(volume);
+            }
+            let amount = counted([resource]);
+            if let Some(role) = &resource.kind.allocated_to {
+                own.entry(role.clone()).or_default().allocated.add(&amount);
+            }
+            if !resource.kind.reservations.is_empty() {
+                own.entry(resource.reserved_for()).or_default().reserved_used.add(&amount);
+            }
+        }
+        for offered in agent.offers.values() {
+            if let Some(role) = offered.allocated_role() {
+                own.entry(role.clone()).or_default().offered.add(&counted(offered));
+            }
+        }
+        for resource in agent.total.iter().filter(|resource| !resource.kind.reservations.is_empty()) {
+            own.entry(resource.reserved_for()).or_default().reserved.add(&counted([resource]));
+        }
+    }
+    let mut all: BTreeMap<Role, RoleUsage> = BTreeMap::new();
+    for (role, usage) in own {
+        for role in std::iter::successors(Some(role), Role::parent) {
+            all.entry(role).or_default().add(&usage);
+        }
+    }
+    all
+}
