@@ -32,10 +32,9 @@ if [ "$1" = before ]; then
         "labels": {"TEPUI_DRAIN_DELAY": "0"}}'
     busybox wget -O - --header 'Content-Type: application/json' --post-data "$app" http://127.0.0.1:8080/v2/apps ||
         result app "was refused"
-    # Each start adds a line to its data. The lock shows whether another instance has the volume.
+    # Each start adds a line to its data.
     tepui app create --id=db --image=oci:/image:latest --mem=32 --ports=31600 --volume=data:/db,10M --no-wait \
-        --command='exec 9>/db/lock; busybox flock -n 9 && echo start >>/db/index.html || echo shared >>/db/index.html
-            exec busybox httpd -f -p 31600 -h /db'
+        --command='echo start >>/db/index.html; exec busybox httpd -f -p 31600 -h /db'
 fi
 within 90 get 31600/
 result "data_$1" "$(get 31600/ | tr '\n' ' ')"

@@ -1,15 +1,14 @@
 //! Apps and pods with persistent volumes, through crashes of agent, master and Marathon.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use integration::images::busybox;
 use integration::{Cluster, Marathon, Options, OrFail, Registry, eventually, needs};
 use serde_json::{Value, json};
 
-/// A database that logs each start in its data, and whether another instance had the data then.
-const DATABASE: &str = "exec 9>/var/lib/db/lock; busybox flock -n 9 && echo start >>/var/lib/db/log || \
-                        echo shared >>/var/lib/db/log; exec sleep 1000";
+/// A database that keeps writing the id of its task into its data.
+const DATABASE: &str = "while echo $MESOS_TASK_ID >>/var/lib/db/log; do sleep 0.1; done";
 
 #[derive(Clone, Copy, Debug)]
 enum Process {
@@ -67,12 +66,15 @@ impl Fixture {
     }
 }
 
-fn wait_for_log(folder: &std::path::Path, starts: usize) {
-    let log = || fs::read_to_string(folder.join("log")).unwrap_or_default();
-    eventually(format!("start {starts} in {}", folder.display()), || {
-        (log().lines().count() >= starts).then_some(())
+/// Waits until this many instances have written to a volume, and checks that each began after the one before.
+fn wait_for_log(folder: &Path, instances: usize) {
+    let writers = eventually(format!("instance {instances} in {}", folder.display()), || {
+        let log = fs::read_to_string(folder.join("log")).ok()?;
+        let mut writers: Vec<String> = log.lines().map(str::to_owned).collect();
+        writers.dedup();
+        Some(writers).filter(|writers| writers.len() >= instances)
     });
-    assert_eq!(log(), "start\n".repeat(starts));
+    assert_eq!(writers.len(), instances, "{writers:?}");
 }
 
 #[test]
@@ -124,7 +126,7 @@ fn a_pod_keeps_its_data_while_it_is_scaled_down() {
     let fixture = Fixture::start();
     let container = json!({
         "name": "db", "resources": {"cpus": 0.1, "mem": 32}, "volumeMounts": [{"name": "data", "mountPath": "db"}],
-        "exec": {"command": {"shell": "echo start >>db/log; exec sleep 1000"}},
+        "exec": {"command": {"shell": "echo $MESOS_TASK_ID >>db/log; exec sleep 1000"}},
     });
     let pod = json!({"id": "/db", "volumes": [{"name": "data", "persistent": {"size": 10}}], "containers": [container]});
     fixture.marathon.send("POST", "/v2/pods", &pod).expect(201);
