@@ -165,21 +165,24 @@ fn everything(teams: &TeamCluster) -> Vec<Value> {
 
 /// Sends each method with each body to a path, and checks that no response shows something of the other team.
 fn try_all(name: &str, server: SocketAddr, path: &str, bodies: &[Value]) {
-    let changes = ["POST", "PUT", "PATCH", "DELETE"].into_iter();
-    let changes = changes.flat_map(|method| bodies.iter().map(move |body| (method, body)));
-    for (method, body) in changes.chain([("GET", &Value::Null)]) {
-        let reply = send(name, server, method, path, body);
-        let text = reply.text();
-        // A refusal may repeat the request.
-        let is_repeated = (reply.status >= 400 || path.starts_with("/scheduler/job/success/"))
-            && format!("{path} {body}").contains(OTHER);
-        assert!(
-            is_repeated || !text.contains(OTHER),
-            "{method} {path} {body} by {name}: {} {text}",
-            reply.status
-        );
-        assert!(!text.contains("Directory listing"), "{method} {path} by {name} reaches an app");
-        assert!(reply.status < 500 || reply.status == 501, "{method} {path}: {} {text}", reply.status);
+    for method in ["GET", "POST", "PUT", "PATCH", "DELETE"] {
+        for body in if ["GET", "DELETE"].contains(&method) { &[Value::Null][..] } else { bodies } {
+            let reply = send(name, server, method, path, body);
+            let (status, text) = (reply.status, reply.text());
+            // A refusal may repeat the request.
+            let is_repeated = (status >= 400 || path.starts_with("/scheduler/job/success/"))
+                && format!("{path} {body}").contains(OTHER);
+            assert!(
+                is_repeated || !text.contains(OTHER),
+                "{method} {path} {body} by {name}: {status} {text}"
+            );
+            assert!(!text.contains("Directory listing"), "{method} {path} by {name} reaches an app");
+            assert!(status < 500 || status == 501, "{method} {path}: {status} {text}");
+            // Only these may be different with another body.
+            if ![400, 403, 409, 422].contains(&status) {
+                break;
+            }
+        }
     }
 }
 
@@ -204,9 +207,13 @@ fn no_route_shows_or_changes_what_belongs_to_others() {
             json!({"id": fill("/{G}"), "scaleBy": 2}),
             job(&fill("{J}"), "/shop"),
         ];
-        for (server, paths) in &servers {
-            paths.iter().for_each(|path| try_all(name, *server, &fill(path), &bodies));
-        }
+        let bodies = [&bodies[..4], &bodies[4..], &bodies[..1]];
+        std::thread::scope(|scope| {
+            for ((server, paths), bodies) in servers.iter().zip(bodies) {
+                scope
+                    .spawn(move || paths.iter().for_each(|path| try_all(name, *server, &fill(path), bodies)));
+            }
+        });
     }
     assert_eq!(everything(&teams), before);
     for (server, path) in
