@@ -178,7 +178,7 @@ fn settings(values: &FlagValues) -> Result<Settings, BadFlag> {
         agent_reregister_timeout: between(values, "agent_reregister_timeout", 600, 600, u64::MAX)?,
         allocation_interval: allocation_interval(values)?,
         heartbeat_interval: Duration::from_secs(15),
-        offer_timeout: values.duration("offer_timeout")?,
+        offer_timeout: offer_timeout(values)?,
         sharing: sharing::from_flags(values)?.into(),
         max_completed_frameworks: number(values, "max_completed_frameworks", 50)?,
         max_completed_tasks: number(values, "max_completed_tasks_per_framework", 1000)?,
@@ -346,6 +346,21 @@ fn between(
         ));
     }
     Ok(value)
+}
+
+/// Mesos: zero is refused. Each offer would be rescinded before it could be used.
+fn offer_timeout(values: &FlagValues) -> Result<Option<Duration>, BadFlag> {
+    match values.duration("offer_timeout")? {
+        Some(timeout) if timeout.is_zero() => {
+            let text = values.text("offer_timeout").unwrap_or_default();
+            Err(invalid_flag(
+                "offer_timeout",
+                text,
+                "expected more than 0; without the flag offers never expire",
+            ))
+        }
+        timeout => Ok(timeout),
+    }
 }
 
 /// Refuses zero, which would run the allocator without a pause.

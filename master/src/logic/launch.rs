@@ -1,5 +1,7 @@
 //! LAUNCH and LAUNCH_GROUP: validates tasks, adds them and their executor to the tables, and sends them to their agent.
 
+use std::sync::Arc;
+
 use model::{AgentId, ExecutorId, FrameworkId, Resources, TaskId, TaskState};
 use wire::link;
 use wire::link::from_master::Body;
@@ -14,6 +16,7 @@ use super::launch_id::{LaunchId, launch_field};
 use super::permissions::check_launch;
 use super::state::{State, Task};
 use super::validate::{self, LaunchExecutor};
+use super::watch::OperatorEvent;
 
 /// A launch into an executor of the framework, validated.
 struct ExecutorLaunch {
@@ -61,7 +64,7 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         task: Some(info),
         launch_id: launch_field(launch),
     };
-    state.send_to_agent(&task.agent, message);
+    state.send_to_agent(&task.0.agent, message);
     add(state, task);
 }
 
@@ -151,18 +154,26 @@ fn complete(info: &mut v1::TaskInfo, resources: &Resources) {
     }
 }
 
-fn add(state: &mut State, task: Task) {
+fn add(state: &mut State, (task, names_user): (Task, bool)) {
     let key = (task.framework.clone(), task.id.clone());
     state.add_task(task);
-    state.publish_added_task(&key);
+    state.publish(|state| {
+        let mut row = state.tasks.get(&key)?.clone();
+        if !names_user {
+            // Mesos: the event has no user that the task only has from its framework.
+            Arc::make_mut(&mut Arc::make_mut(&mut row).info).user = None;
+        }
+        Some(OperatorEvent::TaskAdded(row))
+    });
 }
 
+/// Builds the row of a task. The second value is whether its command or executor names a user.
 fn new_task(
     (framework, framework_info): (FrameworkId, &v1::FrameworkInfo),
     info: &v1::TaskInfo,
     launch: Option<LaunchId>,
     resources: Resources,
-) -> Task {
+) -> (Task, bool) {
     let executor = info.executor.as_ref();
     let commands = [info.command.as_ref(), executor.and_then(|executor| executor.command.as_ref())];
     let user = commands.into_iter().flatten().find_map(|command| command.user.as_deref());
@@ -180,7 +191,7 @@ fn new_task(
     };
     // Only the master's copy, for display: the agent gets the original task with its secrets.
     model::secrets::redact_task(&mut message);
-    Task {
+    let row = Task {
         id: TaskId::from(&info.task_id),
         framework,
         agent: AgentId::from(&info.agent_id),
@@ -196,5 +207,6 @@ fn new_task(
         is_reported: false,
         is_end_acknowledged: false,
         is_end_logged: false,
-    }
+    };
+    (row, user.is_some())
 }

@@ -65,7 +65,7 @@ pub(super) fn on_status_update(
                 let reason = end_reason.unwrap_or(status.message());
                 state.log_end(key, &agent, (latest_state, reason));
             }
-            record_update(state, key, &status, latest_state);
+            record_update(state, key, &status, (latest_state, end_reason));
         }
         // The task id belongs to another launch now. The framework would mistake this status for one of that.
         Some(false) => return acknowledge_for_framework(state, &agent, launch, &status),
@@ -83,7 +83,12 @@ pub(super) fn on_status_update(
 }
 
 /// Stores an update in its task's row.
-fn record_update(state: &mut State, key: &TaskKey, status: &v1::TaskStatus, latest_state: TaskState) {
+fn record_update(
+    state: &mut State,
+    key: &TaskKey,
+    status: &v1::TaskStatus,
+    (latest_state, end_reason): (TaskState, Option<&str>),
+) {
     let Some(before) = state.tasks.get(key).map(|task| task.latest_state) else { return };
     update_latest_state(state, key, latest_state);
     let Some(task) = state.tasks.get_mut(key) else { return };
@@ -97,7 +102,11 @@ fn record_update(state: &mut State, key: &TaskKey, status: &v1::TaskStatus, late
         update_latest_state(state, key, status.state().into());
     }
     let now = state.tasks.get(key).map_or(before, |task| task.latest_state);
-    state.publish_task(&key.0, (before, now), status);
+    if now != before && now.is_terminal() && !TaskState::from(status.state()).is_terminal() {
+        state.publish_early_end(&key.0, (before, now), status, end_reason);
+    } else {
+        state.publish_task(&key.0, (before, now), status);
+    }
     if ends {
         state.counters.status(&key.0, status);
     }

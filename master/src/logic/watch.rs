@@ -106,6 +106,35 @@ impl State {
         }
     }
 
+    /// Sends operators TASK_UPDATED for a task that has ended while an earlier status was still on its way. Mesos' tasks
+    /// are rarely that fast, so subscribers expect one event for each state, with a status of that state.
+    pub(super) fn publish_early_end(
+        &mut self,
+        framework: &FrameworkId,
+        (before, end): (TaskState, TaskState),
+        earlier: &v1::TaskStatus,
+        end_reason: Option<&str>,
+    ) {
+        if self.operator_subscribers.is_empty() {
+            return;
+        }
+        if matches!(before, TaskState::Staging | TaskState::Starting) {
+            self.publish_task(framework, (before, earlier.state().into()), earlier);
+        }
+        let mut status = v1::TaskStatus {
+            task_id: earlier.task_id.clone(),
+            agent_id: earlier.agent_id.clone(),
+            executor_id: earlier.executor_id.clone(),
+            container_status: earlier.container_status.clone(),
+            message: end_reason.map(str::to_owned),
+            timestamp: Some(self.now.as_secs_f64()),
+            ..Default::default()
+        };
+        status.set_state(end.into());
+        status.set_source(v1::task_status::Source::Master);
+        self.publish_task(framework, (before, end), &status);
+    }
+
     /// Sends operators an event with the current row of a framework.
     pub(super) fn publish_framework(&mut self, id: &FrameworkId, event: fn(Arc<Framework>) -> OperatorEvent) {
         self.publish(|state| state.frameworks.get(id).cloned().map(event));

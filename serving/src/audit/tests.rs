@@ -1,3 +1,5 @@
+//! Tests of the audit log, with requests whose handlers only refine their entries.
+
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! The maintenance schedule: windows of time for machines, and which of them are down. Errors have Mesos' texts.
 
+use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv4Addr;
 
 use wire::v1;
 use wire::v1::maintenance::Window;
