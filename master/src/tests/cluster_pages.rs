@@ -42,11 +42,13 @@ async fn pages_of_an_empty_cluster() {
     ] {
         assert_eq!(get(to, path).await.json(), page, "{path}");
     }
-    for (call, part) in
-        [("GET_AGENTS", "get_agents"), ("GET_FRAMEWORKS", "get_frameworks"), ("GET_ROLES", "get_roles")]
-    {
+    for (call, part, lists) in [
+        ("GET_AGENTS", "get_agents", json!({"agents": [], "recovered_agents": []})),
+        ("GET_FRAMEWORKS", "get_frameworks", json!({"frameworks": [], "completed_frameworks": []})),
+        ("GET_ROLES", "get_roles", json!({})),
+    ] {
         let answer = post_json(to, "/api/v1", &format!(r#"{{"type":"{call}"}}"#)).await;
-        assert_eq!(answer.json(), json!({"type": call, part: {}}));
+        assert_eq!(answer.json(), json!({"type": call, part: lists}));
     }
     master.stop().await.unwrap();
 }
