@@ -1,7 +1,8 @@
-//! The ACCEPT calls of scenarios, with the tasks, groups and executors that they launch.
+//! The ACCEPT calls of scenarios, with the tasks, groups and executors that they launch, and other operations.
 
 use master::logic::SchedulerAction;
-use model::{FrameworkId, OfferId};
+use model::{FrameworkId, Milli, OfferId, Resources, Role};
+use sdk::operations as build;
 use wire::v1;
 use wire::v1::executor_info::Type as ExecutorType;
 use wire::v1::offer::Operation;
@@ -17,7 +18,7 @@ use crate::script::option;
 /// f accepts O1: t1 cpus:1 network=vnet1/10.0.0.5
 /// f accepts O1: t1 cpus:1 vip=/web:80 port=31000
 /// f accepts O1: t1 cpus:1 + t2 cpus:1 group=e/cpus:0.1;mem:32;disk:1
-/// f accepts O1: RESERVE
+/// f accepts O1: RESERVE disk:20 id=r, CREATE disk:10 volume=v shared, t1 cpus:1 reserved=disk:10 volume=v shared
 /// ```
 pub fn accept(line: &str, scenario: &Scenario) -> SchedulerAction {
     let (head, tail) = line.split_once(": ").unwrap_or((line, ""));
@@ -36,12 +37,9 @@ pub fn accept(line: &str, scenario: &Scenario) -> SchedulerAction {
 
 fn operation(text: &str, head: &[&str], scenario: &Scenario) -> Operation {
     let words: Vec<&str> = text.split_whitespace().collect();
-    if words[0] == "RESERVE" {
-        let mut operation = Operation::default();
-        operation.set_type(Type::Reserve);
-        operation.id = Some(v1::OperationId { value: "op".to_owned() });
-        operation.reserve = Some(Default::default());
-        return operation;
+    if let Some(kind) = Type::from_str_name(words[0]) {
+        let id = option(&words, "id").map(|id| v1::OperationId { value: id.to_owned() });
+        return Operation { id, ..conversion(kind, &words) };
     }
     let tasks = words.split(|word| *word == "+").map(|words| task(words, head, scenario)).collect();
     let Some(group) = option(&words, "group") else { return launch(tasks) };
@@ -49,9 +47,35 @@ fn operation(text: &str, head: &[&str], scenario: &Scenario) -> Operation {
     launch_group(executor_info(&framework, group, ExecutorType::Default, &words), tasks)
 }
 
+/// An operation on a reservation or a volume. Volumes are resized by 5 MB.
+fn conversion(kind: Type, words: &[&str]) -> Operation {
+    let all = reserved(words.get(1).copied().unwrap_or_default(), words);
+    let one = || all.iter().next().expect("a resource");
+    match kind {
+        Type::Reserve => build::reserve(&all),
+        Type::Unreserve => build::unreserve(&all),
+        Type::Create => build::create(one()),
+        Type::Destroy => build::destroy(one()),
+        Type::GrowVolume => build::grow(one(), Milli::from_millis(5000)),
+        Type::ShrinkVolume => build::shrink(one(), Milli::from_millis(5000)),
+        _ => Operation { r#type: Some(kind.into()), ..Default::default() },
+    }
+}
+
+/// Reserved resources, with the options `for=db by=principal volume=v shared`.
+fn reserved(text: &str, options: &[&str]) -> Resources {
+    let role = Role::new(option(options, "for").unwrap_or("db")).expect("a role");
+    let principal = option(options, "by");
+    let all = build::reserved(&resources(text), &role, principal, &[]);
+    let Some(id) = option(options, "volume") else { return all };
+    let volumes = all.iter().map(|disk| build::volume(disk, id, "data", principal));
+    volumes.map(|volume| if options.contains(&"shared") { build::shared(volume) } else { volume }).collect()
+}
+
 fn task(words: &[&str], head: &[&str], scenario: &Scenario) -> v1::TaskInfo {
     let agent = option(words, "on").or_else(|| option(head, "on")).unwrap_or("a");
     let uses = words.get(1).filter(|word| word.contains(':')).map(|uses| resources(uses).to_wire());
+    let more = option(words, "reserved").map(|text| reserved(text, words).to_wire());
     let framework = scenario.framework_id(head[0]);
     let executor = option(words, "executor")
         .map(|executor| executor_info(&framework, executor, ExecutorType::Custom, words));
@@ -60,7 +84,7 @@ fn task(words: &[&str], head: &[&str], scenario: &Scenario) -> v1::TaskInfo {
         name: words[0].to_owned(),
         task_id: v1::TaskId { value: words[0].to_owned() },
         agent_id: (&scenario.agent_id(agent)).into(),
-        resources: uses.unwrap_or_default(),
+        resources: uses.into_iter().chain(more).flatten().collect(),
         command: Some(command).filter(|_| executor.is_none()),
         executor,
         container: option(words, "network").map(container),

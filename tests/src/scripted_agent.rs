@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use master::logic::{
     AgentRegistration, AgentReport, Event, Identity, LaunchId, LinkId, PeerAuthentication, ReportedExecutor,
-    ReportedTask,
+    ReportedTask, SchedulerAction,
 };
+use model::resources::Conversion;
 use model::{AgentId, ExecutorId, FrameworkId, Role, TaskState};
 use wire::link::from_master::Body;
 use wire::link::{NetworkNeed, NetworkNeeds};
@@ -36,6 +37,12 @@ pub struct ScriptedAgent {
     is_older: bool,
     /// The launches of each task by framework and task id, oldest first.
     launches: BTreeMap<(String, String), Vec<LaunchId>>,
+    /// Operations that it has received and not ended, oldest first.
+    pending: Vec<v1::Operation>,
+    /// Ended operations that are not acknowledged.
+    ended: Vec<v1::Operation>,
+    /// The changes that finished operations have made to `total`.
+    steps: Vec<Conversion>,
 }
 
 impl ScriptedAgent {
@@ -45,6 +52,10 @@ impl ScriptedAgent {
             Body::Registered(m) => {
                 self.id = Some(AgentId::from(m.agent_id.as_str()));
                 return;
+            }
+            Body::ApplyOperation(m) => return self.pending.extend(m.operation.clone()),
+            Body::AcknowledgeOperation(m) => {
+                return self.ended.retain(|operation| operation.uuid.value != m.operation_uuid);
             }
             Body::RunTask(m) => (&m.framework, m.task.as_slice(), std::slice::from_ref(&m.launch_id)),
             Body::RunTasks(m) => (&m.framework, &*m.tasks, &*m.launch_ids),
@@ -106,6 +117,8 @@ impl Scenario {
                 self.step(Event::AgentHistory { link, agent, completed });
             }
             ["sends", task, state, options @ ..] => self.send_status(name, task, state, options),
+            ["finishes", "an", "operation"] => self.end_operation(name),
+            ["has", id, "acknowledged", "by", framework] => self.acknowledge_operation(name, id, framework),
             ["needs", sequence, networks @ ..] => {
                 let link = self.link_of(name);
                 let needs = NetworkNeeds {
@@ -128,6 +141,27 @@ impl Scenario {
             }
             _ => panic!("no such command for an agent: {words:?}"),
         }
+    }
+
+    /// Finishes the oldest pending operation, and reports that if the agent has a link.
+    fn end_operation(&mut self, name: &str) {
+        let agent = self.agents.get_mut(name).expect("known");
+        let mut operation = agent.pending.remove(0);
+        agent.steps.extend(Conversion::of(&operation.info, None).expect("a valid operation"));
+        operation.latest_status.set_state(v1::OperationState::OperationFinished);
+        operation.latest_status.uuid = Some(operation.uuid.clone());
+        agent.ended.push(operation.clone());
+        if let Some(link) = agent.link {
+            let uuid = (*operation.uuid.value).try_into().expect("a uuid");
+            self.step(Event::OperationDone { link, uuid, status: Box::new(operation.latest_status) });
+        }
+    }
+
+    fn acknowledge_operation(&mut self, name: &str, id: &str, framework: &str) {
+        let id = v1::OperationId { value: id.to_owned() };
+        let found = self.agents[name].ended.iter().find(|operation| operation.info.id.as_ref() == Some(&id));
+        let uuid = found.map(|operation| operation.uuid.value.to_vec()).unwrap_or_default();
+        self.call(framework, SchedulerAction::AcknowledgeOperation { agent: self.agent_id(name), id, uuid });
     }
 
     fn executor_key(&self, text: &str) -> (FrameworkId, ExecutorId) {
@@ -178,6 +212,7 @@ impl Scenario {
         if let Some(region) = option(options, "region") {
             agent.region = Some(region.to_owned()).filter(|region| region != "none");
         }
+        agent.pending.clear();
         agent.is_older &= !options.contains(&"upgraded");
         let mut registration = self.registration(name, options);
         if let Some(hostname) = option(options, "hostname") {
@@ -205,10 +240,10 @@ impl Scenario {
         AgentRegistration {
             version: option(options, "version").unwrap_or("1.12.0").to_owned(),
             info,
-            total,
+            total: total.converted(&agent.steps).expect("they fit"),
             address: option(options, "address").unwrap_or(&agent.address).to_owned(),
             is_located: false,
-            capabilities: vec!["TASK_RESOURCE_LIMITS".to_owned()],
+            capabilities: ["TASK_RESOURCE_LIMITS", "AGENT_OPERATION_FEEDBACK"].map(str::to_owned).into(),
             runs_executors: !agent.is_older,
             incarnation: option(options, "incarnation").unwrap_or("1").to_owned(),
             proof: proof(options),
@@ -220,6 +255,7 @@ impl Scenario {
     /// [acknowledged], …`, and executors as `executor f/e cpus:0.1;mem:32 [default]`.
     fn report(&self, name: &str, registration: AgentRegistration, reports: &str) -> AgentReport {
         let mut all = AgentReport::new(registration);
+        all.operations = self.agents[name].ended.clone();
         for report in reports.split(',').filter(|report| !report.trim().is_empty()) {
             let words: Vec<&str> = report.split_whitespace().collect();
             let is_executor = words[0] == "executor";

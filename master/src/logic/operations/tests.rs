@@ -120,6 +120,8 @@ fn operations_that_break_a_rule_change_nothing() {
         ("CREATE", json!({"volumes": [disk(1.0, "db")]}), 400, "does not have DiskInfo"),
         ("DESTROY", json!({"volumes": [volume(9.0, "db", "v")]}), 400, "Persistent volumes not found"),
         ("GROW_VOLUME", json!({"volume": v, "addition": disk(1.0, "b")}), 400, "Incompatible resources"),
+        ("GROW_VOLUME", json!({"volume": v, "addition": disk(0.0, "db")}), 400, "greater than zero"),
+        ("CREATE", json!({"volumes": [volume(41.0, "db", "w")]}), 409, "does not contain"),
         ("GROW_VOLUME", json!({"volume": v, "addition": disk(41.0, "db")}), 409, "does not contain"),
         ("SHRINK_VOLUME", json!({"volume": v, "subtract": {"value": 10}}), 400, "must be smaller"),
         ("SHRINK_VOLUME", json!({"volume": v, "subtract": {"value": -1}}), 400, "greater than zero"),
@@ -129,6 +131,88 @@ fn operations_that_break_a_rule_change_nothing() {
         assert_eq!(master.state.agents.get("m-S0").unwrap().total, total);
     }
     assert!(master.state.operations.is_empty());
+}
+
+/// A resource with some fields replaced.
+fn with(mut resource: Value, fields: Value) -> Value {
+    let Value::Object(fields) = fields else { panic!("{fields} is no object") };
+    resource.as_object_mut().unwrap().extend(fields);
+    resource
+}
+
+#[test]
+fn resources_that_break_a_rule_are_refused() {
+    let (plain, data) =
+        (|fields| with(disk(1.0, "db"), fields), |fields| with(volume(1.0, "db", "v"), fields));
+    let info = |persistence: Value, mount: Value| {
+        data(json!({"disk": {"persistence": persistence, "volume": mount}}))
+    };
+    let (id, mount) = (json!({"id": "v"}), json!({"mode": "RW", "container_path": "data"}));
+    let stack = |kind: &str, role: &str| {
+        plain(json!({"reservations": [{"type": "DYNAMIC", "role": "db"}, {"type": kind, "role": role}]}))
+    };
+    let ports = json!({"name": "ports", "type": "RANGES", "ranges": {"range": [{"begin": 1, "end": 5}, {"begin": 5, "end": 6}]}});
+    let provided = json!({"provider_id": {"value": "p"}});
+    for (kind, resources, why) in [
+        ("RESERVE", json!([ports]), "overlapping ranges"),
+        ("RESERVE", json!([disk(1.0, "*")]), "cannot be reserved"),
+        ("RESERVE", json!([plain(json!({"reservations": [], "role": "web"}))]), "not dynamically reserved"),
+        ("UNRESERVE", json!([plain(json!({"reservations": [], "role": "web"}))]), "not dynamically reserved"),
+        ("RESERVE", json!([plain(json!({"revocable": {}}))]), "cannot be created from revocable"),
+        ("RESERVE", json!([plain(json!({"shared": {}}))]), "Only persistent volumes can be shared"),
+        ("RESERVE", json!([plain(json!({"name": "cpus", "shared": {}}))]), "cpus cannot be shared"),
+        ("RESERVE", json!([plain(json!({"role": "web"}))]), "does not match the role"),
+        ("RESERVE", json!([plain(json!({"allocation_info": {"role": "db"}}))]), "with an allocated resource"),
+        ("RESERVE", json!([stack("STATIC", "db/a")]), "cannot be STATIC"),
+        ("RESERVE", json!([stack("DYNAMIC", "web")]), "not a refinement"),
+        ("RESERVE", json!([disk(1.0, "db"), plain(provided.clone())]), "resource provider and some do not"),
+        ("UNRESERVE", json!([disk(1.0, "db"), plain(provided.clone())]), "resource provider and some do not"),
+        (
+            "CREATE",
+            json!([volume(1.0, "db", "w"), data(provided.clone())]),
+            "resource provider and some do not",
+        ),
+        ("DESTROY", json!([volume(1.0, "db", "w"), data(provided)]), "resource provider and some do not"),
+        ("CREATE", json!([data(json!({"name": "cpus"}))]), "DiskInfo should not be set for cpus"),
+        ("CREATE", json!([data(json!({"reservations": []}))]), "from unreserved resources"),
+        ("CREATE", json!([data(json!({"revocable": {}}))]), "from revocable resources"),
+        ("CREATE", json!([data(json!({"disk": {"persistence": id}}))]), "Expecting 'volume' to be set"),
+        ("CREATE", json!([data(json!({"disk": {"volume": mount}}))]), "Non-persistent volume"),
+        (
+            "CREATE",
+            json!([info(id.clone(), with(mount.clone(), json!({"host_path": "/"})))]),
+            "'host_path' to be unset",
+        ),
+        ("CREATE", json!([info(id.clone(), with(mount.clone(), json!({"mode": "RO"})))]), "Read-only"),
+        ("DESTROY", json!([disk(1.0, "db")]), "Not a persistent volume"),
+    ] {
+        let field = if kind.ends_with("RESERVE") { "resources" } else { "volumes" };
+        let answer = Master::new(CAPABLE).call(kind, &json!({field: resources}));
+        assert!(answer.starts_with("400") && answer.contains(why), "{kind} {why}: {answer}");
+    }
+}
+
+#[test]
+fn only_volumes_that_are_not_shared_on_divisible_disks_are_resized() {
+    let data = |fields| with(volume(10.0, "db", "v"), fields);
+    let mut mounted = volume(10.0, "db", "v");
+    mounted["disk"]["source"] = json!({"type": "MOUNT", "mount": {"root": "/mnt"}});
+    for (volume, grow, shrink) in [
+        (disk(10.0, "db"), "Invalid persistent volume", "Invalid persistent volume"),
+        (data(json!({"shared": {}})), "Growing a shared", "Shrinking a shared"),
+        (
+            data(json!({"provider_id": {"value": "p"}})),
+            "from a resource provider",
+            "from a resource provider",
+        ),
+        (mounted, "Incompatible resources", "on a MOUNT disk"),
+    ] {
+        let mut master = Master::new(CAPABLE);
+        let answer = master.call("GROW_VOLUME", &json!({"volume": volume, "addition": disk(1.0, "db")}));
+        assert!(answer.starts_with("400") && answer.contains(grow), "{answer}");
+        let answer = master.call("SHRINK_VOLUME", &json!({"volume": volume, "subtract": {"value": 1}}));
+        assert!(answer.starts_with("400") && answer.contains(shrink), "{answer}");
+    }
 }
 
 #[test]
