@@ -41,9 +41,10 @@ impl World {
             info.roles = vec![role.to_owned()];
             info.failover_timeout = Some(if index == 1 { 1.0 } else { 1e6 });
             info.checkpoint = (index != 2).then_some(true);
+            // The first attempt to subscribe is planned already.
+            let attempt = self.schedulers[index].attempt;
             self.schedulers[index] = Scheduler::new(info);
-            let pause = self.within(20);
-            self.subscribe(index, pause);
+            self.schedulers[index].attempt = attempt;
         }
         self.agents.iter_mut().for_each(|node| node.total.add(&resources("disk:500;disk(db):200")));
         self.after(Duration::from_secs(20), SimEvent::Operation(OperationEvent::OperatorActs));
