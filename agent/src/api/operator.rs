@@ -28,7 +28,8 @@ pub(super) async fn handle(
     connection: &ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
     // Mesos' order: recovered, method, Content-Type, Accept, and only then the body, which is read as a stream.
-    api.need_recovered()?;
+    // Clients that follow a task's output repeat their calls during the recovery; those are no changes.
+    api.need_recovered().inspect_err(|_| serving::audit::set_is_change(false))?;
     need_post(request.method())?;
     let headers = request.headers().clone();
     let format = media::agent_content_type(&headers)?;

@@ -101,6 +101,9 @@ fn a_scheduled_machine_goes_down_and_comes_back() {
     eventually("its containers have ended", || scope.processes().is_empty().then_some(()));
     cluster.kill_master();
     cluster.start_master();
+    eventually("the master has recovered", || {
+        Request::new("GET", "/maintenance/status").send(cluster.master()).ok().filter(|got| got.status == 200)
+    });
     assert_eq!(cluster.state("/maintenance/status"), json!({"down_machines": [machine]}));
     cluster.kill_agent();
     cluster.launch_agent();
