@@ -86,7 +86,8 @@ fn expected_instances(state: &State) -> BTreeSet<String> {
 impl World {
     /// Gives some tasks a port with a label for a virtual address. `number` counts the tasks of the scheduler.
     pub(crate) fn random_discovery(&mut self, scheduler: usize, number: u64) -> Option<v1::DiscoveryInfo> {
-        if !self.percent(IS_LABELLED) {
+        // Schedulers with operations have different roles, which can't share a fixed address.
+        if self.outcomes.is_some() || !self.percent(IS_LABELLED) {
             return None;
         }
         let label = LABELS[self.pick(LABELS.len())];
