@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use coordination::{HostPort, MasterLocator, MasterLocatorError};
+use http::StatusCode;
 use model::flags::{Flag, FlagType, invalid_flag};
-use sdk::http::{HttpClient, HttpError, HttpRequest};
+use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use security::credentials::{Credential, read_one};
 use security::{AuthHeader, ClientTls, TlsSettings};
 use serde_json::Value;
@@ -14,6 +15,7 @@ use wire::query::encode;
 use crate::agent_client::AgentClient;
 use crate::context::{CommandError, failed, usage};
 use crate::flags::{FlagSet, Flags, option, switch};
+use crate::print::visible;
 
 pub use model::shared_flags::MASTER;
 
@@ -90,6 +92,29 @@ pub async fn get(http: &HttpClient, master: &HostPort, path: &str) -> anyhow::Re
         bail!("{path} at {}: {} {}", reply.from, reply.status, reply.message());
     }
     serde_json::from_slice(&reply.body).with_context(|| format!("{path} at {}: not JSON", reply.from))
+}
+
+/// Sends a request about a feature to the master. If it refuses, the error is its own message.
+pub async fn send(
+    http: &HttpClient,
+    master: &HostPort,
+    request: &HttpRequest,
+    feature: &str,
+) -> anyhow::Result<HttpResponse> {
+    let answer = http.send_request(master, request).await;
+    let answer = answer.map_err(|error| master_error(master, &error))?;
+    if answer.status.is_success() {
+        return Ok(answer);
+    }
+    let (from, message) = (&answer.from, visible(&answer.message()));
+    match answer.status {
+        // Older masters don't know the path.
+        StatusCode::NOT_FOUND if message.is_empty() => {
+            bail!("the master at {from} is older than this command and has no {feature}; upgrade it")
+        }
+        StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::CONFLICT => bail!("{message}"),
+        status => bail!("{} at {from}: {status} {message}", request.path),
+    }
 }
 
 /// A text field; empty if missing.

@@ -35,6 +35,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.get(1).is_some_and(|word| word == "supervise") {
+        commands::forbid_core_files();
         runtime::supervise_main();
     }
     serving::version::set_commit(env!("TEPUI_COMMIT"));

@@ -126,6 +126,12 @@ pub fn visible(text: &str) -> String {
     text.chars().flat_map(escaped).collect()
 }
 
+/// Formats seconds since 1970 as a time in UTC.
+pub fn utc(seconds: u64) -> String {
+    let time = i64::try_from(seconds).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
+    time.map(|time| time.to_string()).unwrap_or_default()
+}
+
 /// Writes a text to standard output.
 pub fn text(text: &str) -> io::Result<()> {
     Stdout.write_all(text.as_bytes())

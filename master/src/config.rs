@@ -100,6 +100,9 @@ pub struct Config {
     /// ZooKeeper session timeout. Mesos: 10 s.
     pub zk_session_timeout: Duration,
     pub registry: RegistryBackend,
+    /// File with the keys of secrets, and whether a flag names it.
+    pub secrets_key_file: Option<PathBuf>,
+    pub names_secrets_key: bool,
     /// Timeout for loading the registry. Mesos: 60 s.
     pub registry_fetch_timeout: Duration,
     /// Timeout for one registry write. Mesos: 20 s.
@@ -152,6 +155,8 @@ impl Config {
             authenticate_agents: authenticate_agents(values)?,
             agent_credentials: values.non_empty("agent_credentials").map(PathBuf::from),
             registry: registry(values, zk.is_some())?,
+            secrets_key_file: secrets_key_file(values),
+            names_secrets_key: values.non_empty("secrets_key_file").is_some(),
             zk: zk.clone(),
             zk_session_timeout: between(values, "zk_session_timeout", 10, 1, 3600)?,
             registry_fetch_timeout: values.duration_or("registry_fetch_timeout", 60)?,
@@ -215,6 +220,11 @@ fn displayed_flags(values: &FlagValues, zk: Option<&ZooKeeperUrl>) -> Vec<(Strin
         all.insert("zk".to_owned(), zk.to_string());
     }
     all.into_iter().collect()
+}
+
+fn secrets_key_file(values: &FlagValues) -> Option<PathBuf> {
+    let path = |name| values.non_empty(name).map(PathBuf::from);
+    path("secrets_key_file").or_else(|| Some(path("work_dir")?.join("secrets.key")))
 }
 
 fn default_registry(ensemble: bool) -> &'static str {

@@ -23,6 +23,12 @@ pub const FLAGS: &[Flag] = &[
     ),
     option("work_dir", Path, "Directory for the registry. Required with --registry=file."),
     option(
+        "secrets_key_file",
+        Path,
+        "File with the key that encrypts secrets; all masters need the same. A single master creates it. Default: \
+         secrets.key in --work_dir.",
+    ),
+    option(
         "registry",
         Text,
         "Where to keep the list of agents: file (in --work_dir), zookeeper (in --zk) or in_memory. Mesos' \

@@ -4,6 +4,7 @@
 mod maintenance;
 mod networks;
 mod roles;
+mod secrets;
 mod virtual_addresses;
 
 use std::path::{Path, PathBuf};
@@ -61,6 +62,11 @@ pub enum RegistryTransferError {
         "the registry there holds {0} agents already; give --force to put the imported ones in their place"
     )]
     NotEmpty(usize),
+    /// The import would delete secrets.
+    #[error(
+        "the registry there holds {0} secrets already; give --force to put the imported ones in their place"
+    )]
+    HasSecrets(usize),
     /// A task ended unexpectedly.
     #[error("the work on the registry ended unexpectedly")]
     Ended,
@@ -99,9 +105,12 @@ pub async fn import(
     // With `force` the existing registry isn't read, because it may be damaged and the import may be meant to repair
     // it.
     if !force {
-        let there = store.read().await?.map_or(0, |there| agents(&there));
-        if there > 0 {
-            return Err(RegistryTransferError::NotEmpty(there));
+        let there = store.read().await?.unwrap_or_default();
+        if agents(&there) > 0 {
+            return Err(RegistryTransferError::NotEmpty(agents(&there)));
+        }
+        if !there.secrets.is_empty() {
+            return Err(RegistryTransferError::HasSecrets(there.secrets.len()));
         }
     }
     store.replace(&state).await?;
@@ -166,6 +175,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "maintenance": maintenance::to_json(&contents.maintenance),
         "roles": roles::to_json(&contents.roles),
         "networks": networks::to_json(&contents.networks),
+        "secrets": secrets::to_json(&contents.secrets),
         "virtual_addresses": virtual_addresses::to_json(&contents.virtual_addresses),
     });
     format!("{all:#}\n")
@@ -231,6 +241,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     contents.maintenance = maintenance::from_json(&all["maintenance"])?;
     contents.roles = roles::from_json(&all["roles"])?;
     contents.networks = networks::from_json(&all["networks"])?;
+    contents.secrets = secrets::from_json(&all["secrets"])?;
     contents.virtual_addresses = virtual_addresses::from_json(&all["virtual_addresses"])?;
     contents.forget_unknown_agents();
     Ok(contents)
@@ -306,6 +317,7 @@ mod tests {
             roles: Default::default(),
             networks: [("vnet1".to_owned(), Arc::new(network()))].into(),
             virtual_addresses: virtual_addresses(),
+            secrets: Default::default(),
         }
     }
 

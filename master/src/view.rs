@@ -16,7 +16,8 @@ pub use visible::Visibility;
 
 use crate::logic::{
     Agent, AgentNeeds, Executor, ExecutorKey, Framework, LostAgent, MaintenanceTables, MasterCounters,
-    NetworkTable, Offer, PortInstances, RoleConfig, SharingSettings, State, Task, VirtualAddressTable,
+    NetworkTable, Offer, PortInstances, RoleConfig, Secrets, SharingSettings, State, Task,
+    VirtualAddressTable,
 };
 
 /// Snapshot of a leading master's tables, which [`State`] describes. Rows are shared with the state and other views.
@@ -39,6 +40,7 @@ pub struct View {
     pub networks: Arc<NetworkTable>,
     pub network_needs: CowMap<AgentId, AgentNeeds>,
     pub virtual_addresses: Arc<VirtualAddressTable>,
+    pub secrets: Secrets,
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
     pub counters: MasterCounters,
     /// Number of offer filters by role.
@@ -70,6 +72,7 @@ impl View {
             networks: state.networks.clone(),
             network_needs: state.network_needs.clone(),
             virtual_addresses: state.virtual_addresses.clone(),
+            secrets: state.secrets.clone(),
             virtual_ports: state.virtual_ports.clone(),
             counters: state.counters.clone(),
             refusals: state.allocator.filters_by_role(),

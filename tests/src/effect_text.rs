@@ -33,6 +33,7 @@ pub fn change_text(change: &RegistryOperation) -> String {
         RegistryOperation::ChangeNetworks(changes) => {
             changes.iter().map(network_change_text).collect::<Vec<_>>().join(", ")
         }
+        RegistryOperation::ChangeSecret(change) => format!("change secret {}", change.path),
         RegistryOperation::SetGrants(grants) => format!("set grants {}", grants.version),
         RegistryOperation::ChangeVirtualAddresses(changes) => {
             changes.iter().map(address_change_text).collect::<Vec<_>>().join(", ")

@@ -35,6 +35,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let config = Config::from_flags(&flags.values)?;
     provide_tls();
     raise_open_files();
+    super::forbid_core_files();
     block_on(serve(config))?;
     Ok(ExitCode::SUCCESS)
 }

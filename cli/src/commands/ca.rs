@@ -19,7 +19,7 @@ use crate::api::JSON;
 use crate::context::{CommandResult, Invocation, block_on, failed, usage};
 use crate::flags::{FlagSet, Flags, all_values, option};
 use crate::logging::Level;
-use crate::print::{self, TextTable};
+use crate::print::{self, TextTable, utc};
 
 const WORK_DIR: Flag = Flag::new(
     "work_dir",
@@ -141,6 +141,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }
     let config = config(&flags)?;
     raise_open_files();
+    super::forbid_core_files();
     block_on(async {
         let mut stop = ShutdownSignal::listen().map_err(failed)?;
         let server = Server::start(config).map_err(failed)?;
@@ -185,12 +186,6 @@ fn duration(flags: &Flags, name: &str, least: u64, most: u64) -> Result<Duration
     Ok(value)
 }
 
-/// Formats seconds since 1970.
-fn time(seconds: u64) -> String {
-    let time = i64::try_from(seconds).ok().and_then(|seconds| jiff::Timestamp::from_second(seconds).ok());
-    time.map(|time| time.to_string()).unwrap_or_default()
-}
-
 fn report(flags: &Flags, value: &Value, text: &str) -> CommandResult {
     print::result(flags.values.bool("json")?, value, text).map_err(failed)?;
     Ok(ExitCode::SUCCESS)
@@ -233,13 +228,13 @@ fn read_token() -> io::Result<String> {
 }
 
 fn describe_certificate(certificate: &HostCertificate) -> Value {
-    json!({ "names": certificate.names, "until": time(certificate.until) })
+    json!({ "names": certificate.names, "until": utc(certificate.until) })
 }
 
 fn renew(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let dir = path(flags, "ssl_dir")?;
     let certificate = block_on(async { authority::renew(&dir).await.map_err(failed) })?;
-    let text = format!("the certificate of {} is valid until {}", certificate.names, time(certificate.until));
+    let text = format!("the certificate of {} is valid until {}", certificate.names, utc(certificate.until));
     report(flags, &describe_certificate(&certificate), &text)
 }
 
@@ -248,8 +243,8 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let members = authority.members().map_err(failed)?.into_iter();
     let tokens = authority.open_tokens().map_err(failed)?.into_iter();
     let rows = members
-        .map(|member| (member.names, "member", time(member.until)))
-        .chain(tokens.map(|token| (token.names, "token", time(token.until))));
+        .map(|member| (member.names, "member", utc(member.until)))
+        .chain(tokens.map(|token| (token.names, "token", utc(token.until))));
     if flags.values.bool("json")? {
         let rows = rows.map(|(names, kind, until)| json!({ "names": names, "kind": kind, "until": until }));
         print::json(&rows.collect()).map_err(failed)?;
@@ -264,7 +259,7 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
 fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = matches.get_one::<String>("name").map_or("", String::as_str);
     let authority = Authority::open(&path(flags, "work_dir")?).map_err(failed)?;
-    let until = authority.remove(name).map_err(failed)?.map(time);
+    let until = authority.remove(name).map_err(failed)?.map(utc);
     let text = match &until {
         Some(until) => format!("{name}: removed; its certificate stays valid until {until}"),
         None => format!("{name}: removed its tokens"),

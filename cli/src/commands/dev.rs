@@ -158,6 +158,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let work = work_dir(&flags)?;
     provide_tls();
     raise_open_files();
+    super::forbid_core_files();
     let mut started = Vec::new();
     let outcome = block_on(serve(&flags, &work, &plans, &mut started));
     for agent in &started {

@@ -32,6 +32,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     provide_tls();
     raise_open_files();
+    super::forbid_core_files();
     let config = Config::from_flags(&flags.values, api::http(&flags)?)?;
     block_on(async {
         let mut stop = ShutdownSignal::listen().map_err(failed)?;

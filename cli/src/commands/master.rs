@@ -39,6 +39,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     provide_tls();
     let single_sign_on = single_sign_on.map(sso::routes).transpose()?.unwrap_or_default();
     raise_open_files();
+    super::forbid_core_files();
     block_on(async {
         let mut stop = ShutdownSignal::listen().map_err(failed)?;
         let backend: Arc<dyn Coordination> = match config.zk.clone() {

@@ -29,6 +29,7 @@ mod reservation;
 mod role;
 mod run;
 mod scheduler;
+mod secret;
 mod service;
 mod supervise;
 mod task;
@@ -60,6 +61,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "job", describe: job::describe, run: job::run },
     Entry { name: "task", describe: task::describe, run: task::run },
     Entry { name: "agents", describe: agents::describe, run: agents::run },
+    Entry { name: "secret", describe: secret::describe, run: secret::run },
     Entry { name: "network", describe: network::describe, run: network::run },
     Entry { name: "access", describe: access::describe, run: access::run },
     Entry { name: "reservation", describe: reservation::describe, run: reservation::run },
@@ -75,6 +77,8 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "hold-tasks", describe: hold_tasks::describe, run: hold_tasks::run },
     Entry { name: "supervise", describe: supervise::describe, run: supervise::run },
 ];
+
+pub use service::forbid_core_files;
 
 /// Parses the command line and runs the command.
 pub fn run(invocation: &Invocation) -> CommandResult {

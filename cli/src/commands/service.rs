@@ -52,6 +52,13 @@ pub fn raise_open_files() {
     let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
+/// Keeps a crash from writing this process' memory, which may have secrets, to a core file. Programs that it starts are
+/// not affected.
+pub fn forbid_core_files() {
+    // The call fails only for an invalid value.
+    let _ = rustix::process::set_dumpable_behavior(rustix::process::DumpableBehavior::NotDumpable);
+}
+
 /// Waits for SIGTERM or SIGINT, and in a command that ends with its terminal also for SIGHUP.
 #[derive(Debug)]
 pub struct ShutdownSignal {

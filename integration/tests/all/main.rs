@@ -68,6 +68,7 @@ mod rolling_upgrade;
 mod rules;
 mod sandboxes;
 mod scheduler_calls;
+mod secrets;
 mod several_masters;
 mod stalled_clients;
 mod subscriptions;

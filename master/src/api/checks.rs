@@ -61,6 +61,9 @@ impl Route {
             Route::Networks => {
                 by_method(Check::Gate(&[Action::ViewCluster]), Check::Gate(&[Action::ChangeNetworks]))
             }
+            Route::Secrets => {
+                by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))
+            }
             Route::VirtualAddresses => TASKS,
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Maintenance(page) => call_check(match page {

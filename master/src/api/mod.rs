@@ -21,6 +21,7 @@ mod quota;
 mod reservations;
 mod routes;
 mod scheduler;
+mod secrets;
 mod stream;
 mod virtual_addresses;
 
@@ -190,6 +191,7 @@ impl Api {
             Ok(Route::Quota) => quota::quota(self, request, caller).await,
             Ok(Route::Weights) => quota::weights(self, request, caller).await,
             Ok(Route::Offers) => overview::explain(self, request.uri(), caller).await,
+            Ok(Route::Secrets) => secrets::handle(self, request, caller).await,
             Ok(Route::Networks) => networks::handle(self, request, caller).await,
             Ok(Route::VirtualAddresses) => virtual_addresses::handle(self, request, caller).await,
             Ok(Route::Overview(page)) => overview::page(self, page, request.uri(), caller).await,
@@ -237,7 +239,9 @@ impl Api {
             {
                 None
             }
-            Some(Route::Networks | Route::Access(_)) if !networks::is_read(request.method()) => {
+            Some(Route::Secrets | Route::Networks | Route::Access(_))
+                if !networks::is_read(request.method()) =>
+            {
                 Some(READWRITE)
             }
             found => found.and_then(Route::realm),

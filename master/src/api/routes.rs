@@ -46,6 +46,8 @@ pub enum Route {
     Weights,
     /// `/networks` and `/networks/{name}`
     Networks,
+    /// `/secrets` and `/secrets/{path}`
+    Secrets,
     /// `/virtual_addresses`
     VirtualAddresses,
     /// `/access`
@@ -103,6 +105,7 @@ impl Route {
             | Route::Prometheus
             | Route::Audit
             | Route::Networks
+            | Route::Secrets
             | Route::Access(_)
             | Route::VirtualAddresses
             | Route::Overview(_) => Some(READONLY),
@@ -149,6 +152,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("registrar(1)/registry", Route::Legacy(LegacyEndpoint::Registry)),
     ("reserve", Route::Operation(operation::Type::Reserve)),
     ("roles", Route::Legacy(LegacyEndpoint::Roles)),
+    ("secrets", Route::Secrets),
     ("slaves", Route::Legacy(LegacyEndpoint::Slaves)),
     ("state", Route::Legacy(LegacyEndpoint::State)),
     ("state-summary", Route::Legacy(LegacyEndpoint::StateSummary)),

@@ -27,6 +27,8 @@ pub enum CallError {
     InTransition(AgentId),
     /// No named network has this name.
     UnknownNetwork(String),
+    /// No secret has this path.
+    UnknownSecret(String),
     /// The named networks don't allow the change now.
     Conflict(String),
     /// The call is invalid.
@@ -54,7 +56,7 @@ impl CallError {
             // Mesos: MARK_AGENT_GONE of an unknown agent is 404, during another transition 503.
             CallError::UnknownAgent(_) => 404,
             CallError::InTransition(_) => 503,
-            CallError::UnknownNetwork(_) => 404,
+            CallError::UnknownNetwork(_) | CallError::UnknownSecret(_) => 404,
             CallError::Conflict(_) => 409,
             CallError::Denied(_) => 403,
         }
@@ -86,6 +88,7 @@ impl CallError {
             CallError::InTransition(id) => {
                 format!("Agent '{id}' is being changed by another call; try again")
             }
+            CallError::UnknownSecret(path) => format!("there is no secret {path}"),
             CallError::UnknownNetwork(name) => format!("there is no network '{}'", name.escape_default()),
             CallError::Conflict(why) | CallError::Invalid(why) => why.clone(),
         }

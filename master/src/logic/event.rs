@@ -21,6 +21,7 @@ use super::networks::NetworkAction;
 use super::registry::RegistryState;
 use super::report::{AgentRegistration, AgentReport, ReportedTask};
 use super::roles::RoleAction;
+use super::secrets::SecretChange;
 
 /// One agent link, numbered by the service; a number is never used again.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -253,6 +254,8 @@ pub enum OperatorAction {
     Roles(RoleAction),
     /// Create or remove a named network.
     Network(NetworkAction),
+    /// Set or delete a secret.
+    Secret(SecretChange),
     /// Change the grants.
     Grants(Box<GrantsRequest>),
 }

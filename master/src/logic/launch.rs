@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::{AgentId, ExecutorId, FrameworkId, Resources, TaskId, TaskState};
+use security::access::Path;
 use wire::link;
 use wire::link::from_master::Body;
 use wire::v1;
@@ -14,7 +15,9 @@ use super::event::Offer;
 use super::executors::Executor;
 use super::launch_id::{LaunchId, launch_field};
 use super::permissions::check_launch;
+use super::secrets::Resolver;
 use super::state::{State, Task};
+use super::status::StatusUpdate;
 use super::validate::{self, LaunchExecutor};
 use super::watch::OperatorEvent;
 
@@ -49,6 +52,9 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         }
     };
     let (id, framework_info) = (row.id.clone(), row.info.clone());
+    if let Err(update) = resolve_secrets(state, &framework_info, offer, std::slice::from_mut(&mut info)) {
+        return fail_task(state, framework, &info, update);
+    }
     if let (Some(executor), Some(executor_info)) = (executor, info.executor.clone()) {
         let tasks = vec![(info, resources)];
         let launch = ExecutorLaunch { info: executor_info, executor, tasks, group: false };
@@ -95,9 +101,31 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
         }
     };
     let (id, framework_info) = (row.id.clone(), row.info.clone());
+    if let Err(update) = resolve_secrets(state, &framework_info, offer, &mut launch.task_group.tasks) {
+        return launch
+            .task_group
+            .tasks
+            .iter()
+            .for_each(|info| fail_task(state, framework, info, update.clone()));
+    }
     let tasks = launch.task_group.tasks.into_iter().zip(resources).collect();
     let launch = ExecutorLaunch { info: launch.executor, executor, tasks, group: true };
     into_executor(state, (id, &framework_info), offer, launch);
+}
+
+/// Gives the secrets of tasks and of their executor their values. The error is the status of all of them.
+fn resolve_secrets(
+    state: &State,
+    framework: &v1::FrameworkInfo,
+    offer: &Offer,
+    tasks: &mut [v1::TaskInfo],
+) -> Result<(), StatusUpdate> {
+    let mut resolver = Resolver::new(&state.secrets);
+    let path = |labels: Option<&v1::Labels>| {
+        Path::of_task(labels, offer.role.as_str(), framework.principal.as_deref())
+    };
+    let resolved = tasks.iter_mut().try_for_each(|task| resolver.resolve(task, path(task.labels.as_ref())));
+    resolved.inspect_err(|(_, _, why)| tracing::info!("task refused: {why}"))
 }
 
 /// Sends tasks to an executor, which the agent starts first if it doesn't run yet.

@@ -37,6 +37,7 @@ mod registry;
 mod report;
 mod reregistration;
 mod roles;
+mod secrets;
 mod state;
 mod status;
 mod subscription;
@@ -84,6 +85,7 @@ pub use roles::{
     SharingSettings, VisibleNames,
 };
 pub(crate) use roles::{RoleUsage, check_stored, role_usage};
+pub use secrets::{MasterKeys, SecretChange, SecretTable, Secrets, StoredSecret};
 pub use security::Caller;
 pub use state::{Agent, AgentFacts, Framework, KillRequest, LostAgent, Settings, State, Task};
 pub(crate) use status::time_info;
@@ -120,6 +122,7 @@ impl State {
             network_needs: CowMap::new(),
             maintenance: Default::default(),
             virtual_addresses: Default::default(),
+            secrets: Default::default(),
             virtual_ports: CowMap::new(),
             policy: Default::default(),
             access: Default::default(),

@@ -10,6 +10,7 @@ use super::maintenance::MaintenanceChange;
 use super::networks::NetworkRound;
 use super::report::{AgentRegistration, AgentReport};
 use super::roles::RoleWrite;
+use super::secrets::SecretChange;
 use super::state::LostAgent;
 use super::virtual_addresses::VirtualAddressChange;
 
@@ -67,6 +68,8 @@ pub enum PendingWrite {
     },
     /// Change quota and weights.
     Roles(RoleWrite),
+    /// Set or delete a secret, and answer the call.
+    Secret { change: SecretChange, call: CallId },
     /// Change named networks.
     Networks(Box<NetworkRound>),
     /// Change virtual addresses.

@@ -176,6 +176,9 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         }),
         // `operations/permissions.rs` checks its resources when they are parsed.
         OperatorAction::Operation { .. } => in_cluster(Action::ViewCluster),
+        OperatorAction::Secret(change) => {
+            rights.require(Action::ChangeSecret, &Object::at(Path::of(change.path.folder())))
+        }
         OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
         OperatorAction::Grants(request) => {
             rights.require(Action::ChangeGrants, &Object::at(request.change.path()))

@@ -32,6 +32,10 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     state.owners = contents.owners;
     state.policy.grants = contents.grants;
     super::roles::on_elected(state, contents.roles);
+    state.secrets.table = contents.secrets.into();
+    if let Some(problem) = state.secrets.first_problem() {
+        tracing::error!("{problem}");
+    }
     state.networks = contents.networks.into();
     state.virtual_addresses = contents.virtual_addresses.into();
     maintenance::on_elected(state, contents.maintenance);
@@ -128,6 +132,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Grants { grants, call } => super::grants::on_written(state, grants, call),
         PendingWrite::Maintenance { change, call } => maintenance::on_written(state, change, call),
         PendingWrite::Roles(write) => super::roles::on_written(state, write),
+        PendingWrite::Secret { change, call } => super::secrets::on_written(state, &change, call),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
         PendingWrite::VirtualAddresses(changes) => virtual_addresses::on_written(state, &changes),
     }
@@ -181,6 +186,7 @@ impl PendingWrite {
             | PendingWrite::Grants { .. }
             | PendingWrite::Maintenance { .. }
             | PendingWrite::Roles(_)
+            | PendingWrite::Secret { .. }
             | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
@@ -197,6 +203,7 @@ impl PendingWrite {
             | PendingWrite::Prune { .. }
             | PendingWrite::Grants { .. }
             | PendingWrite::Maintenance { .. }
+            | PendingWrite::Secret { .. }
             | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
@@ -213,6 +220,7 @@ impl PendingWrite {
             PendingWrite::Prune { .. } => "the removal of old entries".to_owned(),
             PendingWrite::Grants { .. } => "a change of permissions".to_owned(),
             PendingWrite::Maintenance { .. } => "a change of maintenance".to_owned(),
+            PendingWrite::Secret { change, .. } => format!("a change of the secret {}", change.path),
             PendingWrite::Networks(_) => "a change of named networks".to_owned(),
             PendingWrite::VirtualAddresses(_) => "a change of virtual addresses".to_owned(),
         }

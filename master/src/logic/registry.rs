@@ -11,6 +11,7 @@ use super::identity::Identity;
 use super::maintenance::{MaintenanceChange, MaintenanceRecords};
 use super::networks::{NetworkChange, NetworkTable, remove_agents};
 use super::roles::{RoleChange, RoleTable, apply_role_changes};
+use super::secrets::{SecretChange, SecretTable};
 use super::state::LostAgent;
 use super::virtual_addresses::{VirtualAddressChange, VirtualAddressTable};
 
@@ -37,6 +38,8 @@ pub struct RegistryState {
     pub grants: Arc<Grants>,
     /// Virtual addresses of tasks.
     pub virtual_addresses: VirtualAddressTable,
+    /// Secrets, encrypted.
+    pub secrets: SecretTable,
 }
 
 /// One change of the registry, small enough for a transaction.
@@ -63,6 +66,8 @@ pub enum RegistryOperation {
     ChangeMaintenance(MaintenanceChange),
     /// Changes quota and weights.
     ChangeRoles(Vec<RoleChange>),
+    /// Sets or deletes a secret.
+    ChangeSecret(SecretChange),
     /// Changes named networks.
     ChangeNetworks(Vec<NetworkChange>),
     /// Changes virtual addresses.
@@ -120,6 +125,7 @@ impl RegistryState {
                     .apply(change, |agent| admitted.contains_key(agent) || unreachable.contains_key(agent));
             }
             RegistryOperation::ChangeRoles(changes) => apply_role_changes(&mut self.roles, changes),
+            RegistryOperation::ChangeSecret(change) => change.apply(&mut self.secrets),
             RegistryOperation::ChangeNetworks(changes) => {
                 let (admitted, unreachable) = (&self.admitted, &self.unreachable);
                 let is_known =

@@ -27,6 +27,7 @@ use super::operations::{Operation, OperationKey};
 use super::pending_writes::PendingWrite;
 use super::problems::AgentProblem;
 use super::roles::{RoleConfig, SharingSettings};
+use super::secrets::Secrets;
 use super::subscription::FrameworkConstraints;
 use super::task_log::TaskLog;
 use super::timers::{TimerKey, Timers};
@@ -254,6 +255,8 @@ pub struct State {
     pub maintenance: MaintenanceTables,
     /// Virtual addresses, as the registry has them.
     pub virtual_addresses: Arc<VirtualAddressTable>,
+    /// Stored secrets, encrypted, with this master's keys.
+    pub secrets: Secrets,
     /// Ports of virtual addresses, with the tasks behind them.
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
     /// The ACL file, which the service sets, and the grants as the registry has them.

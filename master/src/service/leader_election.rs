@@ -11,6 +11,7 @@ use tokio::sync::{oneshot, watch};
 use super::event_loop::{EventLoop, TermEnd};
 use super::handle::{EventSources, Handle};
 use super::registrar;
+use super::registry_secrets;
 use super::registry_store::{RegistryError, RegistryStore};
 use super::{random, uuid};
 use crate::config::RegistryBackend;
@@ -132,6 +133,8 @@ async fn run_term(
     let master = id.unwrap_or_else(|| context.about.id.clone());
     let settings = Settings { master, epoch, ..context.about.config.settings.clone() };
     let mut state = State::new(settings, seed, clock.now());
+    state.secrets.keys =
+        Arc::new(registry_secrets::load_keys(&context.about.config, !contents.secrets.is_empty()));
     state.policy.acls.clone_from(&context.about.config.acls);
     let registrar = registrar::RegistrarContext {
         store,

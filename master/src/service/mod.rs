@@ -16,6 +16,7 @@ mod registry_grants;
 mod registry_maintenance;
 mod registry_networks;
 mod registry_roles;
+mod registry_secrets;
 pub mod registry_store;
 mod registry_virtual_addresses;
 mod server;
@@ -71,6 +72,7 @@ pub async fn start(
     let tls = config.tls.clone().map(ServerTls::load).transpose()?;
     let guard = Arc::new(RequestGuard::load(&config.guard)?);
     guard.warn_of_listeners(config.ip, config.tls.as_ref());
+    registry_secrets::check_keys(&config).map_err(security::GuardError::Secret)?;
     let store = leader_election::open_store(&config.registry).await?;
     let id = MasterId::new(uuid()?);
     let about = Arc::new(ServerInfo::new(config, id.clone(), address, clock.started()).await);

@@ -119,6 +119,7 @@ mod tests {
             maintenance: Default::default(),
             networks: Default::default(),
             virtual_addresses: Default::default(),
+            secrets: Default::default(),
         };
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), &state);

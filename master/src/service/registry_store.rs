@@ -16,6 +16,7 @@ use super::registry_grants;
 use super::registry_maintenance::{self, DeactivationRecord, ScheduleRecord};
 use super::registry_networks::{self, NetworkRecord};
 use super::registry_roles::{self, RolesRecord};
+use super::registry_secrets::{self, SecretRecord};
 use super::registry_virtual_addresses::{self, VirtualAddressRecord};
 use crate::logic::{Identity, LostAgent, MaintenanceChange, NetworkTable, RegistryOperation, RegistryState};
 
@@ -85,6 +86,9 @@ pub(super) struct AgentRecord {
     /// A virtual address. No other field is set then.
     #[prost(message, optional, tag = "8")]
     virtual_address: Option<VirtualAddressRecord>,
+    /// A secret. No other field is set then.
+    #[prost(message, optional, tag = "30")]
+    secret: Option<SecretRecord>,
 }
 
 impl From<RolesRecord> for AgentRecord {
@@ -96,6 +100,12 @@ impl From<RolesRecord> for AgentRecord {
 impl From<ScheduleRecord> for AgentRecord {
     fn from(schedule: ScheduleRecord) -> AgentRecord {
         AgentRecord { schedule: Some(schedule), ..AgentRecord::default() }
+    }
+}
+
+impl From<SecretRecord> for AgentRecord {
+    fn from(secret: SecretRecord) -> AgentRecord {
+        AgentRecord { secret: Some(secret), ..AgentRecord::default() }
     }
 }
 
@@ -155,7 +165,8 @@ impl RegistryStore {
         let agents = agents.chain(new.map(|new| registry_maintenance::change_of(new)));
         let networks = registry_networks::changes(&networks, &self.state.networks);
         let addresses = registry_virtual_addresses::changes(operations, &self.state.virtual_addresses);
-        let mut changes: Vec<_> = agents.chain(networks).chain(addresses).collect();
+        let mut changes: Vec<_> =
+            agents.chain(networks).chain(addresses).chain(registry_secrets::changes(operations)).collect();
         let has_grants =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
         changes.extend(has_grants.then(|| registry_grants::change(&self.state.grants)));
@@ -177,6 +188,7 @@ impl RegistryStore {
         let mut kept: BTreeSet<String> = agents.iter().map(ToString::to_string).collect();
         kept.insert(registry_maintenance::KEY.to_owned());
         kept.insert(registry_roles::KEY.to_owned());
+        kept.extend(state.secrets.keys().map(registry_secrets::key_of));
         kept.extend(registry_networks::keys(&state.networks));
         kept.extend(registry_virtual_addresses::keys(&state.virtual_addresses));
         kept.insert(registry_grants::KEY.to_owned());
@@ -187,6 +199,7 @@ impl RegistryStore {
         let written = agents.iter().map(|agent| change_of(state, agent)).chain(networks);
         let written = written.chain([registry_maintenance::change_of(&state.maintenance.schedule)]);
         let written = written.chain([registry_roles::change_of(&state.roles)]);
+        let written = written.chain(registry_secrets::all(&state.secrets));
         let written = written.chain(registry_virtual_addresses::all(&state.virtual_addresses));
         let written = written.chain([registry_grants::change(&state.grants)]);
         Ok(self.store.write(written.chain(removed).collect()).await?)
@@ -210,6 +223,7 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         RegistryOperation::ChangeRoles(_) => Vec::new(),
         RegistryOperation::Prune { unreachable, gone } => unreachable.iter().chain(gone).collect(),
         RegistryOperation::SetGrants(_)
+        | RegistryOperation::ChangeSecret(_)
         | RegistryOperation::ChangeNetworks(_)
         | RegistryOperation::ChangeVirtualAddresses(_) => Vec::new(),
     }
@@ -235,6 +249,7 @@ fn change_of(state: &RegistryState, agent: &AgentId) -> RecordChange {
         roles: None,
         network: None,
         virtual_address: None,
+        secret: None,
     };
     let key = agent.to_string();
     if record == AgentRecord::default() {
@@ -254,6 +269,10 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
             .map_err(|source| RegistryError::Damaged { agent: key.escape_default().to_string(), source })?;
         if let Some(roles) = record.roles {
             state.roles = roles.into();
+            continue;
+        }
+        if let (Some(path), Some(secret)) = (registry_secrets::path_in(&key), record.secret) {
+            state.secrets.insert(path, Arc::new(secret.into()));
             continue;
         }
         if let (Some(name), Some(network)) = (registry_networks::name_in(&key), record.network) {

@@ -88,7 +88,7 @@ pub(crate) fn environment(command: &v1::CommandInfo) -> Result<Vec<(String, Stri
 fn secret(variable: &v1::environment::Variable) -> Result<String, String> {
     let name = &variable.name;
     let value = variable.secret.as_ref().and_then(|secret| secret.value.as_ref()).ok_or(format!(
-        "The environment variable {name} refers to a secret; only secrets given by value are supported yet"
+        "The environment variable {name} refers to a secret, which only the master resolves, when it launches a task; give it by value"
     ))?;
     String::from_utf8(value.data.to_vec())
         .map_err(|_| format!("The secret of the environment variable {name} is no text"))

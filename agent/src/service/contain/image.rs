@@ -97,11 +97,11 @@ pub(crate) fn wanted_image(task: &v1::TaskInfo) -> Result<Option<WantedImage>, S
     }
 }
 
-/// The `config.json` of an image's secret. Mesos: a reference needs a secret resolver.
+/// The `config.json` of an image's secret. The master has resolved references.
 fn config_of(secret: &v1::Secret) -> Result<String, String> {
     let value = secret.value.as_ref().filter(|_| secret.r#type() != v1::secret::Type::Reference);
     let value = value
-        .ok_or("The image's config refers to a secret; only secrets given by value are supported yet")?;
+        .ok_or("The image's config refers to a secret, which only the master resolves, when it launches a task; give it by value")?;
     String::from_utf8(value.data.to_vec()).map_err(|_| "The image's config is no text".to_owned())
 }
 

@@ -3,6 +3,7 @@
 use clap::{ArgMatches, Command};
 use marathon::logic::Count;
 use model::flags::{BadFlag, Flag, FlagType, invalid_flag};
+use model::secrets::SecretUse;
 use model::text::shell_word;
 use serde_json::{Map, Value, json};
 
@@ -11,6 +12,7 @@ use super::ports::{self, Ports};
 use super::volumes::{self, Volume};
 use crate::commands::run::options::{ARGUMENTS, COMMAND, IMAGE};
 use crate::commands::scheduler::definition::{amount, program_arguments, variables};
+use crate::commands::secret::uses;
 use crate::context::{CommandError, usage};
 use crate::flags::{Flags, all_values, option, repeatable, switch};
 
@@ -67,6 +69,7 @@ pub struct Changes {
     image: Option<String>,
     program: Option<Program>,
     env: Vec<(String, String)>,
+    secrets: Vec<SecretUse>,
     instances: Option<Value>,
     cpus: Option<f64>,
     mem: Option<f64>,
@@ -89,6 +92,7 @@ impl Changes {
             image: values.text("image").map(|image| image.trim().to_owned()),
             program: program(values.text("command"), all_values(matches, "argv"), values.bool("arguments")?)?,
             env: variables(matches)?,
+            secrets: uses::read(matches)?,
             instances: values.text("instances").map(|text| count("instances", text)).transpose()?,
             cpus: amount(flags, "cpus")?,
             mem: amount(flags, "mem")?,
@@ -144,6 +148,7 @@ impl Changes {
             object(container, &Value::Null, "docker").insert("image".to_owned(), json!(image));
         }
         self.volumes.iter().for_each(|volume| volume.apply(definition, current));
+        self.secrets.iter().for_each(|one| super::secrets::apply(one, definition, current));
         if let Some(networks) = &self.networks {
             ports::join(definition, networks);
         }

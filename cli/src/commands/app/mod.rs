@@ -17,6 +17,7 @@ mod pulls;
 mod restart;
 mod rollback;
 mod scale;
+mod secrets;
 mod show;
 mod status;
 mod stuck;

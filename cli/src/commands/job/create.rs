@@ -8,6 +8,7 @@ use chronos::logic::JobName;
 use clap::{ArgMatches, Command};
 use http::Method;
 use model::flags::{Flag, FlagType, invalid_flag};
+use model::secrets::{SecretTarget, SecretUse};
 use model::time::parse_duration;
 use serde_json::{Map, Value, json};
 
@@ -17,6 +18,7 @@ use crate::commands::run::options::{COMMAND, IMAGE};
 use crate::commands::scheduler::definition::{
     amount, file_argument, program_arguments, read_file, refuse_unknown, variables,
 };
+use crate::commands::secret::uses;
 use crate::context::{CommandError, CommandResult, block_on, failed, usage};
 use crate::flags::{FlagSet, Flags, all_values, option, switch};
 use crate::print;
@@ -151,7 +153,13 @@ fn changes(flags: &Flags, matches: &ArgMatches) -> Result<Map<String, Value>, Co
     set("parents", parents.map(Value::from));
     set("epsilon", values.text("epsilon").map(period).transpose()?.map(Value::from));
     set("retries", values.number::<u32>("retries")?.map(Value::from));
-    set("container", values.text("image").map(|image| json!({"image": image.trim()})));
+    let secrets = uses::read(matches)?;
+    let container = |image: &str| match uses::has_pull_secret(&secrets) {
+        true => json!({"type": "MESOS", "image": image.trim()}),
+        false => json!({"image": image.trim()}),
+    };
+    set("container", values.text("image").map(container));
+    set("secrets", (!secrets.is_empty()).then(|| secrets.iter().map(secret_json).collect()));
     set("cpus", amount(flags, "cpus")?.map(Value::from));
     set("mem", amount(flags, "mem")?.map(Value::from));
     let env = variables(matches)?;
@@ -171,6 +179,14 @@ fn changes(flags: &Flags, matches: &ArgMatches) -> Result<Map<String, Value>, Co
         (None, None) => {}
     }
     Ok(job)
+}
+
+fn secret_json(one: &SecretUse) -> Value {
+    match &one.target {
+        SecretTarget::Variable(name) => json!({"source": one.source, "variable": name}),
+        SecretTarget::File(path) => json!({"source": one.source, "file": path}),
+        SecretTarget::PullConfig => json!({"source": one.source, "pullConfig": true}),
+    }
 }
 
 /// Converts a duration such as `10mins` to Chronos' format. A duration in that format stays as it is.

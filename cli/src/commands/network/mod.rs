@@ -6,17 +6,14 @@ mod inspect;
 mod list;
 mod remove;
 
-use anyhow::{Context as _, bail};
+use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
-use http::StatusCode;
 use sdk::http::{HttpRequest, HttpResponse};
 use serde_json::Value;
 
 use super::group::{self, Member, members};
 use super::task::Cluster;
-use crate::api::master_error;
 use crate::context::{CommandResult, Invocation};
-use crate::print::visible;
 
 const COMMANDS: &[Member] = members![list, create, inspect, remove, explain];
 /// Path of the networks in the master's API.
@@ -40,21 +37,7 @@ fn network_of(matches: &ArgMatches) -> &str {
 
 /// Sends a request about networks to the master. If it refuses, the error is its own message.
 async fn send(cluster: &Cluster, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
-    let master = &cluster.master;
-    let answer = cluster.http.send_request(master, request).await;
-    let answer = answer.map_err(|error| master_error(master, &error))?;
-    if answer.status.is_success() {
-        return Ok(answer);
-    }
-    let (from, message) = (&answer.from, visible(&answer.message()));
-    match answer.status {
-        // Older masters don't know the path.
-        StatusCode::NOT_FOUND if message.is_empty() => {
-            bail!("the master at {from} is older than this command and has no named networks; upgrade it")
-        }
-        StatusCode::BAD_REQUEST | StatusCode::NOT_FOUND | StatusCode::CONFLICT => bail!("{message}"),
-        status => bail!("{} at {from}: {status} {message}", request.path),
-    }
+    crate::api::send(&cluster.http, &cluster.master, request, "named networks").await
 }
 
 /// Fetches all networks.

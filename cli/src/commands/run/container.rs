@@ -22,7 +22,8 @@ use crate::context::{CommandError, usage};
 const REFUSED: &[(&str, &str)] = &[
     (
         "secret",
-        "every user of the host could read it; put principal and secret into a file and give --credential=FILE",
+        "every user of the host could read it; put principal and secret into a file and give --credential=FILE. Tasks \
+         get secrets by --secret_env and --secret_file",
     ),
     ("task", "describe the task with the other flags; see --help"),
     ("task_group", "agents don't run groups of tasks yet"),

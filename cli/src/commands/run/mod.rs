@@ -82,6 +82,7 @@ pub fn describe(command: Command) -> Command {
             )
             .short('v'),
         )
+        .args(super::secret::uses::arguments())
         .args(docker::arguments())
         .args(container::refused_arguments())
         .arg(Arg::new("argv").trailing_var_arg(true).num_args(0..).value_name("IMAGE [ARGUMENTS]").help(

@@ -6,9 +6,11 @@ use clap::ArgMatches;
 use coordination::MasterLocator;
 use model::flags::{Flag, FlagType, invalid_flag};
 use model::resources::{Amount, Milli, Resource, Resources};
+use model::secrets::SecretUse;
 use model::{Role, resources};
 use sdk::http::HttpClient;
 use sdk::launch::{Command, CommandTask, HostVolume, TaskDescription};
+use security::access::PATH_LABEL;
 use wire::media::{self, ContentType};
 use wire::v1::command_info::Uri;
 
@@ -17,6 +19,7 @@ use super::publish::{self, PublishedPort};
 use super::{container, docker};
 use crate::api;
 use crate::commands::scheduler::definition::{parse_amount, variables};
+use crate::commands::secret::uses;
 use crate::context::{CommandError, failed, usage};
 use crate::flags::{Flags, all_values, clean, option, switch};
 
@@ -151,6 +154,7 @@ pub struct RunOptions {
     /// Encoding of the messages to the master.
     pub media: ContentType,
     pub task: TaskDescription,
+    pub secrets: Vec<SecretUse>,
     /// Connects standard input with the task.
     pub is_interactive: bool,
     /// Gives the task a terminal.
@@ -218,7 +222,8 @@ impl RunOptions {
         if container::has_no_ports(&task) && !ports.is_empty() {
             return Err(usage("--publish needs a network of its own for the task: leave --network out"));
         }
-        if as_docker {
+        let secrets = read_secrets(matches, &mut task, image.is_some())?;
+        if as_docker && !uses::has_pull_secret(&secrets) {
             container::use_docker_type(&mut task);
         }
         task.uris = all_values(matches, "uri").into_iter().map(uri).collect();
@@ -243,6 +248,7 @@ impl RunOptions {
                 },
                 ..task
             },
+            secrets,
             is_interactive: values.bool("interactive")?,
             has_terminal: values.bool("tty")?,
             role: role(values.text("role").unwrap_or("*"))?,
@@ -269,6 +275,22 @@ impl RunOptions {
         self.task.base.id =
             if n == 0 { format!("{base}-{seed:08x}") } else { format!("{base}-{seed:08x}-{n}") };
     }
+}
+
+/// Reads the task's secrets. Unless a label names the task's path, it becomes one at which they may be used.
+fn read_secrets(
+    matches: &ArgMatches,
+    task: &mut TaskDescription,
+    has_image: bool,
+) -> Result<Vec<SecretUse>, CommandError> {
+    let secrets = uses::read(matches)?;
+    if uses::has_pull_secret(&secrets) && !has_image {
+        return Err(usage("--pull_secret needs an image"));
+    }
+    if task.labels.iter().all(|(key, _)| key != PATH_LABEL) {
+        task.labels.extend(uses::deepest_folder(&secrets).map(|folder| (PATH_LABEL.to_owned(), folder)));
+    }
+    Ok(secrets)
 }
 
 /// Mesos: the principal of a framework is that of its scheduler's login.

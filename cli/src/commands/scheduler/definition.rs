@@ -29,6 +29,7 @@ pub fn program_arguments(command: Command, env_help: &'static str) -> Command {
     command
         .arg(repeatable("env", "NAME=VALUE", env_help).short('e'))
         .arg(repeatable("env_file", "FILE", file_help))
+        .args(crate::commands::secret::uses::arguments())
         .arg(argv.help("Program to run, with its arguments"))
 }
 

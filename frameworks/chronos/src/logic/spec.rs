@@ -113,6 +113,8 @@ pub struct TaskSpec {
     /// Environment variables.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<JobSecret>,
     /// Files that are downloaded into the sandbox first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub fetch: Vec<Fetch>,
@@ -123,6 +125,20 @@ pub struct TaskSpec {
     /// The agent kills a task that runs for longer.
     #[serde(skip_serializing_if = "Option::is_none", with = "millis")]
     pub max_completion_time: Option<Duration>,
+}
+
+/// A secret of a job, as it is stored and shown. It is a variable, a file or the login for pulling the image.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub struct JobSecret {
+    /// The secret's path.
+    pub source: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub variable: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub file: Option<String>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub pull_config: bool,
 }
 
 /// A file that is downloaded into the sandbox.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::docker::RunOptions;
+use model::secrets::{SecretTarget, SecretUse};
 use scheduling::milli::decimal;
 use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription};
@@ -11,7 +12,7 @@ use wire::v1::command_info::Uri;
 
 use super::container::container;
 use crate::logic::Launch;
-use crate::logic::spec::{Fetch, TaskSpec};
+use crate::logic::spec::{Fetch, JobSecret, TaskSpec};
 
 /// Chronos: a command that begins like this is downloaded and run.
 const DOWNLOAD_SCHEMES: [&str; 3] = ["http://", "https://", "ftp://"];
@@ -48,7 +49,18 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         labels: task_labels(&BTreeMap::new(), &launch.spec.path(&launch.job)),
         ..TaskDescription::default()
     };
-    described.into_task_info(&(&launch.agent.id.0).into(), &launch.resources)
+    let mut info = described.into_task_info(&(&launch.agent.id.0).into(), &launch.resources);
+    task.secrets.iter().for_each(|secret| secret_use(secret).add_to(&mut info));
+    info
+}
+
+fn secret_use(secret: &JobSecret) -> SecretUse {
+    let target = match (&secret.variable, &secret.file) {
+        (Some(name), _) => SecretTarget::Variable(name.clone()),
+        (None, Some(path)) => SecretTarget::File(path.clone()),
+        (None, None) => SecretTarget::PullConfig,
+    };
+    SecretUse { source: secret.source.clone(), target }
 }
 
 fn command(launch: &Launch, is_downloaded: bool) -> Command {

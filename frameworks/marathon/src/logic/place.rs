@@ -20,6 +20,7 @@ use super::ids::{InstanceId, PathId, Uuid, Version};
 use super::ports;
 use super::records::RecordChange;
 use super::reserved_offers::{Reserved, pick_disks};
+use super::spec::{Environment, plain_variables};
 use super::spec::{PodContainer, Spec};
 use super::state::{Goal, Instance, InstanceState, LastOffer, PendingLaunch, Settings, State};
 use super::{Effect, Launch};
@@ -89,18 +90,25 @@ pub(super) fn mismatch(
     Amounts::of(from).mismatch(spec).or_else(lacks_disks)
 }
 
+/// Bytes that the reference to a secret takes in a task, with long names.
+const SECRET_USE_SIZE: usize = 1024;
+
 /// How many instances of an app fit into one ACCEPT.
 fn max_launches(spec: &Spec) -> usize {
     let texts = |map: &BTreeMap<String, String>| -> usize {
         map.iter().map(|(name, value)| name.len() + value.len()).sum()
     };
+    let variables = |all: &Environment| -> usize {
+        plain_variables(all).map(|(name, value)| name.len() + value.len()).sum()
+    };
+    let secrets = |container: Option<&PodContainer>| spec.secret_uses(container).len() * SECRET_USE_SIZE;
     let command = spec.cmd.iter().chain(&spec.args).map(String::len).sum::<usize>();
     // Labels become environment variables, too. The rest of a task is short.
-    let shared = command + texts(&spec.env) + 2 * texts(&spec.labels) + 2000;
+    let shared = command + variables(&spec.env) + 2 * texts(&spec.labels) + 2000;
     let own = |container: Option<&PodContainer>| {
-        container.map_or(0, |one| one.exec_length() + texts(&one.environment) + 2 * texts(&one.labels))
+        container.map_or(0, |one| one.exec_length() + variables(&one.environment) + 2 * texts(&one.labels))
     };
-    let length: usize = spec.tasks().map(|container| shared + own(container)).sum();
+    let length: usize = spec.tasks().map(|container| shared + own(container) + secrets(container)).sum();
     (MAX_ACCEPT_SIZE / length.max(1)).clamp(1, MAX_LAUNCHES)
 }
 

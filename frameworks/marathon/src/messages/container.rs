@@ -17,8 +17,8 @@ pub(super) fn container(launch: &Launch, ports: &[Port<'_>]) -> Option<v1::Conta
     let docker = container.docker.as_ref().filter(|_| container.r#type == ContainerType::Docker);
     let kind = if docker.is_some() { Type::Docker } else { Type::Mesos };
     let volumes = container.volumes.iter();
-    // Persistent volumes are among the task's resources.
-    let volumes = volumes.filter(|one| one.persistent.is_none());
+    // Persistent volumes are among the task's resources, and secrets are added later.
+    let volumes = volumes.filter(|one| one.persistent.is_none() && one.secret.is_none());
     let volumes =
         volumes.map(|one| volume(&one.container_path, one.host_path.clone(), one.mode == VolumeMode::Rw));
     Some(v1::ContainerInfo {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use scheduling::milli::decimal;
 
-use crate::logic::spec::{Endpoint, Pod, PodContainer};
+use crate::logic::spec::{Endpoint, Pod, PodContainer, plain_variables};
 use crate::logic::{InstanceId, Launch};
 
 pub(super) struct Port<'a> {
@@ -127,7 +127,7 @@ pub(super) fn variables(launch: &Launch, more: Vec<(String, String)>) -> BTreeMa
     let prefix = settings.env_vars_prefix.as_deref().unwrap_or_default();
     all.extend(placed.map(|(name, value)| (format!("{prefix}{name}"), value)));
     all.extend(more);
-    all.extend(spec.env.clone());
+    all.extend(plain_variables(&spec.env));
     all
 }
 
@@ -138,8 +138,8 @@ pub(super) fn container_variables(
     ports: &[Port<'_>],
 ) -> BTreeMap<String, String> {
     let Launch { id, instance, spec, settings, enforces_role, .. } = launch;
-    let mut all = spec.env.clone();
-    all.extend(container.environment.clone());
+    let mut all: BTreeMap<_, _> =
+        plain_variables(&spec.env).chain(plain_variables(&container.environment)).collect();
     let resources = &container.resources;
     let own = [
         ("HOST", instance.agent.host.clone()),

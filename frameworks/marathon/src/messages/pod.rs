@@ -31,7 +31,9 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     let task = |(i, container): (usize, &PodContainer)| {
         let given = take(&mut rest, &container.resources);
         let description = describe(launch, pod, container, &ports, pod.endpoints_of(i));
-        description.into_task_info(&(&instance.agent.id.0).into(), &given)
+        let mut task = description.into_task_info(&(&instance.agent.id.0).into(), &given);
+        spec.secret_uses(Some(container)).iter().for_each(|secret| secret.add_to(&mut task));
+        task
     };
     let tasks = pod.containers.iter().enumerate().map(task).collect();
     // Marathon: the ports and the persistent volumes belong to the executor.
@@ -90,7 +92,12 @@ fn describe(
         uris: container.artifacts.iter().map(uri).collect(),
         container: Some(v1::ContainerInfo {
             r#type: Type::Mesos.into(),
-            volumes: container.volume_mounts.iter().map(|one| mount(pod, one)).collect(),
+            volumes: container
+                .volume_mounts
+                .iter()
+                .filter(|one| pod.secret_of(&one.name).is_none())
+                .map(|one| mount(pod, one))
+                .collect(),
             // Mesos: otherwise the container may use the resources of the others, and can't have limits of its own.
             linux_info: Some(v1::LinuxInfo {
                 share_cgroups: Some(pod.legacy_shared_cgroups),

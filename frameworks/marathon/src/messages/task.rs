@@ -48,7 +48,9 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),
     };
-    task.into_task_info(&(&instance.agent.id.0).into(), resources)
+    let mut task = task.into_task_info(&(&instance.agent.id.0).into(), resources);
+    spec.secret_uses(None).iter().for_each(|secret| secret.add_to(&mut task));
+    task
 }
 
 pub(super) fn uri(fetch: &Fetch) -> Uri {

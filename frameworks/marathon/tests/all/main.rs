@@ -26,6 +26,7 @@ mod rollbacks;
 mod rules;
 mod samples;
 mod scheduler;
+mod secrets;
 mod service;
 mod tasks;
 mod trial;

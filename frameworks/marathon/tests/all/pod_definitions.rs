@@ -59,7 +59,6 @@ fn errors_name_the_invalid_value() {
         "volume must be referenced by at least one container",
     );
     refuse(&[("/executorResources", json!({"cpus": 0.01}))], "/executorResources/cpus", "error.min");
-    refuse(&[("/secrets", json!({"a": {"source": "b"}}))], "/secrets", "secrets are not supported yet");
     refuse(
         &[("/containers/0/resources/mem", json!(1e15)), ("/containers/1/resources/mem", json!(1e15))],
         "/containers",

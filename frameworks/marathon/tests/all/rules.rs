@@ -444,7 +444,6 @@ fn what_agents_cant_do_is_refused_at_its_path() {
             volume(json!({"containerPath": "a", "mode": "RW", "external": {"name": "b"}})),
             "/container/volumes(0)",
         ),
-        (volume(json!({"containerPath": "a", "secret": "b"})), "/container/volumes(0)"),
         (
             json!({"container": docker(json!({"parameters": [{"key": "device", "value": "/dev/fuse"}]}))}),
             "/container/docker/parameters(0)",
@@ -454,8 +453,6 @@ fn what_agents_cant_do_is_refused_at_its_path() {
             "/container/linuxInfo",
         ),
         (json!({"check": {"tcp": {"port": 80}}}), "/check"),
-        (json!({"env": {"A": {"secret": "a"}}}), "/env/A"),
-        (json!({"secrets": {"a": {"source": "b"}}}), "/secrets"),
         (json!({"gpus": 1}), "/gpus"),
         (json!({"executor": "/opt/executor"}), "/executor"),
         (json!({"executorResources": {"cpus": 1}}), "/executorResources"),

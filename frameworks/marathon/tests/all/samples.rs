@@ -18,7 +18,7 @@ use crate::rules::able;
 use crate::scheduler::{Scheduler, cluster};
 
 /// Features that are not supported yet.
-const LACKING: [&str; 3] = ["external-volumes", "secrets", "docker-parameters"];
+const LACKING: [&str; 2] = ["external-volumes", "docker-parameters"];
 
 pub struct Sample {
     pub file: String,

@@ -3,6 +3,7 @@
 mod acl_files;
 mod every_route;
 mod grants;
+mod secrets;
 
 use std::net::SocketAddr;
 

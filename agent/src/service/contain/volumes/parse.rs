@@ -100,7 +100,7 @@ fn of_source(source: &v1::volume::Source) -> Result<VolumeSource, String> {
             let secret = source.secret.as_ref().ok_or_else(lacking)?;
             let value = secret.value.as_ref().filter(|_| secret.r#type() != v1::secret::Type::Reference);
             let value = value.ok_or(
-                "A volume refers to a secret by its name; only secrets given by value are supported yet",
+                "A volume refers to a secret by its name, which only the master resolves, when it launches a task; give it by value",
             )?;
             Ok(VolumeSource::Secret(Secret::new(value.data.to_vec())))
         }

@@ -107,7 +107,8 @@ impl Run {
         if let Some((offer, given, ports)) = chosen {
             let mut task = options.task.clone();
             publish::apply(&ports, &mut task);
-            let task = task.into_task_info(&offer.agent_id, &given);
+            let mut task = task.into_task_info(&offer.agent_id, &given);
+            options.secrets.iter().for_each(|secret| secret.add_to(&mut task));
             let address = address(offer);
             let pulled_by = address.clone().filter(|_| options.task.base.image.is_some() && !options.quiet);
             let pull = pulled_by.map(|address| {

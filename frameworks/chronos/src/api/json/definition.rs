@@ -122,6 +122,9 @@ impl View {
             "executorFlags": "",
             "taskInfoData": "",
         });
+        if !task.secrets.is_empty() {
+            shown["secrets"] = json!(task.secrets);
+        }
         if let Some(container) = &task.container {
             shown["container"] = container_json(container);
         }

@@ -31,7 +31,7 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
         let text = job.get(name).loose_text().unwrap_or_default().trim().to_ascii_uppercase();
         if text.starts_with('P') { text } else { String::new() }
     };
-    let spec = Spec {
+    let mut spec = Spec {
         trigger: trigger?,
         epsilon: duration(&job.get("epsilon")),
         lost_after: duration(&job.get("lostAfter")),
@@ -50,6 +50,10 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
             lost_after: period("lostAfter"),
         },
     };
+    if let Some(name) = &name {
+        spec.task.secrets =
+            super::secrets::read(&job.get("secrets"), &spec.path(name), spec.task.container.as_ref());
+    }
     let counters = GivenCounters {
         successes: job.get("successCount").whole(),
         errors: job.get("errorCount").whole(),
@@ -181,6 +185,7 @@ fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
         disk: amount("disk", defaults.disk),
         user: job.get("runAsUser").loose_text().filter(|user| !user.trim().is_empty()),
         env: env(&job.get("environmentVariables")),
+        secrets: Vec::new(),
         fetch: fetch(job),
         constraints: constraints(&job.get("constraints")),
         container,

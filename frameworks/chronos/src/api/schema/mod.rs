@@ -4,6 +4,7 @@
 mod container;
 mod job;
 mod names;
+mod secrets;
 
 use model::Milli;
 use scheduling::json::{self, Problems};

@@ -38,14 +38,18 @@ pub static JOB: ObjectNames = ObjectNames {
         "runAsUser",
         "schedule",
         "scheduleTimeZone",
+        "secrets",
         "shell",
         "softError",
         "successCount",
         "taskInfoData",
         "uris",
     ],
-    objects: &[("container", &CONTAINER), ("fetch", &FETCH)],
+    objects: &[("container", &CONTAINER), ("fetch", &FETCH), ("secrets", &SECRET)],
 };
+
+static SECRET: ObjectNames =
+    ObjectNames { fields: &["file", "pullConfig", "source", "variable"], objects: &[] };
 
 static CONTAINER: ObjectNames = ObjectNames {
     fields: &[

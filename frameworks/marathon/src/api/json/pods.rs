@@ -48,6 +48,7 @@ pub(super) fn pod_fields(spec: &Spec, instances: Count) -> Value {
     let known = [
         ("user", json!(spec.user)),
         ("environment", json!(spec.env)),
+        ("secrets", json!(spec.secrets)),
         ("labels", json!(spec.labels)),
         ("networks", json!(spec.networks)),
         ("volumes", json!(pod.volumes)),

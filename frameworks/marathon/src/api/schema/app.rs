@@ -13,8 +13,8 @@ use super::{checks, constraints, container, fetch, network, rules, volumes};
 use crate::api::Refusal;
 use crate::logic::PathId;
 use crate::logic::spec::{
-    Count, INSTANCES_LABEL, KillSelection, Limit, ResourceLimits, Share, Spec, UnreachableStrategy,
-    UpgradeStrategy,
+    Count, EnvValue, Environment, INSTANCES_LABEL, KillSelection, Limit, ResourceLimits, Share, Spec,
+    UnreachableStrategy, UpgradeStrategy,
 };
 
 /// The features of the cluster. Definitions that need others are refused.
@@ -66,6 +66,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         args: app.get("args").texts().unwrap_or_default(),
         user: app.get("user").loose_text().filter(|user| !user.is_empty()),
         env: env(&app.get("env")),
+        secrets: super::secrets::read(app, &id),
         cpus: amount(&app.get("cpus"), default.cpus),
         mem: amount(&app.get("mem"), default.mem),
         disk: amount(&app.get("disk"), default.disk),
@@ -169,16 +170,16 @@ pub(super) fn factor(field: &Field<'_>, default: Milli) -> Milli {
     factor
 }
 
-pub(super) fn env(field: &Field<'_>) -> BTreeMap<String, String> {
+pub(super) fn env(field: &Field<'_>) -> Environment {
     let mut env = BTreeMap::new();
     for (i, (name, value)) in field.entries().into_iter().enumerate() {
         if name.is_empty() {
             field.refuse_at(&format!("/keys({i})"), "must not be empty");
         }
         if value.get("secret").is_given() {
-            value.refuse("secrets are not supported yet");
+            env.extend(super::secrets::name(&value).map(|secret| (name, EnvValue::Secret(secret))));
         } else if let Some(text) = value.loose_text() {
-            env.insert(name, text);
+            env.insert(name, EnvValue::Text(text));
         }
     }
     env

@@ -71,19 +71,14 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
             "containers of type MESOS have networks and container.portMappings",
         );
     }
-    if docker.get("pullConfig").is_given() {
-        docker.refuse_at(
-            "/pullConfig",
-            match kind {
-                ContainerType::Docker => "pullConfig is not supported with Docker containerizer",
-                ContainerType::Mesos => "secrets are not supported yet; agents have logins of registries",
-            },
-        );
+    if docker.get("pullConfig").is_given() && kind == ContainerType::Docker {
+        docker.refuse_at("/pullConfig", "pullConfig is not supported with Docker containerizer");
     }
     Some(Docker {
         image: image.filled_text()?,
         force_pull_image: docker.get("forcePullImage").boolean().unwrap_or(false),
         privileged: docker.get("privileged").boolean().unwrap_or(false),
+        pull_config: super::secrets::name(&docker.get("pullConfig")),
         parameters: read_parameters(&docker.get("parameters"), kind),
     })
 }
@@ -113,7 +108,7 @@ fn read_parameters(field: &Field<'_>, kind: ContainerType) -> Vec<Parameter> {
 }
 
 fn read_volume(field: &Field<'_>) -> Option<Volume> {
-    for (kind, name) in [("external", "external"), ("csi", "CSI"), ("secret", "secret")] {
+    for (kind, name) in [("external", "external"), ("csi", "CSI")] {
         if field.get(kind).is_given() {
             field.refuse(&format!("{name} volumes are not supported yet"));
             return None;
@@ -127,11 +122,22 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
         field
     };
     let container_path = needed("containerPath", "where the container sees the directory").filled_text();
+    if field.get("secret").is_given() {
+        field.refuse_given(&["hostPath", "persistent"], "a secret volume has only containerPath and secret");
+        let secret = Some(super::secrets::name(field)?.secret);
+        return Some(Volume {
+            container_path: container_path?,
+            host_path: None,
+            mode: VolumeMode::Ro,
+            persistent: None,
+            secret,
+        });
+    }
     let persistent = volumes::read(&field.get("persistent"));
     let host_path =
         persistent.is_none().then(|| needed("hostPath", "the directory of the host").filled_text()).flatten();
     let mode = needed("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
-    let volume = Volume { container_path: container_path?, host_path, mode: mode?, persistent };
+    let volume = Volume { container_path: container_path?, host_path, mode: mode?, persistent, secret: None };
     if volume.persistent.is_some() {
         volumes::check_mount(field, &volume.container_path, volume.mode);
     }

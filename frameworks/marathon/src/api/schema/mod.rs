@@ -17,6 +17,7 @@ mod pod;
 mod pod_container;
 mod ports;
 mod rules;
+mod secrets;
 mod task_ids;
 mod volumes;
 

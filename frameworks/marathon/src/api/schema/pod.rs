@@ -64,6 +64,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     let mut spec = Spec {
         user: pod.get("user").loose_text().filter(|user| !user.is_empty()),
         env: env(&pod.get("environment")),
+        secrets: super::secrets::read(pod, &id),
         cpus: total.cpus,
         mem: total.mem,
         disk: total.disk,
@@ -102,7 +103,6 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
         instances: count.clone(),
     };
     volumes::check_resident(pod, &fields, id.as_str().len(), &spec, instances);
-    pod.refuse_given(&["secrets"], "secrets are not supported yet");
     pod.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
     let definition = Definition { id, spec, instances };
     network::check_known(pod, &count, &definition, cluster);
@@ -168,15 +168,20 @@ fn executor_resources(field: &Field<'_>) -> PodResources {
 }
 
 fn read_volume(field: &Field<'_>) -> Option<PodVolume> {
-    if field.get("secret").is_given() {
-        field.refuse("secret volumes are not supported yet");
-        return None;
+    let secret = field.get("secret").filled_text();
+    if secret.is_some() {
+        field.refuse_given(&["host", "persistent"], "a secret volume has only name and secret");
     }
     let persistent = volumes::read(&field.get("persistent"));
     if persistent.is_some() {
         field.refuse_given(&["host"], "a persistent volume has no path on the host");
     }
-    Some(PodVolume { name: name(&field.get("name")), host: field.get("host").filled_text(), persistent })
+    Some(PodVolume {
+        name: name(&field.get("name")),
+        host: field.get("host").filled_text(),
+        persistent,
+        secret,
+    })
 }
 
 /// Checks that volumes and their mounts belong together.

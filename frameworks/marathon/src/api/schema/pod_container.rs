@@ -130,12 +130,10 @@ fn read_image(field: &Field<'_>) -> Option<Image> {
     if !id.is_given() {
         id.missing("the reference of an image is needed");
     }
-    if field.get("pullConfig").is_given() {
-        field.refuse_at("/pullConfig", "secrets are not supported yet; agents have logins of registries");
-    }
     Some(Image {
         kind: field.get("kind").word(&[("DOCKER", ImageKind::Docker)]).unwrap_or_default(),
         id: id.filled_text()?,
+        pull_config: super::secrets::name(&field.get("pullConfig")),
         force_pull: field.get("forcePull").boolean(),
         labels: field.get("labels").map(),
     })

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::PersistentVolume;
+use super::{PersistentVolume, SecretName};
 
 /// A file that is downloaded into the sandbox before the task starts.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -53,6 +53,9 @@ pub struct Docker {
     pub privileged: bool,
     /// Options of `docker run`; see [`model::docker`].
     pub parameters: Vec<Parameter>,
+    /// The secret with the login for pulling the image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_config: Option<SecretName>,
 }
 
 /// One option of `docker run`.
@@ -81,6 +84,9 @@ pub struct Volume {
     pub mode: VolumeMode,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent: Option<PersistentVolume>,
+    /// The name of a secret, if this is a file with its value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

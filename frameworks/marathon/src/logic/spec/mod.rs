@@ -10,6 +10,7 @@ mod networks;
 mod numbers;
 mod options;
 mod pod;
+mod secrets;
 mod shared;
 mod strategy;
 mod volumes;
@@ -36,6 +37,7 @@ pub use pod::{
     Endpoint, Exec, Image, ImageKind, Lifecycle, Pod, PodCommand, PodContainer, PodResources, PodVolume,
     VolumeMount,
 };
+pub use secrets::{EnvValue, Environment, SecretName, SecretSource, plain_variables};
 pub use shared::SharedSpec;
 pub use strategy::{KillSelection, Limit, ResourceLimits, UnreachableStrategy, UpgradeStrategy};
 pub use volumes::{DiskType, PersistentVolume, PersistentVolumes};
@@ -56,7 +58,10 @@ pub struct Spec {
     /// The user that runs the task; `None` uses the framework's default.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    pub env: BTreeMap<String, String>,
+    pub env: Environment,
+    /// The secrets that variables, volumes and images may name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub secrets: BTreeMap<String, SecretSource>,
     /// What an instance uses, all containers of a pod together.
     #[serde(with = "milli")]
     pub cpus: Milli,
@@ -124,6 +129,7 @@ impl Default for Spec {
             args: Vec::new(),
             user: None,
             env: BTreeMap::new(),
+            secrets: BTreeMap::new(),
             cpus: Milli::from_millis(1000),
             mem: Milli::from_millis(128_000),
             disk: Milli::ZERO,

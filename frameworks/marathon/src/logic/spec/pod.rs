@@ -8,7 +8,9 @@ use std::time::Duration;
 use model::Milli;
 use serde::{Deserialize, Serialize};
 
-use super::{Command, Fetch, HealthCheck, PersistentVolume, ResourceLimits, Spec, milli};
+use super::{
+    Command, Environment, Fetch, HealthCheck, PersistentVolume, ResourceLimits, SecretName, Spec, milli,
+};
 
 /// A pod's containers, each of which is a task, with what they share.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
@@ -41,7 +43,7 @@ pub struct PodContainer {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub image: Option<Image>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub environment: BTreeMap<String, String>,
+    pub environment: Environment,
     /// The user that runs it; `None` uses the pod's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
@@ -123,6 +125,9 @@ pub struct Image {
     /// Whether the image is pulled even if the agent has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub force_pull: Option<bool>,
+    /// The secret with the login for pulling the image.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pull_config: Option<SecretName>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
 }
@@ -144,6 +149,9 @@ pub struct PodVolume {
     pub host: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent: Option<PersistentVolume>,
+    /// The name of a secret, if this is a file with its value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
 }
 
 /// Where a container sees a volume.
@@ -183,6 +191,11 @@ impl Pod {
             disk: sum.disk + one.disk,
             gpus: Some(sum.gpus.unwrap_or_default().saturating_add(one.gpus.unwrap_or_default())),
         })
+    }
+
+    /// The name of the secret that a volume stands for, if any.
+    pub fn secret_of(&self, volume: &str) -> Option<&String> {
+        self.volumes.iter().find(|one| one.name == volume)?.secret.as_ref()
     }
 
     /// The endpoints of all containers, in their order. An instance has a port for each.

@@ -1,0 +1,29 @@
+//! `tepui secret delete`: deletes a secret.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use http::Method;
+use sdk::http::HttpRequest;
+use serde_json::json;
+
+use super::{PATH, path_argument, path_of, send};
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags};
+use crate::{api, print};
+
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Delete a secret; running tasks keep it, and new ones that need it fail")
+        .arg(path_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let (path, as_json) = (path_of(matches)?, flags.values.bool("json")?);
+    send(flags, &HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("{PATH}{path}")) })?;
+    print::result(as_json, &json!({"deleted": path.as_str()}), &format!("{path}: deleted"))
+        .map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,138 @@
+//! `tepui secret set`: stores a value from standard input or a file.
+
+use std::io::{self, IsTerminal as _};
+use std::process::ExitCode;
+
+use clap::{Arg, ArgMatches, Command};
+use http::Method;
+use model::flags::FlagType;
+use model::secrets::{MAX_SECRET_BYTES, SecretPath};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use sdk::http::HttpRequest;
+use serde_json::json;
+
+use super::{PATH, path_argument, path_of, send};
+use crate::api;
+use crate::commands::scheduler::definition::read_up_to;
+use crate::commands::service::forbid_core_files;
+use crate::context::{CommandError, CommandResult, block_on, failed, usage};
+use crate::flags::{FlagSet, Flags, option};
+use crate::print;
+
+pub(super) const FLAGS: FlagSet = FlagSet {
+    flags: &[
+        api::MASTER,
+        option(
+            "from_file",
+            FlagType::Path,
+            "File whose bytes are the value, unchanged; `-` is standard input.",
+        ),
+        api::JSON,
+    ],
+    ..api::CONNECTED
+};
+/// A terminal cuts longer lines.
+const MAX_TYPED: usize = 4095;
+
+pub(super) fn describe(command: Command) -> Command {
+    command
+        .about("Create a secret or change its value; tasks get it when they start")
+        .arg(path_argument())
+        // Accepted to refuse it without printing it.
+        .arg(Arg::new("value").num_args(0..).hide(true))
+        .after_help(
+            "The value is read from standard input. Of a single line, the line end is removed. Tasks in the secret's \
+             folder and below it may use it.\n\nExample: openssl rand -hex 16 | tepui secret set /shop/db-password",
+        )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    if matches.contains_id("value") {
+        return Err(usage(
+            "every user of this host can see arguments; give the value on standard input, or --from_file=FILE",
+        ));
+    }
+    forbid_core_files();
+    let (path, as_json) = (path_of(matches)?, flags.values.bool("json")?);
+    let value = read_value(flags, &path)?;
+    if value.is_empty() {
+        return Err(usage(format!("the value is empty; {path} stays as it is")));
+    }
+    if value.len() > MAX_SECRET_BYTES {
+        return Err(usage(format!("a secret has at most {} kB", MAX_SECRET_BYTES >> 10)));
+    }
+    let request = HttpRequest::post(format!("{PATH}{path}"), "application/octet-stream", value.into());
+    send(flags, &HttpRequest { method: Method::PUT, ..request })?;
+    let text = format!("{path}: set for tasks in {} that start from now on", path.folder());
+    print::result(as_json, &json!({"set": path.as_str()}), &text).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn read_value(flags: &Flags, path: &SecretPath) -> Result<Vec<u8>, CommandError> {
+    let read = |name: &str| {
+        let shown = if name == "-" { "standard input" } else { name };
+        read_up_to(name, MAX_SECRET_BYTES as u64 + 2)
+            .map_err(|error| usage(format!("{shown}: can't be read: {error}")))
+    };
+    match flags.values.text("from_file") {
+        Some(name) => read(name),
+        None if io::stdin().is_terminal() => ask(path).map(without_line_end),
+        None => read("-").map(without_line_end),
+    }
+}
+
+/// Reads a line from the terminal without showing it.
+fn ask(path: &SecretPath) -> Result<Vec<u8>, CommandError> {
+    block_on(async {
+        // Ctrl-C must not leave the terminal without its echo.
+        let mut stop = crate::commands::service::ShutdownSignal::listen_in_terminal().map_err(failed)?;
+        let usual = tcgetattr(io::stdin()).map_err(failed)?;
+        let mut silent = usual.clone();
+        silent.local_modes.remove(LocalModes::ECHO);
+        tcsetattr(io::stdin(), OptionalActions::Now, &silent).map_err(failed)?;
+        print::note(format_args!("Value of {path} (one line, not shown):"));
+        let (send, line) = tokio::sync::oneshot::channel();
+        std::thread::spawn(move || send.send(read_line()));
+        let line = tokio::select! {
+            line = line => line.map_err(failed).and_then(|line| line.map_err(failed)),
+            () = stop.received() => Err(failed(anyhow::anyhow!("interrupted; {path} stays as it is"))),
+        };
+        // This also drops further pasted lines, which the shell would run.
+        tcsetattr(io::stdin(), OptionalActions::Flush, &usual).map_err(failed)?;
+        line
+    })
+}
+
+fn read_line() -> io::Result<Vec<u8>> {
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    if line.len() > MAX_TYPED || rustix::io::ioctl_fionread(io::stdin())? > 0 {
+        return Err(io::Error::other(
+            "the value has several lines or is too long to type; give --from_file=FILE",
+        ));
+    }
+    Ok(line.into_bytes())
+}
+
+/// Removes the end of a single line of text, which `echo` and editors add, and its byte order mark. Keys in PEM and
+/// binary data stay as they are.
+fn without_line_end(value: Vec<u8>) -> Vec<u8> {
+    let Ok(text) = std::str::from_utf8(&value) else { return value };
+    let line = text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(text);
+    if line.contains(['\n', '\0']) { value } else { line.trim_start_matches('\u{feff}').into() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_line_loses_its_end() {
+        for given in ["hush", "hush\n", "hush\r\n", "\u{feff}hush\r\n"] {
+            assert_eq!(without_line_end(given.into()), b"hush");
+        }
+        for same in [&b" a "[..], b"a\nb\n", b"\xff\n", b"\0\n"] {
+            assert_eq!(without_line_end(same.into()), same);
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Reads a job's `secrets`, which the original Chronos doesn't have.
+
+use std::collections::BTreeSet;
+
+use model::secrets::SecretPath;
+use scheduling::json::Field;
+
+use crate::logic::spec::{Container, JobSecret};
+
+/// Reads the secrets of the job at a path. Whether they exist is known only when a task starts.
+pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) -> Vec<JobSecret> {
+    let mut targets = BTreeSet::new();
+    let secret = |item: &Field<'_>| {
+        let source = item.get("source");
+        if !source.is_given() {
+            source.missing("the path of the secret is needed, such as /shop/db-password");
+        }
+        let secret = JobSecret {
+            source: source.text()?,
+            variable: item.get("variable").filled_text(),
+            file: item.get("file").filled_text(),
+            pull_config: item.get("pullConfig").boolean().unwrap_or(false),
+        };
+        if let Err(why) = secret.source.parse::<SecretPath>().and_then(|path| path.check_use(job)) {
+            source.refuse(&why);
+        }
+        let given = [secret.variable.is_some(), secret.file.is_some(), secret.pull_config];
+        if given.into_iter().filter(|is_given| *is_given).count() != 1 {
+            item.refuse("a secret has exactly one of 'variable', 'file' and 'pullConfig'");
+        } else if secret.variable.as_ref().is_some_and(|name| name.contains('=')) {
+            item.refuse_at("/variable", "the name of a variable has no '='");
+        } else if secret.pull_config && container.is_none_or(|one| one.docker || one.image.is_empty()) {
+            item.refuse_at("/pullConfig", "needs a container of type MESOS with an image");
+        } else if !targets.insert((secret.variable.clone(), secret.file.clone())) {
+            item.refuse("another secret is given in the same place");
+        }
+        Some(secret)
+    };
+    field.objects().iter().filter_map(secret).collect()
+}

@@ -1,0 +1,68 @@
+//! Reads the secrets of an app or a pod, and the names that refer to them.
+
+use std::collections::BTreeMap;
+
+use model::secrets::SecretPath;
+
+use super::fields::{Field, shortened};
+use crate::logic::PathId;
+use crate::logic::spec::{SecretName, SecretSource};
+
+/// Reads `secrets` of the app or pod `id`, and checks that the definition refers to no others. Whether the secrets exist
+/// is known only when a task starts.
+pub(super) fn read(definition: &Field<'_>, id: &PathId) -> BTreeMap<String, SecretSource> {
+    let mut secrets = BTreeMap::new();
+    for (name, entry) in definition.get("secrets").entries() {
+        let field = entry.get("source");
+        if entry.expect_object() && !field.is_given() {
+            field.missing("the path of the secret is needed, such as /shop/db-password");
+        }
+        let source = field.text();
+        let checked = source.as_ref().map(|source| source.parse::<SecretPath>()?.check_use(id.as_str()));
+        if let Some(Err(why)) = checked {
+            field.refuse(&why);
+        }
+        secrets.insert(name, SecretSource { source: source.unwrap_or_default() });
+    }
+    for user in users(definition) {
+        if let Some(name) = user.get("secret").text().filter(|name| !secrets.contains_key(name)) {
+            user.refuse_because(
+                "references an undefined secret",
+                &format!("'secrets' has no '{}'", shortened(&name)),
+            );
+        }
+    }
+    secrets
+}
+
+/// The parts of an app or a pod that may name a secret.
+fn users<'a>(definition: &Field<'a>) -> Vec<Field<'a>> {
+    let values = |field: Field<'a>| field.entries().into_iter().map(|(_, value)| value);
+    let containers = definition.get("containers");
+    if !containers.is_list() {
+        let container = definition.get("container");
+        let variables = values(definition.get("env"));
+        return variables
+            .chain(container.get("volumes").items())
+            .chain([container.get("docker").get("pullConfig")])
+            .collect();
+    }
+    let mut all: Vec<_> =
+        values(definition.get("environment")).chain(definition.get("volumes").items()).collect();
+    for container in containers.items() {
+        all.extend(values(container.get("environment")).chain([container.get("image").get("pullConfig")]));
+    }
+    all
+}
+
+/// Reads `{"secret": NAME}`, if the field is given.
+pub(super) fn name(field: &Field<'_>) -> Option<SecretName> {
+    if !field.is_given() || !field.expect_object() {
+        return None;
+    }
+    let secret = field.get("secret");
+    if !secret.is_given() {
+        secret.missing("the name of an entry of 'secrets' is needed");
+    }
+    Some(SecretName { secret: secret.filled_text()? })
+}

@@ -1,0 +1,69 @@
+//! The secrets of an app or a pod. A definition has only their paths: the master adds the values to each launch.
+
+use std::collections::BTreeMap;
+
+use model::secrets::{SecretTarget, SecretUse};
+use serde::{Deserialize, Serialize};
+
+use super::{PodContainer, Spec};
+
+/// An entry of `secrets`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SecretSource {
+    /// The secret's path, as the user wrote it.
+    pub source: String,
+}
+
+/// The name of an entry of `secrets`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct SecretName {
+    pub secret: String,
+}
+
+/// The value of an environment variable.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum EnvValue {
+    Text(String),
+    Secret(SecretName),
+}
+
+pub type Environment = BTreeMap<String, EnvValue>;
+
+/// The variables that are no secrets.
+pub fn plain_variables(environment: &Environment) -> impl Iterator<Item = (String, String)> + '_ {
+    environment.iter().filter_map(|(name, value)| match value {
+        EnvValue::Text(text) => Some((name.clone(), text.clone())),
+        EnvValue::Secret(_) => None,
+    })
+}
+
+impl Spec {
+    /// The secrets of an app's task, or of a container of a pod.
+    pub fn secret_uses(&self, container: Option<&PodContainer>) -> Vec<SecretUse> {
+        if self.secrets.is_empty() {
+            return Vec::new();
+        }
+        let own = container.into_iter().flat_map(|container| &container.environment);
+        let variables: BTreeMap<&String, &EnvValue> = self.env.iter().chain(own).collect();
+        let variables = variables.into_iter().filter_map(|(name, value)| match value {
+            EnvValue::Secret(one) => Some((&one.secret, SecretTarget::Variable(name.clone()))),
+            EnvValue::Text(_) => None,
+        });
+        let volumes = self.container.iter().flat_map(|container| &container.volumes);
+        let volumes = volumes.filter_map(|volume| Some((volume.secret.as_ref()?, &volume.container_path)));
+        let mounts = container.into_iter().flat_map(|container| &container.volume_mounts);
+        let mounts =
+            mounts.filter_map(|mount| Some((self.pod.as_ref()?.secret_of(&mount.name)?, &mount.mount_path)));
+        let files = volumes.chain(mounts).map(|(name, path)| (name, SecretTarget::File(path.clone())));
+        let pull = match container {
+            Some(container) => container.image.as_ref().and_then(|image| image.pull_config.as_ref()),
+            None => self.docker().and_then(|docker| docker.pull_config.as_ref()),
+        };
+        let all = variables.chain(files).chain(pull.map(|pull| (&pull.secret, SecretTarget::PullConfig)));
+        all.filter_map(|(name, target)| {
+            Some(SecretUse { source: self.secrets.get(name)?.source.clone(), target })
+        })
+        .collect()
+    }
+}

@@ -1,0 +1,82 @@
+//! Tests the secrets of apps and pods: their rules, their JSON, and the references that the master gets.
+
+use marathon::api::json::Embed;
+use marathon::api::schema::{read_app, read_pod};
+use marathon::logic::PathId;
+use marathon::messages::task_info;
+use model::Timestamp;
+use model::secrets::{SecretTarget, SecretUse, secrets_of_task};
+use serde_json::{Value, json};
+
+use crate::rules::named;
+use crate::scheduler::{Scheduler, cluster};
+
+fn app() -> Value {
+    json!({
+        "id": "/shop/web",
+        "secrets": {"a": {"source": "shop/a"}, "b": {"source": "/shop/web/b"}, "c": {"source": "/c"}},
+        "env": {"A": {"secret": "a"}, "PLAIN": "1"},
+        "container": {
+            "type": "MESOS",
+            "docker": {"image": "web", "pullConfig": {"secret": "c"}},
+            "volumes": [{"containerPath": "/run/b", "secret": "b"}],
+        },
+    })
+}
+
+#[test]
+fn a_stored_app_shows_and_launches_its_references() {
+    let mut scheduler = Scheduler::new();
+    scheduler.put("/shop/web", app());
+    let mut task = task_info(&scheduler.run_all().remove(0));
+    let sources = secrets_of_task(&mut task).into_iter().map(|secret| secret.reference.clone().unwrap().name);
+    assert_eq!(sources.collect::<Vec<_>>(), ["shop/a", "/c", "/shop/web/b"]);
+    assert_eq!(task.container.unwrap().volumes.len(), 1);
+    let view = scheduler.restore().view();
+    let shown = view.app_json(Timestamp::ZERO, &PathId::new("/shop/web"), Embed::default()).unwrap();
+    for path in ["/secrets", "/env", "/container/docker/pullConfig", "/container/volumes/0/secret"] {
+        assert_eq!(shown.pointer(path), app().pointer(path), "{path}");
+    }
+    read_app(&shown, &PathId::root(), &cluster()).unwrap();
+}
+
+#[test]
+fn undefined_secrets_and_those_of_others_are_refused() {
+    let undefined = "references an undefined secret";
+    let foreign = "the secret /blog/a is for /blog and all below it, not for /shop/web";
+    for (place, value, path, error) in [
+        ("/env/A/secret", "x", "/env/A", undefined),
+        ("/container/volumes/0/secret", "x", "/container/volumes(0)", undefined),
+        ("/container/docker/pullConfig/secret", "x", "/container/docker/pullConfig", undefined),
+        ("/secrets/a/source", "blog/a", "/secrets/a/source", foreign),
+    ] {
+        let mut body = app();
+        *body.pointer_mut(place).unwrap() = value.into();
+        assert_eq!(named(&read_app(&body, &PathId::root(), &cluster()).unwrap_err()), [(path, error)]);
+    }
+}
+
+#[test]
+fn each_container_of_a_pod_gets_only_its_own_secrets() {
+    let mut pod = json!({
+        "id": "/shop/pod",
+        "secrets": {"a": {"source": "/a"}},
+        "environment": {"A": {"secret": "a"}},
+        "volumes": [{"name": "key", "secret": "a"}],
+        "containers": [
+            {"name": "one", "resources": {}, "image": {"id": "web"}, "environment": {"A": "plain"}},
+            {
+                "name": "two", "resources": {}, "image": {"id": "web", "pullConfig": {"secret": "a"}},
+                "volumeMounts": [{"name": "key", "mountPath": "key"}],
+            },
+        ],
+    });
+    let spec = read_pod(&pod, &cluster()).unwrap().spec;
+    let targets =
+        [SecretTarget::Variable("A".into()), SecretTarget::File("key".into()), SecretTarget::PullConfig];
+    let all = targets.map(|target| SecretUse { source: "/a".into(), target });
+    assert_eq!(spec.tasks().map(|one| spec.secret_uses(one)).collect::<Vec<_>>(), [&[][..], &all[..]]);
+    pod["containers"][0]["environment"]["A"] = json!({"secret": "x"});
+    let refusal = read_pod(&pod, &cluster()).unwrap_err();
+    assert_eq!(named(&refusal), [("/containers(0)/environment/A", "references an undefined secret")]);
+}

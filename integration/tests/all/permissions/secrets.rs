@@ -1,0 +1,36 @@
+//! Secrets obey the roles at their folder.
+
+use integration::client::Request;
+
+use super::Shop;
+
+#[test]
+fn secrets_need_a_role_at_their_folder() {
+    let shop = Shop::closed();
+    let status = |name: &str, method: &str, path: &str| {
+        let path = format!("/secrets{path}");
+        shop.send(name, shop.cluster.master(), Request::new(method, &path).body("value")).status
+    };
+    for (name, method, path, expected) in [
+        ("ops", "PUT", "/vault/key", 200),
+        ("ops", "PUT", "/license", 200),
+        ("ed", "PUT", "/shop/db", 200),
+        ("ed", "PUT", "/shop/web/key", 200),
+        ("ed", "DELETE", "/shop/web/key", 200),
+        ("ed", "DELETE", "/shop/web/key", 404),
+        // Its folder is the whole cluster.
+        ("ed", "PUT", "/shop", 403),
+        ("ed", "PUT", "/vault/key", 403),
+        ("ed", "DELETE", "/vault/key", 403),
+        ("ed", "DELETE", "/vault/none", 403),
+        ("vera", "PUT", "/shop/db", 403),
+        ("vera", "DELETE", "/shop/db", 403),
+    ] {
+        assert_eq!(status(name, method, path), expected, "{name} {method} {path}");
+    }
+    assert!(!shop.get("ops", "/secrets/shop/db").text().contains("value"));
+    let listed = shop.get("vera", "/secrets").expect(200).json()["secrets"].take();
+    assert_eq!(listed.as_array().unwrap().len(), 1, "{listed}");
+    assert!(listed[0]["path"] == "/shop/db" && listed[0]["changed_by"] == "ed", "{listed}");
+    shop.get("nora", "/secrets").expect(403);
+}

@@ -1,0 +1,81 @@
+//! `/secrets`: lists, sets and deletes secrets. No request returns a value.
+
+use std::sync::Arc;
+
+use http::{Method, Request, Response, StatusCode};
+use model::secrets::{MAX_SECRET_BYTES, SecretPath};
+use security::Caller;
+use security::access::{Action, Object, Path};
+use serde_json::json;
+use serving::routes;
+use serving::server::RequestBody;
+
+use super::networks::{is_read, not_allowed};
+use super::routes::ROUTES;
+use super::{Api, Body, ErrorResponse, bad_request, operator, stopped, with_type};
+use crate::logic::{OperatorAction, SecretChange, StoredSecret};
+use crate::view::ClientView;
+
+/// Handles a request for all secrets, or for the one in its path.
+pub async fn handle(
+    api: &Api,
+    request: Request<RequestBody>,
+    caller: Caller,
+) -> Result<Response<Body>, ErrorResponse> {
+    api.need_leader(request.uri())?;
+    let names = routes::find(ROUTES, "master", request.uri().path())?.rest;
+    let method = request.method().clone();
+    if names.is_empty() {
+        return match is_read(&method) {
+            true => api.encode(&api.encoders, caller, |_, view| list(view)).await,
+            false => Err(not_allowed(&method, "GET")),
+        };
+    }
+    let path: SecretPath = names.join("/").parse().map_err(bad_request)?;
+    let secret = match method {
+        Method::PUT => Some(seal(api, &path, request, &caller).await?),
+        Method::DELETE => None,
+        _ => return Err(not_allowed(&method, "PUT, DELETE")),
+    };
+    operator::operate(api, OperatorAction::Secret(SecretChange { path, secret }), caller).await
+}
+
+/// Encrypts the body of a request, so that the event loop never has the value.
+async fn seal(
+    api: &Api,
+    path: &SecretPath,
+    request: Request<RequestBody>,
+    caller: &Caller,
+) -> Result<Arc<StoredSecret>, ErrorResponse> {
+    let value = api.bodies.read(request).await?;
+    if value.len() > MAX_SECRET_BYTES {
+        let why = format!("a secret has at most {} kB", MAX_SECRET_BYTES >> 10);
+        return Err(ErrorResponse::new(StatusCode::PAYLOAD_TOO_LARGE, &why));
+    }
+    // Often the result of a command that has failed, which must not replace a good value.
+    if value.is_empty() {
+        return Err(bad_request("the value is empty"));
+    }
+    let keys = api.handle.view().await.map_err(stopped)?.secrets.keys.clone();
+    let keys = keys.as_deref().map_err(|why| ErrorResponse::new(StatusCode::CONFLICT, why))?;
+    let sealed = keys.seal(path.as_str(), &value);
+    let sealed =
+        sealed.map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
+    Ok(Arc::new(StoredSecret { sealed, changed: api.handle.clock().now(), changed_by: caller.name.clone() }))
+}
+
+fn list(view: &ClientView<'_>) -> Response<Body> {
+    let is_shown =
+        |path: &SecretPath| view.rights.may(Action::ListSecrets, &Object::at(Path::of(path.folder())));
+    let describe = |(path, secret): (&SecretPath, &Arc<StoredSecret>)| {
+        json!({
+            "path": path.as_str(),
+            "changed": secret.changed.as_secs_f64(),
+            "changed_by": secret.changed_by,
+            "key_id": secret.sealed.key_id,
+            "problem": view.secrets.problem(secret),
+        })
+    };
+    let all: Vec<_> = view.secrets.table.iter().filter(|(path, _)| is_shown(path)).map(describe).collect();
+    with_type(StatusCode::OK, wire::media::JSON, json!({ "secrets": all }).to_string().into())
+}

@@ -1,0 +1,150 @@
+//! Stored secrets: operators set and delete them, and launches get their values. Events, the state and the registry have
+//! them only encrypted. A value is decrypted into the message that launches a task, and nowhere else.
+
+mod resolve;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::Timestamp;
+use model::secrets::SecretPath;
+use security::{Caller, Sealed, SecretsKeys};
+
+pub(super) use resolve::Resolver;
+
+use super::call_error::CallError;
+use super::effect::Effect;
+use super::event::CallId;
+use super::pending_writes::PendingWrite;
+use super::registry::RegistryOperation;
+use super::state::State;
+
+/// Limits of the number of secrets, and of their bytes together.
+const MAX_SECRETS: usize = 10_000;
+const MAX_TOTAL_BYTES: usize = 64 << 20;
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct StoredSecret {
+    pub sealed: Sealed,
+    /// When it was set, and the name of the caller.
+    pub changed: Timestamp,
+    pub changed_by: String,
+}
+
+pub type SecretTable = BTreeMap<SecretPath, Arc<StoredSecret>>;
+
+/// Sets a secret, or deletes it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct SecretChange {
+    pub path: SecretPath,
+    pub secret: Option<Arc<StoredSecret>>,
+}
+
+impl SecretChange {
+    pub(super) fn apply(&self, table: &mut SecretTable) {
+        match &self.secret {
+            Some(secret) => table.insert(self.path.clone(), secret.clone()),
+            None => table.remove(&self.path),
+        };
+    }
+}
+
+/// The keys of this master, or the reason why it has none.
+pub type MasterKeys = Result<Arc<SecretsKeys>, String>;
+
+/// The secrets with this master's keys.
+#[derive(Clone, Debug)]
+pub struct Secrets {
+    pub table: Arc<SecretTable>,
+    pub keys: Arc<MasterKeys>,
+}
+
+impl Default for Secrets {
+    fn default() -> Secrets {
+        Secrets {
+            table: Arc::default(),
+            keys: Arc::new(Err("this master has no key for secrets".to_owned())),
+        }
+    }
+}
+
+impl Secrets {
+    /// The keys, if they include that of a secret.
+    fn keys_for(&self, secret: &StoredSecret) -> Result<&SecretsKeys, String> {
+        let keys = self.keys.as_deref().map_err(String::clone)?;
+        if keys.has(&secret.sealed.key_id) {
+            return Ok(keys);
+        }
+        Err(format!(
+            "it was encrypted with the key {}, but the leading master has the key {}; give all masters the right \
+             --secrets_key_file and restart them",
+            secret.sealed.key_id,
+            keys.ids()
+        ))
+    }
+
+    /// Why a secret can't be decrypted, as far as the ids of keys show it.
+    pub fn problem(&self, secret: &StoredSecret) -> Option<String> {
+        self.keys_for(secret).err()
+    }
+
+    /// Describes the first secret whose key is missing.
+    pub fn first_problem(&self) -> Option<String> {
+        self.table.iter().find_map(|(path, secret)| Some(unreadable(path, &self.problem(secret)?)))
+    }
+
+    fn open(&self, path: &SecretPath) -> Result<Vec<u8>, String> {
+        let Some(secret) = self.table.get(path) else {
+            return Err(format!("there is no secret {path}; create it with `tepui secret set {path}`"));
+        };
+        let keys = self.keys_for(secret).map_err(|why| unreadable(path, &why))?;
+        keys.open(path.as_str(), &secret.sealed)
+            .ok_or_else(|| unreadable(path, "it is damaged; set it again"))
+    }
+
+    fn check(&self, change: &SecretChange) -> Result<(), CallError> {
+        let Some(new) = &change.secret else {
+            let is_known = self.table.contains_key(&change.path);
+            return if is_known { Ok(()) } else { Err(CallError::UnknownSecret(change.path.to_string())) };
+        };
+        // Otherwise masters with different keys would each write secrets that the others can't read.
+        if let Some(why) = self.table.values().find_map(|secret| self.problem(secret)) {
+            // Without its path, which the caller may not be allowed to see.
+            return Err(CallError::Conflict(format!(
+                "a stored secret can't be read: {why}. If the key is lost, delete its secrets first"
+            )));
+        }
+        let others = self.table.iter().filter(|(path, _)| **path != change.path);
+        let sizes = others.map(|(_, secret)| secret).chain([new]).map(|secret| secret.sealed.bytes.len());
+        if sizes.clone().count() > MAX_SECRETS || sizes.sum::<usize>() > MAX_TOTAL_BYTES {
+            return Err(CallError::Conflict(format!(
+                "a cluster has at most {MAX_SECRETS} secrets with {} MB together; delete some",
+                MAX_TOTAL_BYTES >> 20
+            )));
+        }
+        Ok(())
+    }
+}
+
+fn unreadable(path: &SecretPath, why: &str) -> String {
+    format!("the secret {path} can't be read: {why}")
+}
+
+/// Handles an operator's change. It is answered when it is stored.
+pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), change: SecretChange) {
+    if let Err(error) = state.secrets.check(&change) {
+        return state.effects.push(Effect::Answer { call, outcome: Err(error) });
+    }
+    let verb = if change.secret.is_some() { "sets" } else { "deletes" };
+    tracing::info!("{} {verb} the secret {}", caller.name, change.path);
+    let write_id = state.next_write_id();
+    state.pending_writes.insert(write_id, PendingWrite::Secret { change: change.clone(), call });
+    state.effects.push(Effect::Persist { write_id, change: RegistryOperation::ChangeSecret(change) });
+}
+
+pub(super) fn on_written(state: &mut State, change: &SecretChange, call: CallId) {
+    change.apply(Arc::make_mut(&mut state.secrets.table));
+    state.effects.push(Effect::Answer { call, outcome: Ok(()) });
+}

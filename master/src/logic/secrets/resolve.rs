@@ -1,0 +1,74 @@
+//! Gives the references in a launch their values.
+//!
+//! A resolved secret has the type `VALUE`, which agents of all versions understand, and keeps its reference. Redaction
+//! turns it back into the reference.
+
+use model::TaskState;
+use model::secrets::{SecretPath, secrets_of_executor, secrets_of_task};
+use security::access::Path;
+use serde_json::Value;
+use wire::v1;
+use wire::v1::secret::Type;
+use wire::v1::task_status::Reason;
+
+use super::Secrets;
+use crate::logic::status::StatusUpdate;
+
+/// Most bytes that the secrets of one launch have together. References are short, and the message to the agent must
+/// not grow beyond its limit.
+const MAX_LAUNCH_BYTES: usize = 1 << 20;
+
+/// Resolves the secrets of one task, or of one group of tasks.
+pub(in crate::logic) struct Resolver<'a> {
+    secrets: &'a Secrets,
+    bytes: usize,
+}
+
+/// Mesos: a secret that can't be resolved fails the launch of the container.
+fn failed(why: String) -> StatusUpdate {
+    (TaskState::Failed, Reason::ContainerLaunchFailed, why)
+}
+
+impl<'a> Resolver<'a> {
+    pub fn new(secrets: &'a Secrets) -> Resolver<'a> {
+        Resolver { secrets, bytes: 0 }
+    }
+
+    /// Resolves the secrets of a task at a path, and those of its executor. The error is the task's status.
+    pub fn resolve(&mut self, task: &mut v1::TaskInfo, user: Path) -> Result<(), StatusUpdate> {
+        self.resolve_all(secrets_of_task(task), &user)?;
+        self.resolve_all(task.executor.as_mut().map(secrets_of_executor).unwrap_or_default(), &user)
+    }
+
+    fn resolve_all(&mut self, all: Vec<&mut v1::Secret>, user: &Path) -> Result<(), StatusUpdate> {
+        for secret in all.into_iter().filter(|secret| secret.r#type() == Type::Reference) {
+            let Some(reference) = &secret.reference else { continue };
+            let data = self.value(reference, user)?.into();
+            secret.value = Some(v1::secret::Value { data });
+            secret.set_type(Type::Value);
+        }
+        Ok(())
+    }
+
+    fn value(&mut self, reference: &v1::secret::Reference, user: &Path) -> Result<Vec<u8>, StatusUpdate> {
+        let path: SecretPath =
+            reference.name.parse().map_err(|why| (TaskState::Error, Reason::TaskInvalid, why))?;
+        // First, so that the task learns nothing about the secrets of others.
+        path.check_use(user.as_str()).map_err(|why| (TaskState::Error, Reason::TaskUnauthorized, why))?;
+        let value = self.secrets.open(&path).map_err(failed)?;
+        self.bytes += value.len();
+        if self.bytes > MAX_LAUNCH_BYTES {
+            return Err(failed(format!(
+                "the secrets of a launch have at most {} kB",
+                MAX_LAUNCH_BYTES >> 10
+            )));
+        }
+        let Some(key) = &reference.key else { return Ok(value) };
+        // Mesos: a key names one value within a secret that has several.
+        let object: Value = serde_json::from_slice(&value).unwrap_or_default();
+        let text = object.get(key).and_then(Value::as_str).map(|text| text.as_bytes().to_vec());
+        text.ok_or_else(|| {
+            failed(format!("the secret {path} is no JSON object with a text at the task's key"))
+        })
+    }
+}

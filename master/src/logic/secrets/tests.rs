@@ -1,0 +1,94 @@
+//! Tests changes of secrets with the master's state, and what launches get.
+
+use model::TaskState;
+use model::secrets::{SecretTarget, SecretUse, redact_task_info};
+use security::access::Path;
+use wire::v1;
+
+use super::*;
+use crate::logic::{Event, OperatorAction, fixture};
+
+fn keys(letter: &str) -> Arc<SecretsKeys> {
+    Arc::new(SecretsKeys::parse(&letter.repeat(32)).unwrap())
+}
+
+fn change(keys: &SecretsKeys, path: &str, value: Option<&[u8]>) -> SecretChange {
+    let stored = |value| StoredSecret {
+        sealed: keys.seal(path, value).unwrap(),
+        changed: Timestamp::ZERO,
+        changed_by: String::new(),
+    };
+    SecretChange { path: path.parse().unwrap(), secret: value.map(stored).map(Arc::new) }
+}
+
+fn secrets(all: &[(&str, &[u8])]) -> Secrets {
+    let (keys, mut table) = (keys("a"), SecretTable::new());
+    all.iter().for_each(|(path, value)| change(&keys, path, Some(value)).apply(&mut table));
+    Secrets { table: Arc::new(table), keys: Arc::new(Ok(keys)) }
+}
+
+fn task(sources: &[&str]) -> v1::TaskInfo {
+    let mut task = v1::TaskInfo::default();
+    for (number, source) in sources.iter().enumerate() {
+        SecretUse { source: (*source).to_owned(), target: SecretTarget::File(number.to_string()) }
+            .add_to(&mut task);
+    }
+    task
+}
+
+#[test]
+fn a_change_counts_when_it_is_stored() {
+    let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
+    state.secrets = secrets(&[]);
+    let step = |state: &mut State, event| {
+        let mut effects = Vec::new();
+        state.step(Timestamp::ZERO, event, &mut effects);
+        effects
+    };
+    step(&mut state, Event::Elected(Box::default()));
+    let path: SecretPath = "/a".parse().unwrap();
+    for value in [Some(&b"one"[..]), Some(b"two"), None] {
+        let before = state.secrets.open(&path);
+        let action = OperatorAction::Secret(change(&keys("a"), "/a", value));
+        let effects =
+            step(&mut state, Event::Operator { call: CallId(1), caller: Caller::default(), action });
+        let [Effect::Persist { write_id, .. }] = effects[..] else { panic!("{effects:?}") };
+        assert_eq!(state.secrets.open(&path), before);
+        let effects = step(&mut state, Event::Persisted { write_id, done: true });
+        assert!(matches!(effects[..], [Effect::Answer { outcome: Ok(()), .. }]), "{effects:?}");
+        assert_eq!(state.secrets.open(&path).ok().as_deref(), value);
+    }
+    assert_eq!(state.secrets.check(&change(&keys("a"), "/a", None)).unwrap_err().status(), 404);
+}
+
+#[test]
+fn secrets_of_a_lost_key_can_only_be_deleted() {
+    let other = Secrets { keys: Arc::new(Ok(keys("b"))), ..secrets(&[("/a", b"one")]) };
+    let why = other.check(&change(&keys("b"), "/b", Some(b"two"))).unwrap_err().text();
+    assert!(why.contains(&keys("a").ids()) && why.contains(&keys("b").ids()), "{why}");
+    assert_eq!(other.check(&change(&keys("b"), "/a", None)), Ok(()));
+}
+
+#[test]
+fn the_number_of_secrets_is_limited() {
+    let paths: Vec<String> = (0..MAX_SECRETS).map(|number| format!("/{number}")).collect();
+    let full = secrets(&paths.iter().map(|path| (path.as_str(), &b"x"[..])).collect::<Vec<_>>());
+    assert_eq!(full.check(&change(&keys("a"), "/7", Some(b"y"))), Ok(()));
+    assert_eq!(full.check(&change(&keys("a"), "/new", Some(b"y"))).unwrap_err().status(), 409);
+}
+
+#[test]
+fn a_launch_gets_values_and_redaction_restores_the_references() {
+    let secrets = secrets(&[("/shop/db", b"hush"), ("/large", &[0; 200_000])]);
+    let resolve = |task: &mut v1::TaskInfo, path: &str| Resolver::new(&secrets).resolve(task, Path::of(path));
+    let mut resolved = task(&["shop/db"]);
+    resolve(&mut resolved, "/shop/web").unwrap();
+    assert!(wire::json::to_string(&resolved).contains("aHVzaA=="));
+    redact_task_info(&mut resolved);
+    assert_eq!(resolved, task(&["shop/db"]));
+    // Whether a secret of others exists makes no difference.
+    for source in ["/shop/db", "/shop/none"] {
+        assert_eq!(resolve(&mut task(&[source]), "/blog").unwrap_err().0, TaskState::Error);
+    }
+    assert!(resolve(&mut task(&["/large"; 6]), "/").unwrap_err().2.contains("at most 1024 kB"));
+}
