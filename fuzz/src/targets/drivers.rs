@@ -24,8 +24,8 @@ const NAMES: [&str; 10] = [
     "mesos.internal.AuthenticationStepMessage",
 ];
 
-/// A sequence of messages, each as a byte for its type, one for its length, and its body. Each becomes a call that the
-/// v1 API could have got, or is refused. None logs in, since the secret is unknown.
+/// A sequence of messages, each as a byte for its type, one for its length, and its body. Each becomes a call of the
+/// v1 API that survives encoding, or is refused. None logs in, since the secret is unknown.
 pub(crate) fn messages(mut data: &[u8]) {
     let pid = "driver@127.0.0.1:1".parse().expect("a PID");
     let peer = Peer { pid, source: [127, 0, 0, 1].into(), is_encrypted: false };
@@ -47,7 +47,8 @@ pub(crate) fn messages(mut data: &[u8]) {
 }
 
 fn is_v1<T: V1Message>(call: &T) {
-    wire::proto::check::<T>(&wire::proto::encode(call)).expect("a valid call");
+    let encoded = wire::proto::encode(call);
+    assert_eq!(wire::proto::encode(&T::decode(&*encoded).expect("a call")), encoded);
 }
 
 /// The sender and the path of a request, on a line each. A reply to any accepted sender has a path of two segments.
