@@ -29,6 +29,8 @@ const MISSING: &[(&str, &str)] = &[
     ("resource_providers/", "resource providers"),
     ("port_mapping/", "the isolator network/port_mapping"),
 ];
+/// Metrics that Mesos 1.11 reports and the table lacks.
+const UNLISTED: &[&str] = &["allocator/mesos/roles/<role>/shares/dominant"];
 /// Suffixes of the additional keys of a timer.
 const TIMER_SUFFIXES: [&str; 9] = ["count", "max", "min", "p50", "p90", "p95", "p99", "p999", "p9999"];
 
@@ -103,7 +105,7 @@ fn differences(table: &str, daemon: &str, page: &Value, prometheus: &str) -> Vec
     }
     let timers: Vec<&Key> = known.iter().filter(|key| key.kind == 'T').collect();
     for key in have {
-        let own = key.starts_with("tepui/");
+        let own = key.starts_with("tepui/") || UNLISTED.iter().any(|pattern| matches(pattern, key));
         if !own && timer_of(key, &timers).is_none() && !known.iter().any(|known| matches(&known.pattern, key))
         {
             wrong.push(format!("{daemon} reports {key}, which Mesos doesn't"));

@@ -146,7 +146,10 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
         allocated_resources: in_both_formats(&index.used(&framework.id)),
         offered_resources: in_both_formats(&index.offered(&framework.id)),
         inverse_offers: maintenance::inverse_offers_of(framework, view),
-        offer_constraints: framework.constraints.as_ref().map(|constraints| constraints.message.clone()),
+        // Mesos: an empty message if the framework has none.
+        offer_constraints: Some(
+            framework.constraints.as_ref().map(|all| all.message.clone()).unwrap_or_default(),
+        ),
     }
 }
 

@@ -117,7 +117,9 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
     if offered.contains(&total.without_copies()) {
         return Ok(());
     }
-    let (total, offered) = (total.mesos_text(), offered.mesos_text());
+    // Mesos: the total is in the order of the launch.
+    let total = total.iter().map(Resource::mesos_text).collect::<Vec<_>>().join("; ");
+    let offered = offered.mesos_text();
     Err(format!("Total resources {total} {required_by} more than available {offered}"))
 }
 
@@ -191,6 +193,12 @@ fn environment(environment: Option<&v1::Environment>) -> Result<(), String> {
 /// Parses and validates the resources of a task or executor. Those without a role are allocated to the role of the
 /// offers.
 fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Resources, String> {
+    let is_negative =
+        |message: &&v1::Resource| message.scalar.as_ref().is_some_and(|scalar| scalar.value < 0.0);
+    if let Some(negative) = messages.iter().find(is_negative) {
+        // Mesos: this text, as for the resources of an operation.
+        super::operations::valid_resource(negative)?;
+    }
     let invalid = |bad: model::resources::BadResource| format!("{owner} uses invalid resources: {bad}");
     let all = messages.iter().map(Resource::from_wire).collect::<Result<Vec<_>, _>>().map_err(invalid)?;
     if let Some(other) = all.iter().filter_map(|r| r.kind.allocated_to.as_ref()).find(|other| *other != role)

@@ -34,6 +34,13 @@ pub fn registry(o: &mut Object<'_>, view: &ClientView<'_>) {
     let present = view.agents.values().map(|agent| &agent.facts.info);
     let all = present.chain(view.recovered.values().map(|info| &**info));
     o.object("slaves", |o| o.objects("slaves", all, |o, info| o.message_if("info", Some(info))));
+    let quotas = crate::api::quota::get_quota(view).status.configs;
+    if !quotas.is_empty() {
+        o.messages("quota_configs", &quotas);
+    }
+    if let Some(weights) = crate::api::quota::get_weights(view) {
+        o.objects("weights", weights.weight_infos, |o, info| o.message_if("info", Some(&info)));
+    }
 }
 
 fn full_resources(o: &mut Object<'_>, agent: &Agent) {

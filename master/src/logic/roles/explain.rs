@@ -167,25 +167,29 @@ impl State {
         let offers = agent.offers.keys().filter_map(|offer| self.offers.get(offer));
         let (own, others): (Vec<_>, Vec<_>) = offers
             .partition(|offer| offer.role == *role && frameworks.iter().any(|it| it.id == offer.framework));
-        let (word, mut message) = describe(request, &obstacle, &framework.info.name, now);
+        let (word, message) = describe(request, &obstacle, &framework.info.name, now);
         let is_taken =
             matches!(obstacle, Obstacle::NothingFree | Obstacle::Minimum(..) | Obstacle::Reserved(_));
+        let mut competitor = String::new();
         if let Some(other) = others.first().filter(|_| is_taken) {
             let name = self.frameworks.get(&other.framework).map_or("", |row| &row.info.name);
             if request.shows_framework(&other.framework) && request.shows_role(&other.role) {
-                message += &format!("; framework {name} holds an offer of it for role {}", other.role);
+                competitor = format!("; {name} holds an offer for role {}", other.role);
             } else {
-                message += "; another framework holds an offer of it";
+                competitor += "; another framework holds an offer";
             }
         }
         let Some(first) = own.first() else {
-            return row((obstacle != Obstacle::NothingFree).then_some(framework), (word, message));
+            return row(
+                (obstacle != Obstacle::NothingFree).then_some(framework),
+                (word, message + &competitor),
+            );
         };
         let holder = frameworks.iter().copied().find(|it| it.id == first.framework).unwrap_or(framework);
         let held = own.iter().filter(|offer| offer.framework == holder.id).flat_map(|offer| &offer.resources);
         let held = format!("{} holds an offer of {}", holder.info.name, text_of(&counted(held)));
-        if is_taken && others.is_empty() {
-            row(Some(holder), ("offered", held))
+        if is_taken {
+            row(Some(holder), ("offered", held + &competitor))
         } else {
             row(Some(holder), (word, format!("{held}; for the rest, {message}")))
         }

@@ -228,7 +228,7 @@ fn what_a_task_may_use() {
         nothing: Task uses no resources
         zero: Task uses no resources
         too little to count: Task uses no resources
-        negative: Task uses invalid resources: Resource 'cpus' has an invalid amount: -1
+        negative: Resource 'cpus:-1' is invalid: Invalid scalar resource: value <= 0
         not a number: Task uses invalid resources: Resource 'cpus' has an invalid amount: NaN
         infinite: Task uses invalid resources: Resource 'mem' has an invalid amount: inf
         1e308: Task uses invalid resources: Resource 'mem' has an invalid amount: 100000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000000

@@ -83,7 +83,7 @@ fn executors_of_tasks() {
         another framework: ExecutorInfo has an invalid FrameworkID (Actual: g vs Expected: f)
         grace below 0: ExecutorInfo's 'shutdown_grace_period' must be non-negative
         no resources: fine, cpus:1; ports:[31000-31000] in a new executor with nothing
-        too many cpus: Total resources ports(allocated: *):[31000-31000]; cpus(allocated: *):5 required by task and its executor is more than available ports(allocated: *):[31000-31009]; cpus(allocated: *):4; gpus(allocated: *):4
+        too many cpus: Total resources cpus(allocated: *):5; ports(allocated: *):[31000-31000] required by task and its executor is more than available ports(allocated: *):[31000-31009]; cpus(allocated: *):4; gpus(allocated: *):4
         the port of the task: There are overlapping resources in the task resources and/or executor resources: ports(allocated: *):[31000-31000]
         half a gpu: The 'gpus' resource must be an unsigned integer
         cgroups of others: The 'share_cgroups' field cannot be set to 'true' on executor containers
