@@ -125,10 +125,12 @@ pub(super) fn check_launch(
     // A command without a user runs as that of its executor. Each of the two commands must be allowed.
     let outer = model::user::of_task(of_executor.and_then(|command| command.user.as_deref()), &info.user);
     let own = model::user::of_task(task.command.as_ref().and_then(|command| command.user.as_deref()), outer);
+    // The framework may have lost its rights for the role since it subscribed.
+    let of_role = Path::of_role(offer.role.as_str(), info.principal.as_deref());
     for user in [own].into_iter().chain(of_executor.map(|_| outer)) {
-        if let Err(denied) =
-            state.policy.require(&subject, Action::RunTask, &Object::user(user, path.clone()))
-        {
+        let require =
+            |at: &Path| state.policy.require(&subject, Action::RunTask, &Object::user(user, at.clone()));
+        if let Err(denied) = require(&path).and_then(|()| require(&of_role)) {
             // Mesos: this text.
             let text = format!(
                 "Principal '{}' no authorized to launch task {} of framework {} under user '{user}'",

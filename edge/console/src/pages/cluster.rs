@@ -13,6 +13,7 @@ use crate::amounts::{count, counted, megabytes, number, share, width};
 use crate::data::{Amounts, AppRow, Apps, Cluster, FilledAgent, JobRow, Jobs, RoleUsage, Task};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Ticks, Time, UsageBar};
+use crate::roles::Roles;
 use crate::servers::RequestError;
 use crate::session::PageRequest;
 
@@ -146,7 +147,8 @@ pub async fn show(request: PageRequest) -> Response {
     match request.master().get_within::<Cluster>("/overview", timeout).await {
         Ok(cluster) => {
             let frame = Frame::new(&request, NavItem::Cluster, "");
-            let frame = Frame { as_data: "GET /overview".to_owned(), ..frame };
+            let frame =
+                Frame { as_data: "GET /overview".to_owned(), roles: Roles::load(&request).await, ..frame };
             page(StatusCode::OK, &ClusterPage::new(frame, &cluster, apps, jobs))
         }
         Err(why) => {

@@ -31,7 +31,9 @@ fn calls_of(server: &str) -> Vec<String> {
 fn console_paths() -> Vec<String> {
     let text = fs::read_to_string(repository().join("edge/console/src/lib.rs")).or_fail("the console");
     let paths = text.split(".route(").skip(1).filter_map(|rest| rest.split('"').nth(1));
-    let paths: Vec<String> = paths.map(str::to_owned).collect();
+    // The path of single sign-on is a constant of another crate.
+    let paths: Vec<String> = paths.chain(["/ui/sign-in/oidc"]).map(str::to_owned).collect();
+    assert_eq!(paths.len(), text.matches(".route(").count(), "a route isn't read");
     assert!(paths.len() > 15, "{paths:?}");
     paths
 }
@@ -123,10 +125,13 @@ fn refused_changes(shop: &Shop) -> Vec<(&'static str, &'static str, String)> {
         ("POST", "/machine/down", machines.clone()),
         ("POST", "/machine/up", machines),
         ("GET", "/audit", String::new()),
+        ("GET", "/ui/audit", String::new()),
+        ("PUT", "/secrets/shop/password", "x".to_owned()),
+        ("DELETE", "/secrets/shop/password", String::new()),
     ]
 }
 
-/// Gives the hidden role a reservation, a volume, a weight and quota.
+/// Gives the hidden role a reservation, a volume, a weight and quota, and its path a secret.
 fn hide_resources(shop: &Shop) {
     let send = |request| shop.send("ops", shop.cluster.master(), request);
     for (path, field, volume) in
@@ -139,6 +144,7 @@ fn hide_resources(shop: &Shop) {
         .expect(200);
     let cpus = json!({"name": "cpus", "type": "SCALAR", "scalar": {"value": 1}});
     send(Request::post("/quota", &json!({"role": HIDDEN, "guarantee": [cpus]}))).expect(200);
+    send(Request::new("PUT", "/secrets/vault/password").body("x")).expect(200);
 }
 
 /// Everything that a request could change, as an admin sees it.
@@ -294,6 +300,8 @@ fn a_viewer_of_one_path_sees_nothing_of_others_and_changes_nothing() {
         );
     }
     visitor.try_console();
+    let page = format!("/ui/agent/{}", shop.agent);
+    visitor.expect_refusal(master, &page, Request::new("POST", &page).body("action=deactivate"));
     let shell = format!("/ui/terminal/{}/{}/0123456789abcdef", shop.agent, shop.containers[0]);
     visitor.expect_refusal(master, &shell, Request::new("PUT", &shell));
     assert!(visitor.wrong.is_empty(), "{}", visitor.wrong.join("\n"));
