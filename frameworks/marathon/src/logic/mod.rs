@@ -203,6 +203,7 @@ impl State {
                 Timer::Deadline(deployment) => self.on_deadline(now, deployment, out),
                 Timer::Kill(instance) => self.kill_if_due(now, &instance, out),
                 Timer::Leave => self.update_leaving(now),
+                Timer::ReconcileResidents => self.reconcile_residents(out),
                 Timer::Sweep => self.sweep(now, out),
                 // Every step ends with `update_offer_demand`.
                 Timer::OfferDemand => {}

@@ -374,6 +374,8 @@ pub(super) enum Timer {
     Kill(InstanceId),
     /// The maintenance of an agent begins.
     Leave,
+    /// The state of resident instances is requested again.
+    ReconcileResidents,
     Sweep,
     /// REVIVE or SUPPRESS may be due.
     OfferDemand,

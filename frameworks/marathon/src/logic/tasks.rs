@@ -17,6 +17,9 @@ use super::{Effect, SharedSpec};
 
 /// A new leader enforces no deployment deadline for this long: it must first learn the state of the instances.
 const DEADLINE_GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// When the state of resident instances is requested again, after a session has begun.
+const EARLY_RECONCILIATIONS: [Duration; 4] =
+    [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(7), Duration::from_secs(15)];
 /// Older offers of an agent no longer explain why instances wait.
 const MAX_OFFER_AGE: Duration = Duration::from_secs(86_400);
 
@@ -119,6 +122,18 @@ impl State {
         let known: Vec<_> = self.instances.iter().flat_map(tasks_and_agent).collect();
         out.extend(Effect::reconcile(&known));
         self.reconcile_all(now, out);
+        if !self.reservations.is_empty() {
+            self.timers.extend(EARLY_RECONCILIATIONS.map(|delay| (now + delay, Timer::ReconcileResidents)));
+        }
+    }
+
+    /// Requests the missing statuses of resident instances before the next sweep: a new master answers only once their
+    /// agents have reregistered, and no other instance can take their place meanwhile.
+    pub(super) fn reconcile_residents(&self, out: &mut Vec<Effect>) {
+        let resident = self.instances.iter().filter(|(_, instance)| instance.record.reservation.is_some());
+        let unconfirmed = resident.filter(|(_, instance)| !instance.is_confirmed(self.session));
+        let tasks: Vec<_> = unconfirmed.flat_map(tasks_and_agent).collect();
+        out.extend(Effect::reconcile(&tasks));
     }
 
     /// Requests the state of all tasks that the master knows, to find tasks without a record. This must be repeated,
