@@ -110,6 +110,12 @@ impl World {
                 group.executor.framework_id.get_or_insert_with(|| framework.into());
             }
         }
+        let row = self.masters.get(&instance).and_then(|master| master.state.frameworks.get(framework));
+        if let (SchedulerAction::UpdateFramework { info, .. }, Some(row)) = (&mut action, row) {
+            // The link to the master adds everything but the roles.
+            let (id, roles) = (Some(framework.into()), std::mem::take(&mut info.roles));
+            **info = v1::FrameworkInfo { id, roles, ..v1::FrameworkInfo::clone(&row.info) };
+        }
         if let SchedulerAction::Kill { task, .. } = &action
             && self.is_current(instance, stream, framework)
         {
@@ -190,8 +196,12 @@ pub fn scheduler_action(call: Call) -> SchedulerAction {
             let refuse_seconds = decline.filters.and_then(|filters| filters.refuse_seconds);
             SchedulerAction::Decline { offers: offers(&decline.offer_ids), refuse_seconds }
         }
-        Type::Revive => SchedulerAction::Revive { roles: Vec::new() },
-        Type::Suppress => SchedulerAction::Suppress { roles: Vec::new() },
+        Type::Revive => SchedulerAction::Revive { roles: call.revive.unwrap_or_default().roles },
+        Type::Suppress => SchedulerAction::Suppress { roles: call.suppress.unwrap_or_default().roles },
+        Type::UpdateFramework => {
+            let info = Box::new(call.update_framework.unwrap_or_default().framework_info);
+            SchedulerAction::UpdateFramework { info, suppressed_roles: Vec::new(), constraints: None }
+        }
         Type::Kill => {
             let kill = call.kill.unwrap_or_default();
             let period = kill.kill_policy.and_then(|policy| policy.grace_period);

@@ -9,7 +9,7 @@ use ::marathon::logic::spec::{
 use ::marathon::logic::{PathId, Spec};
 use model::Milli;
 
-use super::Simulation;
+use super::{Simulation, resident};
 use crate::framework::simulation::Simulation as _;
 
 /// The paths of all apps and pods.
@@ -60,9 +60,9 @@ fn exec(line: String) -> Exec {
     Exec { command: PodCommand::Shell(line), override_entrypoint: None }
 }
 
-/// An app's definition as the client wrote it, without assigned ports.
+/// An app's definition as the client wrote it, without assigned ports and role.
 pub(super) fn plain(spec: &Spec) -> Spec {
-    let mut plain = spec.clone();
+    let mut plain = Spec { role: None, ..spec.clone() };
     plain.port_definitions.iter_mut().flatten().for_each(|definition| definition.port = 0);
     if let Some(container) = &mut plain.container {
         container.port_mappings.iter_mut().flatten().for_each(|mapping| mapping.service_port = 0);
@@ -73,7 +73,7 @@ pub(super) fn plain(spec: &Spec) -> Spec {
 /// Whether only few hosts may be suitable for the app's instances.
 pub(super) fn needs_hosts(spec: &Spec) -> bool {
     let needs = |constraint: &Constraint| format!("{constraint:?}") != "rack:GROUP_BY";
-    spec.constraints.iter().any(needs) || spec.container.is_some()
+    spec.constraints.iter().any(needs) || !spec.port_mappings().is_empty()
 }
 
 impl Simulation {
@@ -113,6 +113,12 @@ impl Simulation {
         }
         if self.percent(20) {
             spec.readiness_checks = vec![ReadinessCheck::default()];
+        }
+        if self.has_volumes && resident::is_resident(app) {
+            // Its resources can't be changed.
+            spec.cpus = Milli::from_millis(1000);
+            spec.mem = Milli::from_millis(152_000);
+            return resident::with_volume(if is_pod(app) { self.pod_of(spec) } else { spec });
         }
         // A fixed host port that only this app uses.
         if self.percent(15) {

@@ -79,6 +79,9 @@ impl Simulation {
 
     pub(super) fn check_write(&mut self, change: &RecordChange) {
         self.log(|| format!("disk: {change:?}"));
+        if let RecordChange::Reservation(id, reservation) = change {
+            return self.check_reservation_write(id, reservation.as_deref());
+        }
         let RecordChange::Instance(id, Some(instance)) = change else { return };
         self.update_contacts();
         match self.store.instances.get(id).map(is_stopping) {
@@ -150,7 +153,7 @@ impl Simulation {
         };
         let running = running.filter(|(_, task)| is_found(task)).map(|(id, _)| id);
         let present: BTreeSet<&InstanceId> = stored.chain(running).collect();
-        let replacing = of_app().any(|(_, i)| i.config != goal.config);
+        let replacing = self.may_move() || of_app().any(|(_, i)| i.config != goal.config);
         let ceiling = if replacing { bounds(&goal).1 } else { count(&goal) };
         let number = number(present.len()) + 1;
         if number > ceiling {
@@ -195,6 +198,7 @@ impl Simulation {
         if stored != running {
             errors.push(format!("records {stored:?} differ from running tasks {running:?}"));
         }
+        self.check_final_reservations(&mut errors);
         let is_used = |(app, _): &(PathId, _)| self.store.apps.contains_key(app);
         if let Some(spec) = self.store.specs.keys().find(|spec| !is_used(spec)) {
             errors.push(format!("records hold the definition {spec:?} of an app that is gone"));

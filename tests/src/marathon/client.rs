@@ -67,6 +67,7 @@ impl Simulation {
             (0, Some(deployment)) => return Request::Cancel(*deployment),
             (1 | 2, Some(deployment)) if !self.is_predictable() => return Request::RollBack(*deployment),
             (3, _) => return self.kill_some(),
+            (4, _) if self.has_volumes => return self.wipe_some(),
             _ => {}
         }
         let mut desired = DesiredApps::new();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ::marathon::logic::{ConfigId, Effect, InstanceId, SharedSpec};
+use ::marathon::logic::{ConfigId, Effect, InstanceId, ReservationId, SharedSpec};
 use agent::logic::{ContainerExit, ExitStatus, Program};
 use model::{AgentId, ContainerId, Timestamp};
 
@@ -27,6 +27,7 @@ pub(super) struct Contact {
 pub(super) struct Task {
     pub config: ConfigId,
     pub spec: SharedSpec,
+    pub reservation: Option<ReservationId>,
     /// Host and containers of the tasks, once there is one.
     pub containers: Option<(usize, Vec<ContainerId>)>,
     /// Time from which all of them serve; none if one never does.
@@ -79,7 +80,10 @@ impl Simulation {
             self.check_kill(&logic::instance_of(task));
         }
         self.world.send_framework_call(*instance, *stream, framework, action);
-        let Effect::Accept { launches, .. } = effect else { return };
+        let Effect::Accept { operations, launches, .. } = effect else { return };
+        if is_current {
+            self.check_operations(operations);
+        }
         for launch in launches {
             let first = launch.spec.tasks().next().flatten().map(|container| container.name.as_str());
             let key = (framework.clone(), launch.id.task_id_of(first));
@@ -89,6 +93,7 @@ impl Simulation {
                 let task = Task {
                     config: launch.instance.config,
                     spec: launch.spec.clone(),
+                    reservation: launch.instance.reservation_id(&launch.id),
                     containers: None,
                     serves_from: None,
                     ready_from: None,
@@ -108,6 +113,7 @@ impl Simulation {
         let Some(spec) = self.tasks.get(&instance).map(|task| task.spec.clone()) else {
             return self.fail(format!("{instance:?} runs, and no master has launched it"));
         };
+        self.check_volume(&instance);
         let happens = |event| SimEvent::Container(host, id.clone(), event);
         let slow = self.is_chaotic() && self.percent(20);
         let pause = Duration::from_millis(self.below(if slow { 30_000 } else { 2_000 }));

@@ -21,7 +21,13 @@ fn number(count: Count) -> u32 {
 
 /// The least number of serving instances, and the largest number of instances during a replacement.
 pub(super) fn bounds(goal: &Goal) -> (u32, u32) {
-    capacity_bounds(count(goal), &goal.spec.upgrade_strategy)
+    let (floor, ceiling) = capacity_bounds(count(goal), &goal.spec.upgrade_strategy);
+    // Resident instances are replaced in place.
+    if goal.spec.is_resident() {
+        (floor.min(count(goal).saturating_sub(1)), count(goal))
+    } else {
+        (floor, ceiling)
+    }
 }
 
 /// The goal for an app with this definition and number of instances.

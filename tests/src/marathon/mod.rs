@@ -6,7 +6,8 @@
 //! of writes. Calls are lost or late (`process`). Masters, agents, hosts, and their disks and connections fail
 //! (`cluster`). A client changes apps and pods all the time, and the health checker breaks at times (`client`). `check`
 //! has the invariants, which are checked against the disk and the containers, never against the scheduler's memory.
-//! `mutations` removes one protection at a time; then some seed must break an invariant. `logic` has all code that
+//! `mutations` removes one protection at a time; then some seed must break an invariant. `resident` adds
+//! persistent volumes and drained agents to some simulations. `logic` has all code that
 //! depends on the types of the scheduler's events and effects.
 
 mod apps;
@@ -16,6 +17,7 @@ mod cluster;
 mod logic;
 mod mutations;
 mod process;
+mod resident;
 mod seeds;
 
 use std::collections::BTreeMap;
@@ -62,6 +64,8 @@ pub enum MarathonEvent {
     HealthCheckerBreaks,
     /// A client sends a request.
     ClientRequest,
+    /// The drain of an agent begins or ends.
+    ToggleDrain,
 }
 
 struct Simulation {
@@ -85,6 +89,9 @@ struct Simulation {
     checker_broken_until: Timestamp,
     client: client::Client,
     checks: check::Checks,
+    /// Whether some apps have persistent volumes, and agents are drained.
+    has_volumes: bool,
+    residents: resident::Residents,
 }
 
 impl Simulation {
@@ -103,6 +110,8 @@ impl Simulation {
             checker_broken_until: Timestamp::ZERO,
             client: client::Client::default(),
             checks: check::Checks::default(),
+            has_volumes: false,
+            residents: resident::Residents::default(),
         };
         sim.start_cluster();
         for event in [
@@ -120,6 +129,12 @@ impl Simulation {
         sim
     }
 
+    fn with_volumes(seed: u64, mutation: Option<mutations::Mutation>) -> Simulation {
+        let mut sim = Simulation { has_volumes: true, ..Simulation::new(seed, mutation) };
+        sim.schedule_within(200_000, MarathonEvent::ToggleDrain);
+        sim
+    }
+
     /// Whether hosts fail. With even seeds only Marathon, the master and messages fail, so the checks excuse nothing.
     fn hosts_fail(&self) -> bool {
         self.world.seed % 2 == 1
@@ -130,9 +145,10 @@ impl Simulation {
         self.world.seed % 8 < 4
     }
 
-    /// Whether every container on the first host fails for ever, as if its disk were full.
+    /// Whether every container on the first host fails for ever, as if its disk were full. A resident instance would stay
+    /// there.
     fn has_broken_host(&self) -> bool {
-        self.world.seed % 8 == 1
+        self.world.seed % 8 == 1 && !self.has_volumes
     }
 
     fn is_chaotic(&self) -> bool {
@@ -155,6 +171,7 @@ impl Simulation {
             MarathonEvent::CheckHealth => self.check_health(),
             MarathonEvent::HealthCheckerBreaks => self.checker_breaks(),
             MarathonEvent::ClientRequest => self.client_request(),
+            MarathonEvent::ToggleDrain => self.toggle_drain(),
         }
     }
 }

@@ -31,6 +31,10 @@ pub(super) enum Mutation {
     ReusedTaskIds,
     /// Running instances count as healthy.
     AssumedHealth,
+    /// Reservations have no records.
+    ForgottenReservations,
+    /// The record doesn't contain that a reservation is released.
+    KeptReservations,
 }
 
 impl Simulation {
@@ -52,6 +56,10 @@ impl Simulation {
             }
             (Mutation::ForgottenReleases, Effect::Store(RecordChange::App(_, Some(app)))) => {
                 app.rollout.is_none() || app.active != app.desired
+            }
+            (Mutation::ForgottenReservations, Effect::Store(RecordChange::Reservation(..))) => false,
+            (Mutation::KeptReservations, Effect::Store(RecordChange::Reservation(_, Some(reservation)))) => {
+                reservation.released.is_none()
             }
             (Mutation::SingleKills, Effect::Kill { task: killed, .. }) => {
                 task(killed).is_none_or(|killed| process.killed.insert(killed))
@@ -102,4 +110,14 @@ mutations! {
     agents_reregister_late_with_a_new_master: SingleReconciliation "records" by 117;
     task_ids_are_never_reused: ReusedTaskIds "twice";
     health_is_unknown_after_failover: AssumedHealth "others serve" by 2;
+}
+
+#[test]
+fn reservations_and_their_releases_are_stored() {
+    for (mutation, expected) in [
+        (Mutation::ForgottenReservations, &["isn't stored as released", "lacks its record", "left over"][..]),
+        (Mutation::KeptReservations, &["isn't stored as released", "before its release", "has enough"]),
+    ] {
+        assert_breaks(mutation, expected, &[], |seed| Simulation::with_volumes(seed, Some(mutation)));
+    }
 }

@@ -246,7 +246,11 @@ impl Simulation {
         let Some(event) = logic::event_of(event) else { return };
         self.log(|| format!("to marathon {id}: {event:?}"));
         let assumed = self.assumed_healthy(&event);
+        let has_subscribed = matches!(event, Event::Subscribed(_));
         self.deliver(id, event);
+        if has_subscribed {
+            self.send_inverse_offer(id);
+        }
         assumed.into_iter().for_each(|event| self.deliver(id, event));
     }
 

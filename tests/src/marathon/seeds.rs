@@ -14,3 +14,11 @@ fn whatever_happens_apps_run_as_they_should() {
     );
     assert!(launches > 0 && (seeds < 100 || strict > 0), "too little happened");
 }
+
+#[test]
+fn resident_instances_keep_their_volumes() {
+    let Some([seeds, events, launches, ..]) = seeds::run(|seed| Simulation::with_volumes(seed, None)) else {
+        return;
+    };
+    println!("{seeds} seeds with volumes: {events} events, {launches} launches");
+}

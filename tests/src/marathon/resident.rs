@@ -1,0 +1,177 @@
+//! Apps and pods with persistent volumes, and agents that are drained. Only some simulations have them.
+//!
+//! The invariants: a volume never has two instances, is destroyed only after a wipe or with its app, and isn't replaced
+//! by an empty one. In the end the agents have exactly the reservations of the records.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ::marathon::logic::spec::{
+    Container, ContainerType, PersistentVolume, PodVolume, Share, UnreachableStrategy, Volume, VolumeMode,
+    VolumeMount,
+};
+use ::marathon::logic::{
+    Event, InstanceId, InverseOffer, PathId, Request, Reservation, ReservationId, Spec, Stage,
+};
+use model::{OfferId, Resource, Timestamp};
+use scheduling::reservation::{Operation, label};
+
+use super::logic::count;
+use super::{MarathonEvent, Simulation};
+use crate::framework::simulation::Simulation as _;
+
+/// Time that Marathon may need to act on the end of a drain.
+const DRAIN_DETECTION: Duration = Duration::from_secs(150);
+
+#[derive(Default)]
+pub(super) struct Residents {
+    /// Instances whose volumes a user has wiped.
+    wiped: BTreeSet<InstanceId>,
+    /// Reservations that a task was launched on.
+    launched: BTreeSet<ReservationId>,
+    /// Reservations whose release was on disk.
+    released: BTreeSet<ReservationId>,
+    /// The host that is being drained.
+    drained: Option<usize>,
+    /// Until when apps may have extra instances because of a drain.
+    moving_until: Timestamp,
+}
+
+/// Whether the app or the pod with this path is resident in simulations with volumes.
+pub(super) fn is_resident(app: &PathId) -> bool {
+    ["/back/1", "/5"].map(PathId::new).contains(app)
+}
+
+/// The same definition with a persistent volume.
+pub(super) fn with_volume(mut spec: Spec) -> Spec {
+    let (name, persistent) = ("data".to_owned(), Some(PersistentVolume { size: 100, ..Default::default() }));
+    if let Some(pod) = &mut spec.pod {
+        let mount = VolumeMount { name: name.clone(), mount_path: "db".to_owned(), read_only: false };
+        pod.containers[0].volume_mounts.push(mount);
+        pod.volumes.push(PodVolume { name, host: None, persistent });
+    } else {
+        let volumes =
+            vec![Volume { container_path: name, host_path: None, mode: VolumeMode::Rw, persistent }];
+        spec.container = Some(Container { r#type: ContainerType::Mesos, volumes, ..Container::default() });
+    }
+    spec.upgrade_strategy.maximum_over_capacity = Share::NONE;
+    Spec { unreachable_strategy: UnreachableStrategy::Disabled, ..spec }
+}
+
+fn reservation_of(resource: &Resource) -> Option<ReservationId> {
+    label(resource, "marathon_task_id").and_then(ReservationId::of_name)
+}
+
+impl Simulation {
+    /// A user wipes some instances, also such that have ended.
+    pub(super) fn wipe_some(&mut self) -> Request {
+        let known: Vec<InstanceId> =
+            self.store.reservations.iter().map(|(id, one)| one.instance_id(id)).collect();
+        let instances: Vec<InstanceId> = known.into_iter().filter(|_| self.below(3) == 0).collect();
+        self.excuse(&instances);
+        self.residents.wiped.extend(instances.iter().cloned());
+        Request::Wipe(instances)
+    }
+
+    /// Ends a drain, or begins one.
+    pub(super) fn toggle_drain(&mut self) {
+        if self.residents.drained.take().is_some() {
+            self.residents.moving_until = self.world.now + DRAIN_DETECTION;
+            self.deliver(self.store.epoch, Event::InverseOfferRescinded(OfferId::new("drain")));
+        } else if self.is_chaotic() {
+            self.residents.drained = Some(self.world.pick(self.hosts.len()));
+            self.send_inverse_offer(self.store.epoch);
+        }
+        if self.is_chaotic() {
+            self.schedule_within(200_000, MarathonEvent::ToggleDrain);
+        }
+    }
+
+    /// Requests that a process leaves the host that is being drained.
+    pub(super) fn send_inverse_offer(&mut self, process: u64) {
+        let Some(agent) = self.residents.drained.and_then(|host| self.hosts[host].agent.clone()) else {
+            return;
+        };
+        let offer = InverseOffer { id: OfferId::new("drain"), agent, start: self.world.now };
+        self.deliver(process, Event::InverseOffers(vec![offer]));
+    }
+
+    /// Whether instances may be replaced because of a drain.
+    pub(super) fn may_move(&self) -> bool {
+        self.residents.drained.is_some() || self.world.now < self.residents.moving_until
+    }
+
+    pub(super) fn check_reservation_write(&mut self, id: &ReservationId, new: Option<&Reservation>) {
+        let app = self.store.apps.get(&id.app);
+        let why = match (self.store.reservations.get(id), new) {
+            (None, Some(_)) => {
+                let goal = app.and_then(|app| app.active.as_ref());
+                let others = self.store.reservations.iter().filter(|(other, _)| other.app == id.app);
+                let usable = others.filter(|(_, one)| one.released.is_none() && !one.lost).count();
+                goal.is_none_or(|goal| usable >= count(goal) as usize)
+                    .then_some("is made, but its app has enough")
+            }
+            (Some(old), Some(new)) if old.released.is_none() && new.released.is_some() => {
+                let is_wanted = app.is_none_or(|app| app.desired.is_none())
+                    || self.residents.wiped.contains(&old.instance_id(id));
+                let has_data = old.stage > Stage::Requested || self.residents.launched.contains(id);
+                (has_data && !is_wanted).then_some("is released without a request")
+            }
+            (Some(old), Some(new)) => {
+                (old.released.is_some() && new.released.is_none()).then_some("is used again")
+            }
+            (old, None) => {
+                old.is_some_and(|old| old.released.is_none()).then_some("is forgotten before its release")
+            }
+        };
+        if let Some(why) = why {
+            self.fail(format!("the reservation {id:?} {why}"));
+        }
+        self.residents.released.extend(new.and_then(|new| new.released).map(|_| id.clone()));
+    }
+
+    /// Checks that only volumes are destroyed whose release is on disk.
+    pub(super) fn check_operations(&mut self, operations: &[Operation]) {
+        for operation in operations {
+            let Operation::Destroy(volumes) = operation else { continue };
+            for id in volumes.iter().filter_map(reservation_of) {
+                let is_kept = match self.store.reservations.get(&id) {
+                    Some(reservation) => reservation.released.is_none(),
+                    None => self.residents.launched.contains(&id) && !self.residents.released.contains(&id),
+                };
+                if is_kept {
+                    self.fail(format!("the volume of {id:?} is destroyed, but isn't stored as released"));
+                }
+            }
+        }
+    }
+
+    /// Checks that an instance whose program starts has its volume for itself.
+    pub(super) fn check_volume(&mut self, id: &InstanceId) {
+        let Some(reservation) = self.tasks.get(id).and_then(|task| task.reservation.clone()) else { return };
+        let mut others = self.tasks.iter().filter(|(other, _)| *other != id);
+        let other =
+            others.find(|(_, task)| task.reservation.as_ref() == Some(&reservation) && self.runs(task));
+        if let Some((other, _)) = other {
+            self.fail(format!("{id:?} starts on the volume that {other:?} runs on"));
+        }
+        self.residents.launched.insert(reservation);
+    }
+
+    /// Compares the reservations of the agents with the records.
+    pub(super) fn check_final_reservations(&self, errors: &mut Vec<String>) {
+        let Some(master) = self.world.leader() else { return };
+        let resources = || master.state.agents.values().flat_map(|agent| &agent.total);
+        let is_kept =
+            |id: &ReservationId| self.store.reservations.get(id).is_some_and(|one| one.released.is_none());
+        if let Some(id) = resources().filter_map(reservation_of).find(|id| !is_kept(id)) {
+            errors.push(format!("the reservation {id:?} is left over"));
+        }
+        let volumes: BTreeSet<&str> = resources().filter_map(Resource::volume_id).collect();
+        let running =
+            self.tasks.values().filter(|task| self.runs(task)).filter_map(|task| task.reservation.as_ref());
+        for id in running.filter(|id| !is_kept(id) || !volumes.contains(id.volume_id("data").as_str())) {
+            errors.push(format!("an instance runs on {id:?}, which lacks its record or its volume"));
+        }
+    }
+}
