@@ -48,10 +48,15 @@ pub(super) fn with_volume(mut spec: Spec) -> Spec {
     if let Some(pod) = &mut spec.pod {
         let mount = VolumeMount { name: name.clone(), mount_path: "db".to_owned(), read_only: false };
         pod.containers[0].volume_mounts.push(mount);
-        pod.volumes.push(PodVolume { name, host: None, persistent });
+        pod.volumes.push(PodVolume { name, host: None, persistent, secret: None });
     } else {
-        let volumes =
-            vec![Volume { container_path: name, host_path: None, mode: VolumeMode::Rw, persistent }];
+        let volumes = vec![Volume {
+            container_path: name,
+            host_path: None,
+            mode: VolumeMode::Rw,
+            persistent,
+            secret: None,
+        }];
         spec.container = Some(Container { r#type: ContainerType::Mesos, volumes, ..Container::default() });
     }
     spec.upgrade_strategy.maximum_over_capacity = Share::NONE;

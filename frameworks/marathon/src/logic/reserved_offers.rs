@@ -2,6 +2,7 @@
 //! are wiped or left over.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use model::resources::Amount;
 use model::{Milli, Resource, Resources, Role, TaskState, Timestamp};
@@ -17,7 +18,7 @@ use super::ports::{self, PortRequest};
 use super::records::RecordChange;
 use super::reservations::{Reservation, ReservationId, ReservationState, Stage};
 use super::spec::{DiskType, Operator, PersistentVolume, Spec};
-use super::state::{Goal, State};
+use super::state::{Goal, InstanceState, Phase, State};
 
 /// Marathon's labels of reservations.
 const FRAMEWORK_LABEL: &str = "marathon_framework_id";
@@ -149,7 +150,12 @@ impl State {
         out: &mut Vec<Effect>,
     ) {
         let Some(known) = self.reservations.get(id).cloned() else { return };
-        if !has_volumes(id, &known.record, offered) {
+        let instance_id = known.record.instance_id(id);
+        // While the instance's own agent is there, volumes on another one are a copy.
+        let is_reachable = |instance: &Arc<InstanceState>| !matches!(instance.phase, Phase::Unreachable(_));
+        if !has_volumes(id, &known.record, offered)
+            || self.instances.get(&instance_id).is_some_and(is_reachable)
+        {
             return;
         }
         self.update_reservation(id, out, |record| {
@@ -162,7 +168,6 @@ impl State {
             app.failed_reservation = None;
         }
         // The host is back as another agent, which has ended the tasks of the one before.
-        let instance_id = known.record.instance_id(id);
         let is_elsewhere = |agent: &super::Agent| agent.id != offer.agent.id;
         let Some(instance) = self.instances.get(&instance_id).filter(|one| is_elsewhere(&one.record.agent))
         else {
