@@ -19,7 +19,7 @@ pub(super) async fn forward(
 ) {
     let Registration { api, run } = &registration;
     let warn = |problem: String| {
-        api.drivers.warnings.warn(&driver.peer, format!("executor '{}' {problem}", run.executor))
+        api.drivers.warnings.warn(&driver.peer, format!("executor '{}' {problem}", run.executor));
     };
     let (mut messages, mut link) = (ToExecutor::new(is_again), Some(link));
     let sending = async {
