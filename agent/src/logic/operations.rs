@@ -156,7 +156,7 @@ impl State {
                 Arc::make_mut(&mut self.operations.ended).push(operation);
             }
             (Some(_), Err(why)) => {
-                self.fail_operation(format!("The agent could not write the result: {why}"))
+                self.fail_operation(format!("The agent could not write the result: {why}"));
             }
             // After a restart the master gets the acknowledged operations once more.
             (None, outcome) => self.warn_of(outcome),
