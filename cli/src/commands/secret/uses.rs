@@ -31,8 +31,8 @@ pub fn read(matches: &ArgMatches) -> Result<Vec<SecretUse>, CommandError> {
         text.parse::<SecretPath>().map(|path| path.to_string()).map_err(|why| invalid_flag(flag, "…", &why))
     };
     let mut all = Vec::new();
-    let targets: [(_, _, fn(String) -> SecretTarget); 2] =
-        [("secret_env", "NAME", SecretTarget::Variable), ("secret_file", "FILE", SecretTarget::File)];
+    let [variable, file]: [fn(String) -> SecretTarget; 2] = [SecretTarget::Variable, SecretTarget::File];
+    let targets = [("secret_env", "NAME", variable), ("secret_file", "FILE", file)];
     for (flag, word, target) in targets {
         for text in all_values(matches, flag) {
             let pair = text.split_once('=').filter(|(name, _)| !name.trim().is_empty());
