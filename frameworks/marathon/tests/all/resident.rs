@@ -109,9 +109,9 @@ fn apply(total: &mut Resources, operation: &Operation) {
             let mut plain = resource.clone();
             let kind = Arc::make_mut(&mut plain.kind);
             if volume {
-                kind.disk = None
+                kind.disk = None;
             } else {
-                kind.reservations.clear()
+                kind.reservations.clear();
             }
             plain
         };
