@@ -183,7 +183,7 @@ fn resources_that_break_a_rule_are_refused() {
             json!([info(id.clone(), with(mount.clone(), json!({"host_path": "/"})))]),
             "'host_path' to be unset",
         ),
-        ("CREATE", json!([info(id.clone(), with(mount.clone(), json!({"mode": "RO"})))]), "Read-only"),
+        ("CREATE", json!([info(id, with(mount, json!({"mode": "RO"})))]), "Read-only"),
         ("DESTROY", json!([disk(1.0, "db")]), "Not a persistent volume"),
     ] {
         let field = if kind.ends_with("RESERVE") { "resources" } else { "volumes" };
