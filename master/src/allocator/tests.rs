@@ -356,7 +356,7 @@ fn constraints_select_agents() {
         (vec![rack(r#""text_not_matches":{"regex":"r."}"#)], "cd"),
         (vec![one(r#""pseudoattribute_type":"ZONE""#, r#""exists":{}"#)], ""),
         (vec![format!("{},{host}", rack(r#""exists":{}"#))], "a"),
-        (vec![rack(r#""text_equals":{"value":"r2"}"#), host.clone()], "abcd"),
+        (vec![rack(r#""text_equals":{"value":"r2"}"#), host], "abcd"),
     ] {
         let mut cluster = Cluster::new(&[]);
         for (name, attributes) in [("a", "rack:r1"), ("b", "rack:r2;rack:r1"), ("c", ""), ("d", "rack:7")] {
