@@ -53,7 +53,7 @@ fn callbacks(lines: &[String]) -> Vec<String> {
             }
             "=>" if rest.starts_with("join") => all.push(line.clone()),
             "registered" | "reregistered" | "disconnected" | "offerRescinded" | "slaveLost" => {
-                all.push(name.to_owned())
+                all.push(name.to_owned());
             }
             _ => {}
         }
