@@ -13,7 +13,7 @@ fn state(cluster: &Cluster) -> Option<String> {
 
 #[track_caller]
 fn wait_for_state(cluster: &Cluster, wanted: &str) {
-    eventually(&format!("the agent is {wanted}"), || state(cluster).filter(|state| state == wanted));
+    eventually(format!("the agent is {wanted}"), || state(cluster).filter(|state| state == wanted));
 }
 
 #[test]

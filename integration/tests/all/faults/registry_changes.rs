@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use integration::client::Request;
 use integration::task::{shell, task};
-use integration::{Cluster, Fault, Options, Scheduler, eventually, needs, within};
+use integration::{Cluster, Fault, Options, OrFail, Scheduler, eventually, needs, within};
 use serde_json::{Value, json};
 
 use super::{active, assert_no_panic, assert_works};
@@ -116,7 +116,7 @@ fn repair_and_check(
         // The agent was marked gone and has been informed, so it can only register as a new one.
         assert!(matches!(removal, Removal::Gone), "{}", cluster.agent_process().log());
         cluster.kill_agent();
-        std::fs::remove_file(cluster.work_dir().join("meta/slaves/latest")).unwrap();
+        std::fs::remove_file(cluster.work_dir().join("meta/slaves/latest")).or_fail("remove the id");
         cluster.start_agent();
     }
     let now = cluster.agent_id();
