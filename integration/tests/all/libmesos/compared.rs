@@ -86,12 +86,17 @@ fn commands(master: SocketAddr) -> Vec<Vec<String>> {
     let mut driver = Driver::start(master, &["--decline=1000"]);
     driver.registered();
     driver.wait_for("resourceOffers");
+    // After the next callback the driver has declined the offer, so only REVIVE brings another one.
+    driver.expect_states("kill ghost", &["LOST"]);
     driver.send("request");
     driver.send("suppress");
     driver.send("revive");
     driver.wait_for("resourceOffers");
-    // A call of a driver comes after its answer to the offer.
-    driver.expect_states("kill ghost", &["LOST"]);
+    let reviving = driver.end("stop");
+    wait_for_framework(master, "id", ());
+
+    let mut driver = Driver::start(master, &["--decline=0.1"]);
+    driver.wait_for("resourceOffers");
     driver.expect_states("launch true", &["STARTING", "RUNNING", "FINISHED"]);
     driver.expect_states("launch exit 3", &["STARTING", "RUNNING", "FAILED"]);
     driver.expect_states("launch exec sleep 60", &["STARTING", "RUNNING"]);
@@ -117,7 +122,7 @@ fn commands(master: SocketAddr) -> Vec<Vec<String>> {
 
     let mut driver = Driver::start(master, &["--role=a//b"]);
     driver.wait_for("error");
-    vec![first, second, driver.end("stop")]
+    vec![reviving, first, second, driver.end("stop")]
 }
 
 fn failover(master: SocketAddr) -> Vec<Vec<String>> {
