@@ -61,7 +61,8 @@ async fn seal(
     let sealed = keys.seal(path.as_str(), &value);
     let sealed =
         sealed.map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
-    Ok(Arc::new(StoredSecret { sealed, changed: api.handle.clock().now(), changed_by: caller.name.clone() }))
+    let changed_by = caller.principal.clone().unwrap_or_default();
+    Ok(Arc::new(StoredSecret { sealed, changed: api.handle.clock().now(), changed_by }))
 }
 
 fn list(view: &ClientView<'_>) -> Response<Body> {

@@ -28,7 +28,7 @@ const MAX_TOTAL_BYTES: usize = 64 << 20;
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredSecret {
     pub sealed: Sealed,
-    /// When it was set, and the name of the caller.
+    /// When it was set, and by which principal; empty without a login.
     pub changed: Timestamp,
     pub changed_by: String,
 }

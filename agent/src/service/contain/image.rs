@@ -76,7 +76,10 @@ pub(crate) fn wanted_image(task: &v1::TaskInfo) -> Result<Option<WantedImage>, S
         ContainerType::Docker => {
             let docker = container.docker.as_ref().ok_or("A container of type DOCKER needs 'docker'")?;
             let force = docker.force_pull_image();
-            Ok(Some(WantedImage { name: docker.image.clone(), force, secret: None }))
+            // `DockerInfo` has no field for this secret, so `tepui run` puts it where other containers have it.
+            let image = container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref()?.docker.as_ref());
+            let secret = image.and_then(|image| image.config.as_ref()).map(config_of).transpose()?;
+            Ok(Some(WantedImage { name: docker.image.clone(), force, secret }))
         }
         ContainerType::Mesos => {
             let Some(image) = container.mesos.as_ref().and_then(|m| m.image.as_ref()) else {

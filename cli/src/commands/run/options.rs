@@ -12,6 +12,7 @@ use sdk::http::HttpClient;
 use sdk::launch::{Command, CommandTask, HostVolume, TaskDescription};
 use security::access::PATH_LABEL;
 use wire::media::{self, ContentType};
+use wire::v1;
 use wire::v1::command_info::Uri;
 
 use super::positionals::Positionals;
@@ -222,8 +223,8 @@ impl RunOptions {
         if container::has_no_ports(&task) && !ports.is_empty() {
             return Err(usage("--publish needs a network of its own for the task: leave --network out"));
         }
-        let secrets = read_secrets(matches, &mut task, image.is_some())?;
-        if as_docker && !uses::has_pull_secret(&secrets) {
+        let secrets = read_secrets(matches, &mut task, image.as_deref())?;
+        if as_docker {
             container::use_docker_type(&mut task);
         }
         task.uris = all_values(matches, "uri").into_iter().map(uri).collect();
@@ -281,11 +282,15 @@ impl RunOptions {
 fn read_secrets(
     matches: &ArgMatches,
     task: &mut TaskDescription,
-    has_image: bool,
+    image: Option<&str>,
 ) -> Result<Vec<SecretUse>, CommandError> {
     let secrets = uses::read(matches)?;
-    if uses::has_pull_secret(&secrets) && !has_image {
-        return Err(usage("--pull_secret needs an image"));
+    if uses::has_pull_secret(&secrets) {
+        let name = image.ok_or_else(|| usage("--pull_secret needs an image"))?.to_owned();
+        // The place of the secret, which a container of type DOCKER doesn't have otherwise.
+        let docker = Some(v1::image::Docker { name, ..Default::default() });
+        let image = Some(v1::Image { r#type: v1::image::Type::Docker.into(), docker, ..Default::default() });
+        task.container_mut().mesos = Some(v1::container_info::MesosInfo { image });
     }
     if task.labels.iter().all(|(key, _)| key != PATH_LABEL) {
         task.labels.extend(uses::deepest_folder(&secrets).map(|folder| (PATH_LABEL.to_owned(), folder)));
