@@ -292,7 +292,9 @@ impl State {
         let is_new = app.missing.is_some_and(|(_, since)| now < since + SPREAD_TIME);
         // Don't wait for an agent where launches fail.
         let has_failed = || round.candidates.iter().any(|one| failures(&one.offer.agent) > 0);
-        let share = if is_new && launch.count > 1 && !has_failed() { round.share(launch) } else { u32::MAX };
+        // A resident instance stays where it is placed, so even a single one waits.
+        let waits = launch.count > 1 || spec.is_resident();
+        let share = if is_new && waits && !has_failed() { round.share(launch) } else { u32::MAX };
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
         let (settings, most, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
         let matches = |spread: &Spread, candidate: &Candidate| {
