@@ -57,9 +57,14 @@ pub fn run(figures: &mut Figures) -> Result<()> {
         let runs = (0..RUNS).map(|_| measure(&layout)).collect::<Result<Vec<_>>>()?;
         let [first, changed, declined] =
             [0, 1, 2].map(|at| percentile(&runs.iter().map(|times| times[at]).collect::<Vec<_>>(), 50));
-        figures.note(&format!("rounds with {AGENTS} agents"), &layout.title);
-        for (what, time) in [("first round", first), ("round after all offers were declined", declined)] {
-            figures.at_most(&format!("  {what}"), time.as_secs_f64() * 1e3, " ms", layout.bound);
+        figures.note("rounds of the allocator", &format!("{AGENTS} agents, {}", layout.title));
+        for (what, time) in [("first round", first), ("all declined", declined)] {
+            figures.at_most(
+                &format!("  {what}, {}", layout.title),
+                time.as_secs_f64() * 1e3,
+                " ms",
+                layout.bound,
+            );
         }
         figures.note("  round after 1% of the offers came back", &millis(changed));
     }

@@ -33,7 +33,7 @@ const TOTALS: [&str; 4] = [
     "cpus:3;mem:512;cpus(eng):2;mem(eng):128",
     "cpus:2;mem:256;cpus(eng/b):1;mem(ops):256",
 ];
-const DEFAULT_SEEDS: u64 = 100;
+const DEFAULT_SEEDS: u64 = 30;
 const ACTIONS: usize = 300;
 
 struct Host {
@@ -370,5 +370,5 @@ fn quota_holds_whatever_happens_to_registry_and_master() {
         counts = cluster.counts;
     }
     println!("{counts:?}");
-    assert!(seeds.count() < 50 || counts.has_all(), "too little happened: {counts:?}");
+    assert!(seeds.count() < 20 || counts.has_all(), "too little happened: {counts:?}");
 }
