@@ -63,6 +63,10 @@ impl Sample {
         if status == 422 && self.needs.iter().any(|need| !able || LACKING.contains(&need.as_str())) {
             return true;
         }
+        // Marathon leaves the paths of secrets to its plugins. These samples name secrets of other folders.
+        if ["160-secret-env.json", "162-secret-file-and-pull.json"].contains(&self.file.as_str()) {
+            return refusal.is_some_and(|refusal| refusal.body.to_string().contains("all below it, not for"));
+        }
         let statuses: Vec<&str> = self.status.split('|').collect();
         if status < 300 || statuses == ["500"] {
             return status < 300 && statuses.iter().any(|status| status.starts_with('2')) || status == 422;

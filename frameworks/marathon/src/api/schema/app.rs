@@ -66,7 +66,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         args: app.get("args").texts().unwrap_or_default(),
         user: app.get("user").loose_text().filter(|user| !user.is_empty()),
         env: env(&app.get("env")),
-        secrets: super::secrets::read(app, &id),
+        secrets: BTreeMap::new(),
         cpus: amount(&app.get("cpus"), default.cpus),
         mem: amount(&app.get("mem"), default.mem),
         disk: amount(&app.get("disk"), default.disk),
@@ -94,6 +94,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         task_kill_grace_period_seconds: app.get("taskKillGracePeriodSeconds").whole(),
         resource_limits: resource_limits(&app.get("resourceLimits")),
     };
+    spec.secrets = super::secrets::read(app, &id);
     spec.upgrade_strategy = upgrade_strategy(&app.get("upgradeStrategy"), &spec);
     spec.unreachable_strategy = unreachable_strategy(&app.get("unreachableStrategy"), &spec);
     spec.health_checks = checks::health(app, &spec);
