@@ -17,8 +17,18 @@ use wire::v1::scheduler::{Call, Event, call, event};
 
 const FORMAT: ContentType = ContentType::Protobuf;
 
-/// The next call that arrives, and the connection for its response.
+/// The next call that arrives, and the connection for its response. Requests for pages get 404.
 async fn next_call(listener: &TcpListener) -> (TcpStream, Call) {
+    loop {
+        match next_request(listener).await {
+            (stream, Some(call)) => return (stream, call),
+            (stream, None) => answer(stream, "404 Not Found").await,
+        }
+    }
+}
+
+/// The next request, with its call unless it is a GET.
+async fn next_request(listener: &TcpListener) -> (TcpStream, Option<Call>) {
     let (mut stream, _) = listener.accept().await.unwrap();
     let mut bytes = Vec::new();
     let end = loop {
@@ -33,7 +43,7 @@ async fn next_call(listener: &TcpListener) -> (TcpStream, Call) {
     while bytes.len() < end + length.unwrap_or_default() {
         assert!(stream.read_buf(&mut bytes).await.unwrap() > 0, "the body is whole");
     }
-    (stream, media::decode_body(FORMAT, &bytes[end..]).unwrap())
+    (stream, (!head.starts_with("get ")).then(|| media::decode_body(FORMAT, &bytes[end..]).unwrap()))
 }
 
 /// Runs a master that lists one network and answers nothing else.
