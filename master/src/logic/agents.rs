@@ -440,8 +440,11 @@ impl State {
     pub fn fits(&self, agent: &AgentId) -> bool {
         self.agents.get(agent).is_none_or(|row| {
             let mut taken = Resources::none();
-            let parts = row.used.values().chain(row.offers.values());
-            parts.for_each(|part| taken.add(&part.allocated_to(None)));
+            // A task whose launch was lost may name a shared volume that was never created. It takes nothing.
+            for used in row.used.values() {
+                taken.add(&used.filter(|resource| !resource.kind.shared).allocated_to(None));
+            }
+            row.offers.values().for_each(|offered| taken.add(&offered.allocated_to(None)));
             row.total.contains(&taken.without_copies())
         })
     }
