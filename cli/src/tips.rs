@@ -30,10 +30,6 @@ const EQUIVALENTS: &[(&str, &str)] = &[
         "`tepui app show APP`, `tepui job show JOB`, `tepui image inspect IMAGE`, or `tepui ps -o json`",
     ),
     ("list", "`tepui ps`, `tepui app list`, `tepui job list` and `tepui agents list` show what there is"),
-    (
-        "login",
-        "commands read logins from --credential=FILE, and those for registries from ~/.docker/config.json",
-    ),
     ("nodes", "`tepui agents list`"),
     ("pods", "`tepui ps`"),
     ("proxy", "`tepui gateway`"),

@@ -531,11 +531,11 @@ mod tests {
 
     #[test]
     fn an_ensemble_keeps_the_registry_and_its_password_is_not_shown() {
-        let zk = ("zk", "zk://me:secret@localhost:2181,127.0.0.1:2182/chroot/mesos");
+        let zk = ("zk", "zk://me:hush@localhost:2181,127.0.0.1:2182/chroot/mesos");
         let config = with(&[zk]).unwrap();
         assert_eq!(config.registry, RegistryBackend::Ensemble);
         assert_eq!(config.zk_session_timeout, Duration::from_secs(10));
-        assert!(!format!("{config:?}").contains("secret"));
+        assert!(!format!("{config:?}").contains("hush"));
         let shown: BTreeMap<String, String> = config.flags.into_iter().collect();
         assert_eq!(shown["zk"], "zk://me:…@localhost:2181,127.0.0.1:2182/chroot/mesos");
         assert_eq!(shown["registry"], "zookeeper");

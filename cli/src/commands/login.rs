@@ -33,7 +33,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub fn describe(command: Command) -> Command {
     TABLE.add_to(
-        command.about("Sign in at the cluster's identity provider, and keep a token for other commands"),
+        command.about("Sign in at the cluster's identity provider, and keep a token for other commands").after_help(
+        "Without single sign-on, commands read a login from --credential=FILE. Logins for registries are read from \
+         ~/.docker/config.json.",
+    ),
     )
 }
 

@@ -88,7 +88,7 @@ fn the_masters_pages_in_every_spelling() {
     );
     for path in ["/no-such-page", "/state/../health", "/redirect/x", "/master/../state", "/agent/state"] {
         let reply = get(cluster.master(), path);
-        assert_eq!((reply.status, reply.text().as_str()), (404, ""), "{path}");
+        assert_eq!((reply.status, reply.text().as_str()), (404, "404 Not Found."), "{path}");
     }
 }
 

@@ -121,7 +121,7 @@ mod tests {
         let words = |words: &[&str]| Candidates::Words(words.iter().map(|word| (*word).to_owned()).collect());
         for (line, expected) in [
             ("ta", words(&["task"])),
-            ("l", words(&["logs"])),
+            ("l", words(&["login", "logs"])),
             ("supe", words(&[])),
             ("task lo", words(&["logs"])),
             ("tasks --mas", words(&[])),
