@@ -66,6 +66,8 @@ proptest! {
             let options = DeserializeOptions::new().deny_unknown_fields(true);
             let mut text = serde_json::Deserializer::from_slice(&ours);
             let read = DynamicMessage::deserialize_with_options(functions.descriptor(), &mut text, &options).unwrap();
+            // For prost-reflect an empty list differs from a missing one, until it is encoded.
+            let read = DynamicMessage::decode(functions.descriptor(), &read.encode_to_vec()[..]).unwrap();
             prop_assert_eq!(&read, &message, "{}", functions.name);
 
             let back = (functions.from_json)(&serde_json::to_vec_pretty(&theirs).unwrap()).unwrap();
