@@ -140,7 +140,7 @@ mod tests {
             ("job run backup -- ", Candidates::Files),
             ("run alpine --na", Candidates::Files),
             ("run --na", words(&["--name="])),
-            ("run -it --name web --pu", words(&["--pull", "--publish="])),
+            ("run -it --name web --pu", words(&["--pull", "--publish=", "--pull_secret="])),
             ("exec web -", Candidates::Files),
             ("exec -it ", Candidates::Tasks),
             ("run -- ", Candidates::Files),
