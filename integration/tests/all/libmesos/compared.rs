@@ -251,7 +251,13 @@ fn a_killed_leader_gives_the_callbacks_of_mesos() {
     let mut masters = Masters::start(2, &[]);
     let _agent = masters.agent(Options::default());
     let own = across_leaders(&masters.url(), || masters.kill(masters.leader()));
-    assert_eq!(callbacks(&own.end("stop")), callbacks(&real.end("stop")));
+    // The driver repeats its subscription at random times until it has an answer, and a repeated one rescinds offers.
+    let [own, real] = [own, real].map(|driver| {
+        let mut all = callbacks(&driver.end("stop"));
+        all.retain(|callback| callback != "offerRescinded");
+        all
+    });
+    assert_eq!(own, real);
 }
 
 #[test]
