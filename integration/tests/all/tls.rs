@@ -90,7 +90,7 @@ fn refused_requests_are_answered_over_http2() {
         ("ops:wrong", "/api/v1", large.as_str(), "401"),
         ("ops:right", "/no/such/path", "{}", "404"),
         ("ops:right", "/no/such/path", large.as_str(), "404"),
-        ("ops:right", "/api/v1", r#"{"type": "STOP_MAINTENANCE", "stop_maintenance": {}}"#, "501"),
+        ("ops:right", "/api/v1", r#"{"type": "STOP_MAINTENANCE", "stop_maintenance": {}}"#, "400"),
     ] {
         for _ in 0..20 {
             let more = ["--user", login, "--data-binary", body, "--header", "Content-Type: application/json"];

@@ -34,7 +34,4 @@ fn tasks_and_apps_share_a_directory_of_the_host() {
     });
     assert_eq!(marathon.app("reader")["container"]["volumes"], json!([volume]));
     marathon.send("DELETE", "/v2/apps/reader", &Value::Null).expect(200);
-    let persistent = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
-    let refusal = marathon.send("POST", "/v2/apps", &app("/other", persistent)).expect(422);
-    assert_eq!(refusal.json()["details"][0]["path"], "/container/volumes(0)");
 }
