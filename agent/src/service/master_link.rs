@@ -33,9 +33,9 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause between two tries to connect; doubles up to the second value.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// Pause after a working link broke: the master has most likely ended, and needs a moment to start again. Mesos'
-/// agents wait up to a second there.
-const PAUSE_AFTER_BREAK: Duration = Duration::from_millis(700);
+/// Pause after a working link broke and the next try failed: the master has ended, and needs a moment to start again.
+/// Mesos' agents wait up to a second there.
+const PAUSE_AFTER_END: Duration = Duration::from_millis(700);
 /// After a link that lasted this long, the next try comes soon. The same applies if the master sent a message, unless
 /// the agent closed the link.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
@@ -121,7 +121,7 @@ impl MasterLink {
                 None => return,
             }
         }
-        let mut pause = MIN_BACKOFF;
+        let (mut pause, mut was_broken) = (MIN_BACKOFF, false);
         loop {
             let began = tokio::time::Instant::now();
             let reason = self.connect_and_run().await;
@@ -131,7 +131,15 @@ impl MasterLink {
                 DisconnectReason::Lost if began.elapsed() > STABLE_AFTER => MIN_BACKOFF,
                 DisconnectReason::Lost => (pause * 2).min(MAX_BACKOFF),
             };
-            let limit = if matches!(reason, DisconnectReason::Broken) { PAUSE_AFTER_BREAK } else { pause };
+            let limit = match reason {
+                // A try at once shows whether only the link has ended.
+                DisconnectReason::Broken if !was_broken || began.elapsed() > PAUSE_AFTER_END => {
+                    Duration::ZERO
+                }
+                DisconnectReason::Lost if was_broken => PAUSE_AFTER_END,
+                _ => pause,
+            };
+            was_broken = matches!(reason, DisconnectReason::Broken);
             // The pause protects a master that was tried; a new leader is tried at once.
             let new_leader = new_leader(self.detector.leader(), self.tried.iter().cloned().collect());
             match self.wait(tokio::time::timeout(limit, new_leader)).await {
