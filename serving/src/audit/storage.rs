@@ -19,7 +19,7 @@ use crate::client_limits::Bucket;
 const MAX_QUEUED: usize = 10_000;
 /// Most entries of a log without a file.
 const MAX_IN_MEMORY: usize = 1000;
-/// Refusals of clients without a login get 100 entries at once, and then one a second. Otherwise anyone who can connect
+/// Refusals of clients without a login get 100 entries at once, and then one a second. Otherwise any client
 /// could quickly push all other entries out of the log.
 const ANONYMOUS_REFUSALS: (u32, Duration) = (100, Duration::from_secs(100));
 /// Number of bytes that a search reads at a time.
