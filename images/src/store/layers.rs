@@ -260,12 +260,12 @@ fn sync_layers(root: &Root, locks: &SyncLocks) -> Result<(), StoreError> {
 /// Writes the seal of a layer. No error if the layer is removed meanwhile.
 fn seal(dir: &Path) -> Result<(), StoreError> {
     let failed = |e: std::io::Error| StoreError::io("seal the layer", dir, e);
-    let digest = super::seal::hash_tree(&dir.join("fs")).map_err(std::io::Error::from);
-    let sealed = digest.and_then(|(digest, _)| {
+    let seal = super::seal::new_seal(&dir.join("fs")).map_err(std::io::Error::from);
+    let sealed = seal.and_then(|seal| {
         // Needs no sync of its own: the layer is synced later, and until then a power failure loses the layer anyway.
         let count = SEALS.fetch_add(1, Ordering::Relaxed);
         let temporary = dir.join(format!("{SEAL}.{}-{count}", std::process::id()));
-        fs::write(&temporary, digest.to_string())?;
+        fs::write(&temporary, seal)?;
         fs::rename(&temporary, dir.join(SEAL))
     });
     match sealed {

@@ -2,6 +2,8 @@
 //!
 //! The tar of a layer is not stored, so its own digest can't be computed again. Instead names, types, modes, owners,
 //! times, link targets, attributes and contents are hashed soon after unpacking, and again by `image verify`.
+//!
+//! A seal is `blake3:` and the digest. Earlier versions wrote `sha256:`, which takes several times as long to compute.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -12,19 +14,49 @@ use std::path::Path;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, Stat};
 use rustix::io::Errno;
 
-use crate::digest::{Algorithm, Digest, Hasher};
+use crate::digest::{Algorithm, Hasher};
 use crate::tree;
 use crate::unpack::{is_opaque, kept_attributes};
 
-/// Computes the digest; also returns how many bytes of content it covers.
-pub(super) fn hash_tree(dir: &Path) -> Result<(Digest, u64), Errno> {
-    let root = tree::open_dir(rustix::fs::CWD, dir)?;
-    let mut tree_hasher = TreeHasher {
-        hasher: Hasher::new(Algorithm::Sha256),
-        seen: BTreeMap::new(),
-        bytes: 0,
-        buffer: vec![0; crate::BUFFER_SIZE],
+/// Computes the seal for a new layer.
+pub(super) fn new_seal(dir: &Path) -> Result<String, Errno> {
+    hash_tree(dir, SealHasher::Blake3(Box::default())).map(|(seal, _)| seal)
+}
+
+/// Whether a layer still has this seal; also returns how many bytes of content that covers.
+pub(super) fn has_seal(dir: &Path, seal: &str) -> Result<(bool, u64), Errno> {
+    let hasher = match seal.starts_with("sha256:") {
+        true => SealHasher::Sha256(Box::new(Hasher::new(Algorithm::Sha256))),
+        false => SealHasher::Blake3(Box::default()),
     };
+    hash_tree(dir, hasher).map(|(now, bytes)| (now == seal, bytes))
+}
+
+enum SealHasher {
+    Blake3(Box<blake3::Hasher>),
+    Sha256(Box<Hasher>),
+}
+
+impl SealHasher {
+    fn update(&mut self, bytes: &[u8]) {
+        match self {
+            SealHasher::Blake3(hasher) => _ = hasher.update(bytes),
+            SealHasher::Sha256(hasher) => hasher.update(bytes),
+        }
+    }
+
+    fn finish(self) -> String {
+        match self {
+            SealHasher::Blake3(hasher) => format!("blake3:{}", hasher.finalize()),
+            SealHasher::Sha256(hasher) => hasher.finish().to_string(),
+        }
+    }
+}
+
+fn hash_tree(dir: &Path, hasher: SealHasher) -> Result<(String, u64), Errno> {
+    let root = tree::open_dir(rustix::fs::CWD, dir)?;
+    let mut tree_hasher =
+        TreeHasher { hasher, seen: BTreeMap::new(), bytes: 0, buffer: vec![0; crate::BUFFER_SIZE] };
     let stat = rustix::fs::fstat(&root)?;
     tree_hasher.entry(b"", &stat);
     tree_hasher.attributes(&root)?;
@@ -34,7 +66,7 @@ pub(super) fn hash_tree(dir: &Path) -> Result<(Digest, u64), Errno> {
 
 /// Hashes the entries of a directory tree in a fixed order.
 struct TreeHasher {
-    hasher: Hasher,
+    hasher: SealHasher,
     /// Files with several names, by inode; their content is hashed once.
     seen: BTreeMap<u64, u64>,
     bytes: u64,
@@ -143,12 +175,12 @@ mod tests {
         std::fs::write(path("d/f"), "content").unwrap();
         std::fs::hard_link(path("d/f"), path("hard")).unwrap();
         std::os::unix::fs::symlink("d/f", path("link")).unwrap();
-        let seal = || hash_tree(place.path()).unwrap();
+        let seal = || hash_tree(place.path(), SealHasher::Blake3(Box::default())).unwrap();
         let mut before = seal();
         assert_eq!((before.1, &before), (7, &seal()), "the same twice; a second name is no second content");
         let time = std::fs::metadata(path("d/f")).unwrap().modified().unwrap();
         let mut changed = |what: &str| {
-            let after = hash_tree(place.path()).unwrap();
+            let after = hash_tree(place.path(), SealHasher::Blake3(Box::default())).unwrap();
             assert_ne!(before.0, after.0, "{what} does not show");
             before = after;
         };

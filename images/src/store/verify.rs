@@ -145,13 +145,13 @@ impl Verifier<'_> {
             };
             self.report.layers += 1;
             let sealed = files::read_small(&dir.join(layers::SEAL), 200)?;
-            let sealed = sealed.and_then(|text| String::from_utf8(text).ok()?.parse::<Digest>().ok());
-            let why = match (sealed, seal::hash_tree(&dir.join("fs"))) {
-                (_, Err(error)) => format!("its files can't be read ({})", std::io::Error::from(error)),
-                (None, _) => "its seal is missing".to_owned(),
-                (Some(sealed), Ok((now, bytes))) => {
+            let sealed = sealed.and_then(|text| String::from_utf8(text).ok());
+            let why = match sealed.map(|sealed| seal::has_seal(&dir.join("fs"), &sealed)) {
+                Some(Err(error)) => format!("its files can't be read ({})", std::io::Error::from(error)),
+                None => "its seal is missing".to_owned(),
+                Some(Ok((is_same, bytes))) => {
                     self.report.bytes += bytes;
-                    if sealed == now {
+                    if is_same {
                         continue;
                     }
                     "its files are not what was unpacked".to_owned()
