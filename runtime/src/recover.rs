@@ -132,7 +132,7 @@ impl Runtime {
     /// The exit record that a keeper has written.
     #[must_use]
     pub fn outcome(&self, id: &ContainerId) -> Option<ContainerOutcome> {
-        let mut text = Vec::new();
+        let mut text = Vec::with_capacity(4096);
         let file = File::open(self.config.folder(id).join(ContainerDir::EXIT)).ok()?;
         file.take(MAX_RECORD).read_to_end(&mut text).ok()?;
         serde_json::from_slice(&text).ok()

@@ -80,7 +80,7 @@ impl Layout<'_> {
         if size > limit {
             return Err(LayoutError::WrongLength { path, size, expected: limit });
         }
-        let mut whole = Vec::new();
+        let mut whole = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
         file.take(limit).read_to_end(&mut whole).map_err(|source| LayoutError::Read { path, source })?;
         Ok(whole)
     }

@@ -139,7 +139,8 @@ pub(super) fn read_record<T: DeserializeOwned>(path: &Path) -> Result<Option<T>,
 
 /// A file's content, or `None` when it is missing or larger than `limit`.
 pub(super) fn read_small(path: &Path, limit: u64) -> Result<Option<Vec<u8>>, StoreError> {
-    let mut bytes = Vec::new();
+    // Most of these files fit, and then take one read.
+    let mut bytes = Vec::with_capacity(8 << 10);
     let outcome = File::open(path).and_then(|file| file.take(limit + 1).read_to_end(&mut bytes));
     match outcome {
         Ok(_) => Ok((bytes.len() as u64 <= limit).then_some(bytes)),

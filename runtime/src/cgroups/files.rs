@@ -10,12 +10,15 @@ use super::Error;
 /// Largest part of a cgroup file that is read; real files are far smaller.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
+/// A buffer of this size takes most files in one read.
+const USUAL_FILE_BYTES: usize = 4096;
+
 /// Most cgroups below one container that are visited.
 const MAX_CGROUPS: usize = 65_536;
 
 pub(super) fn read(path: &Path) -> Result<String, Error> {
     let read = || {
-        let mut text = String::new();
+        let mut text = String::with_capacity(USUAL_FILE_BYTES);
         fs::File::open(path)?.take(MAX_FILE_BYTES).read_to_string(&mut text)?;
         Ok(text)
     };
@@ -48,8 +51,19 @@ pub(super) fn read_table(path: &Path) -> Result<BTreeMap<String, u64>, Error> {
 
 /// Writes the value in one call, as the kernel requires. Never creates the file.
 pub(super) fn write(path: &Path, value: &str) -> Result<(), Error> {
-    let write = || fs::OpenOptions::new().write(true).open(path)?.write_all(value.as_bytes());
-    write().map_err(|source| Error::Write { path: path.to_owned(), value: value.to_owned(), source })
+    write_each(path, &[value])
+}
+
+/// Writes several values to a file, each in a call of its own.
+pub(super) fn write_each(path: &Path, values: &[impl AsRef<str>]) -> Result<(), Error> {
+    let mut open = None;
+    values.iter().map(AsRef::as_ref).try_for_each(|value| {
+        let mut write = || {
+            let file = open.take().map_or_else(|| fs::OpenOptions::new().write(true).open(path), Ok)?;
+            open.insert(file).write_all(value.as_bytes())
+        };
+        write().map_err(|source| Error::Write { path: path.to_owned(), value: value.to_owned(), source })
+    })
 }
 
 /// Creates one cgroup. False when it exists already.

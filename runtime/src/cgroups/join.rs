@@ -27,13 +27,19 @@ impl Cgroups {
     /// does nothing.
     pub fn join(&self) -> Result<(), Error> {
         for mount in &self.layout.v1 {
+            // Usually the cgroup or at least its parent is there, and a cpuset is filled from the start.
+            let own = mount.path.join(&self.root).join(&self.id);
+            let enter = || files::write(&own.join(V1_THREADS), SELF_PID);
+            if enter().or_else(|_| files::make(&own).and_then(|_| enter())).is_ok() {
+                continue;
+            }
             let mut at = mount.path.clone();
             for part in self.root.iter().chain([self.id.as_ref()]) {
                 at.push(part);
                 files::make(&at)?;
                 inherit_cpuset(&at, mount.controllers.iter().any(|name| name == "cpuset"))?;
             }
-            files::write(&at.join(V1_THREADS), SELF_PID)?;
+            enter()?;
         }
         Ok(())
     }
@@ -47,5 +53,7 @@ pub(super) fn inherit_cpuset(path: &Path, cpuset: bool) -> Result<(), Error> {
             files::write(&path.join(name), files::read(&parent.join(name))?.trim())?;
         }
     }
+    // With this the kernel fills the cpusets below. Without it they take the same way.
+    let _ = files::write(&path.join("cgroup.clone_children"), "1");
     Ok(())
 }

@@ -257,10 +257,7 @@ impl Cgroups {
     fn restrict_devices(&self, policy: &devices::Policy) -> Result<(), Error> {
         if let Some(dir) = self.v1("devices") {
             files::write(&dir.join("devices.deny"), "a")?;
-            return policy
-                .v1_lines()
-                .iter()
-                .try_for_each(|line| files::write(&dir.join("devices.allow"), line));
+            return files::write_each(&dir.join("devices.allow"), &policy.v1_lines());
         }
         let path = self.v2_path();
         let attach = || {

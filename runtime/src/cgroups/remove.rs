@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -16,8 +16,8 @@ impl Cgroups {
     /// Removes the container's cgroups if they are empty and have no nested ones, the usual case. True when nothing is
     /// left; otherwise some may be gone.
     pub(crate) fn remove_empty(&self) -> bool {
-        let gone = |path: &PathBuf| remove_one(&path.join(LEAF)).and_then(|()| remove_one(path)).is_ok();
-        self.paths().iter().all(gone)
+        let leaf = (!self.layout.is_hybrid()).then(|| self.v2_path().join(LEAF));
+        leaf.into_iter().chain(self.paths()).all(|path| remove_one(&path).is_ok())
     }
 
     /// Removes the container's cgroups in every hierarchy, deepest first, waiting at most `timeout` for processes that

@@ -6,7 +6,7 @@
 //! CVE-2019-0204), and the memory file itself can't be written.
 //!
 //! In order, the init makes itself non-dumpable, becomes a subreaper when it isn't PID 1, blocks all signals, closes
-//! every descriptor but 0-2 and the report, forks; the child gets default signal actions, an empty mask, descriptors
+//! every descriptor but 0-2 and the report, forks; the child gets an empty signal mask, descriptors
 //! 0-2 and its controlling terminal (unless another session has that), and executes the command. From then on the init
 //! forwards the signals it receives to the command's own process (not its group), reaps every orphan, and, when the
 //! command's process ends, reports its raw wait status and exits with its code or 128 + signal, whereupon the kernel
@@ -84,6 +84,8 @@ fn seal(file: &File) -> io::Result<()> {
 
 /// Turns the calling process into the init, which starts `program` with `args` (the first is its `argv[0]`) and `env`
 /// and reports on `report`, a pipe or socket above descriptor 2. Returns only on failure.
+///
+/// Signals that the calling process ignores stay ignored.
 ///
 /// A `program` without a slash is looked up in the `PATH` of `env`. A shell is never used: a file without a known
 /// header is reported with ENOEXEC (the standard execvp(3) would run `/bin/sh`).

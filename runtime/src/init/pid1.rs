@@ -216,7 +216,6 @@ fn become_task(
         // the init's group, which is outside of the shell's pid namespace.
         sys::take_terminal();
     }
-    sys::default_all_signals();
     sys::unblock_all_signals();
     let error = exec(program, args, env);
     sys::write_words(errors_in, &[error.errno.0.cast_unsigned(), u32::from(error.found)]);

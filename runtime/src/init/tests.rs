@@ -69,6 +69,7 @@ impl Running {
                     libc::setresuid(user, user, user);
                 }
             }
+            let _ = crate::kernel::linux::reset_signals();
             let _ = match args.as_slice() {
                 [] => wait(image.as_fd(), report.as_fd(), &env),
                 _ => exec(image.as_fd(), report.as_fd(), &program, &args, &env),

@@ -1,6 +1,7 @@
 //! The keeper's event loop: waits for the builder, PID 1, its reports, callers, signals and timers, and executes the
 //! effects of the lifecycle.
 use std::collections::BTreeSet;
+use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -90,6 +91,8 @@ pub(crate) struct EventLoop<'a> {
     started_at: (u64, Instant),
     /// Counters of memory pressure, where the kernel doesn't count it by itself.
     pressure: Option<Counters>,
+    /// The container's mount namespace, from its start on.
+    mounts: Option<File>,
     /// Run once after the start.
     delayed_steps: Option<Box<dyn FnOnce() + 'a>>,
 }
@@ -130,12 +133,20 @@ impl<'a> EventLoop<'a> {
             has_run: false,
             started_at: (unix_ms(), Instant::now()),
             pressure: None,
+            mounts: None,
             delayed_steps: Some(delayed_steps),
         }
     }
 
-    /// Runs until the start failed, or the container's first process is gone.
-    pub(crate) fn run(mut self) -> ContainerOutcome {
+    /// Runs until the start failed, or the container's first process is gone. Also returns its mount namespace.
+    ///
+    /// The last process that leaves a mount namespace waits for a grace period of RCU. While the keeper has the
+    /// namespace open, PID 1 ends without that wait, and the keeper can report the end first.
+    pub(crate) fn run(mut self) -> (ContainerOutcome, Option<File>) {
+        (self.handle_events(), self.mounts)
+    }
+
+    fn handle_events(&mut self) -> ContainerOutcome {
         loop {
             for wake in self.wait() {
                 match wake {
@@ -226,6 +237,7 @@ impl<'a> EventLoop<'a> {
         let result = self.builder_decoder.next::<StartResult>();
         if let Some(result) = result.or_failure(Stage::Build, "the builder can't be understood")? {
             let identity = result.map_err(|failure| self.not_started(failure))?;
+            self.mounts = File::open(format!("/proc/{}/ns/mnt", self.first.pid)).ok();
             let pidfd = self.first.pidfd.try_clone();
             let pidfd = pidfd.or_failure(Stage::Build, "can't watch the container's first process")?;
             let spec = self.spec.take();

@@ -53,7 +53,7 @@ pub(crate) fn take_socket() -> io::Result<OwnedFd> {
 pub(crate) fn read(file: OwnedFd) -> io::Result<LaunchRequest> {
     let mut file = File::from(file);
     file.rewind()?;
-    let mut bytes = Vec::new();
+    let mut bytes = Vec::with_capacity(16 << 10);
     file.take(MAX_LAUNCH_REQUEST).read_to_end(&mut bytes)?;
     Ok(serde_json::from_slice(&bytes)?)
 }

@@ -7,6 +7,7 @@
 //!    and starts the [`builder`], which mounts and becomes PID 1;
 //! 3. handles events and requests ([`event_loop`]), runs callers' commands ([`sessions`]) and checks ([`checks`]);
 //! 4. writes the exit record, cleans up, reports the end and exits ([`finish`]).
+use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
@@ -108,11 +109,12 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>) -> i32 {
     daemonize();
     let folder = request.config.folder(&request.spec.id);
     let mut clients = Clients::new(caller);
-    let outcome = run_container(request, &folder, &mut clients);
+    let (outcome, mounts) = run_container(request, &folder, &mut clients);
     clients.announce(&match outcome {
         ContainerOutcome::Exited(record) => Report::Exited(record),
         ContainerOutcome::Failed(failure) => Report::Failed(failure),
     });
+    drop(mounts);
     clients.finish(FLUSH_TIMEOUT);
     0
 }
@@ -133,8 +135,12 @@ fn daemonize() {
     }
 }
 
-/// Runs a container from the launch request to the outcome, and cleans up.
-fn run_container(request: LaunchRequest, folder: &ContainerDir, clients: &mut Clients) -> ContainerOutcome {
+/// Runs a container from the launch request to the outcome, and cleans up all but its mount namespace.
+fn run_container(
+    request: LaunchRequest,
+    folder: &ContainerDir,
+    clients: &mut Clients,
+) -> (ContainerOutcome, Option<File>) {
     let prepared = clients
         .listen(&folder.join(ContainerDir::SOCKET))
         .or_failure(Stage::Prepare, "the keeper can't open its socket")
@@ -142,10 +148,11 @@ fn run_container(request: LaunchRequest, folder: &ContainerDir, clients: &mut Cl
         .and_then(|()| make_cgroups(&request));
     match prepared {
         Ok(cgroups) => {
-            let outcome = supervise(request, &cgroups, clients).unwrap_or_else(ContainerOutcome::Failed);
-            finish::finish(outcome, folder, Some(&cgroups))
+            let ended = supervise(request, &cgroups, clients);
+            let (outcome, mounts) = ended.unwrap_or_else(|failure| (ContainerOutcome::Failed(failure), None));
+            (finish::finish(outcome, folder, Some(&cgroups)), mounts)
         }
-        Err(failure) => finish::finish(ContainerOutcome::Failed(failure), folder, None),
+        Err(failure) => (finish::finish(ContainerOutcome::Failed(failure), folder, None), None),
     }
 }
 
@@ -161,7 +168,7 @@ fn supervise(
     mut request: LaunchRequest,
     cgroups: &Cgroups,
     clients: &mut Clients,
-) -> Result<ContainerOutcome, Failure> {
+) -> Result<(ContainerOutcome, Option<File>), Failure> {
     let signals = linux::watch_signals().or_failure(Stage::Prepare, "the keeper can't watch for signals")?;
     let parents = parents::open(&mut request)?;
     // Held until the container's end.

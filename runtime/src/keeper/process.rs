@@ -95,7 +95,7 @@ pub(super) fn leave_keeper(keeper: i32, cgroups: &Cgroups) -> Result<(), Failure
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .map_err(io::Error::from)
         .and_then(|()| linux::die_with_parent(keeper))
-        .and_then(|()| linux::reset_signals())
+        .and_then(|()| linux::unwatch_signals())
         .or_failure(Stage::Build, "can't leave the keeper")?;
     // The keeper may be protected from the OOM killer; its container must not be. Raising the score is always allowed.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");

@@ -23,17 +23,30 @@ pub(super) fn check<T: Default + PartialOrd>(result: T) -> io::Result<T> {
     if result < T::default() { Err(io::Error::last_os_error()) } else { Ok(result) }
 }
 
+/// Signals that could end a keeper by mistake.
+const IGNORED_BY_KEEPER: [libc::c_int; 6] =
+    [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGPIPE, libc::SIGUSR1, libc::SIGUSR2];
+
 /// Resets all signals to their default action and unblocks them. Signals that the parent ignored (a shell: SIGQUIT;
 /// Rust's runtime: SIGPIPE) would otherwise be ignored in the container.
 pub(crate) fn reset_signals() -> io::Result<()> {
-    // SAFETY: sigaction is plain data for which all zeroes mean SIG_DFL without flags.
-    let default: libc::sigaction = unsafe { std::mem::zeroed() };
-    for signal in 1..=libc::SIGRTMAX() {
-        // SAFETY: `default` outlives the call and no handler is installed. SIGKILL, SIGSTOP and the
-        // two signals that libc keeps for itself answer EINVAL, which is what we want.
-        unsafe { libc::sigaction(signal, &raw const default, std::ptr::null_mut()) };
+    reset(1..=libc::SIGRTMAX())
+}
+
+/// Undoes [`watch_signals`] in a child of the keeper. The zygote has reset all other signals.
+pub(crate) fn unwatch_signals() -> io::Result<()> {
+    reset(IGNORED_BY_KEEPER)
+}
+
+fn reset(signals: impl IntoIterator<Item = libc::c_int>) -> io::Result<()> {
+    // All zeroes mean SIG_DFL without flags. This is at least as long as the kernel's type on both architectures.
+    let default = [0_u64; 4];
+    for signal in signals {
+        // The C library refuses to reset the two signals that it keeps for itself, and its posix_spawn ignores them.
+        // SAFETY: `default` outlives the call and no handler is installed. SIGKILL and SIGSTOP answer EINVAL.
+        unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, default.as_ptr(), 0_usize, size_of::<u64>()) };
     }
-    // SAFETY: as above, an all-zero set is empty.
+    // SAFETY: an all-zero set is empty.
     let empty: libc::sigset_t = unsafe { std::mem::zeroed() };
     // SAFETY: `empty` outlives the call.
     check(unsafe { libc::sigprocmask(libc::SIG_SETMASK, &raw const empty, std::ptr::null_mut()) })?;
@@ -42,7 +55,7 @@ pub(crate) fn reset_signals() -> io::Result<()> {
 
 /// Ignores signals that could end the keeper by mistake, and makes SIGTERM and SIGCHLD readable through a descriptor.
 pub(crate) fn watch_signals() -> io::Result<OwnedFd> {
-    for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT, libc::SIGPIPE, libc::SIGUSR1, libc::SIGUSR2] {
+    for signal in IGNORED_BY_KEEPER {
         // SAFETY: SIG_IGN runs no code of ours.
         unsafe { libc::signal(signal, libc::SIG_IGN) };
     }

@@ -9,7 +9,6 @@ mod number {
     pub const WRITE: usize = 1;
     pub const CLOSE: usize = 3;
     pub const IOCTL: usize = 16;
-    pub const RT_SIGACTION: usize = 13;
     pub const RT_SIGPROCMASK: usize = 14;
     pub const GETPID: usize = 39;
     pub const GETPPID: usize = 110;
@@ -39,7 +38,6 @@ mod number {
     pub const WRITE: usize = 64;
     pub const EXIT_GROUP: usize = 94;
     pub const KILL: usize = 129;
-    pub const RT_SIGACTION: usize = 134;
     pub const RT_SIGPROCMASK: usize = 135;
     pub const RT_SIGTIMEDWAIT: usize = 137;
     pub const SETSID: usize = 157;
@@ -147,13 +145,11 @@ impl Errno {
 /// The kernel's signal set: one bit per signal, 1 to 64.
 const ALL_SIGNALS: u64 = u64::MAX;
 const SIGNAL_SET_SIZE: usize = 8;
-const LAST_SIGNAL: i32 = 64;
 
 pub const SIGHUP: i32 = 1;
 pub const SIGTERM: i32 = 15;
 pub const SIGCHLD: i32 = 17;
 const SIGKILL: i32 = 9;
-const SIGSTOP: i32 = 19;
 
 /// The last real-time signal. The keeper sends it before it ends all processes of the container.
 pub const END_ALL: i32 = 64;
@@ -172,10 +168,6 @@ pub struct SignalInfo {
     pub sender: i32,
     rest: [i32; 27],
 }
-
-/// The kernel's struct sigaction; all zeros is the default action. (aarch64 has no restorer and reads less.)
-#[repr(C)]
-struct Action([u64; 4]);
 
 pub fn exit(code: i32) -> ! {
     loop {
@@ -245,17 +237,6 @@ fn set_mask(mask: &u64) {
     const SIG_SETMASK: usize = 2;
     // SAFETY: the mask is read, SIGNAL_SET_SIZE bytes long; no old mask is requested.
     unsafe { call(number::RT_SIGPROCMASK, [SIG_SETMASK, address(mask), 0, SIGNAL_SET_SIZE, 0]) };
-}
-
-/// execve(2) keeps ignored signals ignored, so signals ignored by the agent or its shell are reset here.
-pub fn default_all_signals() {
-    let default = Action([0; 4]);
-    for signal in 1..=LAST_SIGNAL {
-        if signal != SIGKILL && signal != SIGSTOP {
-            // SAFETY: the action is read and at least as long as either architecture's; no old one is requested.
-            unsafe { call(number::RT_SIGACTION, [word(signal), address(&default), 0, SIGNAL_SET_SIZE, 0]) };
-        }
-    }
 }
 
 /// Waits for any signal (all are blocked). None when the wait was interrupted, for example by SIGSTOP and SIGCONT.

@@ -1,4 +1,7 @@
 //! Compiles the policy to a seccomp program: a binary search over system call numbers, for each architecture.
+//!
+//! The kernel compiles the program at each start of a container, so it is short: all leaves of a search jump to the same
+//! few verdicts.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,7 +11,7 @@ use std::sync::LazyLock;
 use libc::sock_filter as Instruction;
 use libseccomp::{ScmpArch, ScmpSyscall};
 
-use super::{Condition, SyscallAction, verdicts};
+use super::{SyscallAction, verdicts};
 use crate::kernel::bpf;
 use crate::spec::Capability;
 
@@ -20,11 +23,10 @@ const ARCHITECTURE_AT: u32 = 4;
 const LOW_AT: u32 = 16;
 const HIGH_AT: u32 = 20;
 
-const AND: u16 = 0x54;
 const JUMP: u16 = 0x05;
 const JUMP_IF_EQUAL: u16 = 0x15;
-const JUMP_IF_GREATER: u16 = 0x25;
 const JUMP_IF_AT_LEAST: u16 = 0x35;
+const JUMP_IF_ANY_BIT: u16 = 0x45;
 const RETURN: u16 = 0x06;
 
 const ALLOW: u32 = 0x7fff_0000;
@@ -54,18 +56,15 @@ impl Filter {
     #[must_use]
     pub fn new(bounding: &BTreeSet<Capability>) -> Self {
         let verdicts = verdicts(bounding);
-        let parts =
-            ARCHITECTURES.map(|(architecture, name)| (name, search(&by_number(&verdicts, architecture))));
-        let mut program = vec![load(ARCHITECTURE_AT)];
-        for (name, part) in parts {
-            // Skips this part for other architectures; the distance doesn't fit the comparison itself.
-            program.push(instruction(JUMP_IF_EQUAL, name, 1, 0));
-            program.push(jump(1 + part.len()));
-            program.push(load(NUMBER_AT));
-            program.extend(part);
+        let mut program = Assembler::default();
+        let mut other = program.verdict(KILL_PROCESS);
+        for (architecture, name) in ARCHITECTURES.into_iter().rev() {
+            let search = program.search(&ranges(&by_number(&verdicts, architecture)));
+            let search = program.load(NUMBER_AT, search);
+            other = program.branch((JUMP_IF_EQUAL, name), search, other);
         }
-        program.push(ret(KILL_PROCESS));
-        Self { program }
+        program.load(ARCHITECTURE_AT, other);
+        Self { program: program.reversed.into_iter().rev().collect() }
     }
 
     /// Like [`Filter::new`], but with a cached filter for the default capabilities.
@@ -117,10 +116,12 @@ fn by_number(
 /// libseccomp resolves their names to negative numbers, so they are looked up by number.
 const BESIDE_MULTIPLEXERS: std::ops::RangeInclusive<u32> = 337..=402;
 
-/// The program that decides on the loaded system call number.
-fn search(verdicts: &BTreeMap<u32, SyscallAction>) -> Vec<Instruction> {
-    // Each verdict applies up to the next number.
-    let mut ranges: Vec<(u32, Option<&SyscallAction>)> = vec![(0, None)];
+/// The first system call number of a range, and its verdict.
+type Range<'a> = (u32, Option<&'a SyscallAction>);
+
+/// Joins neighbouring numbers with the same verdict.
+fn ranges(verdicts: &BTreeMap<u32, SyscallAction>) -> Vec<Range<'_>> {
+    let mut ranges: Vec<Range<'_>> = vec![(0, None)];
     let mut put = |from: u32, verdict| match ranges.last_mut() {
         Some((_, last)) if *last == verdict => {}
         Some((start, last)) if *start == from => *last = verdict,
@@ -135,93 +136,92 @@ fn search(verdicts: &BTreeMap<u32, SyscallAction>) -> Vec<Instruction> {
         next = number + 1;
     }
     put(next, None);
-    search_ranges(&ranges)
+    ranges
 }
 
-fn search_ranges(ranges: &[(u32, Option<&SyscallAction>)]) -> Vec<Instruction> {
-    if let [(_, verdict)] = ranges {
-        return apply(*verdict);
+/// Position of an instruction, counted from the end of the program.
+type Label = usize;
+
+/// Builds a program from its end to its start. Jumps only go forward, so their targets are known when they are added.
+#[derive(Default)]
+struct Assembler {
+    reversed: Vec<Instruction>,
+}
+
+impl Assembler {
+    fn add(&mut self, code: u16, k: u32, (jt, jf): (u8, u8)) -> Label {
+        self.reversed.push(Instruction { code, jt, jf, k });
+        self.reversed.len() - 1
     }
-    let (lower, upper) = ranges.split_at(ranges.len() / 2);
-    let (pivot, _) = upper[0];
-    let lower = search_ranges(lower);
-    let mut program = match u8::try_from(lower.len()) {
-        Ok(distance) => vec![instruction(JUMP_IF_AT_LEAST, pivot, distance, 0)],
-        Err(_) => vec![instruction(JUMP_IF_AT_LEAST, pivot, 0, 1), jump(lower.len())],
-    };
-    program.extend(lower);
-    program.extend(search_ranges(upper));
-    program
-}
 
-fn apply(verdict: Option<&SyscallAction>) -> Vec<Instruction> {
-    match verdict {
-        None => vec![ret(NOT_IMPLEMENTED)],
-        Some(SyscallAction::Allow) => vec![ret(ALLOW)],
-        Some(SyscallAction::Deny) => vec![ret(DENY)],
-        Some(SyscallAction::Depends(cases)) => {
-            let case = |(condition, allow): &(Condition, bool)| {
-                ret_if(*condition, if *allow { ALLOW } else { DENY })
-            };
-            cases.iter().flat_map(case).chain([ret(NOT_IMPLEMENTED)]).collect()
-        }
+    /// Number of instructions that the next one has to skip to get to `target`.
+    fn distance(&self, target: Label) -> usize {
+        self.reversed.len() - 1 - target
     }
-}
 
-/// Returns a verdict when the first argument matches the condition; otherwise continues.
-fn ret_if(condition: Condition, result: u32) -> Vec<Instruction> {
-    let halves = |value: u64| ((value >> 32) as u32, (value & 0xffff_ffff) as u32);
-    match condition {
-        Condition::Equal(value) => {
-            let (high, low) = halves(value);
-            vec![
-                load(HIGH_AT),
-                instruction(JUMP_IF_EQUAL, high, 0, 3),
-                load(LOW_AT),
-                instruction(JUMP_IF_EQUAL, low, 0, 1),
-                ret(result),
-            ]
-        }
-        Condition::Greater(value) => {
-            let (high, low) = halves(value);
-            vec![
-                load(HIGH_AT),
-                instruction(JUMP_IF_GREATER, high, 3, 0),
-                instruction(JUMP_IF_EQUAL, high, 0, 3),
-                load(LOW_AT),
-                instruction(JUMP_IF_GREATER, low, 0, 1),
-                ret(result),
-            ]
-        }
-        Condition::Masked { mask, rest } => {
-            let ((mask_high, mask_low), (high, low)) = (halves(mask), halves(rest));
-            vec![
-                load(HIGH_AT),
-                instruction(AND, mask_high, 0, 0),
-                instruction(JUMP_IF_EQUAL, high, 0, 4),
-                load(LOW_AT),
-                instruction(AND, mask_low, 0, 0),
-                instruction(JUMP_IF_EQUAL, low, 0, 1),
-                ret(result),
-            ]
+    /// A position from which the program goes on as from `target`, and to which at most `most` are skipped.
+    fn within(&mut self, target: Label, most: usize) -> Label {
+        let (Instruction { code, k, .. }, distance) = (self.reversed[target], self.distance(target));
+        if distance <= most {
+            target
+        } else if code == RETURN {
+            self.add(RETURN, k, (0, 0))
+        } else {
+            self.add(JUMP, u32::try_from(distance).expect("a filter has some hundred instructions"), (0, 0))
         }
     }
-}
 
-/// A comparison skips `jt` instructions when it is true, otherwise `jf`.
-fn instruction(code: u16, k: u32, jt: u8, jf: u8) -> Instruction {
-    Instruction { code, jt, jf, k }
-}
+    /// The nearest instruction that returns this verdict.
+    fn verdict(&mut self, verdict: u32) -> Label {
+        let known = self.reversed.iter().rposition(|one| one.code == RETURN && one.k == verdict);
+        known.unwrap_or_else(|| self.add(RETURN, verdict, (0, 0)))
+    }
 
-fn load(offset: u32) -> Instruction {
-    instruction(LOAD, offset, 0, 0)
-}
+    fn load(&mut self, offset: u32, then: Label) -> Label {
+        self.within(then, 0);
+        self.add(LOAD, offset, (0, 0))
+    }
 
-fn jump(distance: usize) -> Instruction {
-    let distance = u32::try_from(distance).expect("a filter has at most some thousand instructions");
-    instruction(JUMP, distance, 0, 0)
-}
+    /// Compares the loaded word. A comparison can skip at most 255 instructions.
+    fn branch(&mut self, (code, k): (u16, u32), if_true: Label, if_false: Label) -> Label {
+        let most = usize::from(u8::MAX) - 1;
+        let targets = [if_true, if_false].map(|target| self.within(target, most));
+        let skips = targets.map(|target| u8::try_from(self.distance(target)).expect("both targets are near"));
+        self.add(code, k, skips.into())
+    }
 
-fn ret(result: u32) -> Instruction {
-    instruction(RETURN, result, 0, 0)
+    /// Decides on the loaded system call number.
+    fn search(&mut self, ranges: &[Range<'_>]) -> Label {
+        if let [(_, verdict)] = ranges {
+            return self.apply(*verdict);
+        }
+        let (lower, upper) = ranges.split_at(ranges.len() / 2);
+        let (if_upper, if_lower) = (self.search(upper), self.search(lower));
+        self.branch((JUMP_IF_AT_LEAST, upper[0].0), if_upper, if_lower)
+    }
+
+    fn apply(&mut self, verdict: Option<&SyscallAction>) -> Label {
+        match verdict {
+            None => self.verdict(NOT_IMPLEMENTED),
+            Some(SyscallAction::Allow) => self.verdict(ALLOW),
+            Some(SyscallAction::Deny) => self.verdict(DENY),
+            Some(SyscallAction::AllowValues(values)) => self.allow_values(values, DENY),
+            Some(SyscallAction::AllowKnownValues(values)) => self.allow_values(values, NOT_IMPLEMENTED),
+            Some(SyscallAction::DenyBits(bits)) => {
+                let (deny, allow) = (self.verdict(DENY), self.verdict(ALLOW));
+                let check = self.branch((JUMP_IF_ANY_BIT, *bits), deny, allow);
+                self.load(LOW_AT, check)
+            }
+        }
+    }
+
+    /// Allows a call if its first argument is one of `values`.
+    fn allow_values(&mut self, values: &[u32], otherwise: u32) -> Label {
+        let (refuse, allow) = (self.verdict(otherwise), self.verdict(ALLOW));
+        let compare = |next, value: &u32| self.branch((JUMP_IF_EQUAL, *value), allow, next);
+        let comparisons = values.iter().rev().fold(refuse, compare);
+        let low = self.load(LOW_AT, comparisons);
+        let high = self.branch((JUMP_IF_EQUAL, 0), low, refuse);
+        self.load(HIGH_AT, high)
+    }
 }

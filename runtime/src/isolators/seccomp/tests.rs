@@ -74,8 +74,8 @@ fn capabilities_allow_their_system_calls() {
     for never in ["io_uring_setup", "keyctl", "userfaultfd", "kexec_load", "socketcall"] {
         assert_eq!(verdict(&["CAP_SYS_ADMIN", "CAP_SYS_BOOT"], never), SyscallAction::Deny, "{never}");
     }
-    let SyscallAction::Depends(families) = verdict(&["CAP_NET_RAW"], "socket") else { panic!() };
-    assert!(families.contains(&(Condition::Equal(PACKET_FAMILY), true)));
+    let SyscallAction::AllowValues(families) = verdict(&["CAP_NET_RAW"], "socket") else { panic!() };
+    assert!(families.contains(&PACKET_FAMILY));
 }
 
 /// Makes a call under the default filter.
@@ -123,10 +123,10 @@ fn k14_denied_calls_are_denied_natively() {
 fn k14_namespaces_cannot_be_made() {
     let mut cases =
         vec![("unshare", first(0x1000_0000), PERM), ("setns", NOTHING, PERM), ("clone3", NOTHING, NOSYS)];
-    for bit in NEW_NAMESPACES {
+    for bit in NEW_NAMESPACES.map(u64::from) {
         cases.push(("clone", first(bit | 17), PERM));
     }
-    cases.push(("clone", first(NEW_NAMESPACES[4] | 1 << 40 | 17), PERM));
+    cases.push(("clone", first(u64::from(NEW_NAMESPACES[4]) | 1 << 40 | 17), PERM));
     check(SyscallAbi::Native, ScmpArch::Native, &cases);
 }
 
@@ -135,7 +135,7 @@ fn k14_only_usual_socket_families_can_be_opened() {
     let number = number("socket", ScmpArch::Native);
     for family in 0..64u64 {
         let got = filtered(SyscallAbi::Native, number, [family, 0x8_0002, 0, 0, 0]);
-        assert_eq!(got == PERM, !FAMILIES.contains(&family), "family {family}: {got:?}");
+        assert_eq!(got == PERM, !FAMILIES.map(u64::from).contains(&family), "family {family}: {got:?}");
         assert_ne!(got, NOSYS, "family {family}");
         // The filter compares 64 bits, the kernel uses 32 of them.
         let got = filtered(SyscallAbi::Native, number, [family | 1 << 32, 0x8_0002, 0, 0, 0]);
@@ -212,7 +212,7 @@ mod x86 {
             ("personality", first(0xffff_ffff), Outcome::Returned(0)),
             ("personality", first(0x4_0000), NOSYS),
         ];
-        cases.extend(NEW_NAMESPACES.map(|bit| ("clone", first(bit | 17), PERM)));
+        cases.extend(NEW_NAMESPACES.map(|bit| ("clone", first(u64::from(bit) | 17), PERM)));
         check(SyscallAbi::Int80, ScmpArch::X86, &cases);
         assert_eq!(filtered(SyscallAbi::Int80, 9999, NOTHING), NOSYS);
     }
@@ -255,10 +255,9 @@ mod program {
                         offset => panic!("reads {offset}"),
                     }
                 }
-                0x54 => word &= one.k,
                 0x05 => at += one.k as usize,
                 0x15 => go(word == one.k),
-                0x25 => go(word > one.k),
+                0x45 => go(word & one.k != 0),
                 0x35 => go(word >= one.k),
                 0x06 => return one.k,
                 code => panic!("unknown operation {code:#x}"),
@@ -267,24 +266,17 @@ mod program {
     }
 
     fn expected(verdict: Option<&SyscallAction>, argument: u64) -> u32 {
-        let meets = |condition: Condition| match condition {
-            Condition::Equal(value) => argument == value,
-            Condition::Greater(value) => argument > value,
-            Condition::Masked { mask, rest } => argument & mask == rest,
-        };
+        let is_among = |values: &[u32]| values.iter().any(|value| u64::from(*value) == argument);
         match verdict {
-            None => ENOSYS,
             Some(SyscallAction::Allow) => ALLOW,
-            Some(SyscallAction::Deny) => EPERM,
-            Some(SyscallAction::Depends(cases)) => {
-                let answers: BTreeSet<bool> = cases
-                    .iter()
-                    .filter(|(condition, _)| meets(*condition))
-                    .map(|(_, allow)| *allow)
-                    .collect();
-                assert!(answers.len() < 2, "cases disagree on {argument:#x}: {cases:?}");
-                answers.first().map_or(ENOSYS, |allow| if *allow { ALLOW } else { EPERM })
+            Some(SyscallAction::AllowValues(values) | SyscallAction::AllowKnownValues(values))
+                if is_among(values) =>
+            {
+                ALLOW
             }
+            Some(SyscallAction::DenyBits(bits)) if argument & u64::from(*bits) == 0 => ALLOW,
+            Some(SyscallAction::Deny | SyscallAction::AllowValues(_) | SyscallAction::DenyBits(_)) => EPERM,
+            None | Some(SyscallAction::AllowKnownValues(_)) => ENOSYS,
         }
     }
 
@@ -292,8 +284,8 @@ mod program {
         let mut all: Vec<u64> = (0..64).collect();
         all.extend((0..64).map(|bit| 1 << bit));
         all.extend((0..64).map(|bit| 1 << bit | 17));
-        all.extend(NEW_NAMESPACES.iter().flat_map(|bit| [bit | 0x1200_0011, bit | 1 << 33]));
-        all.extend(PERSONALITIES.iter().flat_map(|value| [*value, value | 1 << 32]));
+        all.extend(NEW_NAMESPACES.map(u64::from).iter().flat_map(|bit| [bit | 0x1200_0011, bit | 1 << 33]));
+        all.extend(PERSONALITIES.map(u64::from).iter().flat_map(|value| [*value, value | 1 << 32]));
         all.extend([0x0120_0011, 0x003d_0f00, 0xffff_ffff, u64::MAX, 1 << 32 | 38]);
         all
     }
@@ -338,7 +330,7 @@ mod program {
     fn the_filter_is_short_and_its_jumps_are_valid() {
         let filter = Filter::new(&Capability::defaults());
         let program = filter.program();
-        assert!(program.len() < 1500, "{} instructions", program.len());
+        assert!(program.len() < 350, "{} instructions", program.len());
         for (at, one) in program.iter().enumerate() {
             let furthest = match one.code {
                 0x05 => one.k as usize,
