@@ -43,6 +43,7 @@ impl DirectoryWatch {
             events: sender,
             refresh,
             is_connected: is_connected.clone(),
+            leader: Default::default(),
             log_messages: LOG_MESSAGES,
         };
         let mut parts = JoinSet::new();

@@ -126,6 +126,8 @@ pub struct MasterLink {
     pub refresh: Duration,
     /// Whether there is a subscription at present.
     pub is_connected: Arc<AtomicBool>,
+    /// Publishes the master of the last subscription.
+    pub leader: watch::Sender<Option<Leader>>,
     pub log_messages: LogMessages,
 }
 
@@ -140,6 +142,7 @@ impl MasterLink {
                 Ok(connection) => {
                     tracing::info!(master = %connection.events.leader(), "{}", self.log_messages.connected);
                     (pause, logged) = (MIN_PAUSE, BTreeSet::new());
+                    self.leader.send_replace(Some(connection.events.leader().clone().into()));
                     self.is_connected.store(true, Ordering::Relaxed);
                     let why = self.follow(&master, connection).await;
                     self.is_connected.store(false, Ordering::Relaxed);

@@ -35,7 +35,9 @@ impl NameServer {
         let mut daemon = Daemon::start("tepui dns", &mut command, &env.dir().join("log"));
         eventually("the name server knows the master", || {
             assert!(daemon.runs(), "{}", daemon.log());
-            Request::new("GET", "/v1/hosts/leader.mesos").send(http).ok().filter(|reply| reply.status == 200)
+            // With logins the test waits for that itself.
+            let reply = Request::new("GET", "/v1/hosts/leader.mesos").send(http).ok();
+            reply.filter(|reply| [200, 401].contains(&reply.status))
         });
         NameServer { daemon, env }
     }

@@ -5,16 +5,18 @@ mod lists;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::get;
+use axum::{Extension, Router};
 use http::StatusCode;
+use sdk::grants::{GrantsCopy, UnknownGrants};
+use security::access::{Action, Object};
 use serde::Serialize;
 use serde_json::{Value, json};
 use serving::metrics::PROMETHEUS;
 use serving::responses::{Encoders, with_type};
-use serving::{ErrorResponse, Json};
+use serving::{Caller, ErrorResponse, Json};
 use tokio::sync::watch;
 
 use crate::config::Config;
@@ -30,6 +32,7 @@ pub(crate) struct Api {
     enumerates: bool,
     lists: Encoders,
     counters: Arc<Counters>,
+    grants: GrantsCopy,
 }
 
 type Shared = State<Arc<Api>>;
@@ -39,9 +42,10 @@ impl Api {
         config: &Config,
         directory: watch::Receiver<Directory>,
         counters: Arc<Counters>,
+        grants: GrantsCopy,
     ) -> Api {
         let (enumerates, config) = (config.enumerates, config.shown.clone());
-        Api { directory, config, enumerates, lists: Encoders::new(MAX_LISTS), counters }
+        Api { directory, config, enumerates, lists: Encoders::new(MAX_LISTS), counters, grants }
     }
 
     pub(crate) fn router(self) -> Router {
@@ -70,11 +74,18 @@ impl Api {
         Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 
-    /// Builds a long response on a thread of its own.
-    async fn list<F>(&self, write: F) -> Result<Response, ErrorResponse>
+    /// Builds a list of all names on a thread of its own. It shows the tasks of all teams, so a client with a login needs
+    /// a role for the whole cluster. A server without logins shows it to everyone.
+    async fn list<F>(&self, caller: &Caller, write: F) -> Result<Response, ErrorResponse>
     where
         F: FnOnce(&Directory) -> serde_json::Result<Vec<u8>> + Send + 'static,
     {
+        if caller.principal.is_some() {
+            let unknown =
+                |why: UnknownGrants| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.to_string());
+            let policy = self.grants.policy().await.map_err(unknown)?;
+            policy.require(&caller.subject(), Action::ViewServers, &Object::cluster())?;
+        }
         let permit = self.lists.permit().await;
         let directory = self.directory()?;
         let json = tokio::task::spawn_blocking(move || write(&directory)).await;
@@ -121,13 +132,16 @@ async fn service(
     Ok(Json(services(&api.directory()?, &service)))
 }
 
-async fn enumerate(State(api): Shared) -> Result<Response, ErrorResponse> {
-    api.list(lists::enumeration).await
+async fn enumerate(
+    State(api): Shared,
+    Extension(caller): Extension<Caller>,
+) -> Result<Response, ErrorResponse> {
+    api.list(&caller, lists::enumeration).await
 }
 
-async fn axfr(State(api): Shared) -> Result<Response, ErrorResponse> {
+async fn axfr(State(api): Shared, Extension(caller): Extension<Caller>) -> Result<Response, ErrorResponse> {
     let config = api.config.clone();
-    api.list(move |directory| lists::transfer(directory, &config)).await
+    api.list(&caller, move |directory| lists::transfer(directory, &config)).await
 }
 
 #[derive(Default, Serialize)]

@@ -12,6 +12,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use discovery::{LogMessages, MasterLink, Masters};
+use sdk::grants::GrantsCopy;
 use serving::{HttpServer, ServerError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -75,7 +76,8 @@ impl NameServer {
         let (publisher, directory) = watch::channel(state.directory().clone());
         let (sender, events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let counters = Arc::new(Counters::new());
-        let api = Api::new(&config, directory.clone(), counters.clone());
+        let (grants, (leader, known_leader)) = (GrantsCopy::default(), watch::channel(None));
+        let api = Api::new(&config, directory.clone(), counters.clone(), grants.clone());
         let http =
             config.http.clone().map(|settings| HttpServer::start(settings, api.router())).transpose()?;
         if let Some(http) = &http {
@@ -103,12 +105,17 @@ impl NameServer {
         parts.spawn(EventLoop { state, events, directory: publisher, refresh: config.refresh }.run());
         let mut watched_files = JoinSet::new();
         watched_files.spawn(config.client.follow_files());
+        if config.http.is_some() {
+            let following = grants.follow(config.client.clone(), known_leader);
+            parts.spawn(async { match following.await {} });
+        }
         let link = MasterLink {
             masters: masters(&config),
             client: config.client,
             events: sender,
             refresh: config.refresh,
             is_connected: counters.is_connected.clone(),
+            leader,
             log_messages: LOG_MESSAGES,
         };
         parts.spawn(link.run());

@@ -1,5 +1,6 @@
 //! Several teams on one cluster: permissions in Marathon, Chronos and the gateway, and single sign-on.
 
+mod name_server;
 mod schedulers;
 mod single_sign_on;
 
