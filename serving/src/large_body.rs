@@ -1,12 +1,12 @@
 //! Sends large responses within a shared memory budget. A client that reads nothing of its response for some seconds is
 //! disconnected, and sooner if other responses wait for memory.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 /// Responses up to this size don't count: the kernel and the connection buffer that much for a client anyway.
 pub const SMALL_RESPONSE: usize = 256 << 10;
@@ -38,44 +38,64 @@ impl Default for Limits {
 #[derive(Clone, Debug)]
 pub struct ResponseBudget {
     free: Arc<Semaphore>,
-    waiting: Arc<AtomicUsize>,
+    /// Number of responses that wait for memory.
+    waiting: watch::Sender<usize>,
     limits: Limits,
 }
 
-/// Memory that is reserved for a response until this is dropped.
-#[derive(Debug)]
+/// Memory that is reserved for a response until this and its clones are dropped.
+#[derive(Clone, Debug)]
 pub struct BudgetPermit {
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 /// Counts a waiting response until it is dropped.
-struct Waiting<'a>(&'a AtomicUsize);
+struct Waiting<'a>(&'a watch::Sender<usize>);
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+        self.0.send_modify(|count| *count -= 1);
     }
 }
 
 impl ResponseBudget {
     pub fn new(limits: Limits) -> ResponseBudget {
         let free = Semaphore::new(usize::try_from(limits.kilobytes).unwrap_or(Semaphore::MAX_PERMITS));
-        ResponseBudget { free: Arc::new(free), waiting: Arc::default(), limits }
+        ResponseBudget { free: Arc::new(free), waiting: watch::Sender::default(), limits }
     }
 
     /// Waits until the budget has room for `bytes` bytes.
     pub async fn reserve(&self, bytes: usize) -> BudgetPermit {
-        let kilobytes = u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, self.limits.kilobytes.max(1));
-        self.waiting.fetch_add(1, Ordering::Relaxed);
+        if let Some(permit) = self.try_reserve(bytes) {
+            return permit;
+        }
+        self.waiting.send_modify(|count| *count += 1);
         let _waiting = Waiting(&self.waiting);
         // The semaphore is never closed.
-        BudgetPermit { _permit: self.free.clone().acquire_many_owned(kilobytes).await.ok() }
+        let permit = self.free.clone().acquire_many_owned(self.kilobytes_of(bytes)).await;
+        BudgetPermit { _permit: permit.ok().map(Arc::new) }
+    }
+
+    /// Reserves `bytes` bytes if the budget has room for them now.
+    pub(crate) fn try_reserve(&self, bytes: usize) -> Option<BudgetPermit> {
+        let permit = self.free.clone().try_acquire_many_owned(self.kilobytes_of(bytes)).ok()?;
+        Some(BudgetPermit { _permit: Some(permit.into()) })
+    }
+
+    fn kilobytes_of(&self, bytes: usize) -> u32 {
+        u32::try_from(bytes >> 10).unwrap_or(u32::MAX).clamp(1, self.limits.kilobytes.max(1))
+    }
+
+    /// Returns as soon as a response waits for memory.
+    pub(crate) async fn until_tight(&self) {
+        // The channel is open as long as this budget exists.
+        let _ = self.waiting.subscribe().wait_for(|count| *count > 0).await;
     }
 
     /// Sends a response. `cut` must close its connection in any state.
     pub fn send(&self, permit: BudgetPermit, bytes: Bytes, cut: impl FnOnce() + Send + 'static) -> LargeBody {
         let taken = Arc::new(AtomicU64::new(0));
-        tokio::spawn(watch(Arc::downgrade(&taken), self.waiting.clone(), self.limits, cut));
+        tokio::spawn(watch_progress(Arc::downgrade(&taken), self.clone(), cut));
         LargeBody { rest: bytes, taken, _permit: permit }
     }
 }
@@ -87,7 +107,8 @@ impl Default for ResponseBudget {
 }
 
 /// Watches a client's progress until its response has been sent or dropped.
-async fn watch(taken: Weak<AtomicU64>, waiting: Arc<AtomicUsize>, limits: Limits, cut: impl FnOnce()) {
+async fn watch_progress(taken: Weak<AtomicU64>, budget: ResponseBudget, cut: impl FnOnce()) {
+    let ResponseBudget { waiting, limits, .. } = budget;
     let check_interval = limits.stalled_when_tight / 4;
     let (mut before, mut idle_time) = (0, Duration::ZERO);
     loop {
@@ -95,7 +116,7 @@ async fn watch(taken: Weak<AtomicU64>, waiting: Arc<AtomicUsize>, limits: Limits
         let Some(now) = taken.upgrade().map(|taken| taken.load(Ordering::Relaxed)) else { return };
         idle_time = if now == before { idle_time + check_interval } else { Duration::ZERO };
         before = now;
-        let is_tight = waiting.load(Ordering::Relaxed) > 0;
+        let is_tight = *waiting.borrow() > 0;
         if idle_time >= if is_tight { limits.stalled_when_tight } else { limits.stalled } {
             return cut();
         }
@@ -197,6 +218,6 @@ mod tests {
         assert!(!waiting.is_finished(), "the room is taken as long as the answer is there");
         drop((stalled, small));
         waiting.await.unwrap();
-        assert_eq!((room.free.available_permits(), room.waiting.load(Ordering::Relaxed)), (100, 0));
+        assert_eq!((room.free.available_permits(), *room.waiting.borrow()), (100, 0));
     }
 }

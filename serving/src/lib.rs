@@ -75,6 +75,7 @@ pub mod logging;
 pub mod metrics;
 pub mod process_api;
 pub mod refusals;
+pub mod response_cache;
 pub mod responses;
 pub mod routes;
 pub mod server;

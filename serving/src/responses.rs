@@ -16,7 +16,7 @@ use wire::media::{self, ContentType, NegotiationError};
 use crate::body::Body;
 use crate::files::FilesError;
 use crate::gzip;
-use crate::large_body::{self, ResponseBudget};
+use crate::large_body::{self, BudgetPermit, ResponseBudget};
 use crate::logging::LevelError;
 use crate::routes::NoRoute;
 use crate::server::ConnectionHandle;
@@ -216,10 +216,14 @@ pub async fn finish(
 ) -> Response<Body> {
     let mut response = if accepts_gzip { compressed(response).await } else { response };
     let permit = response.extensions_mut().remove::<EncodePermit>();
+    let cached = response.extensions_mut().remove::<BudgetPermit>();
     let (head, body) = response.into_parts();
     let body = match body {
         Body::Bytes(bytes) if bytes.len() > large_body::SMALL_RESPONSE => {
-            let room = budget.reserve(bytes.len()).await;
+            let room = match cached {
+                Some(room) => room,
+                None => budget.reserve(bytes.len()).await,
+            };
             let connection = connection.clone();
             Body::Large(budget.send(room, bytes, move || {
                 tracing::warn!(peer = %connection.peer(), "disconnected an HTTP client that did not read its response");
@@ -232,7 +236,7 @@ pub async fn finish(
     Response::from_parts(head, body)
 }
 
-async fn compressed(response: Response<Body>) -> Response<Body> {
+pub(crate) async fn compressed(response: Response<Body>) -> Response<Body> {
     let (mut head, body) = response.into_parts();
     let bytes = match body {
         Body::Bytes(bytes)

@@ -13,6 +13,7 @@ pub mod json;
 pub mod link;
 mod maps;
 pub mod media;
+mod message_writer;
 pub mod proto;
 pub mod query;
 mod raw;
@@ -23,6 +24,7 @@ mod secret;
 pub use json::V1Message;
 #[deprecated(note = "renamed to `V1Message`")]
 pub use json::V1Message as Json;
+pub use message_writer::{Field, MessageWriter};
 
 /// Code generated from `proto/`.
 #[allow(missing_docs, clippy::all, rustdoc::all)]

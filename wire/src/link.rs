@@ -4,9 +4,11 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use bytes::Buf as _;
 use prost::Message;
-use tonic::codec::{BufferSettings, Codec};
-use tonic_prost::{ProstDecoder, ProstEncoder};
+use tonic::Status as GrpcStatus;
+use tonic::codec::{BufferSettings, Codec, DecodeBuf, Decoder};
+use tonic_prost::ProstEncoder;
 
 pub use crate::generated::tepui::link::v1::*;
 
@@ -29,14 +31,33 @@ impl<T: Message + 'static, U: Message + Default + 'static> Codec for LinkCodec<T
     type Encode = T;
     type Decode = U;
     type Encoder = ProstEncoder<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = LinkDecoder<U>;
 
     fn encoder(&mut self) -> ProstEncoder<T> {
         ProstEncoder::new(BufferSettings::new(INITIAL_BUFFER_SIZE, SEND_THRESHOLD))
     }
 
-    fn decoder(&mut self) -> ProstDecoder<U> {
-        ProstDecoder::new(BufferSettings::new(INITIAL_BUFFER_SIZE, SEND_THRESHOLD))
+    fn decoder(&mut self) -> LinkDecoder<U> {
+        LinkDecoder(PhantomData)
+    }
+}
+
+/// Decodes messages from a plain slice. That is faster than from tonic's buffer, and fields of bytes are copies, which
+/// don't keep the whole buffer in memory.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkDecoder<U>(PhantomData<U>);
+
+impl<U: Message + Default> Decoder for LinkDecoder<U> {
+    type Item = U;
+    type Error = GrpcStatus;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, GrpcStatus> {
+        let bytes = buffer.copy_to_bytes(buffer.remaining());
+        U::decode(&bytes[..]).map(Some).map_err(|error| GrpcStatus::internal(error.to_string()))
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        BufferSettings::new(INITIAL_BUFFER_SIZE, SEND_THRESHOLD)
     }
 }
 

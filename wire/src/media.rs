@@ -250,6 +250,14 @@ pub fn encode_message<T: V1Message>(media: ContentType, message: &T) -> Bytes {
     }
 }
 
+/// Appends an encoded message to `out`.
+pub fn write_message<T: V1Message>(media: ContentType, message: &T, out: &mut Vec<u8>) {
+    match media {
+        ContentType::Json => json::write(message, out),
+        ContentType::Protobuf => out.extend(proto::encode(message)),
+    }
+}
+
 /// Encodes a message as a record of a stream.
 pub fn encode_record<T: V1Message>(media: ContentType, message: &T) -> Bytes {
     recordio::encode(&encode_message(media, message))

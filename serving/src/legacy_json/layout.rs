@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::attributes::attribute_text;
 use model::resources::Amount;
-use model::{AgentId, FrameworkId, Resource, Resources, Role, TaskId, TaskState};
+use model::{AgentId, FrameworkId, Milli, Resource, Resources, Role, TaskId, TaskState};
 use wire::v1;
 use wire::v1::framework_info::capability::Type as Capability;
 
@@ -18,20 +18,25 @@ impl Object<'_> {
     /// Writes sums of resources by name: scalars as numbers, ranges and sets as text. Revocable resources have names of
     /// their own.
     pub fn resources<'r>(&mut self, name: &str, resources: impl IntoIterator<Item = &'r Resource>) {
-        let kind = Arc::default();
-        let mut sums = Resources::none();
+        let (mut usual, mut sums) = ([Milli::ZERO; ALWAYS.len()], Resources::none());
         for resource in resources {
+            let at = ALWAYS.iter().position(|name| *name == &*resource.name);
+            if let (Some(at), Amount::Scalar(amount), false) = (at, &resource.amount, resource.kind.revocable)
+            {
+                usual[at] = usual[at] + *amount;
+                continue;
+            }
             let name = if resource.kind.revocable {
                 format!("{}_revocable", resource.name).into()
             } else {
                 resource.name.clone()
             };
-            sums.add_one(&Resource { name, amount: resource.amount.clone(), kind: Arc::clone(&kind) });
+            sums.add_one(&Resource { name, amount: resource.amount.clone(), kind: Arc::default() });
         }
         let mut others: Vec<&Resource> = sums.iter().filter(|sum| !ALWAYS.contains(&&*sum.name)).collect();
         others.sort_by(|a, b| a.name.cmp(&b.name));
         self.object(name, |o| {
-            ALWAYS.iter().for_each(|name| o.number(name, sums.scalar(name).as_f64()));
+            ALWAYS.iter().zip(usual).for_each(|(name, sum)| o.number(name, sum.as_f64()));
             for sum in others {
                 match &sum.amount {
                     Amount::Scalar(amount) => o.number(&sum.name, amount.as_f64()),
@@ -185,7 +190,6 @@ impl Object<'_> {
 
 #[cfg(test)]
 mod tests {
-    use model::Milli;
     use model::resources::{ResourceKind, parse};
     use serde_json::{Value, json};
 

@@ -4,6 +4,7 @@
 mod layout;
 
 use serde::Serialize;
+use wire::json::write_string;
 
 /// A JSON object being written.
 pub struct Object<'a> {
@@ -13,7 +14,11 @@ pub struct Object<'a> {
 
 /// Builds an object.
 pub fn object(fields: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {
-    let mut out = Vec::with_capacity(4096);
+    object_in(Vec::with_capacity(4096), fields)
+}
+
+/// Builds an object in an empty buffer.
+pub fn object_in(mut out: Vec<u8>, fields: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {
     write_object(&mut out, fields);
     out
 }
@@ -56,14 +61,14 @@ impl Object<'_> {
             self.out.push(b',');
         }
         self.first = false;
-        write_value(self.out, name);
+        write_string(name, self.out);
         self.out.push(b':');
         self.out
     }
 
     /// Writes a string.
     pub fn text(&mut self, name: &str, text: &str) {
-        write_value(self.key(name), text);
+        write_string(text, self.key(name));
     }
 
     /// Writes a string, or nothing if there is none.
@@ -103,7 +108,7 @@ impl Object<'_> {
 
     /// Writes an array of strings.
     pub fn texts<T: AsRef<str>>(&mut self, name: &str, items: impl IntoIterator<Item = T>) {
-        write_array(self.key(name), items, |out, text| write_value(out, text.as_ref()));
+        write_array(self.key(name), items, |out, text| write_string(text.as_ref(), out));
     }
 
     /// Writes a message of the v1 schema, or nothing if there is none.

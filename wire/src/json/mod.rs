@@ -125,6 +125,11 @@ pub fn write<T: V1Message>(message: &T, out: &mut Vec<u8>) {
     writer::message(message, out);
 }
 
+/// Appends a JSON string to `out`.
+pub fn write_string(text: &str, out: &mut Vec<u8>) {
+    writer::string(text, out);
+}
+
 /// Appends a JSON array of messages to `out`.
 pub fn write_list<'a, T: V1Message + 'a>(messages: impl IntoIterator<Item = &'a T>, out: &mut Vec<u8>) {
     writer::list(messages, out, |message, out| writer::message(message, out));

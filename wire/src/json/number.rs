@@ -10,6 +10,10 @@ pub fn write_double(value: f64, out: &mut Vec<u8>) {
         out.extend_from_slice(text.as_bytes());
         return;
     }
+    if value == 0.0 || (1e-4..1e15).contains(&value.abs()) {
+        // In this range the library has the same format.
+        return out.extend_from_slice(zmij::Buffer::new().format_finite(value).as_bytes());
+    }
     let scientific = format!("{value:e}");
     let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
     let exponent: i32 = exponent.parse().expect("the exponent is a number");

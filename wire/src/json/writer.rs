@@ -1,5 +1,7 @@
 //! Writes JSON directly into a byte buffer.
 
+use std::collections::BTreeMap;
+
 use super::V1Message;
 use super::fields::{EnumName, Value};
 
@@ -26,15 +28,31 @@ pub fn list<T>(items: impl IntoIterator<Item = T>, out: &mut Vec<u8>, write: imp
     out.push(b']');
 }
 
+pub fn map<T: Value>(map: &BTreeMap<String, T>, out: &mut Vec<u8>) {
+    out.push(b'{');
+    for (index, (key, value)) in map.iter().enumerate() {
+        out.extend((index > 0).then_some(b','));
+        string(key, out);
+        out.push(b':');
+        value.write(out);
+    }
+    out.push(b'}');
+}
+
+/// Appends the key of a field. Names of the schema have no characters to escape.
+pub fn field_name(name: &str, is_first: bool, out: &mut Vec<u8>) {
+    if !is_first {
+        out.push(b',');
+    }
+    out.push(b'"');
+    out.extend_from_slice(name.as_bytes());
+    out.extend_from_slice(b"\":");
+}
+
 impl Object<'_> {
     /// Writes the key, and returns the buffer for the value.
     fn key(&mut self, name: &str) -> &mut Vec<u8> {
-        if !self.first {
-            self.out.push(b',');
-        }
-        self.first = false;
-        string(name, self.out);
-        self.out.push(b':');
+        field_name(name, std::mem::take(&mut self.first), self.out);
         self.out
     }
 
@@ -70,17 +88,10 @@ impl Object<'_> {
         list(values, self.key(name), |value, out| value.write(out));
     }
 
-    pub fn map<T: Value>(&mut self, name: &str, map: &std::collections::BTreeMap<String, T>) {
-        if map.is_empty() {
-            return;
+    pub fn map<T: Value>(&mut self, name: &str, entries: &BTreeMap<String, T>) {
+        if !entries.is_empty() {
+            map(entries, self.key(name));
         }
-        let out = self.key(name);
-        out.push(b'{');
-        let mut object = Object { out, first: true };
-        for (key, value) in map {
-            object.required(key, value);
-        }
-        self.out.push(b'}');
     }
 
     /// A number without a name is an unset field.
@@ -108,13 +119,34 @@ impl Object<'_> {
 pub fn string(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
     let mut rest = text.as_bytes();
-    while let Some(at) = rest.iter().position(|byte| matches!(byte, b'"' | b'\\' | 0..=0x1f)) {
-        out.extend_from_slice(&rest[..at]);
-        escape(rest[at], out);
-        rest = &rest[at + 1..];
+    if has_escapes(rest) {
+        while let Some(at) = rest.iter().position(|byte| needs_escape(*byte)) {
+            out.extend_from_slice(&rest[..at]);
+            escape(rest[at], out);
+            rest = &rest[at + 1..];
+        }
     }
     out.extend_from_slice(rest);
     out.push(b'"');
+}
+
+fn needs_escape(byte: u8) -> bool {
+    (byte < 0x20) | (byte == b'"') | (byte == b'\\')
+}
+
+/// Whether a text has characters to escape, which few have. It is checked in blocks of a fixed size without a branch,
+/// which the compiler turns into vector instructions. The last block overlaps the one before.
+fn has_escapes(text: &[u8]) -> bool {
+    fn in_block<const N: usize>(block: &[u8; N]) -> bool {
+        block.iter().fold(false, |any, byte| any | needs_escape(*byte))
+    }
+    if let Some(last) = text.last_chunk::<16>() {
+        in_block(last) || text.as_chunks::<16>().0.iter().any(in_block)
+    } else if let (Some(first), Some(last)) = (text.first_chunk::<8>(), text.last_chunk::<8>()) {
+        in_block(first) | in_block(last)
+    } else {
+        text.iter().any(|byte| needs_escape(*byte))
+    }
 }
 
 fn escape(byte: u8, out: &mut Vec<u8>) {
