@@ -81,6 +81,57 @@ impl View {
         }
     }
 
+    /// Whether the tables are still those of the state. The counters at the end of a view may differ.
+    pub fn is_current(&self, state: &State) -> bool {
+        // All fields are named, so that a new one fails the build.
+        let View {
+            elected: _,
+            agents,
+            recovered,
+            unreachable,
+            frameworks,
+            completed_frameworks,
+            tasks,
+            unreachable_tasks,
+            executors,
+            offers,
+            operations,
+            maintenance: MaintenanceTables { schedule, deactivated, inverse_offers },
+            roles,
+            sharing,
+            networks,
+            network_needs,
+            virtual_addresses,
+            secrets,
+            virtual_ports,
+            counters: _,
+            refusals: _,
+            operator_subscribers: _,
+            queued_writes: _,
+        } = self;
+        let completed = completed_frameworks.iter().map(Arc::as_ptr);
+        agents.is_same(&state.agents)
+            && tasks.is_same(&state.tasks)
+            && recovered.is_same(&state.recovered)
+            && unreachable.is_same(&state.unreachable)
+            && frameworks.is_same(&state.frameworks)
+            && completed.eq(state.completed_frameworks.iter().map(Arc::as_ptr))
+            && unreachable_tasks.is_same(&state.unreachable_tasks)
+            && executors.is_same(&state.executors)
+            && offers.is_same(&state.offers)
+            && operations.is_same(&state.operations)
+            && Arc::ptr_eq(schedule, &state.maintenance.schedule)
+            && deactivated.is_same(&state.maintenance.deactivated)
+            && inverse_offers.is_same(&state.maintenance.inverse_offers)
+            && roles.is_same(&state.roles)
+            && Arc::ptr_eq(sharing, &state.settings.sharing)
+            && Arc::ptr_eq(networks, &state.networks)
+            && network_needs.is_same(&state.network_needs)
+            && Arc::ptr_eq(virtual_addresses, &state.virtual_addresses)
+            && Arc::ptr_eq(&secrets.table, &state.secrets.table)
+            && virtual_ports.is_same(&state.virtual_ports)
+    }
+
     /// Ended tasks of all frameworks.
     pub fn completed_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         let frameworks = self.frameworks.values().chain(&self.completed_frameworks);

@@ -87,13 +87,12 @@ impl MasterNode {
     }
 
     /// Checks the invariants of the master's state.
-    /// A task may count as using a volume whose creation was dropped, until its agent reports its end.
-    fn audit(&mut self, has_operations: bool) -> Result<(), String> {
+    fn audit(&mut self) -> Result<(), String> {
         self.state.check_invariants_since(&mut self.checked_tables)?;
         let mut changed = self.state.agents.iter().filter(|(id, row)| {
             self.checked_agents.get(*id).is_none_or(|before| !std::sync::Arc::ptr_eq(before, row))
         });
-        if let Some((agent, _)) = changed.find(|(id, _)| !has_operations && !self.state.fits(id)) {
+        if let Some((agent, _)) = changed.find(|(id, _)| !self.state.fits(id)) {
             return Err(format!("more is used and offered of agent {agent} than it has"));
         }
         self.checked_agents = self.state.agents.clone();
@@ -220,7 +219,7 @@ impl World {
         let mut out = Vec::new();
         master.state.step(now, event, &mut out);
         let is_audited = self.steps.is_multiple_of(self.audit_every);
-        let checked = if is_audited { master.audit(self.outcomes.is_some()) } else { Ok(()) };
+        let checked = if is_audited { master.audit() } else { Ok(()) };
         let agrees = if is_audited && !master.has_registry_failed {
             master.registry_checker.check_state(&master.state)
         } else {
@@ -334,7 +333,7 @@ impl World {
             Effect::ToOperator { event, .. } => self.check_operator_event(instance, event),
             Effect::ToOperators(event) => self.check_operator_event(instance, event),
             Effect::Answer { call, outcome } => self.check_answer(instance, call, outcome),
-            Effect::StepDown { .. } => {}
+            Effect::StepDown { .. } | Effect::RecordDenial { .. } => {}
         }
     }
 

@@ -220,6 +220,7 @@ impl Scenario {
             Effect::Answer { outcome: Err(refused), .. } => {
                 format!("answer: {} {}", refused.status(), refused.text())
             }
+            Effect::RecordDenial { action, .. } => format!("audit log: {action} is denied"),
             Effect::StepDown { why } => format!("the master steps down: {why}"),
         };
         self.lines.push(line);

@@ -3,7 +3,7 @@
 use std::fs;
 
 use integration::client::{Request, get, post};
-use integration::{Cluster, Marathon, eventually, needs};
+use integration::{Cluster, Marathon, Options, Scheduler, eventually, needs, task};
 use serde_json::{Value, json};
 
 const SECRET: &str = "hush-hush";
@@ -56,4 +56,26 @@ fn each_server_records_its_changes_without_their_contents() {
     eventually("the entries outlive the master", || {
         entries(&cluster.state("/audit")).starts_with(&entries(&before)).then_some(())
     });
+}
+
+#[test]
+fn an_offer_operation_without_permission_is_recorded_as_refused() {
+    needs!();
+    let acls = json!({"reserve_resources": [{"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]});
+    let cluster = Cluster::start_with(Options::default().master(&format!("--acls={acls}")));
+    let mut info = task::framework();
+    info["roles"] = json!(["shop"]);
+    let mut scheduler = Scheduler::subscribe(cluster.master(), info);
+    let offer = scheduler.offer();
+    let mut cpus = task::scalar("cpus", 1.0);
+    cpus["reservations"] = json!([{"type": "DYNAMIC", "role": "shop"}]);
+    let operation = json!({"type": "RESERVE", "reserve": {"resources": [cpus]}});
+    scheduler
+        .send(json!({"type": "ACCEPT", "accept": {"offer_ids": [offer["id"]], "operations": [operation]}}));
+    let refused =
+        eventually("the refusal is recorded", || entries(&cluster.state("/audit?state=refused")).pop());
+    assert!(
+        refused.starts_with(&format!("RESERVE {}", scheduler.id())) && refused.contains("shop"),
+        "{refused}"
+    );
 }

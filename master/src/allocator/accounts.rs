@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::hint::black_box;
 use std::sync::Arc;
 
 use model::{AgentId, Milli, Resource, Resources, Role};
@@ -50,6 +51,16 @@ pub(super) struct Account {
     pub(super) shared: Resources,
     pub(super) has_gpus: bool,
     pub(super) is_remote: bool,
+}
+
+impl Account {
+    /// Reads the memory that a round needs. The processor waits for several such reads at the same time.
+    pub(super) fn prefetch(&self) {
+        black_box((self.id.as_str().bytes().next(), self.unreserved.is_zero(), self.has_gpus));
+        for resource in &self.free {
+            black_box((resource.name.bytes().next(), resource.kind.revocable));
+        }
+    }
 }
 
 #[derive(Clone, Debug, Default)]

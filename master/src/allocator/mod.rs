@@ -7,6 +7,9 @@
 //! A round looks at the agents that have changed. It looks again at agents that quota held back only if quota has
 //! eased, and after a REVIVE it asks only the framework that sent it. So its work grows with the changes, not with the
 //! cluster.
+//!
+//! Agents on which a task has ended get an early round of their own. All other changes wait for the next batch, as in
+//! Mesos, so that a framework that declines without a filter isn't offered the same again and again.
 
 mod accounts;
 mod constraints;
@@ -34,9 +37,12 @@ pub use requirements::{AllocatorSettings, Capabilities, Minimum, OfferRequiremen
 pub(crate) use requirements::{MIN_CPUS, MIN_MEM};
 pub use roles::Quota;
 
-use accounts::{Accounts, is_unreserved, set_contains, unreserved_scalars};
+use accounts::{Accounts, AgentSlot, is_unreserved, set_contains, unreserved_scalars};
 use filters::Filters;
 use roles::{MemberId, RoleTree};
+
+/// Time from the end of a task to the round that offers its resources. Tasks that end meanwhile share the round.
+const EARLY_ROUND_DELAY: Duration = Duration::from_millis(10);
 
 /// Decision of a round to offer resources to a framework.
 #[derive(Clone, Debug, PartialEq)]
@@ -69,6 +75,8 @@ pub struct Allocator {
     checked_shortage: Quantities,
     batch: Option<Timestamp>,
     urgent: bool,
+    /// Time of the early round, and its agents.
+    early: Option<(Timestamp, BTreeSet<AgentSlot>)>,
     /// Time since which agents wait for the planned batch.
     waits_since: Option<Timestamp>,
     /// Time that agents waited for the last round.
@@ -93,6 +101,7 @@ impl Allocator {
             checked_shortage: Quantities::default(),
             batch: None,
             urgent: false,
+            early: None,
             waits_since: None,
             latency: Duration::ZERO,
             visited_agents: 0,
@@ -258,6 +267,18 @@ impl Allocator {
     /// Requests a round now, without waiting for the next batch.
     pub fn request_round(&mut self) {
         self.urgent = true;
+    }
+
+    /// Plans an early round for an agent on which resources are no longer used.
+    pub fn plan_early_round(&mut self, agent: &AgentId, now: Timestamp) {
+        if let Some(agent) = self.agents.ids.get(agent).filter(|_| self.open_members > 0) {
+            self.early.get_or_insert_with(|| (now + EARLY_ROUND_DELAY, BTreeSet::new())).1.insert(*agent);
+        }
+    }
+
+    /// When the early round is due.
+    pub fn next_early_round(&self) -> Option<Timestamp> {
+        self.early.as_ref().map(|(due, _)| *due)
     }
 
     /// Whether a round was requested that must not wait for the next batch.

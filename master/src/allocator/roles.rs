@@ -352,6 +352,9 @@ impl RoleTree {
     /// that it may take what is left when all promises to others are kept. The limits of all parents apply, and leave
     /// room for the promises to others below them.
     pub(super) fn allowance(&self, role: RoleId, available: &Quantities) -> Allowance {
+        if self.all_promised().is_zero() && self.chain(role).all(|row| row.quota.is_none()) {
+            return Allowance { scalars: available.clone(), claim: Quantities::default() };
+        }
         let (mut limit, mut claim) = (Quantities::unlimited(), Quantities::default());
         let to_others = self.visit_quotas(role, |row, quota, to_others| {
             let taken = row.consumed.clone().plus(to_others);

@@ -1,7 +1,6 @@
 //! A round: shares out the free resources of the agents that may have something to offer.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -17,6 +16,9 @@ use super::{Allocator, Grant};
 
 /// If more members than this want offers anew, a round asks all members: the walk is cheaper than sorting so many.
 const MAX_REVIVED: usize = 16;
+
+/// Agents come in random order, so their accounts are not in the processor's cache. This many are read at once.
+const PREFETCHED_AGENTS: usize = 16;
 
 /// The passes over the frameworks for one agent, in their order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -50,12 +52,36 @@ impl Allocator {
     pub fn round(&mut self, now: Timestamp, random: &mut SeededRng) -> Vec<Grant> {
         self.urgent = false;
         self.batch = None;
+        self.early = None;
         self.latency = self.waits_since.take().map_or(Duration::ZERO, |since| now.since(since));
         while let Some(agent) = self.filters.expire_next(now) {
             self.reconsider(agent);
         }
         let revived: Vec<MemberId> = std::mem::take(&mut self.revived).into_iter().collect();
-        let mut agents = self.agents_to_visit(&revived);
+        let agents = self.agents_to_visit(&revived);
+        let grants = self.visit(agents, &revived, now, random);
+        self.roles.has_eased = false;
+        grants
+    }
+
+    /// Runs the early round, which looks only at the agents that it was planned for.
+    pub fn early_round(&mut self, now: Timestamp, random: &mut SeededRng) -> Vec<Grant> {
+        let planned = self.early.take().into_iter().flat_map(|(_, agents)| agents);
+        let agents =
+            planned.filter(|agent| self.agents.candidates.remove(agent)).map(|agent| (agent, true)).collect();
+        self.latency = super::EARLY_ROUND_DELAY;
+        // Other agents that quota held back wait for the batch.
+        self.roles.has_eased |= self.has_eased();
+        self.visit(agents, &[], now, random)
+    }
+
+    fn visit(
+        &mut self,
+        mut agents: Vec<(AgentSlot, bool)>,
+        revived: &[MemberId],
+        now: Timestamp,
+        random: &mut SeededRng,
+    ) -> Vec<Grant> {
         self.visited_agents = agents.len();
         let mut grants = Vec::new();
         if !agents.is_empty() {
@@ -63,12 +89,15 @@ impl Allocator {
             random.shuffle(&mut agents);
             let (ceiling, largest) = (Quantities::unlimited(), Quantities::default());
             let mut round = Round { allocator: self, now, grants, ceiling, largest, agent: 0, is_cut: false };
-            for (agent, is_for_all) in agents {
-                round.share_out(agent, (!is_for_all).then_some(&revived[..]));
+            round.grants.reserve(agents.len());
+            for group in agents.chunks(PREFETCHED_AGENTS) {
+                group.iter().for_each(|(agent, _)| round.allocator.agents.rows[*agent].prefetch());
+                for (agent, is_for_all) in group {
+                    round.share_out(*agent, (!is_for_all).then_some(revived));
+                }
             }
             grants = round.grants;
         }
-        self.roles.has_eased = false;
         self.last_spare = self.spare();
         grants
     }
@@ -80,18 +109,20 @@ impl Allocator {
         if self.open_members == 0 {
             return Vec::new();
         }
-        let mut agents = BTreeMap::new();
+        let mut agents: Vec<_> = candidates.into_iter().map(|agent| (agent, true)).collect();
+        if self.has_eased() {
+            agents.extend(self.agents.held_back.iter().map(|agent| (*agent, true)));
+        }
         if !revived.is_empty() {
             let remnants = self.agents.remnants.iter();
             let has_modest = revived.iter().any(|member| self.modest.contains(member));
             let all = self.agents.idle.iter().chain(remnants.take_while(|_| has_modest));
-            agents = all.map(|agent| (*agent, revived.len() > MAX_REVIVED)).collect();
+            agents.extend(all.map(|agent| (*agent, revived.len() > MAX_REVIVED)));
         }
-        if self.has_eased() {
-            agents.extend(self.agents.held_back.iter().map(|agent| (*agent, true)));
-        }
-        agents.extend(candidates.into_iter().map(|agent| (agent, true)));
-        agents.into_iter().collect()
+        // The first entry of an agent stays.
+        agents.sort_by_key(|(agent, _)| *agent);
+        agents.dedup_by_key(|(agent, _)| *agent);
+        agents
     }
 
     /// Whether agents that quota held back may be offered now.
@@ -265,20 +296,23 @@ impl Round<'_> {
         let Ok(Selection { exclusive, shared, scalars }) = selected else { return false };
         let row = &self.allocator.roles.members[member];
         let (framework, role) = (row.framework.clone(), self.allocator.roles.rows[row.role].name.clone());
-        let mut resources = exclusive.allocated_to(Some(&role));
-        if !shared.is_empty() {
-            resources.add(&shared.allocated_to(Some(&role)));
-        }
-        let unreserved = unreserved_scalars(&exclusive);
         let part = match exclusive {
             Cow::Borrowed(_) => None,
             Cow::Owned(part) => Some(part),
         };
         let Allocator { agents, roles, .. } = &mut *self.allocator;
         let account = &mut agents.rows[self.agent];
-        match part {
-            None => account.free = Resources::none(),
-            Some(part) => account.free.subtract_up_to(&part),
+        let (exclusive, unreserved) = match part {
+            None => (std::mem::take(&mut account.free), account.unreserved.clone()),
+            Some(part) => {
+                account.free.subtract_up_to(&part);
+                let unreserved = unreserved_scalars(&part);
+                (part, unreserved)
+            }
+        };
+        let mut resources = exclusive.allocate(&role);
+        if !shared.is_empty() {
+            resources.add(&shared.allocate(&role));
         }
         account.unreserved.subtract(&unreserved);
         agents.available.subtract(&unreserved);

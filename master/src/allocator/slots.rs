@@ -3,31 +3,39 @@
 use std::ops::{Index, IndexMut};
 
 /// Rows by number. The number of a removed row is used again.
+/// The table grows by this many rows. Moving all rows of a large cluster would block the master for milliseconds.
+const BLOCK: usize = 256;
+
 #[derive(Clone, Debug)]
 pub(super) struct Slots<T> {
-    rows: Vec<Option<T>>,
+    blocks: Vec<Vec<Option<T>>>,
+    /// Number of rows, with the vacant ones.
+    length: usize,
     vacant: Vec<usize>,
 }
 
 impl<T> Default for Slots<T> {
     fn default() -> Slots<T> {
-        Slots { rows: Vec::new(), vacant: Vec::new() }
+        Slots { blocks: Vec::new(), length: 0, vacant: Vec::new() }
     }
 }
 
 impl<T> Slots<T> {
+    /// Adds a row, and returns its number. Numbers of removed rows are used again.
     pub(super) fn insert(&mut self, row: T) -> usize {
         let slot = self.vacant.pop().unwrap_or_else(|| {
-            self.rows.push(None);
-            self.rows.len() - 1
+            self.blocks.resize_with(self.length / BLOCK + 1, Vec::new);
+            self.blocks[self.length / BLOCK].push(None);
+            self.length += 1;
+            self.length - 1
         });
-        self.rows[slot] = Some(row);
+        self.blocks[slot / BLOCK][slot % BLOCK] = Some(row);
         slot
     }
 
     pub(super) fn remove(&mut self, slot: usize) -> T {
         self.vacant.push(slot);
-        self.rows[slot].take().expect("a row is removed once")
+        self.blocks[slot / BLOCK][slot % BLOCK].take().expect("a row is removed once")
     }
 }
 
@@ -35,12 +43,12 @@ impl<T> Index<usize> for Slots<T> {
     type Output = T;
 
     fn index(&self, slot: usize) -> &T {
-        self.rows[slot].as_ref().expect("the number of a row is dropped with it")
+        self.blocks[slot / BLOCK][slot % BLOCK].as_ref().expect("the number of a row is dropped with it")
     }
 }
 
 impl<T> IndexMut<usize> for Slots<T> {
     fn index_mut(&mut self, slot: usize) -> &mut T {
-        self.rows[slot].as_mut().expect("the number of a row is dropped with it")
+        self.blocks[slot / BLOCK][slot % BLOCK].as_mut().expect("the number of a row is dropped with it")
     }
 }

@@ -427,3 +427,22 @@ mod properties {
         }
     }
 }
+
+#[test]
+fn an_early_round_offers_only_the_agents_on_which_tasks_ended() {
+    let mut cluster = Cluster::new(&[("ended", TEN), ("declined", TEN)]);
+    cluster.open(&["a"]);
+    assert_eq!(cluster.round().len(), 2);
+    cluster.decline("a", None);
+    cluster.allocator.plan_early_round(&"ended".into(), at(100));
+    cluster.allocator.plan_early_round(&"ended".into(), at(105));
+    cluster.allocator.plan_batch(at(105));
+    assert_eq!(cluster.allocator.next_early_round(), Some(at(110)));
+    let early = cluster.allocator.early_round(at(110), &mut cluster.random);
+    assert_eq!(early.iter().map(|grant| grant.agent.as_str()).collect::<Vec<_>>(), ["ended"]);
+    assert_eq!(
+        (cluster.allocator.next_early_round(), cluster.allocator.next_batch()),
+        (None, Some(at(1000)))
+    );
+    assert_eq!(cluster.round(), ["declined a cpus:10;mem:10000"]);
+}

@@ -6,7 +6,6 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::Stream;
@@ -20,13 +19,14 @@ use tokio::task::JoinHandle;
 use wire::media::{self, ContentType};
 use wire::v1::master::Event;
 use wire::v1::master::event::{
-    AgentAdded, AgentRemoved, FrameworkAdded, FrameworkRemoved, FrameworkUpdated, Subscribed, TaskAdded,
-    TaskUpdated, Type,
+    AgentAdded, AgentRemoved, FrameworkAdded, FrameworkRemoved, FrameworkUpdated, TaskAdded, TaskUpdated,
+    Type,
 };
+use wire::{MessageWriter, recordio};
 
 use super::event_filter::EventFilter;
 use super::index::Index;
-use super::{Api, messages, operator};
+use super::{Api, messages, state_writer};
 use crate::logic::{Framework, OperatorEvent};
 use crate::server_info::ServerInfo;
 use crate::service::{OperatorStreamItem, SharedView, StreamReceiver};
@@ -122,7 +122,11 @@ impl OperatorEventStream {
                 ClientView::with(&view, &caller, &rights, |view| {
                     let is_complete = Visibility(&rights).is_complete();
                     let filter = (!is_complete).then(|| EventFilter::new(rights.clone(), view.whole, view));
-                    (media::encode_record(media, &subscribed(view, interval)), filter)
+                    let mut event = Vec::new();
+                    MessageWriter::write(media, &mut event, |out| {
+                        state_writer::subscribed(out, view, interval.as_secs_f64());
+                    });
+                    (recordio::encode(&event), filter)
                 })
             };
             let (record, filter) = tokio::task::spawn_blocking(encode).await.ok()?;
@@ -197,14 +201,6 @@ fn estimate_size(view: &View) -> usize {
 
 fn of(kind: Type) -> Event {
     Event { r#type: Some(kind.into()), ..Event::default() }
-}
-
-fn subscribed(view: &ClientView<'_>, heartbeat_interval: Duration) -> Event {
-    let subscribed = Subscribed {
-        get_state: Some(operator::state(view)),
-        heartbeat_interval_seconds: Some(heartbeat_interval.as_secs_f64()),
-    };
-    Event { subscribed: Some(subscribed), ..of(Type::Subscribed) }
 }
 
 /// Converts an event into its message. `view` is given if the message contains sums over the tables.

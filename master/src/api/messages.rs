@@ -162,7 +162,7 @@ pub fn executor((_, agent, _): &ExecutorKey, executor: &Executor) -> get_executo
     }
 }
 
-/// Builds a task of GET_TASKS.
+/// Builds a task of TASK_ADDED. Lists of tasks have the same fields: [`super::state_writer::task`].
 pub fn task(task: &Task) -> v1::Task {
     let mut message = (*task.info).clone();
     message.task_id = (&task.id).into();

@@ -4,6 +4,7 @@
 mod access;
 mod agent_proxy;
 mod audit;
+mod cached;
 mod calls;
 mod checks;
 mod drivers;
@@ -22,6 +23,7 @@ mod reservations;
 mod routes;
 mod scheduler;
 mod secrets;
+mod state_writer;
 mod stream;
 mod virtual_addresses;
 
@@ -49,6 +51,7 @@ use serving::body::{Body, BodyReader};
 use serving::client_limits::ClientLimits;
 use serving::large_body::ResponseBudget;
 use serving::metrics::RateLimiter;
+use serving::response_cache::ResponseCache;
 use serving::responses::{
     EncodePermit, Encoders, ErrorResponse, bad_request, blocking, empty, finish, need_post, text, with_type,
 };
@@ -85,6 +88,7 @@ pub struct Api {
     states: ResponseBudget,
     /// Memory budget for all other large responses.
     responses: ResponseBudget,
+    cache: ResponseCache<cached::CacheKey>,
     bodies: BodyReader,
     /// Rate limit of `/metrics/snapshot`.
     metrics_rate: RateLimiter,
@@ -117,6 +121,7 @@ impl Api {
             encoders,
             small_encoders,
             states,
+            cache: ResponseCache::new(responses.clone()),
             responses,
             bodies,
             metrics_rate,
@@ -124,6 +129,10 @@ impl Api {
             standby_grants: StandbyGrants::default(),
             tunnels,
         })
+    }
+
+    pub fn audit_log(&self) -> AuditLog {
+        self.audit.clone()
     }
 
     /// Service through which agents open the tunnels that this master requests.
@@ -185,7 +194,9 @@ impl Api {
                 serving::audit::set_is_change(false);
                 Box::pin(agent_proxy::handle(self, request, (may_write, caller), &connection)).await
             }
-            Ok(Route::Legacy(page)) => legacy::page(self, page, request.uri(), caller).await,
+            Ok(Route::Legacy(page)) => {
+                legacy::page(self, page, (request.uri(), request.headers()), caller).await
+            }
             Ok(Route::Maintenance(page)) => maintenance::handle(self, page, request, caller).await,
             Ok(Route::Audit) => self.audit.page(&query_of(request.uri())).await,
             Ok(Route::Quota) => quota::quota(self, request, caller).await,

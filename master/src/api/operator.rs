@@ -6,17 +6,18 @@ use security::Caller;
 use serving::process_api;
 use serving::responses::{encoded, not_implemented};
 use serving::server::{ConnectionHandle, RequestBody};
+use wire::MessageWriter;
 use wire::media::{self, ContentType};
 use wire::query::Query;
 use wire::v1::master::call::Type;
 use wire::v1::master::{Call, Response as Message, response};
 
+use super::cached::CachedRequest;
 use super::events::OperatorEventStream;
-use super::index::Index;
 use super::legacy::roles;
 use super::scheduler::read;
 use super::{
-    Api, Body, ErrorResponse, bad_request, call_error, empty, maintenance, messages, need_post, query_of,
+    Api, Body, ErrorResponse, bad_request, call_error, empty, maintenance, need_post, query_of, state_writer,
     stopped, text,
 };
 use crate::logic::{Event, OperatorAction};
@@ -57,15 +58,18 @@ pub async fn handle(
         }
         Type::Subscribe => subscribe(api, (media, &query), caller, connection).await,
         Type::Unknown => Err(not_implemented()),
+        Type::GetState | Type::GetAgents | Type::GetFrameworks | Type::GetTasks | Type::GetRoles => {
+            let work = move |about: &ServerInfo, view: &ClientView<'_>, out| {
+                (media.content_type(), large_response((kind, media), about, view, out))
+            };
+            api.respond_cached((CachedRequest::Call(kind, media), &headers), caller, work).await
+        }
         kind => {
-            let large =
-                [Type::GetState, Type::GetAgents, Type::GetFrameworks, Type::GetTasks, Type::GetRoles];
-            let encoders = if large.contains(&kind) { &api.encoders } else { &api.small_encoders };
             let work = move |about: &ServerInfo, view: &ClientView<'_>| match response_to(kind, about, view) {
                 Some(message) => encoded(media, &message),
                 None => text(StatusCode::NOT_IMPLEMENTED, &unsupported(kind)),
             };
-            api.encode(encoders, caller, work).await
+            api.encode(&api.small_encoders, caller, work).await
         }
     }
 }
@@ -146,14 +150,27 @@ pub async fn operate(
     Ok(empty(StatusCode::OK))
 }
 
+/// Encodes the response of a call that lists a table. `out` is an empty buffer.
+fn large_response(
+    (kind, media): (Type, ContentType),
+    about: &ServerInfo,
+    view: &ClientView<'_>,
+    mut out: Vec<u8>,
+) -> Vec<u8> {
+    match kind {
+        Type::GetState => MessageWriter::write(media, &mut out, |out| state_writer::get_state(out, view)),
+        Type::GetTasks => MessageWriter::write(media, &mut out, |out| state_writer::get_tasks(out, view)),
+        _ => media::write_message(media, &response_to(kind, about, view).unwrap_or_default(), &mut out),
+    }
+    out
+}
+
 /// Builds the response of a read-only call; none if the call is not supported.
 fn response_to(kind: Type, about: &ServerInfo, view: &ClientView<'_>) -> Option<Message> {
     let mut message = Message::default();
     match kind {
-        Type::GetState => message.get_state = Some(state(view)),
-        Type::GetAgents => message.get_agents = Some(agents(view)),
-        Type::GetFrameworks => message.get_frameworks = Some(frameworks(view)),
-        Type::GetTasks => message.get_tasks = Some(tasks(view)),
+        Type::GetAgents => message.get_agents = Some(state_writer::agents(view)),
+        Type::GetFrameworks => message.get_frameworks = Some(state_writer::frameworks(view)),
         Type::GetRoles => message.get_roles = Some(response::GetRoles { roles: roles::messages(view) }),
         Type::GetMaintenanceStatus => {
             message.get_maintenance_status =
@@ -164,7 +181,7 @@ fn response_to(kind: Type, about: &ServerInfo, view: &ClientView<'_>) -> Option<
             message.get_maintenance_schedule = Some(response::GetMaintenanceSchedule { schedule });
         }
         Type::GetMaster => message.get_master = Some(master(about, view)),
-        Type::GetExecutors => message.get_executors = Some(executors(view)),
+        Type::GetExecutors => message.get_executors = Some(state_writer::executors(view)),
         Type::GetOperations => {
             let operations = view.operations.values().map(|row| row.message.clone()).collect();
             message.get_operations = Some(response::GetOperations { operations });
@@ -176,47 +193,6 @@ fn response_to(kind: Type, about: &ServerInfo, view: &ClientView<'_>) -> Option<
     // Mesos: the types of call and response have the same name.
     message.r#type = response::Type::from_str_name(kind.as_str_name()).map(Into::into);
     Some(message)
-}
-
-/// Builds the complete state, for GET_STATE and the first event of a subscription.
-pub fn state(view: &ClientView<'_>) -> response::GetState {
-    response::GetState {
-        get_tasks: Some(tasks(view)),
-        get_executors: Some(executors(view)),
-        get_frameworks: Some(frameworks(view)),
-        get_agents: Some(agents(view)),
-    }
-}
-
-fn agents(view: &ClientView<'_>) -> response::GetAgents {
-    response::GetAgents {
-        agents: view.agents.values().map(|agent| messages::agent(agent)).collect(),
-        recovered_agents: view.recovered.values().map(|info| (**info).clone()).collect(),
-    }
-}
-
-fn frameworks(view: &ClientView<'_>) -> response::GetFrameworks {
-    let index = Index::of(view);
-    let message = |framework| messages::framework(framework, view, &index);
-    response::GetFrameworks {
-        frameworks: view.frameworks.values().map(|framework| message(framework)).collect(),
-        completed_frameworks: view.completed_frameworks.iter().map(|framework| message(framework)).collect(),
-        recovered_frameworks: Vec::new(),
-    }
-}
-
-fn executors(view: &ClientView<'_>) -> response::GetExecutors {
-    let executors = view.executors.iter().map(|(key, executor)| messages::executor(key, executor));
-    response::GetExecutors { executors: executors.collect(), ..Default::default() }
-}
-
-fn tasks(view: &ClientView<'_>) -> response::GetTasks {
-    response::GetTasks {
-        tasks: view.tasks.values().map(|task| messages::task(task)).collect(),
-        unreachable_tasks: view.unreachable_tasks.values().map(|task| messages::task(task)).collect(),
-        completed_tasks: view.completed_tasks().map(|task| messages::task(task)).collect(),
-        ..response::GetTasks::default()
-    }
 }
 
 fn master(about: &ServerInfo, view: &ClientView<'_>) -> response::GetMaster {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::{AgentId, FrameworkId, OfferId, Resources, Role, TaskId, TaskState};
+use security::Caller;
 use wire::v1;
 use wire::v1::offer::Operation;
 use wire::v1::offer::operation::Type;
@@ -16,7 +17,7 @@ use super::{launch, offers, operations};
 /// Executes an ACCEPT call.
 pub(super) fn accept(
     state: &mut State,
-    framework: &FrameworkId,
+    (framework, caller): (&FrameworkId, &Caller),
     ids: &[OfferId],
     operations: Vec<Operation>,
     refuse_seconds: Option<f64>,
@@ -36,7 +37,7 @@ pub(super) fn accept(
     // Contains the resources of all offers that no operation has used yet, and the results of operations.
     let mut rest = Offer { id: OfferId::from(""), framework: framework.clone(), agent, role, resources };
     for operation in operations {
-        execute(state, framework, &mut rest, operation);
+        execute(state, (framework, caller), &mut rest, operation);
     }
     // Mesos: the filter is not for the results of operations.
     let mut results = rest.resources.clone();
@@ -95,7 +96,12 @@ fn drop_all(state: &mut State, framework: &FrameworkId, operations: &[Operation]
     }
 }
 
-fn execute(state: &mut State, framework: &FrameworkId, offer: &mut Offer, operation: Operation) {
+fn execute(
+    state: &mut State,
+    (framework, caller): (&FrameworkId, &Caller),
+    offer: &mut Offer,
+    operation: Operation,
+) {
     let kind = operation.r#type();
     state.counters.framework(framework, |counters| *counters.operations.entry(kind).or_default() += 1);
     match kind {
@@ -122,7 +128,7 @@ fn execute(state: &mut State, framework: &FrameworkId, offer: &mut Offer, operat
         | Type::Destroy
         | Type::GrowVolume
         | Type::ShrinkVolume => {
-            operations::of_framework(state, framework, offer, operation);
+            operations::of_framework(state, (framework, caller), offer, operation);
         }
         Type::CreateDisk | Type::DestroyDisk | Type::Unknown => {
             let why = format!("{} is not supported by this version", kind.as_str_name());

@@ -297,6 +297,7 @@ impl State {
             }
         }
         self.allocator.release(framework, resources);
+        self.allocator.plan_early_round(agent, self.now);
         self.changed_agents.insert(agent.clone());
     }
 

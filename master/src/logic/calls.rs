@@ -24,7 +24,7 @@ pub(super) fn scheduler(
     stream_token: Option<String>,
     action: SchedulerAction,
 ) {
-    let mut outcome = may_call(state, framework, caller, stream_token);
+    let mut outcome = may_call(state, framework, &caller, stream_token);
     if outcome.is_ok() {
         count(state, framework, &action);
     }
@@ -41,7 +41,7 @@ pub(super) fn scheduler(
     };
     state.effects.push(Effect::Answer { call, outcome });
     if let Some(action) = action {
-        execute(state, framework, action);
+        execute(state, (framework, &caller), action);
     }
 }
 
@@ -79,12 +79,12 @@ fn count(state: &mut State, framework: &FrameworkId, action: &SchedulerAction) {
 fn may_call(
     state: &State,
     framework: &FrameworkId,
-    caller: Caller,
+    caller: &Caller,
     stream_token: Option<String>,
 ) -> Result<(), CallError> {
     let row = state.frameworks.get(framework);
     let row = row.ok_or(CallError::UnknownFramework)?;
-    if let Some(principal) = caller.principal
+    if let Some(principal) = caller.principal.clone()
         && row.info.principal.as_ref() != Some(&principal)
     {
         let owner = row.info.principal.clone().unwrap_or_default();
@@ -101,7 +101,7 @@ fn may_call(
     }
 }
 
-fn execute(state: &mut State, framework: &FrameworkId, action: SchedulerAction) {
+fn execute(state: &mut State, (framework, caller): (&FrameworkId, &Caller), action: SchedulerAction) {
     match action {
         SchedulerAction::Teardown => {
             let scheduler = state.frameworks.get(framework).map(|row| scheduler_name(&row.info));
@@ -109,7 +109,7 @@ fn execute(state: &mut State, framework: &FrameworkId, action: SchedulerAction) 
             frameworks::remove(state, framework, &why);
         }
         SchedulerAction::Accept { offers, operations, refuse_seconds } => {
-            accept(state, framework, &offers, operations, refuse_seconds);
+            accept(state, (framework, caller), &offers, operations, refuse_seconds);
         }
         SchedulerAction::Decline { offers, refuse_seconds } => {
             offers::decline(state, framework, &offers, refuse_seconds);

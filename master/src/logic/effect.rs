@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::{AgentId, ExecutorId, FrameworkId, OfferId};
+use security::Caller;
 use wire::v1::scheduler::event::Type;
 use wire::{link, v1};
 
@@ -40,6 +41,8 @@ pub enum Effect {
         /// Success (200 or 202, depending on the call) or the error.
         outcome: Result<(), CallError>,
     },
+    /// Write an entry into the audit log for an offer operation that was not allowed.
+    RecordDenial { caller: Box<Caller>, action: &'static str, names: Vec<String> },
     /// Stop leading, because the registry failed.
     StepDown { why: String },
 }

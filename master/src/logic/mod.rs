@@ -193,7 +193,10 @@ impl State {
         if self.stepped_down {
             return None;
         }
-        self.timers.next().into_iter().chain(self.allocator.next_batch()).min()
+        [self.timers.next(), self.allocator.next_batch(), self.allocator.next_early_round()]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     fn apply(&mut self, event: Event) {
@@ -286,6 +289,8 @@ impl State {
         self.update_accounts();
         if self.allocator.is_urgent() {
             offers::run_round(self);
+        } else if self.allocator.next_early_round().is_some_and(|due| due <= self.now) {
+            offers::run_early_round(self);
         }
         self.allocator.plan_batch(self.now);
         self.count_events(before);

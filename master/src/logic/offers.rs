@@ -26,6 +26,16 @@ const MAX_OFFERS_PER_EVENT: usize = 1000;
 pub(super) fn run_round(state: &mut State) {
     roles::rescind_excess_offers(state);
     let grants = state.allocator.round(state.now, &mut state.random);
+    send_offers(state, grants);
+}
+
+/// Offers the agents on which tasks have just ended.
+pub(super) fn run_early_round(state: &mut State) {
+    let grants = state.allocator.early_round(state.now, &mut state.random);
+    send_offers(state, grants);
+}
+
+fn send_offers(state: &mut State, grants: Vec<Grant>) {
     let mut by_framework: BTreeMap<FrameworkId, Vec<OfferOut>> = BTreeMap::new();
     for grant in grants {
         if let Some(offer) = offer(state, grant) {

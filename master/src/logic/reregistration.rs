@@ -47,6 +47,7 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     }
     agents::refresh(state, agent, &report.registration);
     let Some(row) = state.agents.get_mut(agent) else { return };
+    let is_new_link = row.link != Some(link);
     let before = row.link.replace(link).filter(|before| *before != link);
     row.active = row.deactivation.is_none();
     row.reregistered = Some(state.now);
@@ -60,7 +61,7 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     pings::mark_responding(state, agent);
     state.drop_stale_tasks(agent);
     let named = report.tasks.iter().map(|task| (task.key.clone(), task.launch)).collect();
-    add_reported_tasks(state, agent, (&report.frameworks, report.tasks), true);
+    add_reported_tasks(state, agent, (&report.frameworks, report.tasks), Absence::Disconnected);
     executors::update_reported(state, agent, report.executors);
     if !is_repeated {
         operations::on_report(state, agent, report.operations);
@@ -68,7 +69,9 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     if !state.fits(agent) {
         offers::rescind_of_agent(state, agent);
     }
-    end_missing_tasks(state, agent, &named, &ReportedEnds::of(&report.completed));
+    // A launch that was lost with the old link may use the result of an operation that was lost, too.
+    let drops_missing = is_new_link && !state.fits(agent);
+    end_missing_tasks(state, agent, (&named, drops_missing), &ReportedEnds::of(&report.completed));
     tasks::repeat_kills(state, agent);
     executors::repeat_shutdowns(state, agent);
     history::request_history_again(state, agent);
@@ -87,7 +90,12 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     if let Some(row) = state.agents.get_mut(agent) {
         row.reregistered = Some(state.now);
     }
-    add_reported_tasks(state, agent, (&report.frameworks, report.tasks), was_unreachable);
+    let absence = match (was_unreachable, met) {
+        (true, _) => Absence::Disconnected,
+        (false, true) => Absence::Unknown,
+        (false, false) => Absence::Failover,
+    };
+    add_reported_tasks(state, agent, (&report.frameworks, report.tasks), absence);
     executors::update_reported(state, agent, report.executors);
     operations::on_report(state, agent, report.operations);
     let ends = ReportedEnds::of(&report.completed);
@@ -107,13 +115,23 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     history::request_history(state, agent);
 }
 
-/// Adds the frameworks and tasks that an agent reports, and sends the frameworks the status of new tasks: of all with
-/// `announce_all`, else of those that were unreachable. After a failover, frameworks reconcile the others themselves.
+/// What this leader knew of an agent that re-registers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Absence {
+    /// It was registered or unreachable.
+    Disconnected,
+    /// It was in the registry at the election, and this is its first report.
+    Failover,
+    Unknown,
+}
+
+/// Adds the frameworks and tasks that an agent reports, and sends the frameworks the status of new tasks: of all if the
+/// agent was disconnected, else of those that were unreachable. After a failover, frameworks reconcile the others.
 fn add_reported_tasks(
     state: &mut State,
     agent: &AgentId,
     (frameworks, mut tasks): (&[Arc<v1::FrameworkInfo>], Vec<ReportedTask>),
-    announce_all: bool,
+    absence: Absence,
 ) {
     for info in frameworks {
         frameworks::recover_framework(state, agent, info);
@@ -125,8 +143,8 @@ fn add_reported_tasks(
             // All tasks of a framework share one id string.
             task.key.0 = framework.id.clone();
         }
-        if let Some((key, was_unreachable)) = add_reported_task(state, agent, task, &mut unindexed)
-            && (announce_all || was_unreachable)
+        if let Some((key, was_unreachable)) = add_reported_task(state, (agent, absence), task, &mut unindexed)
+            && (absence == Absence::Disconnected || was_unreachable)
         {
             announce(state, &key);
         }
@@ -149,7 +167,7 @@ fn put_newest_first(tasks: &mut [ReportedTask]) {
 /// Adds or updates one reported task. Returns its key if it is new to the table, and whether it was unreachable before.
 fn add_reported_task(
     state: &mut State,
-    agent: &AgentId,
+    (agent, absence): (&AgentId, Absence),
     report: ReportedTask,
     unindexed: &mut UnindexedTasks,
 ) -> Option<(TaskKey, bool)> {
@@ -189,7 +207,9 @@ fn add_reported_task(
         return None;
     }
     let lost = state.drop_unreachable_task(key);
+    // Before an agent's first report, none of its tasks is among the completed ones. Searching these takes long.
     if lost.is_none()
+        && absence != Absence::Failover
         && let Some(ended) = ended_here(state, agent, (key, report.launch))
     {
         let end = ended.latest_state;
@@ -328,11 +348,11 @@ fn kill_stale_task(state: &mut State, agent: &AgentId, report: ReportedTask) {
 }
 
 /// Ends tasks that their agent didn't report. If it is unknown whether a task has ended, the agent gets a request to
-/// reconcile it.
+/// reconcile it, or with `drops_missing` it is dropped at once.
 fn end_missing_tasks(
     state: &mut State,
     agent: &AgentId,
-    named: &BTreeSet<LaunchKey>,
+    (named, drops_missing): (&BTreeSet<LaunchKey>, bool),
     ends: &ReportedEnds<'_>,
 ) {
     let mut missing: BTreeMap<FrameworkId, (Vec<String>, Vec<String>)> = BTreeMap::new();
@@ -346,7 +366,9 @@ fn end_missing_tasks(
             let message = "The agent forgot the task after its end".to_owned();
             task.latest_state.is_terminal().then_some((task.latest_state, Reason::Reconciliation, message))
         });
-        match end {
+        let dropped =
+            || (TaskState::Dropped, Reason::Reconciliation, "The agent does not know the task".to_owned());
+        match end.or_else(|| drops_missing.then(dropped)) {
             Some(end) => {
                 let Some(task) = state.drop_task(&key) else { continue };
                 end_task(state, task, end);

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 use coordination::{LeaderTerm, Leadership};
 use model::{AgentId, Timestamp};
 use security::access::{Action, Grants, Object, Subject, TokenScope};
+use serving::audit::AuditLog;
 use serving::clock::thread_cpu_time;
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::link::{self, FromMaster, OpenTunnel, from_master};
@@ -60,7 +61,11 @@ pub struct EventLoop {
     writes: Vec<(WriteId, RegistryOperation)>,
     /// The grants as they were last published, with their message for agents.
     grants: Option<(Arc<Grants>, link::Grants)>,
+    /// The last view, until a table changes.
     view: Option<Arc<SharedView>>,
+    /// Whether there was a step since then, which may have changed its counters.
+    is_view_old: bool,
+    audit: AuditLog,
     reclaimer: ViewReclaimer,
     term: LeaderTerm,
     term_end: Option<TermEnd>,
@@ -98,6 +103,7 @@ impl EventLoop {
         sources: EventSources,
         registrar: RegistrarContext,
         term: LeaderTerm,
+        audit: AuditLog,
     ) -> EventLoop {
         let (report, written) = mpsc::unbounded_channel();
         EventLoop {
@@ -116,6 +122,8 @@ impl EventLoop {
             writes: Vec::new(),
             grants: None,
             view: None,
+            is_view_old: false,
+            audit,
             reclaimer: ViewReclaimer::new(),
             term,
             term_end: None,
@@ -349,19 +357,24 @@ impl EventLoop {
     }
 
     fn view(&mut self) -> Arc<SharedView> {
-        let (state, reclaimer) = (&self.state, &self.reclaimer);
-        self.view.get_or_insert_with(|| reclaimer.share(View::of(state))).clone()
+        if let Some(view) = self.view.as_ref().filter(|_| !self.is_view_old) {
+            return view.clone();
+        }
+        self.is_view_old = false;
+        let version = self.view.take().map(|view| view.version.clone()).unwrap_or_default();
+        self.view.insert(self.reclaimer.share(View::of(&self.state), version)).clone()
     }
 
     fn step(&mut self, event: Event) {
         let mut next = Some(event);
         while let Some(event) = next {
-            // Drops the loop's own view, so that rows are copied on change only if a reader still has an older view.
-            self.view = None;
             let now = self.handle.clock().now();
             if self.state.begin_step(now, event) {
                 self.finish_step(now);
             }
+            // After the first change, rows are copied only if a reader still has the view.
+            self.view.take_if(|view| !view.is_current(&self.state));
+            self.is_view_old = true;
             self.publish_grants();
             let mut effects = std::mem::take(&mut self.state.effects);
             if effects.is_empty() || self.has_lease() {
@@ -430,6 +443,9 @@ impl EventLoop {
                     // The caller may be gone.
                     let _ = answer.send(outcome);
                 }
+            }
+            Effect::RecordDenial { caller, action, names } => {
+                self.audit.begin(&caller, action, names).refuse();
             }
             Effect::StepDown { why } => {
                 tracing::error!(why, "this master can't lead any longer and exits");

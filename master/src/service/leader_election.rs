@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordination::{LeaderTerm, Leadership, MemoryStore};
 use model::MasterId;
+use serving::audit::AuditLog;
 use tokio::sync::{oneshot, watch};
 
 use super::event_loop::{EventLoop, TermEnd};
@@ -24,6 +25,7 @@ const CONTEND_PAUSE: Duration = Duration::from_secs(2);
 
 /// Inputs for the terms of a leader.
 pub struct LeaderContext {
+    pub audit: AuditLog,
     /// The election.
     pub coordination: Arc<dyn Coordination>,
     pub about: Arc<ServerInfo>,
@@ -142,8 +144,15 @@ async fn run_term(
         clock,
         service_metrics: context.handle.service_metrics().clone(),
     };
-    let mut event_loop =
-        EventLoop::new(state, epoch, context.handle.clone(), sources, registrar, term.clone());
+    let mut event_loop = EventLoop::new(
+        state,
+        epoch,
+        context.handle.clone(),
+        sources,
+        registrar,
+        term.clone(),
+        context.audit.clone(),
+    );
     event_loop.elected(contents);
     context.leading.send_replace(true);
     let end = event_loop.run(leadership, stop).await;

@@ -21,6 +21,7 @@ pub mod registry_store;
 mod registry_virtual_addresses;
 mod server;
 mod service_metrics;
+mod shared_descriptions;
 mod standby_grants;
 mod throttle;
 mod tunnels;
@@ -96,7 +97,8 @@ pub async fn start(
     let (stop, stopped) = oneshot::channel();
     let service_metrics = handle.service_metrics().clone();
     tracing::info!(%address, master_id=%id, "listening");
-    let context = LeaderContext { coordination, about: about.clone(), store, handle, leading };
+    let context =
+        LeaderContext { audit: api.audit_log(), coordination, about: about.clone(), store, handle, leading };
     let task = tokio::spawn(async move {
         let _files = files;
         Box::pin(supervise(context, sources, (listener, tls), (api, drivers, links), stopped)).await

@@ -174,7 +174,7 @@ mod tests {
     fn the_view_is_dropped_after_encoding_and_the_encoded_forms_count() {
         let name = "n".repeat(100_000);
         for first in [ContentType::Json, ContentType::Protobuf] {
-            let view = ViewReclaimer::new().share(View::default());
+            let view = ViewReclaimer::new().share(View::default(), Default::default());
             let event = OperatorEvent::FrameworkAdded(framework().into());
             let record = EncodedEvent::new(event, Some(view.clone()), Growth::default());
             let before = record.size.load(Ordering::Relaxed);

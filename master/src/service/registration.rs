@@ -13,6 +13,7 @@ use wire::link::{self, ProtocolVersionError};
 use wire::link::{Register, Reregister};
 use wire::v1;
 
+use super::shared_descriptions;
 use crate::logic::{
     AgentRegistration, AgentReport, LaunchId, PeerAuthentication, ReportedExecutor, ReportedTask,
 };
@@ -270,7 +271,8 @@ fn reported(
     // Agents redact secrets before they send tasks. The master doesn't rely on that.
     model::secrets::redact_task(&mut task);
     let unacknowledged = task.status_update_state.and_then(|number| state(number).ok());
-    Ok(ReportedTask::new(task, launch, resources, unacknowledged))
+    let task = ReportedTask::new(task, launch, resources, unacknowledged);
+    Ok(ReportedTask { info: shared_descriptions::share(task.info), ..task })
 }
 
 /// Parses the resources of a task or executor, which must be allocated to one role.

@@ -9,6 +9,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use serving::response_cache::DataVersion;
 use tokio::sync::mpsc;
 
 use crate::view::View;
@@ -19,6 +20,8 @@ const VIEWS_PER_CHUNK: usize = 4;
 /// View shared by readers. Dropping the last reference returns it to the event loop.
 #[derive(Debug)]
 pub struct SharedView {
+    /// The same for views whose tables are the same.
+    pub version: DataVersion,
     view: Option<View>,
     returns: mpsc::UnboundedSender<View>,
 }
@@ -55,8 +58,8 @@ impl ViewReclaimer {
     }
 
     /// Shares a view with readers.
-    pub fn share(&self, view: View) -> Arc<SharedView> {
-        Arc::new(SharedView { view: Some(view), returns: self.returns.clone() })
+    pub fn share(&self, view: View, version: DataVersion) -> Arc<SharedView> {
+        Arc::new(SharedView { version, view: Some(view), returns: self.returns.clone() })
     }
 
     /// Waits until there is a view to free.
@@ -101,7 +104,7 @@ mod tests {
         let mut reclaimer = ViewReclaimer::new();
         let agents = agents(5_000);
         let row = Arc::downgrade(agents.get("000007").unwrap());
-        let shared = reclaimer.share(view(&agents));
+        let shared = reclaimer.share(view(&agents), DataVersion::default());
         let reader = shared.clone();
         drop((agents, shared));
         reclaimer.reclaim();
@@ -120,7 +123,7 @@ mod tests {
     fn without_a_loop_a_view_goes_with_its_reader() {
         let reclaimer = ViewReclaimer::new();
         let agents = agents(1);
-        let shared = reclaimer.share(view(&agents));
+        let shared = reclaimer.share(view(&agents), DataVersion::default());
         let row = Arc::downgrade(agents.get("000000").unwrap());
         drop((agents, reclaimer));
         assert_eq!(row.strong_count(), 1);

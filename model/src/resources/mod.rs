@@ -281,6 +281,23 @@ impl Resources {
         all
     }
 
+    /// Allocates unallocated resources to `role`. Faster than [`Resources::allocated_to`], since nothing is copied.
+    #[must_use]
+    pub fn allocate(mut self, role: &Role) -> Resources {
+        let mut last: Option<(Arc<ResourceKind>, Arc<ResourceKind>)> = None;
+        for resource in &mut self.0 {
+            debug_assert!(resource.kind.allocated_to.is_none(), "entries of two roles would become one");
+            if let Some((_, kind)) = last.as_ref().filter(|(before, _)| Arc::ptr_eq(before, &resource.kind)) {
+                resource.kind = kind.clone();
+                continue;
+            }
+            let kind =
+                Arc::new(ResourceKind { allocated_to: Some(role.clone()), ..(*resource.kind).clone() });
+            last = Some((std::mem::replace(&mut resource.kind, kind.clone()), kind));
+        }
+        self
+    }
+
     /// The role that they are allocated to; none if they are unallocated.
     pub fn allocated_role(&self) -> Option<&Role> {
         self.0.iter().find_map(|resource| resource.kind.allocated_to.as_ref())

@@ -41,8 +41,11 @@ impl Simulation {
     pub(super) fn client_request(&mut self) {
         let max_delay = if self.is_chaotic() { 90_000 } else { 60_000 };
         self.schedule_within(max_delay, MarathonEvent::ClientRequest);
-        let request =
-            if self.is_chaotic() { Some(self.random_request()) } else { self.replace_broken_apps() };
+        let request = if self.is_chaotic() {
+            Some(self.random_request())
+        } else {
+            self.wipe_forgotten().or_else(|| self.replace_broken_apps())
+        };
         // An earlier request without an answer may have been applied or not.
         for (app, _) in self.client.unanswered.take().into_iter().flatten() {
             self.client.expected.remove(&app);

@@ -73,6 +73,28 @@ impl Simulation {
         let known: Vec<InstanceId> =
             self.store.reservations.iter().map(|(id, one)| one.instance_id(id)).collect();
         let instances: Vec<InstanceId> = known.into_iter().filter(|_| self.below(3) == 0).collect();
+        self.wipe(instances)
+    }
+
+    /// A user wipes the instances whose volumes are lost with an agent that the master has forgotten. Such an agent
+    /// can't be marked gone any more.
+    pub(super) fn wipe_forgotten(&mut self) -> Option<Request> {
+        let master = &self.world.leader()?.state;
+        let resources = master.agents.values().flat_map(|agent| &agent.total);
+        let present: BTreeSet<ReservationId> = resources.filter_map(reservation_of).collect();
+        let is_forgotten = |(id, one): &(&ReservationId, &Reservation)| {
+            let agent = &one.agent.id.0;
+            let is_known = master.agents.contains(agent)
+                || master.recovered.contains(agent)
+                || master.unreachable.contains(agent);
+            one.released.is_none() && !one.lost && !is_known && !present.contains(id)
+        };
+        let forgotten = self.store.reservations.iter().filter(is_forgotten);
+        let instances: Vec<InstanceId> = forgotten.map(|(id, one)| one.instance_id(id)).collect();
+        (!instances.is_empty()).then(|| self.wipe(instances))
+    }
+
+    fn wipe(&mut self, instances: Vec<InstanceId>) -> Request {
         self.excuse(&instances);
         self.residents.wiped.extend(instances.iter().cloned());
         Request::Wipe(instances)

@@ -7,12 +7,13 @@ mod state;
 mod summary;
 mod tasks;
 
-use http::{Request, Response, Uri};
+use http::{HeaderMap, Request, Response, Uri};
 use security::Caller;
 use serving::jsonp;
-use serving::legacy_json::{Object, object};
+use serving::legacy_json::{Object, object_in};
 use serving::server::RequestBody;
 
+use super::cached::CachedRequest;
 use super::routes::LegacyEndpoint;
 use super::{Api, Body, ErrorResponse, bad_request, need_post, operator, query_of};
 use crate::logic::OperatorAction;
@@ -24,16 +25,17 @@ use wire::query::Query;
 pub async fn page(
     api: &Api,
     page: LegacyEndpoint,
-    uri: &Uri,
+    (uri, headers): (&Uri, &HeaderMap),
     caller: Caller,
 ) -> Result<Response<Body>, ErrorResponse> {
     let query = query_of(uri);
     let function = jsonp::callback(&query).map_err(bad_request)?;
     api.need_leader(uri)?;
-    let work = move |about: &ServerInfo, view: &ClientView<'_>| {
-        jsonp::response(function.as_deref(), object(|o| write(page, o, about, view, &query)))
+    let work = move |about: &ServerInfo, view: &ClientView<'_>, out| {
+        jsonp::body(function.as_deref(), object_in(out, |o| write(page, o, about, view, &query)))
     };
-    api.encode(&api.encoders, caller, work).await
+    api.respond_cached((CachedRequest::Page(page, uri.query().map(str::to_owned)), headers), caller, work)
+        .await
 }
 
 fn write(page: LegacyEndpoint, o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>, query: &Query) {

@@ -18,9 +18,10 @@ pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, query: &Query) {
         framework.is_none_or(|wanted| task.framework.as_str() == wanted)
             && id.is_none_or(|wanted| task.id.as_str() == wanted)
     };
-    let mut tasks: Vec<&Arc<Task>> = view.all_tasks().filter(wanted).collect();
+    let first_status = |task: &Task| task.statuses.first().and_then(|status| status.timestamp);
+    let mut tasks: Vec<_> = view.all_tasks().filter(wanted).map(|task| (first_status(task), task)).collect();
     let ascending = query.get("order") == Some("asc");
-    tasks.sort_by(|a, b| if ascending { by_age(a, b) } else { by_age(b, a) });
+    tasks.sort_by(|(a, _), (b, _)| if ascending { by_age(*a, *b) } else { by_age(*b, *a) });
     let limit = match query.get("limit") {
         // Clients use -1 to request all tasks.
         Some("-1") => usize::MAX,
@@ -29,13 +30,12 @@ pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, query: &Query) {
     };
     let offset = query.get("offset").and_then(|text| text.parse().ok()).unwrap_or(0);
     let page = tasks.into_iter().skip(offset).take(limit);
-    o.objects("tasks", page, |o, one| task(o, one));
+    o.objects("tasks", page, |o, (_, one)| task(o, one));
 }
 
 /// Compares tasks by the time of their first status. Those without a status come first, so last in descending order.
-fn by_age(a: &Task, b: &Task) -> Ordering {
-    let first = |task: &Task| task.statuses.first().and_then(|status| status.timestamp);
-    match (first(a), first(b)) {
+fn by_age(a: Option<f64>, b: Option<f64>) -> Ordering {
+    match (a, b) {
         (Some(a), Some(b)) => a.total_cmp(&b),
         (a, b) => a.is_some().cmp(&b.is_some()),
     }

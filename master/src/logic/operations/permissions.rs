@@ -13,7 +13,7 @@ pub(super) struct OperationDenied {
     principal: String,
     /// The role or principal for which the ACL file was consulted.
     name: Option<String>,
-    resource: Resource,
+    pub(super) resource: Resource,
 }
 
 impl OperationDenied {

@@ -25,7 +25,7 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Executes an operation of an ACCEPT with resources of `offer`, which gets its results.
 pub(in crate::logic) fn of_framework(
     state: &mut State,
-    framework: &FrameworkId,
+    (framework, caller): (&FrameworkId, &Caller),
     offer: &mut Offer,
     mut operation: Operation,
 ) {
@@ -49,7 +49,13 @@ pub(in crate::logic) fn of_framework(
                     format!("Invalid {} operation: {why}", kind.as_str_name())
                 }
                 Refusal::Missing(why) => why,
-                Refusal::Denied(error) => error.message(),
+                Refusal::Denied(error) => {
+                    let names =
+                        vec![framework.to_string(), offer.agent.to_string(), error.resource.mesos_text()];
+                    let (caller, action) = (Box::new(caller.clone()), kind.as_str_name());
+                    state.effects.push(Effect::RecordDenial { caller, action, names });
+                    error.message()
+                }
             };
             return refuse(state, framework, &operation, why);
         }
