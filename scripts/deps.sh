@@ -15,7 +15,13 @@ busybox-static|/bin/busybox|the programs of test images
 docker-registry|/usr/bin/docker-registry|a real registry on the loopback
 skopeo|/usr/bin/skopeo|pushes images to it
 umoci|/usr/bin/umoci|builds images"
+mesos="python3|/usr/bin/python3|runs clients that others wrote
+python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart
+libsvn1|/usr/share/doc/libsvn1|libmesos is linked with it
+libcurl4|/usr/lib/$(uname -m)-linux-gnu/libcurl.so.4|libmesos is linked with it
+libsasl2-modules|/usr/share/doc/libsasl2-modules|libmesos logs in with it"
 tests="$demo
+$mesos
 mmdebstrap|/usr/bin/mmdebstrap|a whole Debian as a test image, and systemd for the virtual machine
 qemu-system-x86|/usr/bin/qemu-system-x86_64|a machine with pure cgroup v2
 cpio|/usr/bin/cpio|its initramfs
@@ -30,11 +36,6 @@ zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
 strace|/usr/bin/strace|lets system calls fail
 faketime|/usr/bin/faketime|lets the wall clock jump
 haproxy|/usr/sbin/haproxy|balances the load of an app that is upgraded
-python3|/usr/bin/python3|runs clients that others wrote
-python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart
-libsvn1|/usr/share/doc/libsvn1|libmesos is linked with it
-libcurl4|/usr/lib/$(uname -m)-linux-gnu/libcurl.so.4|libmesos is linked with it
-libsasl2-modules|/usr/share/doc/libsasl2-modules|libmesos logs in with it
 nodejs|/usr/bin/node|runs another client
 npm|/usr/bin/npm|fetches it
 chromium|/usr/bin/chromium|looks at the web console
@@ -49,6 +50,7 @@ lintian|/usr/bin/lintian|checks the package for Debian"
 deny='python3|/usr/bin/python3|fetches cargo-deny
 python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart'
 bench="$demo
+$mesos
 default-jre-headless|/usr/bin/java|runs ZooKeeper
 zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
 iproute2|/sbin/ip|networks of test hosts
@@ -140,6 +142,8 @@ if [ "$1" = test ]; then
     # From PyPI and npm, pinned; where they can't be reached their tests are skipped, and say so.
     "$(dirname "$0")/../integration/clients/install.sh" "$(target_dir)/clients" ||
         echo "the clients that others wrote could not be installed" >&2
+fi
+if [ "$1" = test ] || [ "$1" = bench ]; then
     "$(dirname "$0")/../integration/clients/libmesos/install.sh" "$(target_dir)/clients/libmesos" ||
         echo "libmesos could not be installed" >&2
 fi

@@ -161,20 +161,30 @@ impl Cluster {
 
     /// Like [`Cluster::start`], with additional flags for both.
     pub fn start_with(dir: &Path, flags: &[String]) -> Result<Cluster> {
+        let with = |own: &str| [&[own.to_owned()], flags].concat();
+        Cluster::start_with_flags(
+            dir,
+            &with("--allocation_interval=50ms"),
+            &with("--resources=cpus:16;mem:8192"),
+        )
+    }
+
+    /// Starts both with only these flags beside addresses and folders.
+    pub fn start_with_flags(dir: &Path, master_flags: &[String], agent_flags: &[String]) -> Result<Cluster> {
         let (master_port, agent_port) = (free_port()?, free_port()?);
         let tepui = sibling("tepui")?;
         let mut command = Command::new(&tepui);
         command
-            .args(["master", "--ip=127.0.0.1", "--allocation_interval=50ms"])
-            .args(flags)
+            .args(["master", "--ip=127.0.0.1"])
+            .args(master_flags)
             .arg(format!("--port={master_port}"))
             .arg(format!("--work_dir={}", dir.join("master").display()));
         let master = Process::start(&mut command, &dir.join("master.log"))?;
         wait_for_port(master_port)?;
         let mut command = Command::new(&tepui);
         command
-            .args(["agent", "--ip=127.0.0.1", "--resources=cpus:16;mem:8192"])
-            .args(flags)
+            .args(["agent", "--ip=127.0.0.1"])
+            .args(agent_flags)
             .arg(format!("--port={agent_port}"))
             .arg(format!("--master=127.0.0.1:{master_port}"))
             .arg(format!("--work_dir={}", dir.join("agent").display()))

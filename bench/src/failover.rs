@@ -7,7 +7,7 @@ mod ensemble;
 pub mod kills;
 mod masters;
 mod registry;
-mod reregistration;
+pub mod reregistration;
 
 use anyhow::Result;
 
@@ -16,7 +16,6 @@ use crate::figures::Figures;
 pub fn run(figures: &mut Figures) -> Result<()> {
     // Checked first, so that the benchmark doesn't fail halfway.
     ensemble::check_installed()?;
-    reregistration::run(figures)?;
     registry::run(figures)?;
     election::run(figures)
 }

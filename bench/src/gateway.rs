@@ -21,7 +21,10 @@ use crate::figures::{Figures, millis, percentile};
 /// Number of measurements of each proxy, in turn, and their duration in seconds.
 const ROUNDS: usize = 5;
 const ROUND_SECONDS: usize = 4;
-/// Number of clients, each with one open request. Their TLS handshakes must stay far below 1 % of the requests.
+/// Each client waits this long before its first request. Otherwise that request would wait while wrk computes the TLS
+/// handshakes of the other clients, and wrk counts a long wait as many.
+const PAUSE_SECONDS: usize = 1;
+/// Number of clients, each with one open request.
 const CLIENTS: usize = 32;
 /// Least part of the better proxy's requests per second, and largest multiple of its 99th percentile.
 const MIN_RATE_RATIO: f64 = 0.7;
@@ -55,12 +58,16 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let haproxy = start_haproxy(&dir, app, &certificate)?;
     let doors = gateway.visitors().map(|door| door.port());
 
+    let script = dir.join("pause.lua");
+    let pause = format!("calls <= {CLIENTS} and {PAUSE_SECONDS} * 1000 or 0");
+    fs::write(&script, format!("calls = 0\nfunction delay() calls = calls + 1; return {pause} end\n"))?;
+
     for (index, scheme) in ["http", "https"].into_iter().enumerate() {
         let ports = [doors[index], nginx.ports[index], haproxy.ports[index]];
         let mut samples: [Vec<Load>; 3] = Default::default();
         for _ in 0..ROUNDS {
             for (port, samples) in ports.iter().zip(&mut samples) {
-                samples.push(measure(&format!("{scheme}://{HOST}:{port}/"))?);
+                samples.push(measure(&format!("{scheme}://{HOST}:{port}/"), &script)?);
             }
         }
         let [own, nginx, haproxy] = samples.map(|samples| Load::median(&samples));
@@ -192,14 +199,22 @@ impl Load {
 }
 
 /// Sends requests with wrk, which takes far less processor time for one than any proxy.
-fn measure(url: &str) -> Result<Load> {
+fn measure(url: &str, script: &Path) -> Result<Load> {
     let mut command = Command::new("wrk");
     command.args(["--latency", "--threads=1", &format!("--connections={CLIENTS}")]);
-    let output = command.arg(format!("--duration={ROUND_SECONDS}s")).arg(url).output().context("wrk")?;
+    let seconds = PAUSE_SECONDS + ROUND_SECONDS;
+    let output = command
+        .arg("--script")
+        .arg(script)
+        .arg(format!("--duration={seconds}s"))
+        .arg(url)
+        .output()
+        .context("wrk")?;
     let text = String::from_utf8(output.stdout)?;
     let is_clean = !text.contains("Non-2xx") && !text.contains("Socket errors");
     ensure!(output.status.success() && is_clean, "{url}: requests failed:\n{text}");
-    parse(&text).with_context(|| format!("an unknown output of wrk:\n{text}"))
+    let load = parse(&text).with_context(|| format!("an unknown output of wrk:\n{text}"))?;
+    Ok(Load { rate: load.rate * seconds as f64 / ROUND_SECONDS as f64, ..load })
 }
 
 /// Reads the output of wrk.

@@ -1,9 +1,8 @@
 //! The benchmarks behind `make bench`. Each result stands beside that of a comparable program from the same run, as a
 //! ratio.
 //!
-//! `bench [container] [launch] [networks] [throughput] [pull] [scale] [allocator] [marathon] [jobs] [names] [gateway] [console]
-//! [log_pages] [failover] [kills]` runs the named benchmarks, or all. If a result exceeds its limit, the exit code is 1. The
-//! binaries under test must be in the same folder as this one (a release build).
+//! `bench [NAME ...]` runs the named benchmarks, or all. If a result exceeds its limit, the exit code is 1. The binaries
+//! under test must be in the same folder as this one (a release build).
 
 #![forbid(unsafe_code)]
 
@@ -18,6 +17,7 @@ mod jobs;
 mod launch;
 mod log_pages;
 mod marathon;
+mod mesos;
 mod names;
 mod networks;
 mod pull;
@@ -29,74 +29,43 @@ mod throughput;
 use anyhow::{Result, ensure};
 use figures::Figures;
 
+/// The memory allocator of `tepui`, since some benchmarks run its code in this process.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+type Benchmark = fn(&mut Figures) -> Result<()>;
+
+const BENCHMARKS: &[(&str, Benchmark)] = &[
+    ("container", container::run),
+    ("launch", launch::run),
+    ("networks", networks::run),
+    ("throughput", throughput::run),
+    ("mesos", mesos::run),
+    ("pull", pull::run),
+    ("scale", scale::run),
+    ("allocator", allocator::run),
+    ("marathon", marathon::run),
+    ("jobs", jobs::run),
+    ("names", names::run),
+    ("gateway", gateway::run),
+    ("console", console::run),
+    ("log_pages", log_pages::run),
+    ("takeover", failover::reregistration::run),
+    ("failover", failover::run),
+    ("kills", failover::kills::run),
+];
+
 fn main() -> Result<()> {
     let wanted: Vec<String> = std::env::args().skip(1).collect();
-    let all = [
-        "container",
-        "launch",
-        "networks",
-        "throughput",
-        "pull",
-        "scale",
-        "allocator",
-        "marathon",
-        "jobs",
-        "names",
-        "gateway",
-        "console",
-        "log_pages",
-        "failover",
-        "kills",
-    ];
+    let all: Vec<&str> = BENCHMARKS.iter().map(|(name, _)| *name).collect();
     for name in &wanted {
         ensure!(all.contains(&name.as_str()), "no benchmark '{name}'; there are: {}", all.join(", "));
     }
-    let is_wanted = |name: &str| wanted.is_empty() || wanted.iter().any(|w| w == name);
     let mut figures = Figures::default();
-    if is_wanted("container") {
-        container::run(&mut figures)?;
-    }
-    if is_wanted("launch") {
-        launch::run(&mut figures)?;
-    }
-    if is_wanted("networks") {
-        networks::run(&mut figures)?;
-    }
-    if is_wanted("throughput") {
-        throughput::run(&mut figures)?;
-    }
-    if is_wanted("pull") {
-        pull::run(&mut figures)?;
-    }
-    if is_wanted("scale") {
-        scale::run(&mut figures)?;
-    }
-    if is_wanted("allocator") {
-        allocator::run(&mut figures)?;
-    }
-    if is_wanted("marathon") {
-        marathon::run(&mut figures)?;
-    }
-    if is_wanted("jobs") {
-        jobs::run(&mut figures)?;
-    }
-    if is_wanted("names") {
-        names::run(&mut figures)?;
-    }
-    if is_wanted("gateway") {
-        gateway::run(&mut figures)?;
-    }
-    if is_wanted("console") {
-        console::run(&mut figures)?;
-    }
-    if is_wanted("log_pages") {
-        log_pages::run(&mut figures)?;
-    }
-    if is_wanted("failover") {
-        failover::run(&mut figures)?;
-    }
-    if is_wanted("kills") {
-        failover::kills::run(&mut figures)?;
+    for (name, run) in BENCHMARKS {
+        if wanted.is_empty() || wanted.iter().any(|wanted| wanted == name) {
+            run(&mut figures)?;
+        }
     }
     figures.finish()
 }

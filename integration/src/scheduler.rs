@@ -18,6 +18,7 @@ pub const PATH: &str = "/api/v1/scheduler";
 #[derive(Debug)]
 pub struct Scheduler {
     master: SocketAddr,
+    path: &'static str,
     info: Value,
     stream_id: String,
     stream: Option<Stream>,
@@ -32,8 +33,15 @@ impl Scheduler {
     /// Subscribes and waits for SUBSCRIBED.
     #[track_caller]
     pub fn subscribe(master: SocketAddr, info: Value) -> Scheduler {
+        Scheduler::subscribe_at((master, PATH), info)
+    }
+
+    /// The same with another path of the API.
+    #[track_caller]
+    pub fn subscribe_at((master, path): (SocketAddr, &'static str), info: Value) -> Scheduler {
         let mut scheduler = Scheduler {
             master,
+            path,
             info,
             stream_id: String::new(),
             stream: None,
@@ -51,7 +59,7 @@ impl Scheduler {
         self.disconnect();
         let call = self.subscription();
         let (reply, stream) = eventually("the master takes a subscription", || {
-            let (reply, stream) = Request::post(PATH, &call).stream(self.master).ok()?;
+            let (reply, stream) = Request::post(self.path, &call).stream(self.master).ok()?;
             assert!([200, 503].contains(&reply.status), "{} {}", reply.status, reply.text());
             Some((reply, stream?))
         });
@@ -85,7 +93,7 @@ impl Scheduler {
     pub fn try_subscribe(&mut self, master: SocketAddr, limit: Duration) -> bool {
         self.disconnect();
         self.master = master;
-        let request = Request::post(PATH, &self.subscription()).timeout(limit);
+        let request = Request::post(self.path, &self.subscription()).timeout(limit);
         let Ok((reply, Some(stream))) = request.stream(master) else { return false };
         self.set_stream(&reply, stream);
         while let Next::Record(event) = self.next(limit) {
@@ -144,7 +152,7 @@ impl Scheduler {
     /// No response arrives within the limit.
     pub fn try_call(&self, mut call: Value, limit: Duration) -> io::Result<Reply> {
         call["framework_id"] = self.info["id"].clone();
-        let request = Request::post(PATH, &call).header("Mesos-Stream-Id", self.stream_id.as_str());
+        let request = Request::post(self.path, &call).header("Mesos-Stream-Id", self.stream_id.as_str());
         request.timeout(limit).send(self.master)
     }
 

@@ -1,12 +1,11 @@
 //! Whole rounds of real masters, by their metric `allocator/mesos/allocation_run_ms`: tepui with simulated agents, and
-//! Apache Mesos if `MESOS_PYTHON` names a Python that can import `mesos.scheduler`.
+//! Apache Mesos.
 //!
-//! That package has a master with real agents in one process. It holds some hundred agents, so the comparison has that
+//! Mesos runs as a master with real agents in one process. It holds some hundred agents, so the comparison has that
 //! size.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -17,19 +16,12 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 
 use super::{AGENTS, FRAMEWORKS, SCALE, TOTAL};
-use crate::cluster::{Process, free_port, wait_for_port, wait_until};
+use crate::cluster::wait_until;
 use crate::figures::Figures;
 use crate::scale::{SimulatedAgents, raise_descriptor_limit, start_master};
 
 /// Agents and frameworks of the comparison.
 const COMPARED: (usize, usize) = (200 / SCALE, 100 / SCALE);
-/// Starts Mesos' cluster in one process, with the flags of the environment.
-const START_MESOS: &str = "import time
-from mesos.interface import mesos_pb2, Scheduler
-from mesos.scheduler import MesosSchedulerDriver
-driver = MesosSchedulerDriver(Scheduler(), mesos_pb2.FrameworkInfo(user='root', name='starter', role='starter'), 'local')
-driver.start()
-time.sleep(3600)";
 
 pub(super) fn run(figures: &mut Figures) -> Result<()> {
     raise_descriptor_limit()?;
@@ -40,16 +32,8 @@ pub(super) fn run(figures: &mut Figures) -> Result<()> {
     figures.note(&title((AGENTS, FRAMEWORKS)), &format!("{large:.2} ms"));
     let small = tepui(&dir.path().join("small"), COMPARED)?;
     figures.note(&title(COMPARED), &format!("{small:.2} ms"));
-    match std::env::var_os("MESOS_PYTHON") {
-        Some(python) => {
-            let theirs = mesos(Path::new(&python), &dir.path().join("mesos"))?;
-            figures.note(
-                "  the same of Apache Mesos",
-                &format!("{theirs:.2} ms (tepui: {:.3})", small / theirs),
-            );
-        }
-        None => figures.note("  the same of Apache Mesos", "not measured: MESOS_PYTHON is not set"),
-    }
+    let theirs = mesos()?;
+    figures.note("  the same of Apache Mesos", &format!("{theirs:.2} ms (tepui: {:.3})", small / theirs));
     Ok(())
 }
 
@@ -59,35 +43,19 @@ fn tepui(dir: &Path, (agents, frameworks): (usize, usize)) -> Result<f64> {
     let _agents = runtime.block_on(async {
         SimulatedAgents::connect(port, agents, Vec::new(), true).await?.register().await
     })?;
-    full_round(&runtime, port, (agents, frameworks))
+    full_round(&runtime, (Ipv4Addr::LOCALHOST, port).into(), (agents, frameworks))
 }
 
-fn mesos(python: &Path, dir: &Path) -> Result<f64> {
-    std::fs::create_dir_all(dir)?;
-    let port = free_port()?;
-    let mut command = Command::new(python);
-    command
-        .args(["-c", START_MESOS])
-        .env("MESOS_WORK_DIR", dir)
-        .env("MESOS_NUM_SLAVES", COMPARED.0.to_string());
-    command.env("LIBPROCESS_IP", "127.0.0.1").env("LIBPROCESS_PORT", port.to_string()).envs([
-        ("LIBPROCESS_METRICS_SNAPSHOT_ENDPOINT_RATE_LIMIT", ""),
-        ("MESOS_RESOURCES", TOTAL),
-        ("MESOS_REGISTRY", "in_memory"),
-        ("MESOS_ALLOCATION_INTERVAL", "1hrs"),
-        ("MESOS_LAUNCHER", "posix"),
-        ("MESOS_ISOLATION", "posix/cpu,posix/mem"),
-        ("MESOS_SYSTEMD_ENABLE_SUPPORT", "false"),
-    ]);
-    let _cluster = Process::start(&mut command, &dir.join("mesos.log"))?;
-    wait_for_port(port)?;
-    full_round(&Runtime::new()?, port, COMPARED)
+fn mesos() -> Result<f64> {
+    let (agents, resources) = (format!("num_slaves={}", COMPARED.0), format!("resources={TOTAL}"));
+    let mesos =
+        crate::mesos::start_mesos(&[&agents, &resources, "allocation_interval=1hrs", "hostname=localhost"])?;
+    full_round(&Runtime::new()?, mesos.master(), COMPARED)
 }
 
 /// Subscribes the frameworks, has all offers rescinded by a new weight, and returns the time in ms of the round that
 /// shares the agents out again.
-fn full_round(runtime: &Runtime, port: u16, (agents, frameworks): (usize, usize)) -> Result<f64> {
-    let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+fn full_round(runtime: &Runtime, address: SocketAddr, (agents, frameworks): (usize, usize)) -> Result<f64> {
     let metric = |key: &str| {
         let reply = Request::new("GET", "/metrics/snapshot?timeout=1secs").timeout(Duration::from_secs(30));
         serde_json::from_slice::<Value>(reply.send(address).ok()?.text().as_bytes()).ok()?[key].as_f64()

@@ -1,10 +1,9 @@
 //! Simulated agents that need hardly any processor time: several share a connection, and all their messages are encoded
 //! as HTTP/2 beforehand.
 //!
-//! The initial flow-control windows of a connection (64 KB) are larger than everything that its agents send and
-//! receive, so flow control is ignored here.
+//! The flow-control windows of a stream (64 KB) and of the master's connection are larger than everything that the
+//! agents send and receive, so flow control is ignored here.
 
-use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +31,8 @@ const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 /// The stream of the request that checks whether a connection works.
 const CHECK_STREAM: u32 = 1;
+/// The stream of a connection's first agent.
+const FIRST_STREAM: u32 = 3;
 /// Maximum number of bytes in a frame, and on their way.
 const MAX_FRAME_BYTES: usize = 16 << 10;
 const WINDOW: usize = 65_535;
@@ -58,12 +59,18 @@ pub struct AgentConnections {
 pub struct EncodedMessages {
     bytes: Vec<u8>,
     agents: usize,
+    /// Number of the first agent.
+    first: usize,
 }
+
+/// Builds the response of an agent, by its number, to a request for its history.
+pub type HistoryOf = fn(usize) -> from_agent::Body;
 
 /// Data that all connections share.
 #[derive(Clone)]
 struct Shared {
     port: u16,
+    history: HistoryOf,
     connecting: Arc<Semaphore>,
     registering: Arc<Semaphore>,
     may_register: watch::Receiver<bool>,
@@ -71,23 +78,19 @@ struct Shared {
 }
 
 impl EncodedMessages {
-    /// Encodes the first messages of agents that share a connection.
-    pub fn encode(first: Vec<from_agent::Body>) -> Result<EncodedMessages> {
-        let (mut bytes, agents) = (Vec::new(), first.len());
+    /// Encodes the first messages of agents that share a connection. `first` is the number of the first agent.
+    pub fn encode(first: usize, messages: Vec<from_agent::Body>) -> Result<EncodedMessages> {
+        let (mut bytes, agents) = (Vec::new(), messages.len());
         let head = [field(":method", "POST"), field(":path", "/tepui.link.v1.AgentLink/Attach")].concat();
         let head =
             [head, common_fields(), field("content-type", "application/grpc"), field("te", "trailers")];
         let head = head.concat();
-        for (body, stream) in first.into_iter().zip((CHECK_STREAM + 2..).step_by(2)) {
-            let message = FromAgent { body: Some(body) }.encode_to_vec();
-            let length = u32::try_from(message.len())?.to_be_bytes();
-            let message = [&[0], &length[..], &message].concat();
-            ensure!(message.len() <= MAX_FRAME_BYTES, "an agent's message is larger than a frame");
+        for (body, stream) in messages.into_iter().zip((FIRST_STREAM..).step_by(2)) {
             bytes.extend(frame(HEADERS, END_HEADERS, stream, &head));
-            bytes.extend(frame(DATA, 0, stream, &message));
+            bytes.extend(data_frames(stream, body)?);
         }
         ensure!(bytes.len() <= WINDOW, "the messages of a connection's agents are larger than its window");
-        Ok(EncodedMessages { bytes, agents })
+        Ok(EncodedMessages { bytes, agents, first })
     }
 
     /// Size of the encoded messages.
@@ -98,7 +101,11 @@ impl EncodedMessages {
 
 impl AgentConnections {
     /// Opens a connection for each of these. The agents send nothing yet.
-    pub async fn connect(port: u16, messages: Vec<EncodedMessages>) -> Result<AgentConnections> {
+    pub async fn connect(
+        port: u16,
+        messages: Vec<EncodedMessages>,
+        history: HistoryOf,
+    ) -> Result<AgentConnections> {
         let (connections, agents) = (messages.len(), messages.iter().map(|messages| messages.agents).sum());
         let (progress_sender, progress) = mpsc::channel(agents);
         let (may_register, may_register_receiver) = watch::channel(false);
@@ -106,6 +113,7 @@ impl AgentConnections {
             [MAX_CONNECTING, MAX_REGISTERING].map(|room| Arc::new(Semaphore::new(room)));
         let shared = Shared {
             port,
+            history,
             connecting,
             registering,
             may_register: may_register_receiver,
@@ -163,8 +171,7 @@ async fn run_connection(messages: EncodedMessages, shared: &Shared) -> Result<In
         all_registered.notified().await;
         anyhow::Ok(())
     };
-    let ((), ended) =
-        tokio::try_join!(register, receive_messages(end, messages.agents, &all_registered, shared))?;
+    let ((), ended) = tokio::try_join!(register, receive_messages(end, &messages, &all_registered, shared))?;
     Ok(ended)
 }
 
@@ -172,37 +179,54 @@ async fn run_connection(messages: EncodedMessages, shared: &Shared) -> Result<In
 /// registered.
 async fn receive_messages(
     mut end: ClientEnd<'_>,
-    agents: usize,
+    own: &EncodedMessages,
     all_registered: &Notify,
     shared: &Shared,
 ) -> Result<Infallible> {
-    let mut registered = BTreeSet::new();
+    let mut registered = 0;
     loop {
         let frame = end.next().await?;
         if let Some(stream) = frame.ends_stream(frame.stream).filter(|stream| *stream != 0) {
             bail!("the master ended the link on stream {stream}");
         }
-        if frame.kind == DATA && registered.insert(frame.stream) {
-            match first_message(&frame.payload)?.body {
-                Some(from_master::Body::Registered(_)) => shared.progress.send(Ok(())).await?,
+        let mut rest = if frame.kind == DATA { &frame.payload[..] } else { &[] };
+        while !rest.is_empty() {
+            match next_message(&mut rest)?.body {
+                Some(from_master::Body::Registered(_)) => {
+                    shared.progress.send(Ok(())).await?;
+                    registered += 1;
+                    if registered == own.agents {
+                        all_registered.notify_one();
+                    }
+                }
+                Some(from_master::Body::TellHistory(_)) => {
+                    let number = own.first + usize::try_from((frame.stream - FIRST_STREAM) / 2)?;
+                    end.send(&data_frames(frame.stream, (shared.history)(number))?).await?;
+                }
                 Some(from_master::Body::Refused(refused)) => {
                     bail!("an agent is refused: {}", refused.message)
                 }
-                other => bail!("the master began with {other:?}"),
-            }
-            if registered.len() == agents {
-                all_registered.notify_one();
+                _ => {}
             }
         }
     }
 }
 
-/// Decodes the first message in a frame. It is short, so it is never split.
-fn first_message(payload: &[u8]) -> Result<FromMaster> {
+/// Decodes the next message of a frame. The master's messages are short, so they are never split.
+fn next_message(payload: &mut &[u8]) -> Result<FromMaster> {
     let (head, rest) = payload.split_at_checked(5).context("a message of gRPC without a head")?;
-    let length = u32::from_be_bytes([head[1], head[2], head[3], head[4]]);
-    let message = rest.get(..usize::try_from(length)?).context("the first message is not whole")?;
+    let length = usize::try_from(u32::from_be_bytes([head[1], head[2], head[3], head[4]]))?;
+    let (message, rest) = rest.split_at_checked(length).context("a message is not whole")?;
+    *payload = rest;
     Ok(FromMaster::decode(message)?)
+}
+
+/// Encodes a message of an agent.
+fn data_frames(stream: u32, body: from_agent::Body) -> Result<Vec<u8>> {
+    let message = FromAgent { body: Some(body) }.encode_to_vec();
+    let message = [&[0], &u32::try_from(message.len())?.to_be_bytes()[..], &message].concat();
+    ensure!(message.len() <= WINDOW, "an agent's message is larger than the window of its stream");
+    Ok(message.chunks(MAX_FRAME_BYTES).flat_map(|part| frame(DATA, 0, stream, part)).collect())
 }
 
 /// The client's end of a connection.

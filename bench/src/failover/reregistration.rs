@@ -9,6 +9,8 @@
 //! agents share a connection, since two processes of one host can't have 40,000 descriptors. The agents are simulated
 //! on the same processors, so their processor time affects the total time, but not the processor time of the master.
 //!
+//! Each agent has a history of 200 ended tasks, which it sends when the master requests it.
+//!
 //! For comparison: Mesos 1.5.0 in the benchmark of its developers, from which the load is taken: ten tasks of five
 //! frameworks on each agent, ten labels on each task, messages prepared beforehand, and local message passing. It ran
 //! on another machine, so no ratio is given; their progress report of December 2017 has the result.
@@ -20,18 +22,20 @@ use anyhow::{Context, Result, ensure};
 use coordination::HostPort;
 use sdk::http::{HttpClient, HttpRequest};
 use tokio::runtime::Runtime;
-use wire::link::from_agent;
+use wire::link::{self, from_agent};
 use wire::v1;
 
 use super::agent_connections::{AgentConnections, EncodedMessages};
 use crate::cluster::{Process, wait_until};
 use crate::figures::Figures;
-use crate::scale::{first_message, raise_descriptor_limit, start_master, task};
+use crate::scale::{agent_id, first_message, raise_descriptor_limit, start_master, task};
 
 const AGENTS: usize = 40_000;
 const TASKS_PER_AGENT: usize = 10;
 /// As in Mesos' benchmark.
 const FRAMEWORKS: usize = 5;
+/// Ended tasks of each agent: the most that it reports.
+const HISTORY: usize = 200;
 const LABELS: usize = 10;
 const AGENTS_PER_CONNECTION: usize = 4;
 const MESOS_RESULT: &str = "19 s (1.5.0, 2015 MacBook Pro, local messages)";
@@ -44,17 +48,21 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let (master, port) = start_leader(&runtime, dir.path())?;
     let messages = first_messages(TASKS_PER_AGENT)?;
     let bytes: usize = messages.iter().map(EncodedMessages::bytes).sum();
-    let mut connections = runtime.block_on(AgentConnections::connect(port, messages))?;
+    let mut connections = runtime.block_on(AgentConnections::connect(port, messages, history))?;
     master.wait_until_idle()?;
     let (before, began) = (master.processor_times()?, Instant::now());
     runtime.block_on(connections.register())?;
     let (took, after) = (began.elapsed(), master.processor_times()?);
+    let longest = runtime.block_on(metric(port, "tepui/loop/longest_ms"))?;
+    let longest_ran = runtime.block_on(metric(port, "tepui/loop/longest_ran_ms"))?;
     let registered = runtime.block_on(counts(port))?;
     let expected = [AGENTS, AGENTS * TASKS_PER_AGENT].map(|count| count as f64);
     ensure!(registered == expected, "the master has {registered:?} agents and tasks");
     let resident = master.resident_mb()?;
     drop((connections, master));
-    figures.at_most("40,000 agents with 400,000 tasks are taken back in", took.as_secs_f64(), " s", 5.0);
+    figures.at_most("40,000 agents with 400,000 tasks are taken back in", took.as_secs_f64(), " s", 2.0);
+    figures.at_most("longest iteration of the master's loop meanwhile", longest, " ms", 5.0);
+    figures.note("of it on a processor", &format!("{longest_ran:.2} ms"));
     let [own, kernel] = [0, 1].map(|n| after[n].saturating_sub(before[n]).as_secs_f64());
     let text = format!("{own:.2} s of its own, {kernel:.2} s of the kernel's");
     figures.note("processor time of the master for it, all threads", &text);
@@ -83,7 +91,7 @@ fn touch_memory(megabytes: f64) -> Duration {
 /// Lets an earlier master admit all agents to the registry, and kills it.
 fn admit_agents(runtime: &Runtime, dir: &Path) -> Result<()> {
     let (master, port) = start_leader(runtime, dir)?;
-    let mut connections = runtime.block_on(AgentConnections::connect(port, first_messages(0)?))?;
+    let mut connections = runtime.block_on(AgentConnections::connect(port, first_messages(0)?, history))?;
     runtime.block_on(connections.register())?;
     drop(master);
     Ok(())
@@ -104,6 +112,7 @@ fn first_messages(tasks: usize) -> Result<Vec<EncodedMessages>> {
     connections
         .map(|first| {
             EncodedMessages::encode(
+                first,
                 (first..first + AGENTS_PER_CONNECTION).map(|n| reregister_message(n, tasks)).collect(),
             )
         })
@@ -129,6 +138,19 @@ fn reregister_message(number: usize, tasks: usize) -> from_agent::Body {
             (0..frameworks).map(|n| v1::FrameworkInfo { id: Some(named(n)), ..info.clone() }).collect();
     }
     body
+}
+
+/// The ended tasks of an agent.
+fn history(number: usize) -> from_agent::Body {
+    let mut ended = task(0);
+    ended.framework_id.value = "bench-framework-0".to_owned();
+    ended.agent_id = agent_id(number);
+    ended.set_state(v1::TaskState::TaskFinished);
+    ended.statuses[0].set_state(v1::TaskState::TaskFinished);
+    let named =
+        |n| v1::Task { task_id: v1::TaskId { value: format!("ended-{number}-{n}") }, ..ended.clone() };
+    let completed = (0..HISTORY).map(named).collect();
+    from_agent::Body::History(link::History { agent_id: agent_id(number).value, completed })
 }
 
 fn label(n: usize) -> v1::Label {

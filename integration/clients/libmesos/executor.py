@@ -1,6 +1,7 @@
 """An executor that sends and takes the messages of libmesos' executor driver, which no package contains.
 
-A task's data is a shell command. The message 'exit N' ends the executor; any other one comes back after 'echo:'.
+A task's data is a shell command; without data it runs until it is killed. The message 'exit N' ends the executor; any
+other one comes back after 'echo:'.
 If SSL_FILES names a CA, a certificate and a key, all connections have TLS.
 """
 import os
@@ -132,7 +133,8 @@ class Executor(Process):
         if name == 'RunTaskMessage':
             task = decode(fields[4])
             self.update(task[2], RUNNING)
-            threading.Thread(target=self.run, args=(task,), daemon=True).start()
+            if 6 in task:
+                threading.Thread(target=self.run, args=(task,), daemon=True).start()
         elif name == 'KillTaskMessage':
             self.update(fields[2], KILLED)
         elif name == 'StatusUpdateAcknowledgementMessage':
