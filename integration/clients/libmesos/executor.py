@@ -109,6 +109,8 @@ class Executor(Process):
         ids = (encode((1, os.environ[f'MESOS_{kind}_ID'].encode())) for kind in ('SLAVE', 'FRAMEWORK', 'EXECUTOR'))
         self.agent_id, self.framework_id, self.executor_id = ids
         self.unacknowledged = {}
+        # Tasks by the UUID of their TASK_RUNNING. Each update has its own connection, so a second one could overtake it.
+        self.starting = {}
 
     def to_agent(self, name, *fields):
         try:
@@ -123,6 +125,7 @@ class Executor(Process):
         with self.lock:
             self.unacknowledged[key] = update
             self.to_agent('StatusUpdateMessage', (1, update), (2, self.pid.encode()))
+        return key
 
     def run(self, task):
         self.update(task[2], FAILED if subprocess.call(task[6], shell=True) else FINISHED)
@@ -132,13 +135,14 @@ class Executor(Process):
         fields = decode(body)
         if name == 'RunTaskMessage':
             task = decode(fields[4])
-            self.update(task[2], RUNNING)
-            if 6 in task:
-                threading.Thread(target=self.run, args=(task,), daemon=True).start()
+            self.starting[self.update(task[2], RUNNING)] = task
         elif name == 'KillTaskMessage':
             self.update(fields[2], KILLED)
         elif name == 'StatusUpdateAcknowledgementMessage':
             self.unacknowledged.pop(fields[4], None)
+            task = self.starting.pop(fields[4], {})
+            if 6 in task:
+                threading.Thread(target=self.run, args=(task,), daemon=True).start()
         elif name == 'FrameworkToExecutorMessage' and fields[4].startswith(b'exit '):
             os._exit(int(fields[4][5:]))
         elif name == 'FrameworkToExecutorMessage':

@@ -444,5 +444,5 @@ fn an_early_round_offers_only_the_agents_on_which_tasks_ended() {
         (cluster.allocator.next_early_round(), cluster.allocator.next_batch()),
         (None, Some(at(1000)))
     );
-    assert_eq!(cluster.round(), ["declined a cpus:10;mem:10000"]);
+    assert_eq!(cluster.round(), ["declined a cpus:10; mem:10000"]);
 }
