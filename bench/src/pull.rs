@@ -30,7 +30,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let (ours, theirs) = (percentile(&ours, 50), percentile(&theirs, 50));
     figures.note("pull of 300 MB, three layers: tepui image pull", &millis(ours));
     figures.note("pull of 300 MB, three layers: skopeo copy + umoci unpack", &millis(theirs));
-    figures.at_most("pull: ratio to skopeo + umoci", ours.as_secs_f64() / theirs.as_secs_f64(), "", 0.7);
+    figures.at_most("pull: ratio to skopeo + umoci", ours.as_secs_f64() / theirs.as_secs_f64(), "", 0.33);
     Ok(())
 }
 
