@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::hint::black_box;
 use std::sync::Arc;
 
 use model::{AgentId, Milli, Resource, Resources, Role};
@@ -10,7 +9,7 @@ use wire::v1::AgentInfo;
 
 use super::Allocator;
 use super::quantities::Quantities;
-use super::slots::Slots;
+use super::slots::{SlotSet, Slots};
 
 /// Number of an agent in [`Accounts`].
 pub(super) type AgentSlot = usize;
@@ -53,16 +52,6 @@ pub(super) struct Account {
     pub(super) is_remote: bool,
 }
 
-impl Account {
-    /// Reads the memory that a round needs. The processor waits for several such reads at the same time.
-    pub(super) fn prefetch(&self) {
-        black_box((self.id.as_str().bytes().next(), self.unreserved.is_zero(), self.has_gpus));
-        for resource in &self.free {
-            black_box((resource.name.bytes().next(), resource.kind.revocable));
-        }
-    }
-}
-
 #[derive(Clone, Debug, Default)]
 pub(super) struct Accounts {
     pub(super) rows: Slots<Account>,
@@ -72,9 +61,9 @@ pub(super) struct Accounts {
     /// Unreserved scalars that are free on agents that may be offered.
     pub(super) available: Quantities,
     /// Agents whose free resources meet the usual minimum.
-    pub(super) idle: BTreeSet<AgentSlot>,
+    pub(super) idle: SlotSet,
     /// Agents that have free resources, but less than that.
-    pub(super) remnants: BTreeSet<AgentSlot>,
+    pub(super) remnants: SlotSet,
     /// Agents that have changed since the last round.
     pub(super) candidates: BTreeSet<AgentSlot>,
     /// Agents with free resources that quota has kept from a framework.
@@ -133,15 +122,16 @@ impl Allocator {
         self.filters.forget_agent(slot);
         let agents = &mut self.agents;
         agents.available.subtract(&agents.rows.remove(slot).unreserved);
-        for slots in [&mut agents.idle, &mut agents.remnants, &mut agents.candidates, &mut agents.held_back] {
-            slots.remove(&slot);
-        }
+        agents.idle.set(slot, false);
+        agents.remnants.set(slot, false);
+        agents.candidates.remove(&slot);
+        agents.held_back.remove(&slot);
     }
 
     /// Has the next round look at an agent, if a framework may want its free resources.
     pub(super) fn reconsider(&mut self, slot: AgentSlot) {
         let agents = &mut self.agents;
-        if agents.idle.contains(&slot) || !self.modest.is_empty() && agents.remnants.contains(&slot) {
+        if agents.idle.contains(slot) || !self.modest.is_empty() && agents.remnants.contains(slot) {
             agents.candidates.insert(slot);
         }
     }
@@ -151,8 +141,8 @@ impl Allocator {
         let free = &self.agents.rows[slot].free;
         let is_idle = !free.is_empty() && self.roles.settings.minimum.is_met(free, &Quantities::of(free));
         let is_remnant = !is_idle && !free.is_empty();
-        set_contains(&mut self.agents.idle, slot, is_idle);
-        set_contains(&mut self.agents.remnants, slot, is_remnant);
+        self.agents.idle.set(slot, is_idle);
+        self.agents.remnants.set(slot, is_remnant);
     }
 
     fn set_total(&mut self, slot: AgentSlot, total: &Resources) {

@@ -17,6 +17,7 @@ mod filters;
 mod obstacles;
 mod order;
 mod pattern;
+mod places;
 mod quantities;
 mod requirements;
 mod roles;

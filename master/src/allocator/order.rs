@@ -4,22 +4,8 @@
 //! are one more entry among its subroles, with weight 1. The order is kept between rounds, and rebuilt only after the
 //! cluster's total or the set of roles and frameworks has changed.
 
-use std::collections::BTreeSet;
-use std::ops::Bound;
-
+use super::places::{Place, Places};
 use super::roles::{Held, MemberId, ROOT, RoleId, RoleTree};
-
-/// Position of a role among its siblings, or of a member in its role. The smallest is served first.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(super) struct Place {
-    /// The bits of the share, which have the same order as the share itself.
-    share: u64,
-    last_grant: u64,
-    /// Position by name. Zero for the own frameworks of a role.
-    rank: usize,
-    /// The role or member.
-    pub(super) id: usize,
-}
 
 /// Lists of a role with the places of its subroles and its own frameworks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -44,9 +30,9 @@ pub(super) struct MemberOrder {
 pub(super) struct RoleOrder {
     rank: usize,
     /// Places of the open members.
-    members: BTreeSet<Place>,
+    members: Places,
     /// Places by [`List`].
-    lists: [BTreeSet<Place>; 3],
+    lists: [Places; 3],
     /// The place of the own frameworks in this role's `Ready` list.
     own_place: Option<Place>,
     /// The place in the parent's lists. `Claims` stands for `Ready` as well.
@@ -58,10 +44,12 @@ impl RoleOrder {
         !self.lists[list as usize].is_empty()
     }
 
-    fn edit(&mut self, (place, list): (Place, List), edit: fn(&mut BTreeSet<Place>, Place) -> bool) {
-        edit(&mut self.lists[list as usize], place);
-        if list == List::Claims {
-            edit(&mut self.lists[List::Ready as usize], place);
+    /// Moves a subrole in the lists.
+    fn replace(&mut self, before: Option<(Place, List)>, place: Option<(Place, List)>) {
+        for list in [List::Ready, List::Claims, List::AtLimit] {
+            let is_in = |own: List| own == list || (own, list) == (List::Claims, List::Ready);
+            let [before, place] = [before, place].map(|it| it.filter(|it| is_in(it.1)).map(|it| it.0));
+            self.lists[list as usize].replace(before, place);
         }
     }
 }
@@ -81,12 +69,12 @@ impl RoleTree {
         let role = row.role;
         let place = row.order.is_open.then(|| self.place_of(&row.held, 1.0, row.order.rank, member));
         let before = std::mem::replace(&mut self.members[member].order.place, place);
-        replace(&mut self.rows[role].order.members, before, place);
+        self.rows[role].order.members.replace(before, place);
         let row = &self.rows[role];
         let place = (!row.order.members.is_empty()).then(|| self.place_of(&row.own, 1.0, 0, role));
         let order = &mut self.rows[role].order;
         let before = std::mem::replace(&mut order.own_place, place);
-        replace(&mut order.lists[List::Ready as usize], before, place);
+        order.lists[List::Ready as usize].replace(before, place);
     }
 
     /// Updates the place of a role in the lists of its parent.
@@ -111,17 +99,9 @@ impl RoleTree {
         });
         let parent = row.parent;
         let before = std::mem::replace(&mut self.rows[role].order.place, place);
-        if before == place {
-            return;
-        }
-        if let Some(before) = before {
-            self.left_out -= usize::from(before.1 == List::AtLimit);
-            self.rows[parent].order.edit(before, |places, place| places.remove(&place));
-        }
-        if let Some(place) = place {
-            self.left_out += usize::from(place.1 == List::AtLimit);
-            self.rows[parent].order.edit(place, BTreeSet::insert);
-        }
+        let left_out = |place: Option<(Place, List)>| usize::from(matches!(place, Some((_, List::AtLimit))));
+        self.left_out = self.left_out + left_out(place) - left_out(before);
+        self.rows[parent].order.replace(before, place);
     }
 
     /// Rebuilds the order if it is outdated.
@@ -152,12 +132,12 @@ impl RoleTree {
 
     /// The place after `last` in a list of a role. If its id is the role's, it is that of the own frameworks.
     pub(super) fn next_in(&self, role: RoleId, list: List, last: Option<Place>) -> Option<Place> {
-        after(&self.rows[role].order.lists[list as usize], last)
+        self.rows[role].order.lists[list as usize].after(last)
     }
 
     /// The place after `last` among the open members of a role.
     pub(super) fn next_member(&self, role: RoleId, last: Option<Place>) -> Option<Place> {
-        after(&self.rows[role].order.members, last)
+        self.rows[role].order.members.after(last)
     }
 
     /// The places of a role and its parents, from the top. Paths are ordered as a walk through the tree meets them.
@@ -173,22 +153,5 @@ impl RoleTree {
         let mut path = self.path_of_role(member.role);
         path.extend(self.rows[member.role].order.own_place.into_iter().chain(member.order.place));
         path
-    }
-}
-
-fn replace(places: &mut BTreeSet<Place>, before: Option<Place>, place: Option<Place>) {
-    if before != place {
-        // In this order the set never becomes empty in between, which would free its node.
-        places.extend(place);
-        if let Some(before) = before {
-            places.remove(&before);
-        }
-    }
-}
-
-fn after(places: &BTreeSet<Place>, last: Option<Place>) -> Option<Place> {
-    match last {
-        None => places.first().copied(),
-        Some(last) => places.range((Bound::Excluded(last), Bound::Unbounded)).next().copied(),
     }
 }

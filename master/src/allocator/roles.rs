@@ -280,7 +280,15 @@ impl RoleTree {
         }
         self.consume(role, unreserved);
         self.place_member(member);
-        self.update(role);
+        if self.chain(role).any(|row| row.quota.is_some()) {
+            return self.update(role);
+        }
+        // Without quota no promise changes.
+        let mut at = role;
+        while at != ROOT {
+            self.place_role(at);
+            at = self.rows[at].parent;
+        }
     }
 
     fn consume(&mut self, mut role: RoleId, change: &Quantities) {

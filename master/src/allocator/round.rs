@@ -1,6 +1,7 @@
 //! A round: shares out the free resources of the agents that may have something to offer.
 
 use std::borrow::Cow;
+use std::hint::black_box;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -91,7 +92,7 @@ impl Allocator {
             let mut round = Round { allocator: self, now, grants, ceiling, largest, agent: 0, is_cut: false };
             round.grants.reserve(agents.len());
             for group in agents.chunks(PREFETCHED_AGENTS) {
-                group.iter().for_each(|(agent, _)| round.allocator.agents.rows[*agent].prefetch());
+                round.allocator.prefetch(group.iter().map(|(agent, _)| *agent));
                 for (agent, is_for_all) in group {
                     round.share_out(*agent, (!is_for_all).then_some(revived));
                 }
@@ -100,6 +101,24 @@ impl Allocator {
         }
         self.last_spare = self.spare();
         grants
+    }
+
+    /// Reads the memory that a round needs for these agents. The processor waits for several reads at the same time if
+    /// none depends on another, so each level of pointers has a loop of its own.
+    fn prefetch(&self, agents: impl Iterator<Item = AgentSlot> + Clone) {
+        let accounts = || agents.clone().map(|agent| &self.agents.rows[agent]);
+        for account in accounts() {
+            black_box((account.free.is_empty(), account.unreserved.is_zero(), account.has_gpus));
+        }
+        for account in accounts() {
+            black_box(account.id.as_str().bytes().next());
+            for resource in &account.free {
+                black_box((resource.name.bytes().next(), resource.kind.revocable));
+            }
+        }
+        for agent in agents {
+            black_box(self.filters.of(agent, 0));
+        }
     }
 
     /// The agents of a round, each with whether all members are asked or only the revived ones. The others have
@@ -117,7 +136,7 @@ impl Allocator {
             let remnants = self.agents.remnants.iter();
             let has_modest = revived.iter().any(|member| self.modest.contains(member));
             let all = self.agents.idle.iter().chain(remnants.take_while(|_| has_modest));
-            agents.extend(all.map(|agent| (*agent, revived.len() > MAX_REVIVED)));
+            agents.extend(all.map(|agent| (agent, revived.len() > MAX_REVIVED)));
         }
         // The first entry of an agent stays.
         agents.sort_by_key(|(agent, _)| *agent);

@@ -2,10 +2,12 @@
 
 use std::ops::{Index, IndexMut};
 
-/// Rows by number. The number of a removed row is used again.
+use fixedbitset::FixedBitSet;
+
 /// The table grows by this many rows. Moving all rows of a large cluster would block the master for milliseconds.
 const BLOCK: usize = 256;
 
+/// Rows by number. The number of a removed row is used again.
 #[derive(Clone, Debug)]
 pub(super) struct Slots<T> {
     blocks: Vec<Vec<Option<T>>>,
@@ -50,5 +52,25 @@ impl<T> Index<usize> for Slots<T> {
 impl<T> IndexMut<usize> for Slots<T> {
     fn index_mut(&mut self, slot: usize) -> &mut T {
         self.blocks[slot / BLOCK][slot % BLOCK].as_mut().expect("the number of a row is dropped with it")
+    }
+}
+
+/// A set of row numbers, with one bit for each row.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SlotSet(FixedBitSet);
+
+impl SlotSet {
+    pub(super) fn set(&mut self, slot: usize, is_contained: bool) {
+        self.0.grow(slot + 1);
+        self.0.set(slot, is_contained);
+    }
+
+    pub(super) fn contains(&self, slot: usize) -> bool {
+        self.0.contains(slot)
+    }
+
+    /// The numbers in ascending order.
+    pub(super) fn iter(&self) -> impl Iterator<Item = usize> {
+        self.0.ones()
     }
 }

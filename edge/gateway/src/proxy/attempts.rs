@@ -150,7 +150,9 @@ impl ReverseProxy {
                 (Err(error), _) => return Err(Failure { error: failed(error.into()), request: None }),
             }
         }
-        let connection = match Connection::open(upstream, &self.settings, Arc::downgrade(shard)).await {
+        // Boxed: otherwise the future of each request would have room for a TLS handshake, and be copied with it.
+        let opening = Box::pin(Connection::open(upstream, &self.settings, Arc::downgrade(shard)));
+        let connection = match opening.await {
             Ok(connection) => connection,
             Err(error) => {
                 if let Some(load) = &upstream.load {

@@ -4,12 +4,13 @@ use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
-use std::sync::Weak;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, Waker};
+use std::sync::{Arc, Weak};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::task::AtomicWaker;
 use http::{Request, Response};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -40,10 +41,28 @@ pub(super) struct Connection {
     sender: SendRequest<OutgoingBody>,
     /// None once the connection has ended.
     driver: Option<Driver>,
+    user: Arc<CurrentUser>,
+    /// The driver's waker, made of `user`.
+    waker: Waker,
     /// Time-out of responses. It is kept for all requests, because moving a timer is cheaper than starting one.
     timer: Pin<Box<Sleep>>,
     idle_since: Instant,
     home: Weak<Shard>,
+}
+
+/// Wakes the task that uses a connection, and none while it is idle. The driver keeps its waker between requests, so with
+/// a task's own waker each request would also wake the task of the one before.
+#[derive(Debug, Default)]
+struct CurrentUser(AtomicWaker);
+
+impl Wake for CurrentUser {
+    fn wake(self: Arc<Self>) {
+        self.0.wake();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        self.0.wake();
+    }
 }
 
 /// A request has no response.
@@ -89,11 +108,14 @@ impl Connection {
         let builder = http1::Builder::new().max_buf_size(MAX_BUFFER).clone();
         let (sender, driver) =
             builder.handshake(TokioIo::new(stream)).await.map_err(UpstreamError::Broken)?;
+        let user = Arc::new(CurrentUser::default());
         Ok(Box::new(Connection {
             address: upstream.address,
             tls: upstream.tls.clone(),
             sender,
             driver: Some(driver),
+            waker: user.clone().into(),
+            user,
             timer: Box::pin(sleep(settings.response_timeout)),
             idle_since: Instant::now(),
             home,
@@ -135,12 +157,11 @@ impl Connection {
         }
     }
 
-    fn poll_driver(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        match &mut self.driver {
-            // Its errors come with the response or its body.
-            Some(driver) => driver.poll_without_shutdown(cx).map(drop),
-            None => Poll::Ready(()),
-        }
+    fn poll_driver(&mut self, cx: &Context<'_>) -> Poll<()> {
+        let Some(driver) = &mut self.driver else { return Poll::Ready(()) };
+        self.user.0.register(cx.waker());
+        // Its errors come with the response or its body.
+        driver.poll_without_shutdown(&mut Context::from_waker(&self.waker)).map(drop)
     }
 
     /// Ready when nothing was sent for the time `limit`.
@@ -155,7 +176,7 @@ impl Connection {
     }
 
     /// Reads the next part of a response's body, and writes the rest of the request's.
-    pub(super) fn drive(&mut self, cx: &mut Context<'_>) {
+    pub(super) fn drive(&mut self, cx: &Context<'_>) {
         if self.poll_driver(cx).is_ready() {
             self.driver = None;
         }
@@ -167,6 +188,7 @@ impl Connection {
             return Some(self);
         }
         self.idle_since = Instant::now();
+        self.user.0.take();
         if let Some(home) = self.home.upgrade() {
             home.put(self);
         }
@@ -193,7 +215,7 @@ impl Connection {
     }
 
     /// Whether an idle connection has been closed by the server.
-    pub(super) fn is_closed(&mut self, cx: &mut Context<'_>) -> bool {
+    pub(super) fn is_closed(&mut self, cx: &Context<'_>) -> bool {
         self.poll_driver(cx).is_ready()
     }
 

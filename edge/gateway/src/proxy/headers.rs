@@ -69,16 +69,23 @@ fn join_cookies(headers: &mut HeaderMap) {
 
 /// Removes the headers of a single connection.
 fn remove_per_connection(headers: &mut HeaderMap) {
-    if headers.contains_key(CONNECTION) {
-        let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
-        let named: Vec<HeaderName> =
-            values.flat_map(|value| value.split(',')).filter_map(|name| name.trim().parse().ok()).collect();
-        // `Host` belongs to the request, whatever this header says.
-        for name in named.iter().filter(|name| **name != HOST) {
-            headers.remove(name);
+    // Most requests have none of them. Comparing the names that are there is cheaper than looking up each.
+    while let Some(name) = headers.keys().find(|name| PER_CONNECTION.contains(name)).cloned() {
+        if name == CONNECTION {
+            remove_named(headers);
         }
+        headers.remove(name);
     }
-    for name in &PER_CONNECTION {
+}
+
+/// Removes the headers that `Connection` names.
+fn remove_named(headers: &mut HeaderMap) {
+    let values = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    // The usual value names a header that is removed anyway.
+    let names = values.filter(|value| *value != "keep-alive").flat_map(|value| value.split(','));
+    let named: Vec<HeaderName> = names.filter_map(|name| name.trim().parse().ok()).collect();
+    // `Host` belongs to the request, whatever this header says.
+    for name in named.iter().filter(|name| **name != HOST) {
         headers.remove(name);
     }
 }
@@ -110,7 +117,19 @@ fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
 }
 
 fn address_value(address: IpAddr) -> HeaderValue {
-    let text = address.to_canonical().to_string();
+    let text = match address.to_canonical() {
+        // `Display` takes several times as long, with each request.
+        IpAddr::V4(address) => {
+            let mut text = String::with_capacity("255.255.255.255.".len());
+            for part in address.octets() {
+                text.push_str(itoa::Buffer::new().format(part));
+                text.push('.');
+            }
+            text.pop();
+            text
+        }
+        IpAddr::V6(address) => address.to_string(),
+    };
     HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
 }
 

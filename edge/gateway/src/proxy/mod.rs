@@ -163,7 +163,7 @@ impl ReverseProxy {
         }
         match upgrade {
             Some(client) if upgrade::is_accepted(&answer.response) => client.connect(answer, &self.pool),
-            _ if answer.is_early_error() => answer.into_whole_response().await,
+            _ if answer.is_early_error() => Box::pin(answer.into_whole_response()).await,
             _ => Ok(answer.into_response()),
         }
     }

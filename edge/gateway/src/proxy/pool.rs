@@ -150,7 +150,7 @@ impl Shard {
         for connections in idle.values_mut() {
             connections.retain_mut(|connection| {
                 connection.idle_time() < IDLE_TIMEOUT
-                    && !connection.is_closed(&mut Context::from_waker(Waker::noop()))
+                    && !connection.is_closed(&Context::from_waker(Waker::noop()))
             });
         }
         idle.retain(|_, connections| !connections.is_empty());
