@@ -43,12 +43,11 @@ impl<C: SchedulerCommand> SchedulerProcess<C> {
     pub fn start_with(cluster: &Cluster, flags: &[String], records: Option<PathBuf>) -> SchedulerProcess<C> {
         let env = TestEnv::new();
         let at = env.socket(0);
-        let own = [
-            format!("--master={}", cluster.master()),
-            format!("--http_address={}", at.ip()),
-            format!("--http_port={}", at.port()),
-        ];
-        let flags = [&own, flags].concat();
+        let own = [format!("--http_address={}", at.ip()), format!("--http_port={}", at.port())];
+        let mut flags = [&own, flags].concat();
+        if !flags.iter().any(|flag| flag.starts_with("--master=")) {
+            flags.push(format!("--master={}", cluster.master()));
+        }
         let mut process = SchedulerProcess { command: PhantomData, daemon: None, flags, env };
         if let Some(records) = records {
             check_output(Command::new("cp").arg("-r").arg(records).arg(process.records()));

@@ -1,10 +1,10 @@
-//! Apps and pods with persistent volumes, through crashes of agent, master and Marathon.
+//! Apps and pods with persistent volumes, through crashes of agent, masters and Marathon.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
 use integration::images::busybox;
-use integration::{Cluster, Marathon, Options, OrFail, Registry, eventually, needs};
+use integration::{Cluster, Marathon, Masters, Options, OrFail, Registry, eventually, needs};
 use serde_json::{Value, json};
 
 /// A database that keeps writing the id of its task into its data.
@@ -13,22 +13,45 @@ const DATABASE: &str = "while echo $MESOS_TASK_ID >>/var/lib/db/log; do sleep 0.
 #[derive(Clone, Copy, Debug)]
 enum Process {
     Agent,
-    Master,
+    Masters,
     Marathon,
 }
 
 struct Fixture {
     marathon: Marathon,
     cluster: Cluster,
+    /// None if the cluster has a single master of its own.
+    masters: Option<Masters>,
 }
 
 impl Fixture {
+    /// A master and a Marathon with their records in files.
     fn start() -> Fixture {
-        let cluster = Cluster::start_with(Options::default());
-        Fixture {
-            marathon: Marathon::start(&cluster, &["--drain_delay=0".into(), "--ready_delay=0".into()]),
-            cluster,
-        }
+        Fixture::start_marathon(Cluster::start(), None, Vec::new())
+    }
+
+    /// Three masters and a Marathon with their records in ZooKeeper.
+    fn start_with_ensemble() -> Fixture {
+        let masters = Masters::start(3, &[]);
+        let flags = vec![
+            format!("--master={}", masters.url()),
+            format!("--zk={}", masters.ensemble.url("/marathon")),
+            "--zk_session_timeout=2secs".into(),
+        ];
+        Fixture::start_marathon(masters.agent(Options::default()), Some(masters), flags)
+    }
+
+    fn start_marathon(cluster: Cluster, masters: Option<Masters>, mut flags: Vec<String>) -> Fixture {
+        flags.extend(["--drain_delay=0".into(), "--ready_delay=0".into()]);
+        let fixture = Fixture { marathon: Marathon::start(&cluster, &flags), cluster, masters };
+        fixture.wait_for_marathon();
+        fixture
+    }
+
+    /// Waits until Marathon leads and has read its records.
+    fn wait_for_marathon(&self) {
+        let leads = || self.marathon.send("GET", "/v2/apps", &Value::Null).status == 200;
+        eventually("Marathon leads", || leads().then_some(()));
     }
 
     #[track_caller]
@@ -45,18 +68,23 @@ impl Fixture {
     }
 
     fn kill(&mut self, process: Process) {
-        match process {
-            Process::Agent => self.cluster.kill_agent(),
-            Process::Master => self.cluster.kill_master(),
-            Process::Marathon => self.marathon.kill(),
+        match (process, &mut self.masters) {
+            (Process::Agent, _) => self.cluster.kill_agent(),
+            (Process::Masters, None) => self.cluster.kill_master(),
+            (Process::Masters, Some(masters)) => (0..masters.count()).for_each(|master| masters.kill(master)),
+            (Process::Marathon, _) => self.marathon.kill(),
         }
     }
 
     fn resume(&mut self, process: Process) {
-        match process {
-            Process::Agent => self.cluster.launch_agent(),
-            Process::Master => self.cluster.start_master(),
-            Process::Marathon => self.marathon.resume(),
+        match (process, &mut self.masters) {
+            (Process::Agent, _) => self.cluster.launch_agent(),
+            (Process::Masters, None) => self.cluster.start_master(),
+            (Process::Masters, Some(masters)) => {
+                (0..masters.count()).for_each(|master| masters.resume(master));
+                self.cluster.options().leader_address = Some(masters.address(masters.leader()));
+            }
+            (Process::Marathon, _) => self.marathon.resume(),
         }
     }
 
@@ -79,23 +107,32 @@ fn wait_for_log(folder: &Path, instances: usize) {
 
 #[test]
 fn a_database_keeps_its_data_whatever_is_killed() {
-    use Process::{Agent, Marathon, Master};
     needs!("docker-registry", "skopeo");
+    kill_everything_under_a_database(Fixture::start());
+}
+
+#[test]
+fn a_database_keeps_its_data_when_all_three_masters_are_killed() {
+    needs!("docker-registry", "skopeo", "java");
+    kill_everything_under_a_database(Fixture::start_with_ensemble());
+}
+
+fn kill_everything_under_a_database(mut fixture: Fixture) {
+    use Process::{Agent, Marathon, Masters};
     let registry = Registry::start();
     let image = format!("--image={}", registry.push("busybox", &busybox()).name);
-    let mut fixture = Fixture::start();
     let command = format!("--command={DATABASE}");
     fixture.app(&["create", "--id=db", &image, "--volume=data:/var/lib/db,10MiB", &command]);
     let mut task = fixture.marathon.wait_running("db", 1).remove(0);
     let folder = fixture.folder(&task);
     wait_for_log(&folder, 1);
     let orders = [
-        [Agent, Master, Marathon],
-        [Agent, Marathon, Master],
-        [Master, Agent, Marathon],
-        [Master, Marathon, Agent],
-        [Marathon, Agent, Master],
-        [Marathon, Master, Agent],
+        [Agent, Masters, Marathon],
+        [Agent, Marathon, Masters],
+        [Masters, Agent, Marathon],
+        [Masters, Marathon, Agent],
+        [Marathon, Agent, Masters],
+        [Marathon, Masters, Agent],
     ];
     for (round, order) in orders.into_iter().enumerate() {
         // The processes die while the instance is being replaced.
@@ -103,6 +140,7 @@ fn a_database_keeps_its_data_whatever_is_killed() {
         fixture.marathon.send("DELETE", &path, &Value::Null).expect(200);
         order.into_iter().for_each(|process| fixture.kill(process));
         order.into_iter().for_each(|process| fixture.resume(process));
+        fixture.wait_for_marathon();
         task = eventually(format!("another instance after {order:?}"), || {
             Some(fixture.marathon.wait_running("db", 1).remove(0)).filter(|new| new["id"] != task["id"])
         });
