@@ -26,6 +26,8 @@ pub struct MetricInputs {
     pub is_leading: bool,
     /// Number of inputs that wait for the event loop.
     pub queued: usize,
+    /// Number of requests that were answered from the cache.
+    pub cache_hits: u64,
     pub service_metrics: Arc<ServiceMetrics>,
 }
 
@@ -56,8 +58,7 @@ fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
     snapshot.gauge_count("master/event_queue_dispatches", inputs.queued);
     snapshot.gauge_count("master/event_queue_messages", 0);
     snapshot.gauge_count("master/event_queue_http_requests", 0);
-    // There is no cache of responses; simultaneous requests share a view instead.
-    snapshot.counter("master/http_cache_hits", 0);
+    snapshot.counter("master/http_cache_hits", inputs.cache_hits);
     let work_dir = match &about.config.registry {
         RegistryBackend::File(directory) => Some(&**directory),
         RegistryBackend::InMemory | RegistryBackend::Ensemble => None,

@@ -7,6 +7,7 @@
 //! needs the room.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Instant;
 
@@ -39,6 +40,7 @@ pub struct ResponseCache<K> {
     budget: ResponseBudget,
     /// The most recently used is last.
     slots: Mutex<VecDeque<KeyedSlot<K>>>,
+    hits: AtomicU64,
 }
 
 /// A key with whether the client accepts gzip, and their slot.
@@ -68,7 +70,12 @@ struct Entry {
 
 impl<K: PartialEq> ResponseCache<K> {
     pub fn new(budget: ResponseBudget) -> ResponseCache<K> {
-        ResponseCache { budget, slots: Mutex::default() }
+        ResponseCache { budget, slots: Mutex::default(), hits: AtomicU64::new(0) }
+    }
+
+    /// Number of requests that got a response which was built for another one.
+    pub fn hits(&self) -> u64 {
+        self.hits.load(Ordering::Relaxed)
     }
 
     /// Returns the response for a request. `read` gets the current data, and is called unless the cache is known to be
@@ -86,7 +93,7 @@ impl<K: PartialEq> ResponseCache<K> {
         let (arrived, shared) = (Instant::now(), self.slot((key, accepts_gzip)));
         let mut slot = shared.lock().await;
         if let Some(entry) = slot.entry.as_ref().filter(|entry| entry.checked > arrived) {
-            return Ok(entry.response());
+            return Ok(self.hit(entry));
         }
         let (checked, mut reading) = (Instant::now(), std::pin::pin!(read()));
         let (version, data) = tokio::select! {
@@ -101,7 +108,7 @@ impl<K: PartialEq> ResponseCache<K> {
         let version = version.into_receiver();
         if let Some(entry) = slot.entry.as_mut().filter(|entry| entry.version.same_channel(&version)) {
             entry.checked = checked;
-            return Ok(entry.response());
+            return Ok(self.hit(entry));
         }
         slot.entry = None;
         let mut response = build(data, Vec::with_capacity(slot.size + slot.size / 16)).await?;
@@ -126,6 +133,11 @@ impl<K: PartialEq> ResponseCache<K> {
         remover.spawn(remove_when_due(Arc::downgrade(&shared), version.clone(), self.budget.clone()));
         let entry = Entry { headers, body, permit, version, checked, _remover: remover };
         Ok(slot.entry.insert(entry).response())
+    }
+
+    fn hit(&self, entry: &Entry) -> Response<Body> {
+        self.hits.fetch_add(1, Ordering::Relaxed);
+        entry.response()
     }
 
     fn slot(&self, key: (K, bool)) -> Arc<SharedSlot> {
@@ -162,7 +174,7 @@ async fn remove_when_due(slot: Weak<SharedSlot>, mut version: watch::Receiver<()
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use futures_util::future::join_all;
     use http::header::CONTENT_ENCODING;
@@ -234,7 +246,7 @@ mod tests {
             server.number(0).await
         });
         assert_eq!(join_all(requests).await, [1, 10, 10, 10, 10, 10, 10, 10, 10, 10]);
-        assert_eq!(server.builds(), 2);
+        assert_eq!((server.builds(), server.cache.hits()), (2, 8));
     }
 
     #[tokio::test]

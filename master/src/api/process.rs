@@ -29,6 +29,7 @@ impl MesosProcess for Api {
             now: self.handle.clock().now(),
             is_leading: *self.leading.borrow(),
             queued: self.handle.queued(),
+            cache_hits: self.cache.hits(),
             service_metrics: Arc::clone(self.handle.service_metrics()),
         };
         if !inputs.is_leading {

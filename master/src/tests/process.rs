@@ -254,6 +254,20 @@ async fn snapshots_of_metrics_are_answered_at_once() {
     master.stop().await.unwrap();
 }
 
+#[tokio::test]
+async fn responses_from_the_cache_are_counted() {
+    let master = start(config()).await;
+    let hits =
+        async || get(master.address(), "/metrics/snapshot").await.json()["master/http_cache_hits"].clone();
+    assert_eq!(hits().await, 0.0);
+    // A timer of the master may change the state between two requests.
+    for _ in 0..20 {
+        get(master.address(), "/state").await;
+    }
+    assert!((1.0..20.0).contains(&hits().await.as_f64().unwrap()));
+    master.stop().await.unwrap();
+}
+
 /// Header names are capitalised as in Mesos, because some clients treat them as case-sensitive.
 #[tokio::test]
 async fn names_of_headers_begin_with_capitals() {
