@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -22,6 +23,28 @@ struct Worker {
     connections: Arc<AtomicUsize>,
     /// Dropping it ends the thread.
     _end: oneshot::Sender<()>,
+}
+
+/// The processor of a worker, and all processors that the process may use.
+#[derive(Clone, Copy)]
+struct Affinity {
+    own: CpuSet,
+    allowed: CpuSet,
+}
+
+impl Affinity {
+    fn for_each_processor(allowed: &CpuSet) -> impl Iterator<Item = Affinity> {
+        (0..CpuSet::MAX_CPU).filter(|processor| allowed.is_set(*processor)).map(|processor| {
+            let mut own = CpuSet::new();
+            own.set(processor);
+            Affinity { own, allowed: *allowed }
+        })
+    }
+}
+
+/// Restricts this thread to these processors. If the kernel refuses, the thread works without that.
+fn run_on(processors: &CpuSet) {
+    let _ = sched_setaffinity(None, processors);
 }
 
 /// Counts a connection of a worker until it is dropped.
@@ -42,10 +65,13 @@ pub(super) enum Accepted {
 }
 
 impl Workers {
-    /// Starts this number of threads.
+    /// Starts this number of threads. If there is one for each processor that this process may use, each is pinned to its
+    /// processor: otherwise the kernel often puts two on the same one, and the slowest requests take longer.
     pub fn start(count: usize) -> io::Result<Workers> {
+        let allowed = sched_getaffinity(None).ok().filter(|allowed| allowed.count() as usize == count);
+        let mut affinities = allowed.iter().flat_map(Affinity::for_each_processor);
         (0..count)
-            .map(|number| Worker::start(format!("connections-{number}")))
+            .map(|number| Worker::start(format!("connections-{number}"), affinities.next()))
             .collect::<io::Result<_>>()
             .map(Workers)
     }
@@ -59,10 +85,18 @@ impl Workers {
 }
 
 impl Worker {
-    fn start(name: String) -> io::Result<Worker> {
-        let runtime = Builder::new_current_thread().enable_all().build()?;
+    fn start(name: String, affinity: Option<Affinity>) -> io::Result<Worker> {
+        let mut builder = Builder::new_current_thread();
+        if let Some(affinity) = affinity {
+            // Threads for blocking work would inherit the worker's processor.
+            builder.on_thread_start(move || run_on(&affinity.allowed));
+        }
+        let runtime = builder.enable_all().build()?;
         let (handle, (end, ended)) = (runtime.handle().clone(), oneshot::channel::<()>());
         thread::Builder::new().name(name).spawn(move || {
+            if let Some(affinity) = affinity {
+                run_on(&affinity.own);
+            }
             // It ends when the sender is dropped.
             let _ = runtime.block_on(ended);
         })?;
@@ -124,5 +158,32 @@ mod tests {
         let open = |worker: &Worker| worker.connections.load(Ordering::Relaxed);
         assert_eq!(workers.0.iter().map(open).collect::<Vec<_>>(), [1, 0]);
         assert!(Workers::default().least_busy().is_none());
+    }
+
+    fn own_processors() -> CpuSet {
+        sched_getaffinity(None).unwrap()
+    }
+
+    #[tokio::test]
+    async fn each_thread_has_its_own_processor_and_blocking_work_has_all() {
+        let allowed = own_processors();
+        let workers = Workers::start(allowed.count() as usize).unwrap();
+        let mut pinned = Vec::new();
+        for Worker { runtime, .. } in workers.0.iter() {
+            let own = runtime.spawn(async { own_processors() }).await.unwrap();
+            assert!(own.count() == 1 && !pinned.contains(&own), "{own:?} after {pinned:?}");
+            pinned.push(own);
+            let blocking = runtime.spawn(async { tokio::task::spawn_blocking(own_processors).await });
+            assert_eq!(blocking.await.unwrap().unwrap(), allowed);
+        }
+    }
+
+    #[tokio::test]
+    async fn another_number_of_threads_is_not_pinned() {
+        let allowed = own_processors();
+        let workers = Workers::start(allowed.count() as usize + 1).unwrap();
+        for Worker { runtime, .. } in workers.0.iter() {
+            assert_eq!(runtime.spawn(async { own_processors() }).await.unwrap(), allowed);
+        }
     }
 }
