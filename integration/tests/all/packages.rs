@@ -92,14 +92,17 @@ fn a_package_of_a_candidate_is_older_than_the_release_and_passes_lintian() {
     let dir = tempfile::tempdir().or_fail("a folder");
     let script = repository().join("scripts/packages.sh");
     let mut make = Command::new(script);
-    make.arg(binary())
-        .arg(dir.path())
-        .arg("0.2.0-rc.1")
-        .envs([("COMPRESSION", "gzip"), ("ONLY_PACKAGE", "1")]);
+    make.arg(binary()).arg(dir.path()).arg("0.2.0-rc.1").envs([
+        ("COMPRESSION", "gzip"),
+        ("DPKG_DEB_COMPRESSOR_LEVEL", "1"),
+        ("ONLY_PACKAGE", "1"),
+    ]);
     let package = check_output(&mut make).trim().to_owned();
     let version = check_output(Command::new("dpkg-deb").args(["--field", &package, "Version"]));
     check_output(Command::new("dpkg").args(["--compare-versions", version.trim(), "lt", "0.2.0"]));
-    let found = check_output(Command::new("lintian").args(["--fail-on", "error,warning", &package]));
+    // The spelling check of a binary's strings takes half of the time, and reports neither errors nor warnings.
+    let flags = ["--fail-on", "error,warning", "--dont-check-part", "binaries/spelling"];
+    let found = check_output(Command::new("lintian").args(flags).arg(&package));
     assert_eq!(found, "");
 }
 
