@@ -41,8 +41,8 @@ pub(super) struct Connection {
     sender: SendRequest<OutgoingBody>,
     /// None once the connection has ended.
     driver: Option<Driver>,
-    user: Arc<CurrentUser>,
-    /// The driver's waker, made of `user`.
+    task: Arc<CurrentTask>,
+    /// The driver's waker, which wakes `task`.
     waker: Waker,
     /// Time-out of responses. It is kept for all requests, because moving a timer is cheaper than starting one.
     timer: Pin<Box<Sleep>>,
@@ -53,9 +53,9 @@ pub(super) struct Connection {
 /// Wakes the task that uses a connection, and none while it is idle. The driver keeps its waker between requests, so with
 /// a task's own waker each request would also wake the task of the one before.
 #[derive(Debug, Default)]
-struct CurrentUser(AtomicWaker);
+struct CurrentTask(AtomicWaker);
 
-impl Wake for CurrentUser {
+impl Wake for CurrentTask {
     fn wake(self: Arc<Self>) {
         self.0.wake();
     }
@@ -108,14 +108,14 @@ impl Connection {
         let builder = http1::Builder::new().max_buf_size(MAX_BUFFER).clone();
         let (sender, driver) =
             builder.handshake(TokioIo::new(stream)).await.map_err(UpstreamError::Broken)?;
-        let user = Arc::new(CurrentUser::default());
+        let task = Arc::new(CurrentTask::default());
         Ok(Box::new(Connection {
             address: upstream.address,
             tls: upstream.tls.clone(),
             sender,
             driver: Some(driver),
-            waker: user.clone().into(),
-            user,
+            waker: task.clone().into(),
+            task,
             timer: Box::pin(sleep(settings.response_timeout)),
             idle_since: Instant::now(),
             home,
@@ -159,7 +159,7 @@ impl Connection {
 
     fn poll_driver(&mut self, cx: &Context<'_>) -> Poll<()> {
         let Some(driver) = &mut self.driver else { return Poll::Ready(()) };
-        self.user.0.register(cx.waker());
+        self.task.0.register(cx.waker());
         // Its errors come with the response or its body.
         driver.poll_without_shutdown(&mut Context::from_waker(&self.waker)).map(drop)
     }
@@ -188,7 +188,7 @@ impl Connection {
             return Some(self);
         }
         self.idle_since = Instant::now();
-        self.user.0.take();
+        self.task.0.take();
         if let Some(home) = self.home.upgrade() {
             home.put(self);
         }

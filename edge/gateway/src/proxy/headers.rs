@@ -117,19 +117,7 @@ fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
 }
 
 fn address_value(address: IpAddr) -> HeaderValue {
-    let text = match address.to_canonical() {
-        // `Display` takes several times as long, with each request.
-        IpAddr::V4(address) => {
-            let mut text = String::with_capacity("255.255.255.255.".len());
-            for part in address.octets() {
-                text.push_str(itoa::Buffer::new().format(part));
-                text.push('.');
-            }
-            text.pop();
-            text
-        }
-        IpAddr::V6(address) => address.to_string(),
-    };
+    let text = address.to_canonical().to_string();
     HeaderValue::try_from(text).unwrap_or_else(|_| HeaderValue::from_static("unknown"))
 }
 
