@@ -109,6 +109,8 @@ impl Session {
     /// The names of the candidates' nodes, the leader's first.
     pub async fn candidates(&self) -> Result<Vec<String>, NoSession> {
         let failed = |source| NoSession { url: self.url.clone(), source };
+        // ZooKeeper: without a `sync`, a server answers from its own copy, which may be behind.
+        self.client.sync(self.path()).await.map_err(failed)?;
         let nodes = match self.client.list_children(self.path()).await {
             Err(Error::NoNode) => Vec::new(),
             other => other.map_err(failed)?,

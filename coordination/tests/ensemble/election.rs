@@ -12,7 +12,7 @@ use rustix::process::Signal;
 use tokio::sync::watch;
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
 
-use crate::kit::{Candidate, SESSION, contend, url, url_as, wait_for_leader, with_timeout};
+use crate::kit::{Candidate, SESSION, catch_up, contend, url, url_as, wait_for_leader, with_timeout};
 
 /// ZooKeeper's error code for a missing node, as in a response.
 const NO_NODE: i32 = -101;
@@ -287,6 +287,7 @@ async fn the_leader_is_unknown_after_a_session_timeout_without_readings() {
     let mut leader = master.zookeeper.leader();
     wait_for_leader(&mut leader, Some(1)).await;
     let client = Client::connect(&ensemble.connect_string()).await.unwrap();
+    catch_up(&client).await;
     let (acls, _) = client.get_acl("/mesos").await.unwrap();
     // The server responds, but refuses reads.
     let blind = Acl::new(Permission::CREATE | Permission::DELETE | Permission::ADMIN, AuthId::anyone());

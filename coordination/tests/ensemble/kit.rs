@@ -7,6 +7,7 @@ use coordination::{
 };
 use integration::Ensemble;
 use tokio::sync::watch;
+use zookeeper_client::Client;
 
 /// Session timeout in these tests: four of the ensemble's ticks.
 pub const SESSION: Duration = Duration::from_secs(2);
@@ -20,6 +21,11 @@ pub fn url(ensemble: &Ensemble, path: &str) -> ZooKeeperUrl {
 /// With a login.
 pub fn url_as(ensemble: &Ensemble, login: &str, path: &str) -> ZooKeeperUrl {
     format!("zk://{login}@{}{path}", ensemble.connect_string()).parse().unwrap()
+}
+
+/// Waits until the client's server has all writes so far. It may be behind the servers that others write to.
+pub async fn catch_up(client: &Client) {
+    client.sync("/").await.unwrap();
 }
 
 pub fn address(port: u16) -> HostPort {

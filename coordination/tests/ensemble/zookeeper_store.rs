@@ -10,7 +10,7 @@ use coordination::{
 use integration::{Ensemble, needs};
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
 
-use crate::kit::{Candidate, SESSION, url, url_as, with_timeout};
+use crate::kit::{Candidate, SESSION, catch_up, url, url_as, with_timeout};
 
 fn put(key: impl Into<String>, value: &str) -> RecordChange {
     RecordChange::Put { key: key.into(), value: value.as_bytes().to_vec() }
@@ -63,6 +63,7 @@ async fn client_as(ensemble: &Ensemble, login: &str) -> Client {
 
 /// The store's nodes: its root, shards, and records.
 async fn nodes(client: &Client, root: &str) -> Vec<String> {
+    catch_up(client).await;
     let mut nodes = vec![root.to_owned()];
     for shard in client.list_children(root).await.unwrap() {
         let shard = format!("{root}/{shard}");
@@ -94,6 +95,7 @@ async fn records_from_before_a_login_was_set_are_protected_by_it() {
     let mut records = of(&master.wait_until_leading().await);
     let taken = records.lead(0).await.unwrap();
     assert_eq!(taken.records.len(), 2);
+    catch_up(&stranger).await;
     for node in &nodes {
         let refused = stranger.set_data(node, b"", None).await.unwrap_err();
         assert_eq!(refused, zookeeper_client::Error::NoAuth, "{node}");
@@ -119,6 +121,7 @@ async fn records_that_were_readable_become_private() {
         let mut records = of(&leader.wait_until_leading().await);
         records.lead(0).await.unwrap();
         records.write(vec![put(format!("app{round}"), "password")]).await.unwrap();
+        catch_up(&stranger).await;
         for node in nodes(&owner, root).await {
             assert_eq!(
                 stranger.get_data(&node).await.unwrap_err(),
@@ -164,6 +167,7 @@ async fn the_password_can_be_changed_while_others_have_the_old_one() {
         leader.zookeeper.withdraw().await;
     }
     let (old, root) = (client_as(&ensemble, "tepui:old").await, "/mesos/tepui_registry");
+    catch_up(&old).await;
     assert_eq!(old.get_data(root).await.unwrap_err(), zookeeper_client::Error::NoAuth);
     let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
     let refused = old.create("/mesos/x", b"", &options).await.unwrap_err();
@@ -280,10 +284,8 @@ async fn parts_that_no_record_names_are_removed() {
     let term = master.wait_until_leading().await;
     let client = client_as(&ensemble, "me:secret").await;
     let parts = async || {
-        let path = "/mesos/tepui_registry_parts";
-        // The client's server may be behind the one that the master writes to.
-        client.sync(path).await.unwrap();
-        client.list_children(path).await.unwrap_or_default().len()
+        catch_up(&client).await;
+        client.list_children("/mesos/tepui_registry_parts").await.unwrap_or_default().len()
     };
     let large = |seed: u8| RecordChange::Put { key: "a".to_owned(), value: vec![seed; 3 << 20] };
     let mut records = of(&term);
