@@ -3,24 +3,18 @@
 // FOLDER has playwright-core and axe-core, PAGES an index.html.
 const path = require("node:path");
 const fs = require("node:fs");
+const { report, until, withBrowser } = require("./session.js");
 const [folder, master, marathon, pages] = process.argv.slice(2);
-const { chromium } = require(path.join(folder, "node_modules/playwright-core"));
 const axe = fs.readFileSync(path.join(folder, "node_modules/axe-core/axe.min.js"), "utf8");
-const report = (event, more = {}) => console.log(JSON.stringify({ event, ...more }));
 
-const main = async () => {
-  const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--no-sandbox"] });
+withBrowser(folder, [], async newPage => {
   // The pages' content security policy would block the injected axe script.
-  const context = await browser.newContext({ bypassCSP: true });
-  const page = await context.newPage();
-  // The Rust test gives up after 30 s without output, so each step must fail earlier.
-  page.setDefaultTimeout(25_000);
+  const page = await newPage({ bypassCSP: true }), context = page.context();
   const own = [new URL(master).origin, new URL(marathon).origin];
   page.on("request", request => {
     if (!own.includes(new URL(request.url()).origin)) report("foreign request", { url: request.url() });
   });
   page.on("dialog", dialog => { report("dialog", { text: dialog.message() }); dialog.dismiss() });
-  page.on("pageerror", error => report("page error", { text: String(error) }));
   const checkPage = async (name, url) => {
     if (url) await page.goto(url, { waitUntil: "load" });
     await page.evaluate(axe);
@@ -31,11 +25,14 @@ const main = async () => {
 
   // Clicks a button that sends a form, and waits until the next page has loaded with its script.
   const submit = selector => Promise.all([page.waitForEvent("load"), page.click(selector)]);
-  const instancesRun = async count => {
-    const last = page.locator("tr[data-live] td .ok").nth(count - 1), more = page.locator("#new-rows:not([hidden])");
-    await last.or(more).first().waitFor();
-    if (await more.isVisible()) await more.click();
-    await last.waitFor();
+  const instancesRun = count => until(`${count} instances run`, async () => {
+    if (await page.isVisible("#new-rows")) await submit("#new-rows");
+    return await page.locator("tr[data-live] td .ok").count() === count;
+  });
+  // Uses separate requests, since the shown page gets no new sections.
+  const deploymentEnds = async () => {
+    await until("the deployment ends", async () => !(await (await page.request.get(page.url())).text()).includes('id="deployment"'));
+    await page.reload();
   };
 
   await checkPage("cluster", `${master}/`);
@@ -76,7 +73,8 @@ const main = async () => {
   report("created");
   await instancesRun(1);
   await page.locator("tr[data-live]", { hasText: "Healthy" }).waitFor();
-  await checkPage("app", page.url());
+  await deploymentEnds();
+  await checkPage("app");
   await page.click("text=Change");
   await page.waitForURL("**/ui/edit/shop/web");
   await fill({ env: "COLOUR=blue" });
@@ -85,9 +83,7 @@ const main = async () => {
   await checkPage("changes");
   await submit("button.pri");
   await page.waitForURL("**/ui/app/shop/web");
-  // Polls with separate requests, since the shown page doesn't change.
-  await page.waitForFunction(async () => !(await (await fetch(location.href)).text()).includes('id="deployment"'), null, { polling: 500 });
-  await page.reload();
+  await deploymentEnds();
   report("changed");
   await page.click("button[popovertarget=scale]");
   await page.fill("#inst", "2");
@@ -99,14 +95,7 @@ const main = async () => {
   await checkPage("task", page.url());
   // A shell in the task's container, and a full-screen program.
   await page.click("[data-open-terminal]");
-  const shows = async text => {
-    const terminal = page.locator(".term");
-    await terminal.filter({ hasText: text }).waitFor().catch(async error => {
-      report("failed", { wanted: String(text), terminal: await terminal.innerText() });
-      throw error;
-    });
-    report("shown", { wanted: String(text) });
-  };
+  const shows = text => page.locator(".term").filter({ hasText: text }).waitFor();
   await shows(/[#$] /);
   await page.keyboard.type("echo $((6 * 7))2\n");
   await shows("422");
@@ -122,7 +111,9 @@ const main = async () => {
   await page.keyboard.type("wc -w note\n");
   await shows("4 note");
   // Keys are sent as by xterm, also from non-Latin keyboards. The browser's own shortcuts still work.
-  await page.keyboard.type("cat -v\n");
+  // The pipeline prints its first line once it has the terminal, and so would get Ctrl and C.
+  await page.keyboard.type("echo $((9 * 9)) reads | cat -v - /dev/tty\n");
+  await shows("81 reads");
   await page.keyboard.press("Control+ArrowLeft");
   await shows("^[[1;5D");
   const isLeftToBrowser = key => page.locator(".term textarea").evaluate((input, key) =>
@@ -131,6 +122,8 @@ const main = async () => {
   check("Ctrl and 0", await isLeftToBrowser({ key: "0", code: "Digit0", ctrlKey: true }), true);
   check("Enter of an input method", await isLeftToBrowser({ key: "Enter", keyCode: 229 }), true);
   check("Ctrl and C", await isLeftToBrowser({ key: "с", code: "KeyC", ctrlKey: true }), false);
+  // A program that is about to be interrupted could still read the next line.
+  await shows(/\^C.*[#$] /s);
   await page.keyboard.type("echo again $((5 * 5))\n");
   await shows("again 25");
   await page.keyboard.type("exit\n");
@@ -173,8 +166,4 @@ const main = async () => {
   await page.locator(".log", { hasText: "changed <script>" }).waitFor();
   await checkPage("jobs", `${master}/ui/jobs`);
   await checkPage("cluster with apps and jobs", `${master}/ui/cluster`);
-  await browser.close();
-  report("done");
-};
-
-main().catch(error => { report("failed", { text: String(error) }); process.exitCode = 1 });
+});

@@ -2,17 +2,11 @@
 // Usage: node websocket.js FOLDER RULES USER PASSWORD PAGE…
 // FOLDER has playwright-core, RULES are addresses of host names as for Chromium's --host-resolver-rules. The first page
 // needs a login.
-const path = require("node:path");
+const { report, withBrowser } = require("./session.js");
 const [folder, rules, user, password, ...pages] = process.argv.slice(2);
-const { chromium } = require(path.join(folder, "node_modules/playwright-core"));
-const report = (event, more = {}) => console.log(JSON.stringify({ event, ...more }));
 
-const main = async () => {
-  const args = ["--no-sandbox", `--host-resolver-rules=${rules}`];
-  const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args });
-  const page = await browser.newPage();
-  page.setDefaultTimeout(25_000);
-  page.on("pageerror", error => report("page error", { text: String(error) }));
+withBrowser(folder, [`--host-resolver-rules=${rules}`], async newPage => {
+  const page = await newPage();
   await page.goto(pages[0]);
   await page.fill("#uid", user);
   await page.fill("#password", password);
@@ -30,8 +24,4 @@ const main = async () => {
     }
     report("page", { address });
   }
-  await browser.close();
-  report("done");
-};
-
-main().catch(error => { report("failed", { text: String(error) }); process.exitCode = 1 });
+});

@@ -3,9 +3,8 @@
 // CLIENTS is the folder of install.sh. A login such as anna@shop.example+ops is that address with that group.
 const path = require("node:path");
 const readline = require("node:readline");
+const { report, withBrowser } = require("../browser/session.js");
 const [clients, issuer, secret, ...redirects] = process.argv.slice(2);
-const { chromium } = require(path.join(clients, "browser/node_modules/playwright-core"));
-const report = (event, more = {}) => console.log(JSON.stringify({ event, ...more }));
 
 const startProvider = async () => {
   const { default: Provider } = await import(path.join(clients, "oidc/node_modules/oidc-provider/lib/index.js"));
@@ -28,12 +27,9 @@ const startProvider = async () => {
 };
 
 // Opens a page, clicks a link or button, signs in at the provider, and reports the page at which that ends.
-const signIn = async (browser, { open, click, login }) => {
-  const context = await browser.newContext();
+const signIn = async (page, { open, click, login }) => {
   // The provider's pages would load fonts from the internet.
-  await context.route(url => !url.hostname.startsWith("127."), route => route.abort());
-  const page = await context.newPage();
-  page.setDefaultTimeout(25_000);
+  await page.route(url => !url.hostname.startsWith("127."), route => route.abort());
   await page.goto(open);
   await page.click(click);
   await page.fill("input[name=login]", login);
@@ -42,15 +38,11 @@ const signIn = async (browser, { open, click, login }) => {
   await page.click("button:text('Continue')");
   await page.waitForURL(url => !url.pathname.startsWith("/interaction/"));
   report("page", { address: page.url(), text: await page.innerText("body") });
-  await context.close();
+  await page.close();
 };
 
-const main = async () => {
+withBrowser(path.join(clients, "browser"), [], async newPage => {
   await startProvider();
-  const browser = await chromium.launch({ executablePath: "/usr/bin/chromium" });
   report("ready");
-  for await (const line of readline.createInterface({ input: process.stdin })) await signIn(browser, JSON.parse(line));
-  await browser.close();
-};
-
-main().then(() => process.exit(0), error => { report("failed", { text: String(error) }); process.exit(1) });
+  for await (const line of readline.createInterface({ input: process.stdin })) await signIn(await newPage(), JSON.parse(line));
+});
