@@ -34,6 +34,8 @@ mod service;
 mod supervise;
 mod task;
 
+use std::ffi::OsString;
+
 use clap::{ArgMatches, Command};
 
 use crate::context::{CommandResult, Invocation};
@@ -95,9 +97,9 @@ pub fn run(invocation: &Invocation) -> CommandResult {
 }
 
 fn read(invocation: &Invocation) -> Result<ArgMatches, clap::Error> {
-    tepui().try_get_matches_from(&invocation.arguments).map_err(|error| {
+    tepui_for(&invocation.arguments).try_get_matches_from(&invocation.arguments).map_err(|error| {
         let words = invocation.arguments.iter().skip(1).map(|word| word.to_string_lossy().into_owned());
-        tips::improve(error, &tepui(), &words.collect::<Vec<_>>())
+        tips::improve(error, &tepui_for(&invocation.arguments), &words.collect::<Vec<_>>())
     })
 }
 
@@ -109,10 +111,22 @@ fn count_argv(matches: &ArgMatches) -> usize {
     }
 }
 
+/// The program with all of its commands.
 pub fn tepui() -> Command {
+    tepui_with(COMMANDS)
+}
+
+/// The program with only the command that the arguments name, or else with all. Describing all flags of all commands
+/// would be most of the time that a start takes.
+fn tepui_for(arguments: &[OsString]) -> Command {
+    let named = COMMANDS.iter().find(|entry| arguments.get(1).is_some_and(|word| word == entry.name));
+    tepui_with(named.map_or(COMMANDS, std::slice::from_ref))
+}
+
+fn tepui_with(entries: &[Entry]) -> Command {
     let version = serving::version::with_commit();
     let commands =
-        COMMANDS.iter().map(|entry| (entry.describe)(names::command(entry.name).version(version.clone())));
+        entries.iter().map(|entry| (entry.describe)(names::command(entry.name).version(version.clone())));
     Command::new("tepui")
         .version(version.clone())
         .about("A cluster manager compatible with Apache Mesos: master, agent, containers and commands in one binary")
@@ -144,8 +158,7 @@ mod tests {
             "mesos-dns -v=2 -logtostderr -stderrthreshold INFO -config=/a.json",
             "mesos-dns -v -config /a.json -config /b.json",
         ] {
-            let invocation =
-                Invocation::read(line.split_whitespace().map(std::ffi::OsString::from).collect());
+            let invocation = Invocation::read(line.split_whitespace().map(OsString::from).collect());
             let read = tepui().try_get_matches_from(&invocation.arguments);
             read.unwrap_or_else(|error| panic!("{line}: {error}"));
         }
@@ -158,6 +171,9 @@ mod tests {
             for flag in ["--help", "--version"] {
                 let error = tepui().try_get_matches_from(["tepui", entry.name, flag]).unwrap_err();
                 assert_eq!(error.exit_code(), 0, "{} {flag}", entry.name);
+                let arguments = ["tepui", entry.name, flag].map(OsString::from);
+                let alone = tepui_for(&arguments).try_get_matches_from(&arguments).unwrap_err();
+                assert_eq!(alone.to_string(), error.to_string(), "without the other commands");
             }
         }
     }

@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use crate::commands::completion::candidates::{flag, takes_next_word};
-use crate::commands::tepui;
+use crate::commands::tepui_for;
 
 /// Docker's values of `--pull`, and the flags of `tepui run` for them.
 const PULL: [(&str, &str); 3] = [("always", "--pull"), ("missing", "--no_pull"), ("never", "--pull=never")];
@@ -13,7 +13,7 @@ pub fn rewrite(arguments: &mut Vec<OsString>) {
     if arguments.get(1).is_none_or(|word| word != "run") {
         return;
     }
-    let program = tepui();
+    let program = tepui_for(arguments);
     let run = program.find_subcommand("run").expect("it is one of the commands");
     let mut at = 2;
     loop {
