@@ -82,14 +82,12 @@ impl ThirdPartyClient {
         writeln!(commands, "{command}").or_fail(format!("sending {command}"));
     }
 
-    /// Waits for a line for which `wanted` returns a value. A script whose steps have their own timeouts extends
-    /// the wait with the event `waiting`.
+    /// Waits for a line for which `wanted` returns a value.
     #[track_caller]
     pub fn wait_for<T>(&mut self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
-        let mut start = Instant::now();
+        let start = Instant::now();
         loop {
             match self.lines.recv_timeout(DEFAULT_TIMEOUT.saturating_sub(start.elapsed())) {
-                Ok(line) if line["event"] == "waiting" => start = Instant::now(),
                 Ok(line) => {
                     self.events.push(line.clone());
                     if let Some(found) = wanted(&line) {

@@ -116,8 +116,8 @@ pub fn tepui() -> Command {
     tepui_with(COMMANDS)
 }
 
-/// The program with only the command that the arguments name, or else with all. Describing all flags of all commands
-/// would be most of the time that a start takes.
+/// The program with only the command that the arguments name, or else with all. Building the flags of all commands
+/// would double the start-up time.
 fn tepui_for(arguments: &[OsString]) -> Command {
     let named = COMMANDS.iter().find(|entry| arguments.get(1).is_some_and(|word| word == entry.name));
     tepui_with(named.map_or(COMMANDS, std::slice::from_ref))
@@ -159,7 +159,7 @@ mod tests {
             "mesos-dns -v -config /a.json -config /b.json",
         ] {
             let invocation = Invocation::read(line.split_whitespace().map(OsString::from).collect());
-            let read = tepui().try_get_matches_from(&invocation.arguments);
+            let read = tepui_for(&invocation.arguments).try_get_matches_from(&invocation.arguments);
             read.unwrap_or_else(|error| panic!("{line}: {error}"));
         }
     }

@@ -24,7 +24,10 @@ withBrowser(folder, [], async newPage => {
   };
 
   // Clicks a button that sends a form, and waits until the next page has loaded with its script.
-  const submit = selector => Promise.all([page.waitForEvent("load"), page.click(selector)]);
+  const submit = async selector => {
+    await Promise.all([page.waitForEvent("load"), page.click(selector)]);
+    report("submitted", { url: page.url() });
+  };
   const instancesRun = count => until(`${count} instances run`, async () => {
     if (await page.isVisible("#new-rows")) await submit("#new-rows");
     return await page.locator("tr[data-live] td .ok").count() === count;
@@ -95,7 +98,10 @@ withBrowser(folder, [], async newPage => {
   await checkPage("task", page.url());
   // A shell in the task's container, and a full-screen program.
   await page.click("[data-open-terminal]");
-  const shows = text => page.locator(".term").filter({ hasText: text }).waitFor();
+  const shows = async text => {
+    await page.locator(".term").filter({ hasText: text }).waitFor();
+    report("shown", { wanted: String(text) });
+  };
   await shows(/[#$] /);
   await page.keyboard.type("echo $((6 * 7))2\n");
   await shows("422");
@@ -111,7 +117,7 @@ withBrowser(folder, [], async newPage => {
   await page.keyboard.type("wc -w note\n");
   await shows("4 note");
   // Keys are sent as by xterm, also from non-Latin keyboards. The browser's own shortcuts still work.
-  // The pipeline prints its first line once it has the terminal, and so would get Ctrl and C.
+  // The first line of output shows that `cat` runs in the foreground, where Ctrl+C reaches it.
   await page.keyboard.type("echo $((9 * 9)) reads | cat -v - /dev/tty\n");
   await shows("81 reads");
   await page.keyboard.press("Control+ArrowLeft");
@@ -122,7 +128,7 @@ withBrowser(folder, [], async newPage => {
   check("Ctrl and 0", await isLeftToBrowser({ key: "0", code: "Digit0", ctrlKey: true }), true);
   check("Enter of an input method", await isLeftToBrowser({ key: "Enter", keyCode: 229 }), true);
   check("Ctrl and C", await isLeftToBrowser({ key: "с", code: "KeyC", ctrlKey: true }), false);
-  // A program that is about to be interrupted could still read the next line.
+  // Waits for the prompt, since `cat` could still read the next line.
   await shows(/\^C.*[#$] /s);
   await page.keyboard.type("echo again $((5 * 5))\n");
   await shows("again 25");

@@ -1,24 +1,23 @@
 // Starts Debian's Chromium for the tests' scripts, and prints their results as lines of JSON.
 const path = require("node:path");
 
-// Timeout of one step in milliseconds. A browser is slow beside other tests.
-const STEP_TIMEOUT = 60_000;
+// Timeout of one step in milliseconds. The Rust test gives up after 30 s without output, so each step must fail earlier.
+const STEP_TIMEOUT = 25_000;
 const report = (event, more = {}) => console.log(JSON.stringify({ event, ...more }));
 
-// Waits until an asynchronous function returns true. Playwright's `waitForFunction` takes any promise for true.
+// Waits until an asynchronous function returns true. Playwright's `waitForFunction` treats any promise as true.
 const until = async (what, condition) => {
   const end = Date.now() + STEP_TIMEOUT;
   while (!await condition()) {
     if (Date.now() > end) throw new Error(`not within ${STEP_TIMEOUT} ms: ${what}`);
     await new Promise(resume => setTimeout(resume, 250));
   }
+  report("reached", { what });
 };
 
 // Calls `steps` with a function that opens a page without cookies. `folder` has playwright-core. The last line is the
 // event `done` or `failed`.
 const withBrowser = async (folder, args, steps) => {
-  // The test gives up on a silent script. The steps' own timeouts say better what was missing.
-  setInterval(() => report("waiting"), 10_000);
   let page;
   try {
     const { chromium } = require(path.join(folder, "node_modules/playwright-core"));
@@ -34,7 +33,7 @@ const withBrowser = async (folder, args, steps) => {
     report("done");
     process.exit(0);
   } catch (error) {
-    const shown = await page?.innerText("body", { timeout: 5_000 }).catch(() => undefined);
+    const shown = await page?.innerText("body", { timeout: 2_000 }).catch(() => undefined);
     report("failed", { text: error.stack, url: page?.url(), shown });
     process.exit(1);
   }

@@ -30,7 +30,8 @@ fn people_see_and_change_a_cluster_in_a_browser() {
     fs::write(site.join("index.html"), "hello").or_fail("a page in it");
     command.arg(site);
     let mut browser = ThirdPartyClient::start(&mut command, &cluster);
-    browser.wait_for_event("done");
+    // Each step has its own timeout, since a busy machine needs long for all of them.
+    while browser.wait_for("the next step", |line| line["event"].as_str().map(str::to_owned)) != "done" {}
     for line in &browser.events {
         let event = line["event"].as_str().unwrap_or_default();
         let is_bad = ["foreign request", "dialog", "page error", "failed"].contains(&event);
