@@ -391,9 +391,8 @@ async fn receive_messages(
                     continue;
                 }
                 let event = Event::MasterMessage { link, epoch: message.epoch, body: Box::new(body) };
-                if events.send(event).await.is_err() {
-                    return ("the agent ends".to_owned(), None);
-                }
+                // After the end of the event loop, messages are dropped. The link stays open for the agent's last ones.
+                let _ = events.send(event).await;
             }
             Ok(None) => return ("the master closed it".to_owned(), None),
             Err(status) => return (describe(&status), None),
@@ -435,19 +434,25 @@ mod tests {
         Some(Leader::from(HostPort { host: address.ip().to_string(), port: address.port() }))
     }
 
-    /// A master that wants heartbeats and sends no messages.
-    struct QuietMaster(mpsc::UnboundedSender<FromAgent>);
+    type Outbox = mpsc::Sender<Result<FromMaster, Status>>;
+
+    /// A master that wants heartbeats. It passes the messages and the outbox of each link on to the test.
+    struct FakeMaster {
+        messages: mpsc::UnboundedSender<FromAgent>,
+        outboxes: mpsc::UnboundedSender<Outbox>,
+    }
 
     #[tonic::async_trait]
-    impl AgentLink for QuietMaster {
+    impl AgentLink for FakeMaster {
         type AttachStream = ReceiverStream<Result<FromMaster, Status>>;
 
         async fn attach(
             &self,
             request: Request<Streaming<FromAgent>>,
         ) -> Result<Response<Self::AttachStream>, Status> {
-            let (received, mut incoming) = (self.0.clone(), request.into_inner());
+            let (received, mut incoming) = (self.messages.clone(), request.into_inner());
             let (outbox, outgoing) = mpsc::channel(1);
+            let _ = self.outboxes.send(outbox.clone());
             tokio::spawn(async move {
                 while let Ok(Some(message)) = incoming.message().await {
                     let _ = received.send(message);
@@ -460,30 +465,60 @@ mod tests {
         }
     }
 
+    /// A running link to a [`FakeMaster`], with the channels of both ends.
+    struct TestLink {
+        command: mpsc::UnboundedSender<LinkCommand>,
+        events: mpsc::Receiver<Event>,
+        messages: mpsc::UnboundedReceiver<FromAgent>,
+        outboxes: mpsc::UnboundedReceiver<Outbox>,
+        running: tokio::task::JoinHandle<()>,
+    }
+
+    impl TestLink {
+        async fn start() -> TestLink {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let detector = FakeDetector(watch::Sender::new(at(listener.local_addr().unwrap())));
+            let (received, messages) = mpsc::unbounded_channel();
+            let (opened, outboxes) = mpsc::unbounded_channel();
+            let master = AgentLinkServer::new(FakeMaster { messages: received, outboxes: opened });
+            let server = tonic::transport::Server::builder().add_service(master);
+            tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+            let (command, commands) = mpsc::unbounded_channel();
+            let (to_loop, events) = mpsc::channel(8);
+            let options = ConnectOptions { tls: None, login: None, spread: Duration::ZERO, tunnels: None };
+            let link =
+                MasterLink::new(Arc::new(detector), options, commands, to_loop, watch::Sender::new(None));
+            command.send(LinkCommand::Connect).unwrap();
+            TestLink { command, events, messages, outboxes, running: tokio::spawn(link.run()) }
+        }
+    }
+
     #[tokio::test]
     async fn an_agent_without_other_messages_sends_heartbeats() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let detector = FakeDetector(watch::Sender::new(at(listener.local_addr().unwrap())));
-        let (received, mut messages) = mpsc::unbounded_channel();
-        let server = tokio::spawn(async move {
-            tonic::transport::Server::builder()
-                .add_service(AgentLinkServer::new(QuietMaster(received)))
-                .serve_with_incoming(TcpListenerStream::new(listener))
-                .await
-                .unwrap();
-        });
-        let (command, commands) = mpsc::unbounded_channel();
-        let (events, _events) = mpsc::channel(8);
-        let options = ConnectOptions { tls: None, login: None, spread: Duration::ZERO, tunnels: None };
-        let master_link =
-            MasterLink::new(Arc::new(detector), options, commands, events, watch::Sender::new(None));
-        let running = tokio::spawn(master_link.run());
-        command.send(LinkCommand::Connect).unwrap();
-        let message = tokio::time::timeout(Duration::from_secs(60), messages.recv()).await;
+        let mut link = TestLink::start().await;
+        let message = tokio::time::timeout(Duration::from_secs(60), link.messages.recv()).await;
         let body = message.expect("a heartbeat comes in time").and_then(|message| message.body);
         assert!(matches!(body, Some(from_agent::Body::Heartbeat(_))), "{body:?}");
-        running.abort();
-        server.abort();
+    }
+
+    #[tokio::test]
+    async fn the_last_messages_are_sent_although_the_master_still_sends() {
+        let mut link = TestLink::start().await;
+        let Some(Event::LinkUp { link: id }) = link.events.recv().await else { panic!("no link") };
+        let to_agent = link.outboxes.recv().await.unwrap();
+        // The event loop has ended.
+        drop(link.events);
+        // More than the flow-control windows hold, so the agent has read some of it afterwards.
+        for _ in 0..16 {
+            let message = FromMaster::new(1, link::Refused { message: "x".repeat(1 << 19) });
+            to_agent.send(Ok(message)).await.expect("the link stays open");
+        }
+        drop(to_agent);
+        link.command.send(LinkCommand::Send(id, Box::new(link::Unregister {}.into()))).unwrap();
+        drop(link.command);
+        link.running.await.unwrap();
+        let mut bodies = std::iter::from_fn(|| link.messages.try_recv().ok()?.body);
+        assert!(bodies.any(|body| matches!(body, from_agent::Body::Unregister(_))));
     }
 
     /// An address that accepts no more than one connection, like a host that is gone.
