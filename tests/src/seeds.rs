@@ -105,6 +105,14 @@ fn check(masters: Masters, seed: u64) -> Result<World, String> {
 /// Interval of progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
+/// Number of seeds that a run with a time limit starts in any case. Fewer may lack events that the tests require.
+const MIN_SEEDS: u64 = 4;
+
+/// Whether a run with a time limit starts no more seeds, after it has started `seeds` of them.
+pub fn is_time_over(started: Instant, limit: Duration, seeds: u64) -> bool {
+    seeds >= MIN_SEEDS && started.elapsed() >= limit
+}
+
 /// Progress of a run, shared by its threads.
 struct Run {
     started: Instant,
@@ -147,7 +155,7 @@ impl Run {
     /// The next seed; none if the run has reached its limit.
     fn take(&mut self) -> Option<u64> {
         let enough = self.wanted.is_some_and(|wanted| self.next - self.first >= wanted)
-            || self.limit.is_some_and(|limit| self.started.elapsed() >= limit);
+            || self.limit.is_some_and(|limit| is_time_over(self.started, limit, self.next - self.first));
         if enough || self.failure.is_some() {
             return None;
         }

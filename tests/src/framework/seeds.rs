@@ -55,7 +55,7 @@ pub fn run<S: Simulation>(begin: impl Fn(u64) -> S + Sync) -> Option<[u64; 5]> {
     let last_progress = Mutex::new(started);
     let is_wanted = |seed: u64| match wanted {
         Some(wanted) => seed - first < wanted,
-        None => started.elapsed() < limit,
+        None => !crate::seeds::is_time_over(started, limit, seed - first),
     };
     let worker = || {
         while let Some(seed) = Some(next.fetch_add(1, Relaxed)).filter(|seed| is_wanted(*seed)) {
