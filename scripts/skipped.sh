@@ -2,8 +2,10 @@
 # Says which tests of the last run could not run here, and why; they print SKIPPED lines.
 # Use: skipped.sh JUNIT
 set -euo pipefail
+# shellcheck source=scripts/common.sh
+. "$(dirname "$0")/common.sh"
 [ -e "$1" ] || exit 0
-lines=$(grep -o 'SKIPPED: .*' "$1" | sed -e 's/&apos;/'"'"'/g; s/&quot;/"/g; s/&lt;/</g; s/&gt;/>/g; s/&amp;/\&/g' | sort -u || true)
+lines=$(grep -o 'SKIPPED: .*' "$1" | unescape_xml | sort -u || true)
 if [ -z "$lines" ]; then
     echo "no test was skipped"
 else

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs all tests: formatting, lints, units, properties, simulation, documentation, and integration with real components.
-# Prints at the end how long each step took.
+# Prints at the end how long each step took, and why tests failed.
 # Use: test.sh [PROFILE]   (a profile of .config/nextest.toml)
 #   SIM_SECONDS=20   seconds for the simulation
 set -euo pipefail
@@ -10,7 +10,7 @@ cd "$(dirname "$0")/.."
 profile=${1:-default}
 junit=$(target_dir)/nextest/$profile/junit.xml
 export SIM_SECONDS="${SIM_SECONDS:-20}"
-trap 'scripts/slowest.sh "$junit"; seconds_per_step' EXIT
+trap 'scripts/slowest.sh "$junit"; seconds_per_step; scripts/failures.sh "$junit"' EXIT
 
 # Packages that tests need, and what their virtual machine is made of.
 prepare() {
