@@ -22,7 +22,9 @@ const withBrowser = async (folder, args, steps) => {
   try {
     const { chromium } = require(path.join(folder, "node_modules/playwright-core"));
     // Chromium refuses the ports of SIP, which the tests' servers may get.
-    const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: ["--explicitly-allowed-ports=5060,5061", ...args] });
+    const flags = ["--explicitly-allowed-ports=5060,5061", ...args];
+    const browser = await chromium.launch({ executablePath: "/usr/bin/chromium", args: flags, timeout: STEP_TIMEOUT });
+    report("launched");
     await steps(async options => {
       page = await browser.newPage(options);
       page.setDefaultTimeout(STEP_TIMEOUT);

@@ -31,8 +31,9 @@ fn people_see_and_change_a_cluster_in_a_browser() {
     command.arg(site);
     let mut browser = ThirdPartyClient::start(&mut command, &cluster);
     // Each step has its own timeout, since a busy machine needs long for all of them.
-    while browser.wait_for("the next step", |line| line["event"].as_str().map(str::to_owned)) != "done" {}
-    for line in &browser.events {
+    let mut line = serde_json::Value::Null;
+    while line["event"] != "done" {
+        line = browser.wait_for(&format!("the step after {line}"), |line| Some(line.clone()));
         let event = line["event"].as_str().unwrap_or_default();
         let is_bad = ["foreign request", "dialog", "page error", "failed"].contains(&event);
         assert!(!is_bad, "{line}\n{}", browser.transcript());
