@@ -258,7 +258,7 @@ pub const FLAGS: &[Flag] = &[
         Duration,
         Some("1secs"),
         "Wait a random time up to this before registering with a master. Doubles with each retry, up to \
-         1mins.",
+         1mins. After a broken connection the same master is tried once without a wait.",
     ),
     Flag::new(
         "executor_shutdown_grace_period",

@@ -59,7 +59,7 @@ pub(crate) struct ConnectOptions {
     pub(crate) login: Option<AuthHeader>,
     /// Each try waits for a random time in [0, this]. Mesos: `--registration_backoff_factor`, so that a new master is
     /// not overloaded. The wait comes before the connection, because a master waits only seconds for the first message
-    /// on a link.
+    /// on a link. The first try after a working link broke doesn't wait, unless another master leads.
     pub(crate) spread: Duration,
     /// Handles API requests of clients that connect through the master.
     pub(crate) tunnels: Option<Tunnels>,
@@ -121,21 +121,21 @@ impl MasterLink {
                 None => return,
             }
         }
-        let (mut pause, mut was_broken) = (MIN_BACKOFF, false);
+        let (mut pause, mut was_broken, mut is_immediate) = (MIN_BACKOFF, false, false);
         loop {
             let began = tokio::time::Instant::now();
-            let reason = self.connect_and_run().await;
+            let reason = self.connect_and_run(is_immediate).await;
             pause = match reason {
                 DisconnectReason::Closed => return,
                 DisconnectReason::Broken | DisconnectReason::Redirected => MIN_BACKOFF,
                 DisconnectReason::Lost if began.elapsed() > STABLE_AFTER => MIN_BACKOFF,
                 DisconnectReason::Lost => (pause * 2).min(MAX_BACKOFF),
             };
+            // A try at once shows whether only the link has ended.
+            is_immediate = matches!(reason, DisconnectReason::Broken)
+                && (!was_broken || began.elapsed() > PAUSE_AFTER_END);
             let limit = match reason {
-                // A try at once shows whether only the link has ended.
-                DisconnectReason::Broken if !was_broken || began.elapsed() > PAUSE_AFTER_END => {
-                    Duration::ZERO
-                }
+                _ if is_immediate => Duration::ZERO,
                 DisconnectReason::Lost if was_broken => PAUSE_AFTER_END,
                 _ => pause,
             };
@@ -161,10 +161,19 @@ impl MasterLink {
         }
     }
 
+    /// The random wait before a try. An immediate try has none if it goes to the same leader as the last one.
+    fn spread(&mut self, is_immediate: bool) -> Duration {
+        let leader = self.detector.leader().borrow().as_ref().map(|leader| leader.address.clone());
+        if is_immediate && leader == self.tried {
+            return Duration::ZERO;
+        }
+        self.options.spread.mul_f64(self.random.unit())
+    }
+
     /// Finds the master, connects, and returns when the link ends.
-    async fn connect_and_run(&mut self) -> DisconnectReason {
+    async fn connect_and_run(&mut self, is_immediate: bool) -> DisconnectReason {
+        let spread = self.spread(is_immediate);
         let mut leader = self.detector.leader();
-        let spread = self.options.spread.mul_f64(self.random.unit());
         let address = match self.wait(find_leader(&mut leader, spread)).await {
             None => return DisconnectReason::Closed,
             Some(None) => return DisconnectReason::Lost,
@@ -576,6 +585,24 @@ mod tests {
         let (found, ()) = tokio::join!(find_leader(&mut leader, spread), changes);
         assert_eq!(found, two.map(|leader| leader.address));
         assert!(began.elapsed() >= spread, "{:?}", began.elapsed());
+    }
+
+    #[test]
+    fn only_an_immediate_try_with_the_same_leader_has_no_random_wait() {
+        let (one, two) = (at("127.0.0.1:1".parse().unwrap()), at("127.0.0.1:2".parse().unwrap()));
+        let leaders = watch::Sender::new(one.clone());
+        let options =
+            ConnectOptions { tls: None, login: None, spread: Duration::from_secs(3600), tunnels: None };
+        let (detector, commands) = (Arc::new(FakeDetector(leaders.clone())), mpsc::unbounded_channel().1);
+        let mut link =
+            MasterLink::new(detector, options, commands, mpsc::channel(1).0, watch::Sender::new(None));
+        link.tried = one.map(|leader| leader.address);
+        assert!(link.spread(true).is_zero());
+        assert!(!link.spread(false).is_zero());
+        for other in [two, None] {
+            leaders.send_replace(other);
+            assert!(!link.spread(true).is_zero());
+        }
     }
 
     #[tokio::test]
