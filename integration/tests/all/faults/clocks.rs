@@ -67,6 +67,11 @@ fn timers_expire_neither_early_nor_late() {
         assert_eq!(again, 1, "{by}");
         scheduler.acknowledge(&first);
         assert_eq!(scheduler.wait_for_end(&format!("repeated-{number}"))["state"], "TASK_FINISHED", "{by}");
+        // Offers that came just after the rescinded one are about to expire, too. The next task needs a new one.
+        while let Some(offer) = scheduler.take_offer() {
+            scheduler.send(json!({"type": "DECLINE", "decline": {
+                "offer_ids": [offer["id"]], "filters": {"refuse_seconds": 0.0}}}));
+        }
     }
     // The processes saw the jumps, in both directions.
     assert!(years[0] > years[4] + 8 && years[1] + 8 < years[4], "{years:?}");
