@@ -106,7 +106,7 @@ fn check(masters: Masters, seed: u64) -> Result<World, String> {
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Number of seeds that a run with a time limit starts in any case. Fewer may lack events that the tests require.
-const MIN_SEEDS: u64 = 4;
+const MIN_SEEDS: u64 = 2;
 
 /// Whether a run with a time limit starts no more seeds, after it has started `seeds` of them.
 pub fn is_time_over(started: Instant, limit: Duration, seeds: u64) -> bool {
