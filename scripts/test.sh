@@ -10,7 +10,9 @@ cd "$(dirname "$0")/.."
 profile=${1:-default}
 junit=$(target_dir)/nextest/$profile/junit.xml
 export SIM_SECONDS="${SIM_SECONDS:-20}"
-trap 'scripts/slowest.sh "$junit"; seconds_per_step; scripts/failures.sh "$junit"' EXIT
+rm -f "$junit"
+storm_failures=
+trap 'scripts/slowest.sh "$junit"; seconds_per_step; printf %s "$storm_failures"; scripts/failures.sh "$junit"' EXIT
 
 # Packages that tests need, and what their virtual machine is made of.
 prepare() {
@@ -53,6 +55,8 @@ step "everything fails for a minute"
 ran=0
 storm='package(integration) and test(/^chaos::nothing_is_lost/)'
 cargo nextest run --workspace --locked --profile "$profile" -E "$storm" || ran=$?
+# The next run of nextest replaces the report.
+storm_failures=$(scripts/failures.sh "$junit")$'\n'
 
 # Beside the others: it is one compiler after another.
 cargo test --workspace --locked --doc --quiet >target/examples.log 2>&1 &
