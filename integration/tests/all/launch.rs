@@ -277,7 +277,11 @@ fn the_sandbox_has_the_same_path_as_in_mesos() {
     let image = registry.push("busybox", &busybox()).name;
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
-    let mut command = task::shell("pwd; id -u; ls -A; echo made > file; umask; echo oops >&2; sleep 1000");
+    // The keeper creates `.output_times` when it has read the first output.
+    let mut command = task::shell(
+        "pwd; id -u; until [ -e .output_times ]; do sleep 0.01; done; ls -A; echo made > file; umask; \
+         echo oops >&2; sleep 1000",
+    );
     command["user"] = "web".into();
     scheduler.start(|offer| task::task_in("t.1", offer, command, &image));
     let status = scheduler.wait_for("t.1", "TASK_RUNNING");
