@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Packs a built binary with its units for systemd and its completions: a package for Debian and Ubuntu, and an archive for
-# others. Needs no root, and compiles nothing.
+# others. Needs no root, and compiles nothing. Prints the paths of both, and writes their checksums to DIRECTORY/SHA256SUMS.
 # Use: packages.sh BINARY DIRECTORY [VERSION]   (COMPRESSION=none: larger files, made and read faster)
+#   MAINTAINER   the Maintainer field of the package, as `Name <address>`
 set -euo pipefail
 umask 022
 [ $# -ge 2 ] || { echo "use: $0 BINARY DIRECTORY [VERSION]" >&2 && exit 2; }
@@ -18,6 +19,14 @@ aarch64) machine=arm64 ;;
 esac
 work=$(mktemp -d "$into/work.XXXXXX")
 trap 'rm -rf "$work"' EXIT
+# Debian requires an address. The project has none, so the default is in a domain that is reserved as invalid.
+maintainer=${MAINTAINER:-'The tepui authors <maintainers@tepui.invalid>'}
+
+# Records the checksum of a finished file and prints its path.
+report() {
+    (cd "$into" && sha256sum "$1") >>"$work/SHA256SUMS"
+    echo "$into/$1"
+}
 
 # The packages that have the libraries of the binary.
 depends() {
@@ -28,7 +37,6 @@ depends() {
         case "$library" in
         libc.so.* | libm.so.* | libdl.so.* | libpthread.so.* | librt.so.* | ld-linux-*) ;;
         libgcc_s.so.1) packages+=', libgcc-s1' ;;
-        libseccomp.so.2) packages+=', libseccomp2' ;;
         *) die "no package is known for $library" ;;
         esac
     done
@@ -49,18 +57,21 @@ files() {
     "$binary" completion zsh >"$root/share/zsh/vendor-completions/_tepui"
     "$binary" completion fish >"$root/share/fish/vendor_completions.d/tepui.fish"
     gzip -9nc packaging/man/tepui.1 >"$root/share/man/man1/tepui.1.gz"
+    # The repository's layout, so that the links between the pages work.
+    install -m 644 README.md ARCHITECTURE.md BENCHMARKS.md CHANGELOG.md SECURITY.md "$root/share/doc/tepui/"
+    install -D -m 644 -t "$root/share/doc/tepui/docs" docs/*.{md,png,tsv}
 }
 
 changelog() {
     local built
     built=$(LC_ALL=C date --utc -R -d "@${SOURCE_DATE_EPOCH:-$(stat -c %Y "$binary")}")
-    printf 'tepui (%s) unstable; urgency=medium\n\n  * See https://github.com/tepui/tepui/blob/main/CHANGELOG.md\n\n' "$release"
+    printf 'tepui (%s) unstable; urgency=medium\n\n  * See /usr/share/doc/tepui/CHANGELOG.md\n\n' "$release"
     printf ' -- %s  %s\n' "$maintainer" "$built"
 }
 
 package() {
     # A tilde sorts before everything, so that a release follows its candidates: 0.2.0~rc.1, 0.2.0.
-    local root=$work/package needs release=${version//-/\~} maintainer='The tepui authors <tepui@users.noreply.github.com>'
+    local root=$work/package needs release=${version//-/\~}
     needs=$(depends)
     files "$root/usr" /usr/bin
     install -m 644 packaging/copyright "$root/usr/share/doc/tepui/copyright"
@@ -75,7 +86,6 @@ Package: tepui
 Version: $release
 Architecture: $machine
 Maintainer: $maintainer
-Homepage: https://github.com/tepui/tepui
 Section: admin
 Priority: optional
 Installed-Size: $(du -k -s --exclude=DEBIAN "$root" | cut -f 1)
@@ -84,8 +94,10 @@ Description: cluster manager compatible with Apache Mesos
  Master, agent, containers, a scheduler for apps that is compatible with
  Marathon, and commands, in one binary. Try it with \`tepui dev\`.
 END
-    dpkg-deb --root-owner-group -Z"${COMPRESSION:-xz}" --build "$root" "$into/tepui_${release}_$machine.deb" >/dev/null
-    echo "$into/tepui_${release}_$machine.deb"
+    # No tilde in the file name: GitHub would rename the release asset, and SHA256SUMS would no longer match.
+    local name=tepui_${version}_$machine.deb
+    dpkg-deb --root-owner-group -Z"${COMPRESSION:-xz}" --build "$root" "$into/$name" >/dev/null
+    report "$name"
 }
 
 archive() {
@@ -94,10 +106,11 @@ archive() {
     files "$work/$name" /usr/local/bin
     # Where zsh looks below /usr/local.
     mv "$work/$name"/share/zsh/{vendor-completions,site-functions}
-    install -m 644 README.md LICENSE "$work/$name/share/doc/tepui/"
+    install -m 644 LICENSE "$work/$name/share/doc/tepui/"
     tar -C "$work" --owner=0 --group=0 --sort=name -I "gzip $effort" -cf "$into/$name.tar.gz" "$name"
-    echo "$into/$name.tar.gz"
+    report "$name.tar.gz"
 }
 
 if command -v dpkg-deb >/dev/null; then package; else echo "no dpkg-deb here, so no package for Debian" >&2; fi
 [ -n "${ONLY_PACKAGE:-}" ] || archive
+[ ! -e "$work/SHA256SUMS" ] || mv "$work/SHA256SUMS" "$into/"
