@@ -1,0 +1,77 @@
+# The nightly run of `make soak`, and the check for security advisories.
+name: soak
+
+on:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: soak
+
+jobs:
+  advisories:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    defaults:
+      run:
+        shell: bash
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Install the toolchain of rust-toolchain.toml
+        run: rustup toolchain install
+      - name: Check the dependencies against the RustSec database
+        run: |
+          scripts/deps.sh deny
+          PATH="$PATH:$PWD/target/tools" cargo deny check advisories
+
+  # One job for each part, because GitHub cancels a job after six hours.
+  soak:
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [seeds, tests, fuzz, kills]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    # The same container as in test.yml, which explains it.
+    container:
+      image: rust:bookworm
+      options: --privileged --cgroupns=host --init --shm-size=2g
+      volumes:
+        - /tmp
+    env:
+      CARGO_INCREMENTAL: 0
+      CARGO_PROFILE_DEV_DEBUG: 0
+      PART: ${{ matrix.part }}
+      # Hosted runners have only cgroup v2.
+      TEST_MAY_SKIP: hybrid cgroups
+      TEST_TIMEOUT_SCALE: 2
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - name: Let root use the runner's checkout
+        run: git config --system --add safe.directory '*'
+      - name: Install the toolchain of rust-toolchain.toml
+        run: rustup toolchain install
+      # A tenth of the default, to stay within the time limit. Each run continues where the previous one stopped.
+      - name: Choose the simulation seeds
+        if: matrix.part == 'seeds'
+        run: |
+          seeds=10000
+          printf 'SIM_SEEDS=%d\nSIM_FIRST=%d\n' "$seeds" "$((GITHUB_RUN_NUMBER * seeds))" | tee -a "$GITHUB_ENV"
+      - run: scripts/soak.sh "$PART"
+      - name: Upload the test reports and the inputs that crashed a fuzz target
+        if: failure()
+        uses: actions/upload-artifact@v6
+        with:
+          name: soak-${{ matrix.part }}
+          path: |
+            target/nextest/**/*.xml
+            target/fuzz-found
+          if-no-files-found: ignore
