@@ -10,13 +10,13 @@ use serde_json::Value;
 use wire::recordio::Decoder;
 
 use crate::OrFail;
-use crate::eventually::DEFAULT_TIMEOUT;
+use crate::eventually::default_timeout;
 
 pub const JSON: &str = "application/json";
 /// Maximum length of one record in a stream.
 const MAX_RECORD: usize = 64 << 20;
 /// Timeout of [`get_index`] for a server that may be unreachable.
-const INDEX_TIMEOUT: Duration = Duration::from_secs(2);
+const INDEX_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An HTTP response.
 #[derive(Clone, Debug)]
@@ -63,7 +63,7 @@ pub struct Request<'a> {
 
 impl<'a> Request<'a> {
     pub fn new(method: &'a str, path: &'a str) -> Request<'a> {
-        Request { method, path, headers: Vec::new(), body: Vec::new(), timeout: DEFAULT_TIMEOUT }
+        Request { method, path, headers: Vec::new(), body: Vec::new(), timeout: default_timeout() }
     }
 
     /// POST of a JSON body. Accepts JSON.
@@ -311,6 +311,6 @@ pub fn post(to: SocketAddr, path: &str, body: &Value) -> Reply {
 
 /// The content of `/` without surrounding white space; none if the server is unreachable or reports an error.
 pub fn get_index(at: SocketAddr) -> Option<String> {
-    let reply = Request::new("GET", "/").timeout(INDEX_TIMEOUT).send(at).ok()?;
+    let reply = Request::new("GET", "/").timeout(testkit::timeout(INDEX_TIMEOUT)).send(at).ok()?;
     (reply.status == 200).then(|| reply.text().trim().to_owned())
 }

@@ -72,6 +72,14 @@ impl Options {
         self.master.push(flag.to_owned());
         self
     }
+
+    /// Makes master and agent give each other up after about five seconds of silence, scaled like a timeout: a busy
+    /// machine must not cause that much.
+    #[must_use]
+    pub fn short_ping_timeout(self) -> Options {
+        let interval = testkit::timeout_secs(1).as_secs();
+        self.master(&format!("--agent_ping_timeout={interval}secs")).master("--max_agent_ping_timeouts=4")
+    }
 }
 
 /// A master, an agent and everything that they start. All of it ends when this is dropped.

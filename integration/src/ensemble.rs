@@ -24,6 +24,7 @@ const CONFIGURATION: &str = "/etc/zookeeper/conf";
 const LOGGER: &str = "/usr/share/java/slf4j-simple.jar";
 /// ZooKeeper's tickTime in milliseconds. A session timeout is 2 to 20 ticks.
 const TICK: u32 = 500;
+const MAX_SESSION_TIMEOUT: Duration = Duration::from_millis(20 * TICK as u64);
 /// Maximum interval in milliseconds between two votes of a server that finds no majority. ZooKeeper's default is a
 /// minute: after a long loss of the majority an ensemble may stay unavailable for another minute.
 const MAX_VOTE_INTERVAL: u32 = 2000;
@@ -34,6 +35,12 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Environment variable with the servers of a shared ensemble, `host:port,…`; the program `ensemble` runs one.
 const SHARED: &str = "SHARED_ENSEMBLE";
+
+/// The flag for a session that expires soon after its process is killed, but survives the pauses of a busy machine.
+#[must_use]
+pub fn session_timeout_flag() -> String {
+    format!("--zk_session_timeout={}secs", testkit::timeout_secs(4).min(MAX_SESSION_TIMEOUT).as_secs())
+}
 
 /// The servers of one ensemble. They end when this is dropped, unless it is the shared one.
 #[derive(Debug)]
@@ -219,7 +226,7 @@ impl Ensemble {
     pub fn ensure_available(&mut self) -> bool {
         let start = Instant::now();
         while self.with_client(|client| client.children("/")).is_err() {
-            if start.elapsed() > MAX_OUTAGE {
+            if start.elapsed() > testkit::timeout(MAX_OUTAGE) {
                 let leader = self.leader();
                 self.kill(leader);
                 self.resume(leader);
@@ -278,7 +285,7 @@ impl Ensemble {
 
     /// A server's response to one of ZooKeeper's four-letter commands.
     fn query(&self, server: u16, word: &str) -> Option<String> {
-        let limit = Some(Duration::from_secs(2));
+        let limit = Some(testkit::timeout_secs(2));
         let mut stream = TcpStream::connect(self.address(server)).ok()?;
         stream.set_read_timeout(limit).ok()?;
         stream.write_all(word.as_bytes()).ok()?;

@@ -3,22 +3,29 @@
 use std::fmt::Display;
 use std::time::{Duration, Instant};
 
-/// Default timeout of every wait in the tests. It is long, because test machines are slow and shared.
-pub const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Default timeout of every wait in the tests, before scaling. It is long, because test machines are slow and shared.
+const BASE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Minimum and maximum interval between two polls.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Waits until there is a value, at most [`DEFAULT_TIMEOUT`].
-#[track_caller]
-pub fn eventually<T>(what: impl Display, condition: impl FnMut() -> Option<T>) -> T {
-    within(DEFAULT_TIMEOUT, what, condition)
+/// The default timeout, scaled by [`testkit::timeout`].
+#[must_use]
+pub fn default_timeout() -> Duration {
+    testkit::timeout(BASE_TIMEOUT)
 }
 
-/// Waits until there is a value, and fails the test at the limit.
+/// Waits until there is a value, at most [`default_timeout`].
+#[track_caller]
+pub fn eventually<T>(what: impl Display, condition: impl FnMut() -> Option<T>) -> T {
+    within(BASE_TIMEOUT, what, condition)
+}
+
+/// [`eventually`] for long waits. Scales the limit, and never waits less than the default timeout.
 #[track_caller]
 pub fn within<T>(limit: Duration, what: impl Display, mut condition: impl FnMut() -> Option<T>) -> T {
+    let limit = testkit::timeout(limit.max(BASE_TIMEOUT));
     let start = Instant::now();
     loop {
         if let Some(value) = condition() {

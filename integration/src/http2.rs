@@ -6,7 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
 use crate::OrFail;
-use crate::eventually::DEFAULT_TIMEOUT;
+use crate::eventually::default_timeout;
 
 /// The connection preface of a client.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -92,14 +92,14 @@ impl Connection {
     /// Connects as a client without sending anything.
     #[track_caller]
     pub fn connect(address: SocketAddr) -> Connection {
-        Connection::from_socket(TcpStream::connect_timeout(&address, DEFAULT_TIMEOUT).or_fail("connecting"))
+        Connection::from_socket(TcpStream::connect_timeout(&address, default_timeout()).or_fail("connecting"))
     }
 
     /// Takes over a socket.
     #[track_caller]
     pub fn from_socket(socket: TcpStream) -> Connection {
-        socket.set_read_timeout(Some(DEFAULT_TIMEOUT)).or_fail("a timeout");
-        socket.set_write_timeout(Some(DEFAULT_TIMEOUT)).or_fail("a timeout");
+        socket.set_read_timeout(Some(default_timeout())).or_fail("a timeout");
+        socket.set_write_timeout(Some(default_timeout())).or_fail("a timeout");
         Connection { socket, windows: [WINDOW; 2], initial: WINDOW }
     }
 

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::eventually::{DEFAULT_TIMEOUT, pause};
+use crate::eventually::{default_timeout, pause};
 
 /// Mount point of cgroups on hosts.
 const CGROUPS: &str = "/sys/fs/cgroup";
@@ -56,7 +56,7 @@ impl Scope {
             if more.is_empty() {
                 return;
             }
-            assert!(start.elapsed() < DEFAULT_TIMEOUT, "left behind:\n{}", more.join("\n"));
+            assert!(start.elapsed() < default_timeout(), "left behind:\n{}", more.join("\n"));
             pause(start);
         }
     }
@@ -164,7 +164,7 @@ impl Scope {
         let start = Instant::now();
         loop {
             let left = self.processes();
-            if left.is_empty() || start.elapsed() > DEFAULT_TIMEOUT {
+            if left.is_empty() || start.elapsed() > default_timeout() {
                 break;
             }
             for (pid, _) in left {
@@ -230,7 +230,7 @@ pub(crate) fn remove_cgroups(name: &str) {
         if all.is_empty() {
             return;
         }
-        if start.elapsed() > DEFAULT_TIMEOUT {
+        if start.elapsed() > default_timeout() {
             eprintln!("can't be removed: {all:?}");
             return;
         }

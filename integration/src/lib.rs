@@ -44,7 +44,6 @@ pub mod trace;
 pub mod zookeeper;
 
 use std::fmt::{Debug, Display};
-use std::path::Path;
 
 pub use chronos::Chronos;
 pub use clock::{HostClock, WallClock};
@@ -90,32 +89,17 @@ impl<T> OrFail<T> for Option<T> {
     }
 }
 
-/// Whether a test can run here: it needs root and these programs. If not, the reason is printed; on CI the test fails.
-#[must_use]
-pub fn can_run(test: &str, programs: &[&str]) -> bool {
-    let test = test.trim_end_matches("::here");
-    let is_missing = |program: &&&str| {
-        !["/usr/bin", "/usr/sbin", "/bin", "/sbin"].iter().any(|d| Path::new(d).join(program).exists())
-    };
-    let why = if !rustix::process::geteuid().is_root() {
-        "containers need root".to_owned()
-    } else if let Some(program) = programs.iter().find(is_missing) {
-        format!("{program} is not installed")
-    } else {
-        return true;
-    };
-    assert!(std::env::var_os("CI").is_none(), "{test} can't be skipped on CI: {why}");
-    println!("SKIPPED: {test}: {why}");
-    false
+/// Fails the test unless it runs as root and these programs are installed.
+#[track_caller]
+pub fn require_root_and(programs: &[&str]) {
+    testkit::require_root();
+    testkit::require_programs(programs);
 }
 
-/// Skips a test that can't run here and prints the reason: `needs!("docker-registry", "skopeo");`
+/// Asserts the prerequisites of a test with `#[ignore = "needs root"]`: `needs!("docker-registry", "skopeo");`
 #[macro_export]
 macro_rules! needs {
     ($($program:expr),* $(,)?) => {
-        fn here() {}
-        if !$crate::can_run(std::any::type_name_of_val(&here), &[$($program),*]) {
-            return;
-        }
+        $crate::require_root_and(&[$($program),*])
     };
 }

@@ -11,7 +11,7 @@ use std::time::Instant;
 use serde_json::json;
 
 use crate::client::{Request, post};
-use crate::eventually::DEFAULT_TIMEOUT;
+use crate::eventually::default_timeout;
 use crate::images::target_dir;
 use crate::process::pdeathsig_command;
 use crate::test_env::TestEnv;
@@ -22,19 +22,13 @@ fn folder() -> PathBuf {
     target_dir().join("clients/libmesos")
 }
 
-/// Whether libmesos is installed. If not, that is printed; on CI the test fails.
-#[must_use]
-pub fn is_installed(test: &str) -> bool {
-    let is_installed = folder().join("stamp").is_file();
-    if !is_installed {
-        let why = format!("{} lacks libmesos; scripts/deps.sh test installs it", folder().display());
-        assert!(std::env::var_os("CI").is_none(), "{test} can't be skipped on CI: {why}");
-        println!("SKIPPED: {test}: {why}");
-    }
-    is_installed
-}
-
+#[track_caller]
 fn python(name: &str) -> Command {
+    assert!(
+        folder().join("stamp").is_file(),
+        "{} lacks libmesos; `make deps` installs it on x86-64 hosts that have Python 2.7",
+        folder().display()
+    );
     let mut command = pdeathsig_command(folder().join("python"));
     command.arg(script("libmesos").join(name));
     command
@@ -108,7 +102,7 @@ impl Driver {
             if let Some(at) = self.unread.iter().position(|line| line.starts_with(start)) {
                 return self.unread.remove(at);
             }
-            match self.output.recv_timeout(DEFAULT_TIMEOUT.saturating_sub(began.elapsed())) {
+            match self.output.recv_timeout(default_timeout().saturating_sub(began.elapsed())) {
                 Ok(line) => {
                     self.lines.push(line.clone());
                     self.unread.push(line);

@@ -5,7 +5,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use crate::client::get;
-use crate::eventually::{DEFAULT_TIMEOUT, pause};
+use crate::eventually::{default_timeout, pause};
 use crate::framework::{SchedulerCommand, SchedulerProcess};
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl Marathon {
     fn wait_deployed(&self, id: &str, count: usize, counter: &str) -> Value {
         let mut app = Value::Null;
         let start = Instant::now();
-        while start.elapsed() < DEFAULT_TIMEOUT {
+        while start.elapsed() < default_timeout() {
             app = self.app(id);
             let is_settled = app["deployments"] == json!([])
                 && app[counter] == json!(count)
@@ -52,7 +52,10 @@ impl Marathon {
             }
             pause(start);
         }
-        panic!("not within {DEFAULT_TIMEOUT:?}: {id} has {counter} {count} and no deployment; it is {app:#}");
+        panic!(
+            "not within {:?}: {id} has {counter} {count} and no deployment; it is {app:#}",
+            default_timeout()
+        );
     }
 }
 

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 
 use crate::client::Request;
 use crate::cluster::{Cluster, Options, binary};
-use crate::ensemble::Ensemble;
+use crate::ensemble::{Ensemble, session_timeout_flag};
 use crate::network::Host;
 use crate::process::{Daemon, pdeathsig_command};
 use crate::test_env::TestEnv;
@@ -88,7 +88,10 @@ impl Masters {
         let host = self.hosts.get(usize::from(master));
         let mut command = host.map_or_else(|| pdeathsig_command(binary()), |host| host.command(binary()));
         let address = self.address(master);
-        command.args(["master", "--allocation_interval=50ms", "--zk_session_timeout=2secs"]);
+        command.args(["master", "--allocation_interval=50ms"]);
+        if !self.flags.iter().any(|flag| flag.starts_with("--zk_session_timeout")) {
+            command.arg(session_timeout_flag());
+        }
         command.arg(format!("--ip={}", address.ip())).arg(format!("--port={}", address.port()));
         command.arg(format!("--zk={}", self.url())).args(&self.flags);
         let daemon = Daemon::start("tepui master", &mut command, &self.log(master));
@@ -156,7 +159,8 @@ impl Masters {
 
 /// Whether the master at this address reports that it leads and has read its registry.
 pub fn leads(master: SocketAddr) -> bool {
-    let reply = Request::new("GET", "/metrics/snapshot").timeout(RESPONSE_TIMEOUT).send(master);
+    let reply =
+        Request::new("GET", "/metrics/snapshot").timeout(testkit::timeout(RESPONSE_TIMEOUT)).send(master);
     reply.is_ok_and(|reply| reply.status == 200 && reply.json()["master/elected"] == 1.0)
 }
 

@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::eventually::{DEFAULT_TIMEOUT, pause};
+use crate::eventually::{default_timeout, pause};
 use crate::{OrFail, eventually};
 
 /// A command that is killed when the thread that started it ends, even if a whole test run is killed.
@@ -167,7 +167,7 @@ impl TestCommand {
         signal(&self.child, with);
     }
 
-    /// Waits until it exits, at most a minute.
+    /// Waits until it exits, at most twice the default timeout.
     #[track_caller]
     pub fn wait(mut self) -> CommandOutput {
         let start = Instant::now();
@@ -177,7 +177,7 @@ impl TestCommand {
             }
             let (out, err) = (self.stdout(), self.stderr());
             assert!(
-                start.elapsed() < 2 * DEFAULT_TIMEOUT,
+                start.elapsed() < 2 * default_timeout(),
                 "{} doesn't end; it printed:\n{out}{err}",
                 self.what
             );

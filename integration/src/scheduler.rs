@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 use crate::client::{Next, Reply, Request, Stream};
-use crate::eventually::DEFAULT_TIMEOUT;
+use crate::eventually::default_timeout;
 use crate::task::is_terminal;
 use crate::{OrFail, eventually};
 
@@ -143,7 +143,7 @@ impl Scheduler {
     #[track_caller]
     pub fn call(&self, call: Value) -> Reply {
         let what = format!("sending {}", call["type"]);
-        self.try_call(call, DEFAULT_TIMEOUT).or_fail(what)
+        self.try_call(call, default_timeout()).or_fail(what)
     }
 
     /// Sends a call to a master that may not respond.
@@ -193,7 +193,7 @@ impl Scheduler {
     pub fn wait<T>(&mut self, what: &str, mut wanted: impl FnMut(&Value) -> Option<T>) -> T {
         let start = Instant::now();
         loop {
-            match self.next(DEFAULT_TIMEOUT.saturating_sub(start.elapsed())) {
+            match self.next(default_timeout().saturating_sub(start.elapsed())) {
                 Next::Record(event) => {
                     if let Some(found) = wanted(&event) {
                         return found;

@@ -67,7 +67,7 @@ impl Default for TestEnv {
 impl Drop for TestEnv {
     fn drop(&mut self) {
         // A failure of a soak test can't be repeated at will, so its logs are kept.
-        let is_soak_failure = std::thread::panicking() && std::env::var_os("SOAK").is_some();
+        let is_soak_failure = std::thread::panicking() && testkit::is_soak();
         if is_soak_failure || std::env::var_os("TEPUI_KEEP").is_some() {
             let kept = Path::new(PARENT_FOLDER).join(self.name.replacen(PREFIX, KEPT_PREFIX, 1));
             match fs::rename(&self.dir, &kept) {

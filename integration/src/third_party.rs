@@ -9,22 +9,21 @@ use std::time::Instant;
 
 use serde_json::{Value, json};
 
-use crate::eventually::DEFAULT_TIMEOUT;
+use crate::eventually::default_timeout;
 use crate::images::target_dir;
 use crate::process::pdeathsig_command;
 use crate::{Cluster, OrFail, eventually};
 
-/// The folder into which `integration/clients/install.sh` has installed the clients. If it doesn't exist, prints that
-/// and returns `None`.
-pub fn installed(test: &str) -> Option<PathBuf> {
-    let folder = target_dir().join("clients");
-    if folder.join("stamp").is_file() {
-        return Some(folder);
-    }
-    let why = format!("{} lacks the clients; scripts/deps.sh test installs them", folder.display());
-    assert!(std::env::var_os("CI").is_none(), "{test} can't be skipped on CI: {why}");
-    println!("SKIPPED: {test}: {why}");
-    None
+/// The directory into which `integration/clients/install.sh` has installed the clients. Fails the test if it hasn't.
+#[track_caller]
+pub fn installed() -> PathBuf {
+    let dir = target_dir().join("clients");
+    assert!(
+        dir.join("stamp").is_file(),
+        "{} lacks the third-party clients; `make deps` installs them",
+        dir.display()
+    );
+    dir
 }
 
 /// The path of our script that drives a client.
@@ -58,6 +57,7 @@ impl ThirdPartyClient {
         let log = cluster.path("client.err");
         let errors = File::create(&log).or_fail("the client's log");
         command.current_dir(cluster.path("")).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors);
+        command.env("TEST_TIMEOUT_MS", default_timeout().as_millis().to_string());
         let mut child = command.spawn().or_fail(format!("starting {command:?}"));
         let commands = child.stdin.take();
         let out = BufReader::new(child.stdout.take().or_fail("a pipe"));
@@ -87,7 +87,7 @@ impl ThirdPartyClient {
     pub fn wait_for<T>(&mut self, what: &str, wanted: impl Fn(&Value) -> Option<T>) -> T {
         let start = Instant::now();
         loop {
-            match self.lines.recv_timeout(DEFAULT_TIMEOUT.saturating_sub(start.elapsed())) {
+            match self.lines.recv_timeout(default_timeout().saturating_sub(start.elapsed())) {
                 Ok(line) => {
                     self.events.push(line.clone());
                     if let Some(found) = wanted(&line) {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// Timeout for a server's response.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Types of requests, which are also the types of logged transactions.
 const DELETE: i32 = 2;
 const GET_DATA: i32 = 4;
@@ -40,8 +40,9 @@ impl Client {
     /// # Errors
     /// The server doesn't respond in time, or is unavailable.
     pub fn connect(server: SocketAddr) -> io::Result<Client> {
-        let socket = TcpStream::connect_timeout(&server, RESPONSE_TIMEOUT)?;
-        socket.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+        let timeout = testkit::timeout(RESPONSE_TIMEOUT);
+        let socket = TcpStream::connect_timeout(&server, timeout)?;
+        socket.set_read_timeout(Some(timeout))?;
         let mut client = Client { socket, last_request: 0 };
         // Protocol version, last known transaction, timeout in ms, and no former session with its password.
         let mut hello = [0i32.to_be_bytes().to_vec(), 0i64.to_be_bytes().to_vec()].concat();

@@ -1,8 +1,9 @@
 // Starts Debian's Chromium for the tests' scripts, and prints their results as lines of JSON.
 const path = require("node:path");
 
-// Timeout of one step in milliseconds. The Rust test gives up after 30 s without output, so each step must fail earlier.
-const STEP_TIMEOUT = 25_000;
+// Timeout of one step in milliseconds. The Rust test gives up after TEST_TIMEOUT_MS without output, so each step
+// must fail earlier.
+const STEP_TIMEOUT = Number(process.env.TEST_TIMEOUT_MS ?? 30_000) - 5_000;
 const report = (event, more = {}) => console.log(JSON.stringify({ event, ...more }));
 
 // Waits until an asynchronous function returns true. Playwright's `waitForFunction` treats any promise as true.

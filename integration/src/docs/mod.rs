@@ -28,7 +28,7 @@ pub use matching::matches;
 pub use page::{Block, Page, Step};
 
 use crate::OrFail;
-use crate::eventually::{DEFAULT_TIMEOUT, pause};
+use crate::eventually::{default_timeout, pause};
 use hosts::Hosts;
 use shell::Shell;
 
@@ -76,14 +76,14 @@ fn run_step(block: &Block, step: &Step, shell: &mut Shell, page_hosts: &Hosts) -
     let command = page_hosts.command(&step.command);
     let waits = block.retries() || step.background();
     let start = Instant::now();
-    shell.run(&command, COMMAND_TIMEOUT)?;
-    while waits && start.elapsed() < DEFAULT_TIMEOUT {
+    shell.run(&command, testkit::timeout(COMMAND_TIMEOUT))?;
+    while waits && start.elapsed() < default_timeout() {
         if matches(&step.expected_lines(), &page_hosts.to_page_output(&shell.output())) {
             break;
         }
         pause(start);
         if !step.background() {
-            shell.run(&command, COMMAND_TIMEOUT)?;
+            shell.run(&command, testkit::timeout(COMMAND_TIMEOUT))?;
         }
     }
     Ok(())

@@ -50,6 +50,7 @@ fn expect_same_id(cluster: &mut Cluster, flags: Vec<String>, id: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_id_belongs_to_its_principal_also_after_a_restart_of_the_master() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
@@ -76,6 +77,7 @@ fn an_agent_id_belongs_to_its_principal_also_after_a_restart_of_the_master() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_id_belongs_to_the_names_in_its_certificate() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
@@ -112,6 +114,7 @@ fn an_agent_id_belongs_to_the_names_in_its_certificate() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_master_needs_a_certificate_with_a_masters_name() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());

@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use integration::client::post;
-use integration::eventually::{DEFAULT_TIMEOUT, within};
 use integration::images::{Image, Layer, busybox};
 use integration::process::{check_output, pdeathsig_command};
 use integration::task::{shell, task_in};
@@ -54,6 +53,7 @@ fn login(registry: &Registry, user: &str, password: &str) -> impl Fn(&mut Value)
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_registry_login_of_a_task_is_not_used_for_other_tasks() {
     needs!("docker-registry", "skopeo");
     let (registry, password) = Registry::with_password();
@@ -100,6 +100,7 @@ fn the_registry_login_of_a_task_is_not_used_for_other_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn mirrors_are_used_first_and_the_registry_when_they_fail() {
     needs!("docker-registry", "skopeo");
     let (mut mirror, upstream) = (Registry::start(), Registry::start());
@@ -121,6 +122,7 @@ fn mirrors_are_used_first_and_the_registry_when_they_fail() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn local_images_must_be_in_allowed_folders() {
     needs!("skopeo");
     let mut cluster = Cluster::empty(Options::default());
@@ -185,6 +187,7 @@ impl Drop for StopOnDrop<'_> {
 /// The agent never collects an image that a launch was given (threat I15): a shorter run of the long test in
 /// images/tests.
 #[test]
+#[ignore = "needs root"]
 fn collection_while_the_same_image_is_launched() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -235,7 +238,7 @@ fn collection_while_the_same_image_is_launched() {
     assert!(pruned > 12 && pulls > 2, "{pruned} times pruned, {pulls} times pulled");
     let layers = cluster.work_dir().join("images/layers/sha256");
     // The layers of the last tasks are kept until their containers are cleaned up.
-    within(DEFAULT_TIMEOUT, "no layer is left", || {
+    eventually("no layer is left", || {
         post(agent, "/api/v1", &json!({"type": "PRUNE_IMAGES"})).expect(200);
         (std::fs::read_dir(&layers).or_fail("layers").count() == 0).then_some(())
     });
@@ -243,6 +246,7 @@ fn collection_while_the_same_image_is_launched() {
 
 /// More layers than one overlay can have on any kernel: the lowest ones are copied into one.
 #[test]
+#[ignore = "needs root"]
 fn a_container_of_very_many_layers() {
     needs!();
     // Linux: OVL_MAX_STACK is 500.

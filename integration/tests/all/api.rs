@@ -44,6 +44,7 @@ fn assert_responses(at: SocketAddr, process: &str, encoded: &str, page: &str, fi
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_masters_pages_in_every_spelling() {
     needs!();
     let cluster = Cluster::start();
@@ -93,6 +94,7 @@ fn the_masters_pages_in_every_spelling() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_agents_pages_in_every_spelling() {
     needs!();
     let cluster = Cluster::start();
@@ -133,6 +135,7 @@ fn the_agents_pages_in_every_spelling() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_state_shows_agents_frameworks_and_tasks() {
     needs!();
     let cluster = Cluster::start();
@@ -186,6 +189,7 @@ fn the_state_shows_agents_frameworks_and_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn v1_calls_of_a_master() {
     needs!();
     let cluster = Cluster::start();
@@ -235,6 +239,7 @@ fn v1_calls_of_a_master() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn v1_calls_are_checked_in_mesos_order() {
     needs!();
     let cluster = Cluster::start();
@@ -278,6 +283,7 @@ fn v1_calls_are_checked_in_mesos_order() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn v1_calls_of_an_agent() {
     needs!();
     let cluster = Cluster::start();
@@ -294,6 +300,7 @@ fn v1_calls_of_an_agent() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn files_of_a_sandbox() {
     needs!();
     let cluster = Cluster::start();
@@ -378,6 +385,7 @@ fn files_of_a_sandbox() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn teardown_by_an_operator() {
     needs!();
     let cluster = Cluster::start();

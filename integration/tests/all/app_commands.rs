@@ -146,6 +146,7 @@ pub fn assert_contains(text: &str, parts: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_app_is_managed_with_commands() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -211,6 +212,7 @@ fn an_app_is_managed_with_commands() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_progress_of_a_pull_is_shown() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -229,12 +231,15 @@ fn the_progress_of_a_pull_is_shown() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn problems_are_explained() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let image = format!("--image={}", registry.push("busybox", &busybox()).name);
     let dev = Dev::start();
-    let sleeps = ["create", "--id=huge", "--cpus=1000", "--timeout=5secs", "--", "sleep", "1000"];
+    // The command must learn why no agent fits before it gives up.
+    let timeout = format!("--timeout={}secs", testkit::timeout_secs(8).as_secs());
+    let sleeps = ["create", "--id=huge", "--cpus=1000", &timeout, "--", "sleep", "1000"];
     assert_contains(
         &dev.refused(&sleeps),
         &["/huge: no agent fits (too few cpus are free)", "explain", "not finished"],

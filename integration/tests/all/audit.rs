@@ -18,6 +18,7 @@ fn entries(page: &Value) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_server_records_its_changes_without_their_contents() {
     needs!();
     let mut cluster = Cluster::start();
@@ -59,6 +60,7 @@ fn each_server_records_its_changes_without_their_contents() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_offer_operation_without_permission_is_recorded_as_refused() {
     needs!();
     let acls = json!({"reserve_resources": [{"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]});

@@ -84,6 +84,7 @@ fn assert_login_required(to: SocketAddr, realm: &str, paths: &[(&str, &str)]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_realm_of_a_master_requires_a_login() {
     needs!("openssl");
     let mut cluster = cluster(&[
@@ -124,6 +125,7 @@ fn each_realm_of_a_master_requires_a_login() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_realm_of_an_agent_requires_a_login() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
@@ -165,6 +167,7 @@ fn each_realm_of_an_agent_requires_a_login() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_login_files_prevent_the_start_and_readable_ones_cause_a_warning() {
     needs!("openssl");
     let mut cluster = cluster(&["--authenticate_http_readwrite"]);
@@ -210,6 +213,7 @@ fn subscribe(principal: Option<&str>) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_framework_has_the_principal_of_its_scheduler() {
     needs!("openssl");
     let mut cluster = cluster(&["--authenticate_http_frameworks"]);
@@ -251,6 +255,7 @@ fn a_framework_has_the_principal_of_its_scheduler() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn agents_and_commands_log_in() {
     needs!("openssl");
     let mut cluster = cluster(&[
@@ -305,6 +310,7 @@ fn agents_and_commands_log_in() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k20_a_container_in_the_hosts_network_gets_no_access() {
     needs!("openssl", "docker-registry", "skopeo");
     let registry = Registry::start();
@@ -344,6 +350,7 @@ fn k20_a_container_in_the_hosts_network_gets_no_access() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tokens_need_a_valid_signature_and_claims() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
@@ -434,6 +441,7 @@ fn disabled_endpoints_are_disabled_in_all_spellings() {
 /// A web page that a user of this host opens can send requests to ports that only this host reaches, even under a host
 /// name of the page's own.
 #[test]
+#[ignore = "needs root"]
 fn foreign_web_pages_have_no_access() {
     needs!("curl");
     let cluster = Cluster::start();

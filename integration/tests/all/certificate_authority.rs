@@ -75,6 +75,7 @@ fn a_token_is_sent_only_to_its_own_authority() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn servers_outlive_their_first_certificates() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());

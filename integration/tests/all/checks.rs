@@ -19,6 +19,7 @@ fn agent_health_check(protocol: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_that_fail_the_checks_of_their_agent_are_replaced() {
     needs!();
     let mut cluster = Cluster::start();
@@ -48,6 +49,7 @@ fn tasks_that_fail_the_checks_of_their_agent_are_replaced() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn agents_check_ports_in_the_network_of_the_task() {
     needs!("ip", "nft", "nsenter", "openssl", "unshare");
     let _network = Network::with_hosts(1);
@@ -81,6 +83,7 @@ fn agents_check_ports_in_the_network_of_the_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn checks_that_hang_leave_nothing_behind() {
     needs!();
     let cluster = Cluster::start();

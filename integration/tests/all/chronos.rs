@@ -6,7 +6,8 @@ use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 
 use integration::client::{Request, get};
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::ensemble::session_timeout_flag;
+use integration::eventually::default_timeout;
 use integration::images::busybox;
 use integration::{Chronos, Cluster, Ensemble, OrFail, eventually, needs};
 use rustix::process::Signal;
@@ -40,6 +41,7 @@ fn assert_complete(runs: &[Value]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_due_run_starts_once_or_is_reported_although_the_scheduler_is_killed() {
     needs!();
     let cluster = Cluster::start();
@@ -99,6 +101,7 @@ fn webhook() -> (SocketAddr, Receiver<Value>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn failed_runs_are_retried_and_reported() {
     needs!();
     let (cluster, (webhook_address, bodies)) = (Cluster::start(), webhook());
@@ -122,7 +125,7 @@ fn failed_runs_are_retried_and_reported() {
     // The first message of each receiver.
     let (mut message, mut chat) = (Value::Null, Value::Null);
     while message.is_null() || chat.is_null() {
-        let next = bodies.recv_timeout(DEFAULT_TIMEOUT).or_fail("a message");
+        let next = bodies.recv_timeout(default_timeout()).or_fail("a message");
         let first = if next.get("text").is_some() { &mut chat } else { &mut message };
         if first.is_null() {
             *first = next;
@@ -134,6 +137,7 @@ fn failed_runs_are_retried_and_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_job_from_an_image_over_the_paths_of_all_versions() {
     needs!("curl");
     let cluster = Cluster::start();
@@ -180,10 +184,11 @@ fn leader(chronos: &Chronos) -> Option<String> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_process_continues_the_same_jobs() {
     needs!("java");
     let (ensemble, cluster) = (Ensemble::shared(), Cluster::start());
-    let flags = [format!("--zk={}", ensemble.url("/chronos")), "--zk_session_timeout=2secs".to_owned()];
+    let flags = [format!("--zk={}", ensemble.url("/chronos")), session_timeout_flag()];
     let [one, other] = [(); 2].map(|()| Chronos::start(&cluster, &flags));
     let known = eventually("both know the same leader", || {
         let known = leader(&one)?;

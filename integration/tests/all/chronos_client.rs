@@ -19,7 +19,7 @@ fn call(client: &mut ThirdPartyClient, method: &str, arguments: Value) -> Value 
 
 /// `version` is the one in the paths: `v1`, or none for Chronos 2.
 fn run_all_calls(version: Option<&str>) {
-    let Some(clients) = installed("chronos-python") else { return };
+    let clients = installed();
     let cluster = Cluster::start();
     let chronos = Chronos::start(&cluster, &[]);
     let mut command = python(&clients, "python/chronos_calls.py");
@@ -69,12 +69,14 @@ fn run_all_calls(version: Option<&str>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn chronos_python_creates_runs_changes_and_deletes() {
     needs!("python3");
     run_all_calls(Some("v1"));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn chronos_python_works_with_older_paths() {
     needs!("python3");
     run_all_calls(None);

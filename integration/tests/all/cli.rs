@@ -6,7 +6,7 @@ use std::os::unix::fs::symlink;
 
 use integration::client::Request;
 use integration::cluster::binary;
-use integration::facts::fact;
+use integration::facts;
 use integration::images::busybox;
 use integration::leftovers::processes_with;
 use integration::process::{Daemon, pdeathsig_command};
@@ -100,12 +100,8 @@ fn every_command_has_help_and_a_version() {
 /// Scripts that start Mesos' daemons may use any of these flags.
 #[test]
 fn every_flag_of_mesos_is_known() {
-    let Some(table) = fact("flags.tsv") else { return };
     for daemon in ["master", "agent"] {
-        let rows = table.lines().filter_map(|line| line.split_once('\t'));
-        let rows = rows.filter(|(of, _)| *of == daemon || of.starts_with("shared"));
-        let names = rows.filter_map(|(_, rest)| rest.split('\t').next());
-        let names: Vec<&str> = names.filter(|name| !["help", "version"].contains(name)).collect();
+        let names = facts::names_of("flags.tsv", daemon);
         assert!(names.len() > 50, "{names:?}");
         let mut arguments = vec![daemon.to_owned()];
         arguments.extend(names.iter().map(|name| format!("--{name}=x")));
@@ -211,6 +207,7 @@ fn an_unreachable_server_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn command_line_environment_and_folder_take_precedence_in_this_order() {
     needs!();
     let env = TestEnv::new();
@@ -268,6 +265,7 @@ fn command_line_environment_and_folder_take_precedence_in_this_order() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn symlinks_with_mesos_names_run_the_command() {
     needs!();
     let env = TestEnv::new();
@@ -294,6 +292,7 @@ fn symlinks_with_mesos_names_run_the_command() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_can_be_json() {
     needs!();
     let env = TestEnv::new();
@@ -309,6 +308,7 @@ fn logs_can_be_json() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_occupied_port_is_reported() {
     needs!();
     let env = TestEnv::new();
@@ -326,6 +326,7 @@ fn an_occupied_port_is_reported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn run_has_the_exit_code_of_its_task() {
     needs!();
     let cluster = Cluster::start();
@@ -352,6 +353,7 @@ fn run_has_the_exit_code_of_its_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn interrupting_run_kills_its_task() {
     needs!();
     let cluster = Cluster::start();
@@ -369,6 +371,7 @@ fn interrupting_run_kills_its_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_are_listed_read_and_killed() {
     needs!();
     let cluster = Cluster::start();
@@ -418,6 +421,7 @@ fn tasks_are_listed_read_and_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn agents_and_frameworks_are_listed() {
     needs!();
     let cluster = Cluster::start();
@@ -435,6 +439,7 @@ fn agents_and_frameworks_are_listed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn images_are_pulled_listed_and_removed() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -486,6 +491,7 @@ fn only_a_pull_creates_a_store() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_store_is_inspected_pruned_and_verified() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -540,6 +546,7 @@ fn free_port() -> u16 {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dev_runs_a_whole_cluster_and_leaves_nothing() {
     needs!();
     let env = TestEnv::new();

@@ -46,6 +46,7 @@ fn run_hello(env: &TestEnv, master: SocketAddr) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn development_clusters_run_side_by_side() {
     needs!();
     let env = TestEnv::new();
@@ -82,6 +83,7 @@ fn development_clusters_run_side_by_side() {
 
 /// Each host has its own 127.0.0.1.
 #[test]
+#[ignore = "needs root"]
 fn agents_of_several_hosts_need_no_address() {
     needs!("ip", "nft", "nsenter", "unshare");
     for address in [None, Some("0.0.0.0")] {

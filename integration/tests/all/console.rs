@@ -9,9 +9,10 @@ use integration::third_party::{ThirdPartyClient, installed, script};
 use integration::{Chronos, Cluster, Marathon, Options, OrFail, Proxy, eventually, needs};
 
 #[test]
+#[ignore = "needs root, chromium"]
 fn people_see_and_change_a_cluster_in_a_browser() {
     needs!("node", "chromium");
-    let Some(clients) = installed("playwright-core") else { return };
+    let clients = installed();
     // The master gets the addresses of proxies, whose targets are set when Marathon and Chronos run.
     let [apps, jobs] = [(); 2].map(|()| Proxy::to(SocketAddr::from(([127, 0, 0, 1], 1))));
     let options = Options::default()
@@ -61,6 +62,7 @@ fn people_see_and_change_a_cluster_in_a_browser() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_root_redirects_only_browsers() {
     needs!();
     let cluster = Cluster::start();
@@ -76,6 +78,7 @@ fn the_root_redirects_only_browsers() {
 /// The master needs no login, since only its own host reaches it. Clients that reach Marathon must not get to the
 /// master through it.
 #[test]
+#[ignore = "needs root"]
 fn the_console_requires_the_login_of_its_server() {
     needs!();
     let cluster = Cluster::start();
@@ -96,6 +99,7 @@ fn the_console_requires_the_login_of_its_server() {
 
 /// The agent's own port requires a login that clients don't have. They send requests through the master.
 #[test]
+#[ignore = "needs root"]
 fn requests_to_agents_go_through_the_master_without_the_login() {
     needs!();
     let file = |login: &str| {

@@ -73,6 +73,7 @@ fn local(port: u16) -> SocketAddr {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_mapped_port_is_reachable_while_its_task_runs() {
     needs!("ip", "nft", "nsenter", "unshare");
     let dns = r#"{"docker": [{"network_mode": "BRIDGE", "dns": {"nameservers": ["10.213.0.2"]}}]}"#;
@@ -153,6 +154,7 @@ fn a_mapped_port_is_reachable_while_its_task_runs() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_host_with_containers_is_no_router_for_others() {
     needs!("ip", "nft", "nsenter", "unshare");
     let setup = Setup::new(Options::default());
@@ -189,6 +191,7 @@ fn a_host_with_containers_is_no_router_for_others() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_is_mapped_only_if_it_is_free() {
     needs!("ip", "nft", "nsenter", "unshare");
     let setup = Setup::new(Options::default());
@@ -237,6 +240,7 @@ fn a_port_is_mapped_only_if_it_is_free() {
 
 /// Keeper and agent were both killed, so neither could clean up.
 #[test]
+#[ignore = "needs root"]
 fn leftovers_of_killed_processes_are_removed() {
     needs!("ip", "nft", "nsenter", "unshare");
     let mut setup = Setup::new(Options::default());
@@ -276,6 +280,7 @@ while True:
     own.sendto(said, sender)";
 
 #[test]
+#[ignore = "needs root"]
 fn udp_packets_reach_a_container_without_an_image() {
     needs!("ip", "nft", "nsenter", "unshare", "python3");
     let setup = Setup::new(Options::default());
@@ -309,6 +314,7 @@ fn udp_packets_reach_a_container_without_an_image() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn a_container_with_a_user_namespace_has_a_network() {
     needs!("ip", "nft", "nsenter", "unshare");
     let options = Options::default().agent("--isolation=cgroups,namespaces,namespaces/user");
@@ -325,6 +331,7 @@ fn a_container_with_a_user_namespace_has_a_network() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_container_networks_other_tasks_run() {
     needs!("ip", "nft", "nsenter", "unshare", "setpriv");
     let powerless = Options {

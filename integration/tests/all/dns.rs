@@ -50,7 +50,9 @@ impl NameServer {
     fn query(&self, options: &[&str], question: &str) -> String {
         let at = self.env.socket(0);
         let mut command = pdeathsig_command("dig");
-        command.arg(format!("@{}", at.ip())).arg(format!("-p{}", at.port())).args(["+time=5", "+tries=1"]);
+        command.arg(format!("@{}", at.ip())).arg(format!("-p{}", at.port()));
+        // Callers repeat a query that gets no answer, so this is less than the default timeout.
+        command.arg(format!("+time={}", testkit::timeout_secs(10).as_secs())).arg("+tries=1");
         let output = command.args(options).args(question.split(' ')).output().or_fail("starting dig");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
@@ -85,6 +87,7 @@ fn web(offer: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_are_found_by_name_while_they_run() {
     needs!("dig");
     let cluster = Cluster::start();
@@ -145,6 +148,7 @@ fn tasks_are_found_by_name_while_they_run() {
 
 /// The TLS files for the connection to the master are reloaded, as by all servers. SIGHUP never ends a server.
 #[test]
+#[ignore = "needs root"]
 fn a_changed_authority_is_trusted() {
     needs!("dig", "openssl");
     let mut cluster = Cluster::empty(Options::default());
@@ -180,6 +184,7 @@ fn a_changed_authority_is_trusted() {
 
 /// A new leader doesn't know the agents and tasks at first.
 #[test]
+#[ignore = "needs root"]
 fn names_are_kept_without_a_master_and_with_the_next_one() {
     needs!("dig", "java");
     let mut masters = Masters::start(2, &[]);
@@ -241,6 +246,7 @@ fn answer(query: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn queries_for_other_domains_are_forwarded() {
     needs!("dig");
     let (cluster, env) = (Cluster::start(), TestEnv::new());
@@ -255,6 +261,7 @@ fn queries_for_other_domains_are_forwarded() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_send_queries_to_their_gateway() {
     needs!("dig", "ip", "nft", "nsenter", "unshare");
     // Everything runs on the first host, whose loopback interface no container reaches.

@@ -1,7 +1,6 @@
 //! Commands that Docker users are likely to type first.
 
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use integration::client::Request;
 use integration::cluster::binary;
@@ -19,6 +18,7 @@ fn with_image(image: &Image) -> (Cluster, Registry, String) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_image_runs_as_with_docker_run() {
     needs!("docker-registry", "skopeo");
     let greets = busybox().config("Cmd", json!(["echo", "from the image"]));
@@ -42,6 +42,7 @@ fn an_image_runs_as_with_docker_run() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_detached_task_runs_until_it_is_stopped() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = with_image(&busybox());
@@ -85,6 +86,7 @@ fn a_detached_task_runs_until_it_is_stopped() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn published_ports_lead_to_the_task() {
     needs!("ip", "nft", "nsenter", "unshare", "docker-registry", "skopeo");
     let _network = Network::with_hosts(2);
@@ -103,7 +105,7 @@ fn published_ports_lead_to_the_task() {
     for number in [port(0), port(1)] {
         let at: SocketAddr = format!("127.0.0.1:{number}").parse().or_fail("an address");
         eventually(format!("{at} answers"), || {
-            let reply = Request::new("GET", "/").timeout(Duration::from_secs(2)).send(at).ok()?;
+            let reply = Request::new("GET", "/").timeout(testkit::timeout_secs(2)).send(at).ok()?;
             (reply.text() == "hello\n").then_some(())
         });
     }
@@ -113,6 +115,7 @@ fn published_ports_lead_to_the_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn options_of_docker_run_work() {
     needs!("docker-registry", "skopeo", "ip", "nft", "nsenter", "unshare");
     let (cluster, _registry, image) = with_image(&busybox().config("Entrypoint", json!(["echo", "entry"])));
@@ -134,6 +137,7 @@ fn options_of_docker_run_work() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_have_both_streams_in_their_order() {
     needs!();
     let cluster = Cluster::start();
@@ -157,6 +161,7 @@ fn logs_have_both_streams_in_their_order() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_detach_keys_leave_a_terminal() {
     needs!("setsid");
     let cluster = Cluster::start();
@@ -181,6 +186,7 @@ fn the_detach_keys_leave_a_terminal() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn images_of_a_running_agent_are_found() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = with_image(&busybox());
@@ -190,6 +196,7 @@ fn images_of_a_running_agent_are_found() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_slow_pull_is_shown() {
     needs!("docker-registry", "skopeo", "setsid");
     let registry = Registry::start();
@@ -209,6 +216,7 @@ fn a_slow_pull_is_shown() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tables_fit_the_terminal_and_top_shows_cpu_usage() {
     needs!("setsid");
     let cluster = Cluster::start();
@@ -236,6 +244,7 @@ fn tables_fit_the_terminal_and_top_shows_cpu_usage() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn shells_complete_commands_flags_and_tasks() {
     needs!();
     let cluster = Cluster::start();

@@ -9,19 +9,34 @@ use integration::docs::{Page, repository, run};
 use integration::process::pdeathsig_command;
 use integration::{OrFail, needs};
 
+/// The page that starts an agent with user namespaces. Its test needs more from the host than the others.
+const ISOLATION_PAGE: &str = "docs/isolation.md";
+
+#[track_caller]
+fn run_page(page: &str) {
+    needs!("docker-registry", "skopeo", "umoci", "ip", "curl", "jq", "openssl", "dig", "python3");
+    run(page);
+}
+
 /// Makes a test for each page that contains commands.
 macro_rules! pages {
     ($($name:ident: $page:literal,)*) => {
         $(
             #[test]
+            #[ignore = "needs root"]
             fn $name() {
-                needs!("docker-registry", "skopeo", "umoci", "ip", "curl", "jq", "openssl", "dig", "python3");
-                run($page);
+                run_page($page);
             }
         )*
         /// The pages whose commands are run.
-        const PAGES: &[&str] = &[$($page),*];
+        const PAGES: &[&str] = &[ISOLATION_PAGE, $($page),*];
     };
+}
+
+#[test]
+#[ignore = "needs root, idmapped mounts"]
+fn isolation() {
+    run_page(ISOLATION_PAGE);
 }
 
 pages! {
@@ -31,7 +46,6 @@ pages! {
     apps: "docs/apps.md",
     jobs: "docs/jobs.md",
     images: "docs/images.md",
-    isolation: "docs/isolation.md",
     networks: "docs/networks.md",
     reservations: "docs/reservations.md",
     sharing: "docs/sharing.md",

@@ -143,6 +143,7 @@ fn start_master(host: &Host, servers: &[Host], env: &TestEnv) -> Daemon {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn members_lose_a_disk_and_are_replaced_while_a_master_leads() {
     needs!("java", "ip", "nft", "nsenter", "unshare");
     let network = Network::with_hosts(4);
@@ -180,6 +181,7 @@ fn members_lose_a_disk_and_are_replaced_while_a_master_leads() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_a_majority_of_disks_nothing_begins_anew_until_a_backup_is_restored() {
     needs!("java", "ip", "nft", "nsenter", "unshare");
     let network = Network::with_hosts(3);
@@ -208,6 +210,7 @@ fn without_a_majority_of_disks_nothing_begins_anew_until_a_backup_is_restored() 
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_single_server_answers_as_exhibitor_and_ends_in_order() {
     needs!("java");
     let env = TestEnv::new();

@@ -96,6 +96,7 @@ fn wait_for_end(scheduler: &mut Scheduler, executor: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_executor_runs_several_tasks_and_talks_with_its_scheduler() {
     needs!("python3");
     let cluster = Cluster::start();
@@ -113,6 +114,7 @@ fn an_executor_runs_several_tasks_and_talks_with_its_scheduler() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_end_with_their_executor() {
     needs!("python3");
     let cluster = Cluster::start();
@@ -127,6 +129,7 @@ fn tasks_end_with_their_executor() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_executor_outlives_its_agent() {
     needs!("python3");
     let options = Options::default().agent("--executor_reregistration_timeout=15secs");
@@ -148,6 +151,7 @@ fn an_executor_outlives_its_agent() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_executor_that_does_not_subscribe_is_killed() {
     needs!();
     let cluster = Cluster::start_with(Options::default().agent("--executor_registration_timeout=1secs"));
@@ -162,6 +166,7 @@ fn an_executor_that_does_not_subscribe_is_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn executors_prove_who_they_are() {
     needs!("python3");
     let mut cluster = Cluster::empty(Options::default());
@@ -189,6 +194,7 @@ fn executors_prove_who_they_are() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_executor_in_a_network_of_its_own_reaches_its_agent() {
     needs!("ip", "nft", "nsenter", "unshare", "python3");
     let _network = Network::with_hosts(1);
@@ -201,6 +207,7 @@ fn an_executor_in_a_network_of_its_own_reaches_its_agent() {
 
 /// The executor's container has a loopback interface of its own, so only tasks in it reach each other there.
 #[test]
+#[ignore = "needs root"]
 fn tasks_in_a_group_share_a_folder_and_localhost_and_their_fate() {
     needs!("python3");
     let options = Options::default().agent("--isolation=cgroups,namespaces,namespaces/net");

@@ -37,6 +37,7 @@ fn assert_failure(cluster: &Cluster, working_image: &str, arguments: &[&str], ex
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_unknown_image() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
@@ -58,6 +59,7 @@ fn an_unknown_image() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_name_that_is_no_image() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, working_image) = setup();
@@ -71,6 +73,7 @@ fn a_name_that_is_no_image() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_unreachable_registry() {
     needs!("docker-registry", "skopeo");
     let (cluster, mut registry, working_image) = setup();
@@ -89,6 +92,7 @@ fn an_unreachable_registry() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_server_that_is_no_registry() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, working_image) = setup();
@@ -113,6 +117,7 @@ fn a_server_that_is_no_registry() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_blob_that_does_not_match_its_digest() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
@@ -146,6 +151,7 @@ fn a_blob_that_does_not_match_its_digest() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_configuration_or_manifest_that_does_not_match_its_digest() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
@@ -171,6 +177,7 @@ fn a_configuration_or_manifest_that_does_not_match_its_digest() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_layer_with_a_link_to_a_file_of_the_host() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
@@ -187,6 +194,7 @@ fn a_layer_with_a_link_to_a_file_of_the_host() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_missing_program() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
@@ -223,6 +231,7 @@ fn a_missing_program() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_unknown_user_and_a_missing_folder() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
@@ -243,6 +252,7 @@ fn an_unknown_user_and_a_missing_folder() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk() {
     needs!("docker-registry", "skopeo", "unshare");
     let registry = Registry::start();
@@ -272,6 +282,7 @@ fn a_full_disk() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unsupported_features_are_named() {
     needs!();
     let cluster = Cluster::start();
@@ -294,6 +305,7 @@ fn unsupported_features_are_named() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn many_failures_at_once_leave_nothing() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();

@@ -7,6 +7,7 @@ use integration::{Cluster, Marathon, Options, eventually, needs};
 use serde_json::{Value, json};
 
 #[test]
+#[ignore = "needs root"]
 fn an_app_runs_fetched_files() {
     needs!();
     let (cluster, server) = (Cluster::start(), FileServer::start());
@@ -27,6 +28,7 @@ fn an_app_runs_fetched_files() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_can_be_killed_while_its_files_are_fetched() {
     needs!();
     let (cluster, server) = (Cluster::start(), FileServer::start());
@@ -42,6 +44,7 @@ fn a_task_can_be_killed_while_its_files_are_fetched() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn files_too_large_for_the_disk_are_refused_and_leave_nothing() {
     needs!("nsenter", "unshare");
     let cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });

@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 
 use integration::client::JSON;
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::health::{assert_healthy, memory, send_without_reading, wait_fds_closed};
 use integration::leftovers::descriptors;
 use integration::scheduler::PATH;
@@ -28,9 +28,9 @@ fn send_request(to: SocketAddr, bytes: &[u8]) -> Vec<u8> {
 
 #[track_caller]
 fn exchange(to: SocketAddr, bytes: &[u8], close_write: bool) -> Vec<u8> {
-    let mut socket = TcpStream::connect_timeout(&to, DEFAULT_TIMEOUT).or_fail("connecting");
-    socket.set_read_timeout(Some(DEFAULT_TIMEOUT)).or_fail("a timeout");
-    socket.set_write_timeout(Some(DEFAULT_TIMEOUT)).or_fail("a timeout");
+    let mut socket = TcpStream::connect_timeout(&to, default_timeout()).or_fail("connecting");
+    socket.set_read_timeout(Some(default_timeout())).or_fail("a timeout");
+    socket.set_write_timeout(Some(default_timeout())).or_fail("a timeout");
     // The server may close the connection in the middle of the request.
     let _ = socket.write_all(bytes);
     if close_write {
@@ -88,6 +88,7 @@ fn invalid_heads() -> Vec<Vec<u8>> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_requests_are_refused_and_others_are_served() {
     needs!();
     let mut cluster = Cluster::start();
@@ -110,6 +111,7 @@ fn invalid_requests_are_refused_and_others_are_served() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn odd_requests_that_are_http_are_answered() {
     needs!();
     let mut cluster = Cluster::start();
@@ -145,6 +147,7 @@ fn odd_requests_that_are_http_are_answered() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bodies_beyond_the_limit_are_refused_without_reading_them() {
     needs!();
     let mut cluster = Cluster::start();
@@ -155,8 +158,8 @@ fn bodies_beyond_the_limit_are_refused_without_reading_them() {
         let stated = format!("{head}Content-Length: {}\r\n\r\n", 4_u64 << 30);
         assert_eq!(code(&send_request(to, stated.as_bytes())), Some(413), "{to}: stated");
         // In chunks, as many as the server accepts.
-        let mut socket = TcpStream::connect_timeout(&to, DEFAULT_TIMEOUT).or_fail("connecting");
-        socket.set_write_timeout(Some(DEFAULT_TIMEOUT)).or_fail("a timeout");
+        let mut socket = TcpStream::connect_timeout(&to, default_timeout()).or_fail("connecting");
+        socket.set_write_timeout(Some(default_timeout())).or_fail("a timeout");
         write!(socket, "{head}Transfer-Encoding: chunked\r\n\r\n").or_fail("a head");
         let chunk = [b"100000\r\n".as_slice(), &[b' '; 1 << 20], b"\r\n"].concat();
         let taken = (0..200).take_while(|_| socket.write_all(&chunk).is_ok()).count();
@@ -169,6 +172,7 @@ fn bodies_beyond_the_limit_are_refused_without_reading_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn slow_and_silent_clients_dont_delay_others() {
     needs!();
     let mut cluster = Cluster::start();
@@ -183,7 +187,7 @@ fn slow_and_silent_clients_dont_delay_others() {
     let mut slow = Vec::new();
     for to in [cluster.master(), cluster.agent()] {
         for number in 0..200 {
-            let mut socket = TcpStream::connect_timeout(&to, DEFAULT_TIMEOUT).or_fail("connecting");
+            let mut socket = TcpStream::connect_timeout(&to, default_timeout()).or_fail("connecting");
             socket.write_all(starts[number % starts.len()].as_bytes()).or_fail("a start");
             slow.push(socket);
         }
@@ -211,6 +215,7 @@ const STALLED_CLIENTS: usize = 500;
 const MAX_STALLED_MB: u64 = 150;
 
 #[test]
+#[ignore = "needs root"]
 fn five_hundred_stalled_subscribers_use_little_memory_and_dont_delay_others() {
     needs!();
     let mut cluster = Cluster::start_with(
@@ -240,6 +245,7 @@ fn five_hundred_stalled_subscribers_use_little_memory_and_dont_delay_others() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn five_hundred_stalled_schedulers_use_little_memory_and_dont_delay_others() {
     needs!();
     let mut cluster = Cluster::start();

@@ -7,7 +7,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use integration::client::get;
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::health::{assert_healthy, memory, wait_fds_closed};
 use integration::http2::{
     CONTINUATION, Connection, DATA, END_HEADERS, END_STREAM, GOAWAY, HEADERS, PING, RESET, SETTINGS, STREAM,
@@ -126,6 +126,7 @@ fn register(to: SocketAddr, name: &str, more: &[u8]) -> Connection {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hostile_agents() {
     needs!();
     let mut cluster = Cluster::start();
@@ -237,6 +238,7 @@ fn scripts() -> Vec<(&'static str, Script, bool)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hostile_masters() {
     needs!();
     let all = scripts();
@@ -262,7 +264,7 @@ fn test_agent(scripts: Vec<(&'static str, Script, bool)>) {
     let (before, open) = (memory(pid), descriptors(pid));
     for _ in 0..count {
         let what =
-            done.recv_timeout(2 * DEFAULT_TIMEOUT).or_fail("the agent ends its link and makes another");
+            done.recv_timeout(2 * default_timeout()).or_fail("the agent ends its link and makes another");
         assert!(cluster.agent_process().runs(), "{what}");
         get(to, "/health").expect(200);
         get(to, "/state").expect(200);
@@ -280,6 +282,7 @@ fn test_agent(scripts: Vec<(&'static str, Script, bool)>) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unregistered_agents_with_large_messages_take_turns() {
     needs!();
     const BYTES_PER_PEER: usize = 6 << 20;
@@ -311,10 +314,11 @@ fn unregistered_agents_with_large_messages_take_turns() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_that_sends_nothing_is_disconnected() {
     needs!();
     let cluster = Cluster::start();
     let mut silent = attach(cluster.master());
-    silent.set_timeout(Duration::from_secs(40));
-    silent.wait_for_end().or_fail("the master waits for a registration no longer than it should");
+    silent.set_timeout(2 * default_timeout());
+    silent.wait_for_end().or_fail("the master gives up waiting for a registration");
 }

@@ -86,6 +86,7 @@ fn post(to: SocketAddr, path: &str, kind: &str, body: &[u8]) -> Reply {
 
 /// Sends truncated valid messages, with every content type, to every route that accepts a body.
 #[test]
+#[ignore = "needs root"]
 fn truncated_bodies_are_refused_on_every_route_with_every_type() {
     needs!();
     let mut cluster = Cluster::start();
@@ -117,6 +118,7 @@ fn truncated_bodies_are_refused_on_every_route_with_every_type() {
 
 /// Changes one byte of a valid message: the server refuses it, or handles it as another valid message.
 #[test]
+#[ignore = "needs root"]
 fn damaged_bodies_do_no_harm_on_any_route() {
     needs!();
     let mut cluster = Cluster::start();
@@ -141,6 +143,7 @@ fn damaged_bodies_do_no_harm_on_any_route() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn random_requests_on_every_route_do_no_harm() {
     needs!();
     let mut cluster = Cluster::start();

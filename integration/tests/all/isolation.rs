@@ -14,6 +14,7 @@ fn setup() -> (Cluster, Registry, String) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_has_its_own_namespaces() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
@@ -35,6 +36,7 @@ fn a_container_has_its_own_namespaces() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn process_1_is_an_init_and_processes_of_the_host_are_hidden() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
@@ -51,6 +53,7 @@ fn process_1_is_an_init_and_processes_of_the_host_are_hidden() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn privileges_are_bounded() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
@@ -85,6 +88,7 @@ fn privileges_are_bounded() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn setuid_files_of_an_image_give_no_privileges() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -105,6 +109,7 @@ fn setuid_files_of_an_image_give_no_privileges() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn masked_paths_are_empty_and_the_kernels_settings_read_only() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
@@ -120,6 +125,7 @@ fn masked_paths_are_empty_and_the_kernels_settings_read_only() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_has_only_three_descriptors_and_the_usual_devices() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
@@ -138,6 +144,7 @@ fn a_container_has_only_three_descriptors_and_the_usual_devices() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_has_the_host_name_it_is_given() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
@@ -155,6 +162,7 @@ fn a_container_has_the_host_name_it_is_given() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cgroups_can_not_be_changed_from_inside() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
@@ -167,6 +175,7 @@ fn cgroups_can_not_be_changed_from_inside() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_do_not_see_each_other() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();

@@ -24,6 +24,7 @@ fn run_refused(dev: &Dev, arguments: &[&str], code: i32) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_job_is_managed_with_commands() {
     needs!();
     let dev = Dev::start();
@@ -71,6 +72,7 @@ fn a_job_is_managed_with_commands() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn mistakes_are_reported() {
     needs!();
     let dev = Dev::start();

@@ -95,9 +95,10 @@ fn check_tasks(scheduler: &Scheduler, starts: &str, tasks: &[(String, &str)]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_task_is_lost_or_started_twice_when_its_agent_is_killed() {
     needs!();
-    let kills = if std::env::var_os("SOAK").is_some() { SOAK_KILLS } else { KILLS };
+    let kills = if testkit::is_soak() { SOAK_KILLS } else { KILLS };
     let (mut random, server) = (seeded_rng(), FileServer::start());
     // So large that the agent may be killed while it downloads or unpacks the file.
     let noise: String = (0..1_000_000).map(|number| format!("{number}\n")).collect();

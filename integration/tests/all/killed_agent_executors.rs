@@ -266,10 +266,11 @@ impl Load {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_container_is_lost_or_doubled_when_the_agent_is_killed() {
     needs!("python3");
     let mut load = Load::start();
-    let kills = if std::env::var_os("SOAK").is_some() { SOAK_KILLS } else { KILLS };
+    let kills = if testkit::is_soak() { SOAK_KILLS } else { KILLS };
     (0..kills).for_each(|_| load.run_and_kill_agent());
     load.end_all();
     load.check();

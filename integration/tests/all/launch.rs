@@ -12,6 +12,7 @@ use integration::{Cluster, OrFail, Registry, eventually, needs, task};
 use serde_json::json;
 
 #[test]
+#[ignore = "needs root"]
 fn run_has_the_output_and_exit_code_of_its_task() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -33,6 +34,7 @@ fn run_has_the_output_and_exit_code_of_its_task() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn output_is_printed_while_the_task_runs() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -57,6 +59,7 @@ fn only_sandbox(cluster: &Cluster) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_an_image_the_task_sees_the_host() {
     needs!();
     let cluster = Cluster::start();
@@ -74,6 +77,7 @@ fn without_an_image_the_task_sees_the_host() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn entrypoint_cmd_environment_and_folder_of_an_image() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -104,6 +108,7 @@ fn entrypoint_cmd_environment_and_folder_of_an_image() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn layers_are_combined_with_their_whiteouts() {
     needs!("docker-registry", "skopeo");
     let lower = ["t", "t/kept", "t/cleared", "t/cleared/deep", "t/gone", "t/becomes-file", "t/back"];
@@ -152,6 +157,7 @@ fn layers_are_combined_with_their_whiteouts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_debian_image_has_the_same_files_as_its_installation() {
     needs!("docker-registry", "skopeo", "mmdebstrap");
     let layout = debian();
@@ -210,6 +216,7 @@ fn a_debian_image_has_the_same_files_as_its_installation() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_gets_the_environment_of_mesos() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -271,6 +278,7 @@ fn a_task_gets_the_environment_of_mesos() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_sandbox_has_the_same_path_as_in_mesos() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();

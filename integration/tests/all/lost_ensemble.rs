@@ -8,6 +8,7 @@ use integration::proxy::Proxy;
 use integration::{Masters, Options, eventually, needs};
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_with_the_address_of_a_standby_master_finds_the_leader() {
     needs!("java");
     let mut masters = Masters::start(2, &[]);
@@ -30,6 +31,7 @@ fn an_agent_with_the_address_of_a_standby_master_finds_the_leader() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_that_loses_the_ensemble_stays_with_the_leader() {
     needs!("java");
     let masters = Masters::start(1, &[]);

@@ -17,6 +17,7 @@ fn wait_for_state(cluster: &Cluster, wanted: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_drain_limits_the_grace_period_and_outlives_restarts() {
     needs!();
     let mut cluster = Cluster::start();
@@ -67,6 +68,7 @@ fn a_drain_limits_the_grace_period_and_outlives_restarts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_scheduled_machine_goes_down_and_comes_back() {
     needs!();
     let mut cluster = Cluster::start();

@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::process::Command;
 
 use integration::client::{Request, get, post};
+use integration::ensemble::session_timeout_flag;
 use integration::files::{gzip, tar};
 use integration::images::busybox;
 use integration::marathon::{ids, web};
@@ -17,6 +18,7 @@ use serde_json::{Value, json};
 use crate::authentication::file;
 
 #[test]
+#[ignore = "needs root"]
 fn an_app_is_created_scaled_restarted_and_deleted() {
     needs!("docker-registry", "skopeo", "curl");
     let registry = Registry::start();
@@ -100,6 +102,7 @@ fn an_app_is_created_scaled_restarted_and_deleted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_app_with_an_archive_a_volume_and_a_check_is_repaired_and_upgraded() {
     needs!();
     let shared = tempfile::tempdir().or_fail("a directory");
@@ -139,6 +142,7 @@ fn an_app_with_an_archive_a_volume_and_a_check_is_repaired_and_upgraded() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn waiting_apps_and_invalid_requests_are_explained() {
     needs!();
     let cluster = Cluster::start();
@@ -199,7 +203,7 @@ fn leader(marathon: &Marathon) -> Option<String> {
 
 /// Starts two processes that keep their apps in ZooKeeper, and returns the leader first.
 fn leader_and_standby(cluster: &Cluster, ensemble: &Ensemble) -> [Marathon; 2] {
-    let flags = [format!("--zk={}", ensemble.url("/marathon")), "--zk_session_timeout=2secs".to_owned()];
+    let flags = [format!("--zk={}", ensemble.url("/marathon")), session_timeout_flag()];
     let [one, other] = [(); 2].map(|()| Marathon::start(cluster, &flags));
     let known = eventually("both know the same leader", || {
         let known = leader(&one)?;
@@ -215,6 +219,7 @@ fn wait_until_it_leads(marathon: &Marathon) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_standby_process_forwards_requests_to_the_leader() {
     needs!("java");
     let (ensemble, cluster) = (Ensemble::shared(), Cluster::start());
@@ -258,6 +263,7 @@ fn a_standby_process_forwards_requests_to_the_leader() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn marathon_logs_in_at_the_master_with_its_own_flags() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());
@@ -280,6 +286,7 @@ fn marathon_logs_in_at_the_master_with_its_own_flags() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn apps_of_another_marathon_are_imported() {
     needs!();
     let cluster = Cluster::start();
@@ -322,6 +329,7 @@ fn apps_of_another_marathon_are_imported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn options_of_docker_run_reach_the_container() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -358,6 +366,7 @@ fn options_of_docker_run_reach_the_container() {
 
 /// The TLS library doesn't support RSA key exchange, so Marathon checks such servers with curl.
 #[test]
+#[ignore = "needs root"]
 fn a_server_with_old_ciphers_is_healthy() {
     needs!("openssl", "curl");
     let cluster = Cluster::start();

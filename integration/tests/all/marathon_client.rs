@@ -25,9 +25,10 @@ fn wait_unless_received(client: &mut ThirdPartyClient, event: &str, about: (&str
 }
 
 #[test]
+#[ignore = "needs root"]
 fn marathon_python_creates_watches_scales_restarts_and_deletes() {
     needs!("python3");
-    let Some(clients) = installed("marathon-python") else { return };
+    let clients = installed();
     let cluster = Cluster::start();
     let layout = cluster.path("layout");
     busybox().write(&layout);

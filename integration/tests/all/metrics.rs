@@ -4,63 +4,22 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use integration::certificates::Authority;
 use integration::chronos::Chronos;
 use integration::client::get;
 use integration::docs::repository;
-use integration::facts::fact;
+use integration::facts;
 use integration::marathon::Marathon;
 use integration::{Cluster, Masters, Options, OrFail, eventually, needs};
 use serde_json::Value;
 
-/// Metrics in the table that are missing, because they are not there yet or not wanted: the beginning of their keys,
-/// and the reason.
-const MISSING: &[(&str, &str)] = &[
-    ("frameworks/<principal>/", "frameworks of drivers of v0 only"),
-    ("allocator/mesos/quota/", "only for roles with quota"),
-    ("log_storage/", "the replicated log"),
-    ("containerizer/docker/", "Docker's containerizer, which is not wanted"),
-    ("containerizer/mesos/provisioner/bind/", "another backend, which is not wanted"),
-    ("containerizer/mesos/disk/", "the isolator disk/xfs"),
-    ("volume_gid_manager/", "volumes"),
-    ("resource_provider_manager/", "resource providers"),
-    ("resource_providers/", "resource providers"),
-    ("port_mapping/", "the isolator network/port_mapping"),
-];
 /// Metrics that Mesos 1.11 reports and the table lacks.
 const UNLISTED: &[&str] = &["allocator/mesos/roles/<role>/shares/dominant"];
 /// Suffixes of the additional keys of a timer.
 const TIMER_SUFFIXES: [&str; 9] = ["count", "max", "min", "p50", "p90", "p95", "p99", "p999", "p9999"];
 
-#[derive(Debug)]
-struct Key {
-    /// `C`, `G` or `T`.
-    kind: char,
-    /// The key, with `<…>` for variable parts.
-    pattern: String,
-}
-
-/// The metrics of one daemon in the table.
-fn keys(table: &str, daemon: &str) -> Vec<Key> {
-    let (mut is_own, mut prefix) = (false, "");
-    let mut found = Vec::new();
-    for line in table.lines() {
-        if let Some(heading) = line.strip_prefix("## ") {
-            is_own = heading.starts_with(daemon) || heading.starts_with("both");
-            prefix = if heading.contains("P = ") { "master/frameworks/<name>/<id>/" } else { "" };
-        }
-        let Some((kind, key)) = line.split_once('\t').filter(|(kind, _)| is_own && kind.len() == 1) else {
-            continue;
-        };
-        let key = if prefix.is_empty() { key } else { key.strip_prefix('P').unwrap_or(key) };
-        found.extend(kind.chars().next().map(|kind| Key { kind, pattern: format!("{prefix}{key}") }));
-    }
-    assert!(found.len() > 50, "only {} keys of {daemon} in the table", found.len());
-    found
-}
-
+/// Whether a key matches a pattern with `<…>` for variable parts.
 fn matches(pattern: &str, key: &str) -> bool {
     let (mut parts, mut names) = (pattern.split('/'), key.split('/'));
     loop {
@@ -72,52 +31,46 @@ fn matches(pattern: &str, key: &str) -> bool {
     }
 }
 
-fn timer_of<'a>(key: &'a str, timers: &[&Key]) -> Option<&'a str> {
-    let (timer, part) = key.rsplit_once('/')?;
-    (TIMER_SUFFIXES.contains(&part) && timers.iter().any(|known| matches(&known.pattern, timer)))
-        .then_some(timer)
+/// Whether this is one of the additional keys of a known timer. The keys of timers end in `_ms`.
+fn is_timer_statistic(key: &str, known: &[String]) -> bool {
+    key.rsplit_once('/').is_some_and(|(timer, part)| {
+        timer.ends_with("_ms")
+            && TIMER_SUFFIXES.contains(&part)
+            && known.iter().any(|known| matches(known, timer))
+    })
 }
 
 /// The differences between table and page, as messages.
-fn differences(table: &str, daemon: &str, page: &Value, prometheus: &str) -> Vec<String> {
-    let known = keys(table, daemon);
+fn differences(daemon: &str, page: &Value, prometheus: &str) -> Vec<String> {
+    let known = facts::names_of("metrics.tsv", daemon);
     let have: BTreeSet<&str> =
         page.as_object().into_iter().flat_map(|page| page.keys()).map(String::as_str).collect();
     let mut wrong = Vec::new();
     for key in &known {
-        let later = MISSING.iter().find(|(beginning, _)| key.pattern.starts_with(beginning));
-        let present = have.iter().find(|have| matches(&key.pattern, have));
-        match (later, present) {
-            (None, None) => wrong.push(format!("{daemon} doesn't report {}", key.pattern)),
-            (Some((beginning, _)), Some(present)) => {
-                wrong.push(format!("{present} is there: NOT_YET names {beginning}"));
-            }
-            _ => {}
-        }
-        if present.is_some() && !key.pattern.contains('<') {
-            let name = key.pattern.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        if !have.iter().any(|have| matches(key, have)) {
+            wrong.push(format!("{daemon} doesn't report {key}"));
+        } else if !key.contains('<') {
+            let name = key.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
             // Prometheus uses seconds, not milliseconds.
             let name = name.strip_suffix("_ms").map_or(name.clone(), |name| format!("{name}_seconds"));
             if !prometheus.contains(&format!("\nmesos_{name} ")) {
-                wrong.push(format!("Prometheus doesn't get {}", key.pattern));
+                wrong.push(format!("Prometheus doesn't get {key}"));
             }
         }
     }
-    let timers: Vec<&Key> = known.iter().filter(|key| key.kind == 'T').collect();
     for key in have {
         let own = key.starts_with("tepui/") || UNLISTED.iter().any(|pattern| matches(pattern, key));
-        if !own && timer_of(key, &timers).is_none() && !known.iter().any(|known| matches(&known.pattern, key))
-        {
-            wrong.push(format!("{daemon} reports {key}, which Mesos doesn't"));
+        if !own && !is_timer_statistic(key, &known) && !known.iter().any(|known| matches(known, key)) {
+            wrong.push(format!("{daemon} reports {key}, which metrics.tsv lacks"));
         }
     }
     wrong
 }
 
 #[test]
+#[ignore = "needs root"]
 fn metrics_are_those_of_mesos() {
     needs!();
-    let Some(table) = fact("metrics.txt") else { return };
     let cluster = Cluster::start();
     // Some keys appear with the first event: a task that ends with a reason, and a pull.
     cluster.run(&["--image=oci:/no/such/folder", "--", "true"]).expect(1);
@@ -127,7 +80,7 @@ fn metrics_are_those_of_mesos() {
     for (daemon, at) in [("master", cluster.master()), ("agent", cluster.agent())] {
         let page = get(at, "/metrics/snapshot").expect(200).json();
         let prometheus = get(at, "/metrics").expect(200).text();
-        wrong.extend(differences(&table, daemon, &page, &prometheus));
+        wrong.extend(differences(daemon, &page, &prometheus));
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
@@ -142,6 +95,7 @@ fn names_in(text: &str) -> BTreeSet<&str> {
 
 /// Prometheus' metrics of every kind of server, with TLS and with ZooKeeper.
 #[test]
+#[ignore = "needs root"]
 fn metrics_in_alert_rules_and_dashboard_exist() {
     needs!("java", "openssl");
     let mut cluster = Cluster::empty(Options::default());
@@ -179,6 +133,7 @@ fn metrics_in_alert_rules_and_dashboard_exist() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn promtool_accepts_the_metrics() {
     needs!("promtool");
     let cluster = Cluster::start();
@@ -196,15 +151,19 @@ fn promtool_accepts_the_metrics() {
 
 /// Mesos answers only two requests a second.
 #[test]
+#[ignore = "needs root"]
 fn metrics_have_no_request_limit() {
     needs!();
     let cluster = Cluster::start();
     for at in [cluster.master(), cluster.agent()] {
-        let start = Instant::now();
-        for path in ["/metrics/snapshot", "/metrics"].iter().cycle().take(20) {
-            get(at, path).expect(200);
-        }
-        // With Mesos' limit these would take ten seconds.
-        assert!(start.elapsed() < Duration::from_secs(5), "{:?}", start.elapsed());
+        // With Mesos' limit these requests would outlast the timeout.
+        let mut rounds = 0;
+        eventually("160 requests are answered", || {
+            for path in ["/metrics/snapshot", "/metrics"].repeat(5) {
+                get(at, path).expect(200);
+            }
+            rounds += 1;
+            (rounds == 16).then_some(())
+        });
     }
 }

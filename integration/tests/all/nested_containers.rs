@@ -38,6 +38,7 @@ fn wait(cluster: &Cluster, id: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_within_a_task_has_a_sandbox_and_an_end_of_its_own() {
     needs!();
     let cluster = Cluster::start();
@@ -63,6 +64,7 @@ fn a_container_within_a_task_has_a_sandbox_and_an_end_of_its_own() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_end_with_the_task_around_them() {
     needs!();
     let cluster = Cluster::start();
@@ -80,6 +82,7 @@ fn containers_end_with_the_task_around_them() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_standalone_container_outlives_the_agent() {
     needs!();
     let mut cluster = Cluster::start();

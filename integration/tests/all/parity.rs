@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use integration::facts::fact;
+use integration::facts;
 
 /// Minimum percentage of the applicable behaviours that our tests cover.
 const MIN_PERCENT: usize = 60;
@@ -164,19 +164,18 @@ fn folder(of: &str) -> PathBuf {
 
 #[test]
 fn the_list_has_every_test_of_mesos_once_and_in_order() {
-    let Some(names) = fact("tests-names.tsv") else { return };
+    let names = facts::rows("tests.tsv", ["file", "test"]);
     let rows = rows();
     let ours = rows.iter().map(|row| format!("{}\t{}", row.file, row.test));
     let wrong: Vec<String> = names
-        .lines()
-        .skip(1)
-        .map(str::to_owned)
+        .iter()
+        .map(|row| row.join("\t"))
         .zip(ours)
         .filter(|(theirs, ours)| theirs != ours)
         .map(|(theirs, ours)| format!("{theirs} is {ours} here"))
         .collect();
     assert!(wrong.is_empty(), "{}", wrong.iter().take(10).cloned().collect::<Vec<_>>().join("\n"));
-    assert_eq!(rows.len() + 1, names.lines().count());
+    assert_eq!(rows.len(), names.len());
 }
 
 /// The names of all test functions below a folder, and of the scenarios of the agent's own test harness.

@@ -80,6 +80,7 @@ fn check_page(instance: &Value) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_that_dies_takes_its_instance_along() {
     needs!("docker-registry", "skopeo");
     let (registry, orders) = (Registry::start(), tempfile::tempdir().or_fail("a directory"));
@@ -122,6 +123,7 @@ fn a_container_that_dies_takes_its_instance_along() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn app_commands_have_pods() {
     needs!("docker-registry", "skopeo");
     let (registry, orders) = (Registry::start(), tempfile::tempdir().or_fail("a directory"));

@@ -32,6 +32,7 @@ fn log(cluster: &Cluster, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_with_a_full_disk_takes_no_new_tasks_and_keeps_its_own() {
     needs!("nsenter", "unshare");
     let options = Options { disk_mb: Some(16), ..Options::default() };
@@ -68,6 +69,7 @@ fn an_agent_with_a_full_disk_takes_no_new_tasks_and_keeps_its_own() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn silent_and_lost_agents_are_shown() {
     needs!();
     let mut cluster = Cluster::start();
@@ -81,8 +83,7 @@ fn silent_and_lost_agents_are_shown() {
     let id = cluster.agent_id();
     cluster.kill_agent();
     cluster.kill_master();
-    cluster.options().master =
-        vec!["--agent_ping_timeout=1secs".to_owned(), "--max_agent_ping_timeouts=2".to_owned()];
+    cluster.options().master = Options::default().short_ping_timeout().master;
     cluster.start_master();
     cluster.start_agent();
     assert_eq!(cluster.agent_id(), id);
@@ -102,6 +103,7 @@ fn silent_and_lost_agents_are_shown() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn logs_have_the_reason_of_each_end_and_the_principal_of_each_change() {
     needs!();
     let mut cluster = Cluster::empty(Options::default());

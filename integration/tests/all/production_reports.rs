@@ -12,6 +12,7 @@ const OLDEST: &str = r#"{"container": {"image": "docker:///libmesos/ubuntu"}, "i
     "instances": "1", "cpus": ".5", "mem": "512", "uris": []}"#;
 
 #[test]
+#[ignore = "needs root"]
 fn one_machine_runs_apps_in_the_oldest_format() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -51,11 +52,12 @@ fn one_machine_runs_apps_in_the_oldest_format() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_app_keeps_its_port_when_it_is_upgraded_and_a_node_is_lost() {
     needs!("ip", "nft", "nsenter", "unshare");
     let resources = Some("cpus:16;mem:8192;disk:10240;ports:[80-80, 31000-32000]".to_owned());
     let options = Options { resources, ..Options::default() };
-    let options = options.master("--agent_ping_timeout=1secs").master("--max_agent_ping_timeouts=2");
+    let options = options.short_ping_timeout();
     let mut nodes = Nodes::start(2, 0, options);
     let layout = nodes.master.path("layout");
     busybox().write(&layout);

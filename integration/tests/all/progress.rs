@@ -59,6 +59,7 @@ fn two_layers() -> Image {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_line_for_each_layer() {
     needs!("docker-registry", "skopeo");
     let setup = Setup::new();
@@ -90,6 +91,7 @@ fn a_line_for_each_layer() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn progress_bars_on_a_terminal() {
     needs!("docker-registry", "skopeo", "script");
     let setup = Setup::new();

@@ -8,6 +8,7 @@ use integration::{Cluster, Registry, eventually, needs};
 use serde_json::json;
 
 #[test]
+#[ignore = "needs root"]
 fn a_second_task_needs_no_registry() {
     needs!("docker-registry", "skopeo");
     let mut registry = Registry::start();
@@ -35,6 +36,7 @@ fn a_second_task_needs_no_registry() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_that_start_together_pull_together() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -64,6 +66,7 @@ fn tasks_that_start_together_pull_together() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_moved_tag_is_pulled_again_on_request() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -81,6 +84,7 @@ fn a_moved_tag_is_pulled_again_on_request() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_default_registry_and_a_folder() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -98,6 +102,7 @@ fn the_default_registry_and_a_folder() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_image_can_be_removed_only_when_it_is_unused() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();

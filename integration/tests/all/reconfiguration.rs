@@ -27,6 +27,7 @@ fn agent_state(cluster: &Cluster) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn added_resources_of_an_agent_are_offered() {
     needs!();
     let mut options = Options { resources: Some(resources(2, "31000-31009")), ..Options::default() };

@@ -15,6 +15,7 @@ fn replace(path: &Path, content: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn renewed_logins_replace_the_old_ones() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());
@@ -60,6 +61,7 @@ fn renewed_logins_replace_the_old_ones() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_run_continues_with_a_renewed_token() {
     needs!("openssl");
     let mut cluster = Cluster::empty(Options::default());

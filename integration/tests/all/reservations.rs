@@ -96,6 +96,7 @@ fn operation_status(scheduler: &mut Scheduler, id: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_volume_survives_kills_a_reboot_and_a_new_agent_id() {
     needs!();
     let mut cluster = Cluster::start_with(Options::default().agent("--gc_delay=1ms"));
@@ -156,6 +157,7 @@ fn a_volume_survives_kills_a_reboot_and_a_new_agent_id() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn volumes_are_mounted_for_the_users_of_tasks_and_groups() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
@@ -192,6 +194,7 @@ fn volumes_are_mounted_for_the_users_of_tasks_and_groups() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_share_a_volume_only_if_it_is_a_shared_one() {
     needs!();
     let cluster = Cluster::start();
@@ -217,6 +220,7 @@ fn tasks_share_a_volume_only_if_it_is_a_shared_one() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_that_fills_its_volume_is_killed_and_the_files_stay() {
     needs!();
     let options = Options::default().agent("--enforce_container_disk_quota");
@@ -235,6 +239,7 @@ fn a_task_that_fills_its_volume_is_killed_and_the_files_stay() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_operation_that_the_disk_refuses_fails_with_what_depends_on_it() {
     needs!();
     let cluster = Cluster::start();
@@ -254,6 +259,7 @@ fn an_operation_that_the_disk_refuses_fails_with_what_depends_on_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_console_shows_and_releases_what_is_left_over() {
     needs!();
     let cluster = Cluster::start();

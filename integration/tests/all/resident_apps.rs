@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use integration::ensemble::session_timeout_flag;
 use integration::images::busybox;
 use integration::{Cluster, Marathon, Masters, Options, OrFail, Registry, eventually, needs};
 use serde_json::{Value, json};
@@ -36,7 +37,7 @@ impl Fixture {
         let flags = vec![
             format!("--master={}", masters.url()),
             format!("--zk={}", masters.ensemble.url("/marathon")),
-            "--zk_session_timeout=2secs".into(),
+            session_timeout_flag(),
         ];
         Fixture::start_marathon(masters.agent(Options::default()), Some(masters), flags)
     }
@@ -106,12 +107,14 @@ fn wait_for_log(folder: &Path, instances: usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_database_keeps_its_data_whatever_is_killed() {
     needs!("docker-registry", "skopeo");
     kill_everything_under_a_database(Fixture::start());
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_database_keeps_its_data_when_all_three_masters_are_killed() {
     needs!("docker-registry", "skopeo", "java");
     kill_everything_under_a_database(Fixture::start_with_ensemble());
@@ -159,6 +162,7 @@ fn kill_everything_under_a_database(mut fixture: Fixture) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pod_keeps_its_data_while_it_is_scaled_down() {
     needs!();
     let fixture = Fixture::start();

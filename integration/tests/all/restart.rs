@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use integration::client::Request;
-use integration::eventually::assert_stays;
+use integration::eventually::{assert_stays, default_timeout};
 use integration::images::{Layer, busybox};
 use integration::leftovers::processes_with;
 use integration::task::{framework, program, shell, task, task_in};
@@ -95,6 +95,7 @@ fn task_in_master(cluster: &Cluster, name: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_keep_running_when_their_agent_is_killed_and_restarted() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
@@ -126,6 +127,7 @@ fn tasks_keep_running_when_their_agent_is_killed_and_restarted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_that_ends_without_its_agent_has_the_right_status() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
@@ -169,6 +171,7 @@ fn a_task_that_ends_without_its_agent_has_the_right_status() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_killed_during_launches_ends_each_task_once() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, registry, image) = setup();
@@ -197,7 +200,7 @@ fn an_agent_killed_during_launches_ends_each_task_once() {
         scheduler.start(|offer| task_in(name, offer, shell("exec sleep 1000"), &image));
         let start = Instant::now();
         while !stage(name) {
-            assert!(start.elapsed() < Duration::from_secs(20), "{name} was never seen");
+            assert!(start.elapsed() < default_timeout(), "{name} was never seen");
             std::thread::yield_now();
         }
         cluster.kill_agent();
@@ -269,6 +272,7 @@ fn find_folders(from: &[PathBuf], name: &str) -> Vec<PathBuf> {
 
 /// Mesos: `--recover=cleanup` ends all earlier tasks and forgets the agent, which then exits.
 #[test]
+#[ignore = "needs root"]
 fn an_agent_that_cleans_up_ends_its_tasks_and_gets_a_new_id() {
     needs!();
     let (mut cluster, _registry, image) = setup();
@@ -299,6 +303,7 @@ fn an_agent_that_cleans_up_ends_its_tasks_and_gets_a_new_id() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_update_is_sent_again_after_a_restart_until_it_is_acknowledged() {
     needs!();
     let mut cluster = Cluster::start();
@@ -338,6 +343,7 @@ fn an_update_is_sent_again_after_a_restart_until_it_is_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_keep_running_when_the_master_is_killed_and_restarted() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
@@ -389,6 +395,7 @@ fn tasks_keep_running_when_the_master_is_killed_and_restarted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_keep_running_when_master_and_agent_are_killed() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
@@ -413,6 +420,7 @@ fn tasks_keep_running_when_master_and_agent_are_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sigterm_leaves_the_tasks_of_checkpointing_frameworks_and_only_those() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
@@ -453,6 +461,7 @@ fn sigterm_leaves_the_tasks_of_checkpointing_frameworks_and_only_those() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sigusr1_makes_an_agent_leave_and_ends_its_tasks() {
     needs!("docker-registry", "skopeo");
     let (mut cluster, _registry, image) = setup();
@@ -476,6 +485,7 @@ fn sigusr1_makes_an_agent_leave_and_ends_its_tasks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_scheduler_that_stays_away_too_long_loses_its_tasks() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();

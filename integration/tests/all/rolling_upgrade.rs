@@ -153,6 +153,7 @@ fn upgrade(labels: Value, start_balancing: impl FnOnce(&Cluster, &Marathon) -> B
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_rolling_upgrade_behind_haproxy_loses_no_request() {
     needs!("haproxy");
     upgrade(json!({}), |_, marathon| {
@@ -163,6 +164,7 @@ fn a_rolling_upgrade_behind_haproxy_loses_no_request() {
 
 /// The gateway learns at once when an instance is to end, so instances needn't wait before that.
 #[test]
+#[ignore = "needs root"]
 fn a_rolling_upgrade_behind_the_gateway_loses_no_request() {
     needs!();
     let labels = json!({"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": HOST, "TEPUI_DRAIN_DELAY": "0"});

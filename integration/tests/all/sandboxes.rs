@@ -25,37 +25,40 @@ fn sandbox(cluster: &Cluster, framework: &str, id: &str) -> PathBuf {
     cluster.sandbox(framework, id).canonicalize().or_fail("the sandbox")
 }
 
-#[test]
-fn k21_setuid_files_in_a_sandbox_give_other_users_no_privileges() {
-    needs!("docker-registry", "skopeo");
+#[track_caller]
+fn assert_setuid_files_are_harmless(isolation: &str) {
     let registry = Registry::start();
     let image = registry.push("busybox", &busybox()).name;
-    for isolation in ["cgroups,namespaces", "cgroups,namespaces,namespaces/user"] {
-        let mut cluster = Cluster::empty(Options::default());
-        cluster.options().agent.push(format!("--isolation={isolation}"));
-        cluster.start_master();
-        cluster.start_agent();
-        cluster.agent_id();
-        let mut scheduler = cluster.scheduler();
-        let line = "cd $MESOS_SANDBOX && cp /bin/busybox id && chmod 4755 id && chmod 755 . && echo made";
-        scheduler.start(|offer| task_in("maker", offer, shell(line), &image));
-        let end = scheduler.wait_for_end("maker");
-        let mapped = end["message"].as_str().is_some_and(|message| !message.contains("idmapped mounts"));
-        if isolation.ends_with("user") && !mapped {
-            println!("SKIPPED: the images' filesystem can't map ids: {end}");
-            continue;
-        }
-        assert_eq!(end["state"], "TASK_FINISHED", "{end}");
-        let sandbox = sandbox(&cluster, scheduler.id(), "maker");
-        assert_eq!(std::fs::read_to_string(sandbox.join("stdout")).or_fail("its output"), "made\n");
-        assert_eq!(run_unprivileged(&sandbox.join("id"), &["id"]), (false, String::new()), "{isolation}");
-        let output = sandbox.join("stdout");
-        let read = run_unprivileged(Path::new("/bin/cat"), &[output.to_str().or_fail("a path")]);
-        assert_eq!(read, (false, String::new()), "{isolation}");
-    }
+    let cluster = Cluster::start_with(Options::default().agent(&format!("--isolation={isolation}")));
+    let mut scheduler = cluster.scheduler();
+    let line = "cd $MESOS_SANDBOX && cp /bin/busybox id && chmod 4755 id && chmod 755 . && echo made";
+    scheduler.start(|offer| task_in("maker", offer, shell(line), &image));
+    let end = scheduler.wait_for_end("maker");
+    assert_eq!(end["state"], "TASK_FINISHED", "{end}");
+    let sandbox = sandbox(&cluster, scheduler.id(), "maker");
+    assert_eq!(std::fs::read_to_string(sandbox.join("stdout")).or_fail("its output"), "made\n");
+    assert_eq!(run_unprivileged(&sandbox.join("id"), &["id"]), (false, String::new()));
+    let output = sandbox.join("stdout");
+    let read = run_unprivileged(Path::new("/bin/cat"), &[output.to_str().or_fail("a path")]);
+    assert_eq!(read, (false, String::new()));
 }
 
 #[test]
+#[ignore = "needs root"]
+fn k21_setuid_files_in_a_sandbox_give_other_users_no_privileges() {
+    needs!("docker-registry", "skopeo");
+    assert_setuid_files_are_harmless("cgroups,namespaces");
+}
+
+#[test]
+#[ignore = "needs root, idmapped mounts"]
+fn k21_setuid_files_from_a_user_namespace_give_other_users_no_privileges() {
+    needs!("docker-registry", "skopeo");
+    assert_setuid_files_are_harmless("cgroups,namespaces,namespaces/user");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn a_task_of_an_unprivileged_user_reaches_its_sandbox_after_restarts_of_the_agent() {
     needs!();
     let mut cluster = Cluster::start();

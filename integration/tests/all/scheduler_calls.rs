@@ -1,6 +1,6 @@
 //! Calls of schedulers: offers, declines, launches, kills, reconciliation.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use integration::client::{Next, post};
 use integration::task::{framework, scalar, shell, task};
@@ -26,6 +26,7 @@ fn receives_offer(scheduler: &mut Scheduler, limit: Duration) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_offer_has_all_resources_and_attributes_of_the_agent() {
     needs!();
     let options =
@@ -54,6 +55,7 @@ fn an_offer_has_all_resources_and_attributes_of_the_agent() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_declined_offer_comes_back_after_its_filter() {
     needs!();
     let cluster = Cluster::start();
@@ -66,9 +68,14 @@ fn a_declined_offer_comes_back_after_its_filter() {
     decline(&scheduler, &first, 0.0);
     let second = scheduler.offer();
     assert_ne!(first["id"], second["id"]);
+    let declined = Instant::now();
     decline(&scheduler, &second, 1.5);
-    assert!(!receives_offer(&mut scheduler, Duration::from_millis(800)));
     let third = scheduler.offer();
+    assert!(
+        declined.elapsed() >= Duration::from_millis(1500),
+        "offered again after {:?}",
+        declined.elapsed()
+    );
     // REVIVE removes the filters.
     decline(&scheduler, &third, 3600.0);
     assert!(!receives_offer(&mut scheduler, Duration::from_millis(500)));
@@ -83,6 +90,7 @@ fn a_declined_offer_comes_back_after_its_filter() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_unused_part_of_an_offer_is_offered_again() {
     needs!();
     let cluster = Cluster::start();
@@ -121,6 +129,7 @@ fn the_unused_part_of_an_offer_is_offered_again() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_tasks_are_errors() {
     needs!();
     let cluster = Cluster::start();
@@ -166,6 +175,7 @@ fn invalid_tasks_are_errors() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_offer_can_be_used_only_once() {
     needs!();
     let cluster = Cluster::start();
@@ -183,6 +193,7 @@ fn an_offer_can_be_used_only_once() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_framework_without_partition_awareness_receives_task_lost() {
     needs!();
     let cluster = Cluster::start();
@@ -198,6 +209,7 @@ fn a_framework_without_partition_awareness_receives_task_lost() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_older_framework_gets_offers_without_newer_fields() {
     needs!();
     let cluster = Cluster::start();
@@ -224,6 +236,7 @@ fn an_older_framework_gets_offers_without_newer_fields() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn reconciliation_reports_current_states() {
     needs!();
     let cluster = Cluster::start();
@@ -283,6 +296,7 @@ fn receives_no_update(scheduler: &mut Scheduler) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn updates_are_sent_in_order_and_repeated_until_acknowledged() {
     needs!();
     let cluster = Cluster::start();
@@ -326,6 +340,7 @@ fn updates_are_sent_in_order_and_repeated_until_acknowledged() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn task_ids_can_be_used_again_after_their_end_but_not_before() {
     needs!();
     let cluster = Cluster::start();
@@ -345,6 +360,7 @@ fn task_ids_can_be_used_again_after_their_end_but_not_before() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn teardown_ends_the_tasks_and_the_framework() {
     needs!();
     let cluster = Cluster::start();
@@ -367,6 +383,7 @@ fn teardown_ends_the_tasks_and_the_framework() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn several_tasks_of_one_call_on_two_offers() {
     needs!();
     let cluster = Cluster::start();

@@ -91,6 +91,7 @@ fn start_workloads(marathon: &Marathon, chronos: &Chronos) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_secret_is_nowhere_in_the_clear() {
     needs!("prlimit");
     let verbose = vec![("RUST_LOG".to_owned(), "trace".to_owned())];
@@ -161,7 +162,9 @@ fn variable(reference: &Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_and_executors_get_the_secrets_of_their_path() {
+    needs!();
     let mut cluster = Cluster::start();
     set(&cluster, "/shop/login", r#"{"user": "anna"}"#).expect(0);
     let mut scheduler = cluster.scheduler();
@@ -209,6 +212,7 @@ fn tasks_and_executors_get_the_secrets_of_their_path() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_image_is_pulled_with_a_secret() {
     needs!("docker-registry", "skopeo");
     let (registry, password) = Registry::with_password();
@@ -221,7 +225,9 @@ fn an_image_is_pulled_with_a_secret() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_missing_or_wrong_key_is_named_and_loses_nothing() {
+    needs!();
     let mut cluster = Cluster::start();
     set(&cluster, "/shop/db", CANARY).expect(0);
     cluster.kill_master();
@@ -252,6 +258,7 @@ fn a_missing_or_wrong_key_is_named_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn several_masters_share_secrets_by_one_key() {
     needs!("java");
     let keyless = Masters::start(1, &[]);

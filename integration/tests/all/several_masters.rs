@@ -48,6 +48,7 @@ fn reconcile(scheduler: &mut Scheduler, agent: &str, task: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_standby_master_redirects_clients_to_the_leader() {
     needs!("java");
     let masters = Masters::start(2, &["--hostname=m.example"]);
@@ -77,6 +78,7 @@ fn a_standby_master_redirects_clients_to_the_leader() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_keep_running_when_the_leader_is_killed() {
     needs!("java");
     let mut masters = Masters::start(3, &[]);
@@ -112,6 +114,7 @@ fn tasks_keep_running_when_the_leader_is_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_leader_that_was_stopped_until_its_session_ended_stops_leading() {
     needs!("java");
     let masters = Masters::start(2, &[]);
@@ -152,6 +155,7 @@ fn epochs(masters: &Masters, master: u16) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_next_leader_knows_the_agents_in_the_registry() {
     needs!("java");
     let mut masters = Masters::start(2, &[]);
@@ -176,6 +180,7 @@ fn the_next_leader_knows_the_agents_in_the_registry() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_registry_is_exported_and_imported() {
     needs!("java");
     let mut masters = Masters::start(2, &[]);
@@ -216,6 +221,7 @@ fn the_registry_is_exported_and_imported() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_keep_running_while_the_ensemble_has_no_quorum() {
     needs!("java");
     let mut masters = Masters::start_with(2, Ensemble::start(3));
@@ -245,6 +251,7 @@ fn tasks_keep_running_while_the_ensemble_has_no_quorum() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_find_the_leader_in_the_ensemble_and_follow_the_next_one() {
     needs!("java");
     let mut masters = Masters::start(2, &[]);
@@ -273,6 +280,7 @@ fn commands_find_the_leader_in_the_ensemble_and_follow_the_next_one() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_task_is_lost_in_many_changes_of_the_leader() {
     needs!("java");
     let masters = Masters::start(2, &[]);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use integration::client::{Next, Request};
+use integration::eventually::default_timeout;
 use integration::scheduler::PATH;
 use integration::task::{framework, shell, task};
 use integration::{Cluster, OrFail, Scheduler, eventually, needs};
@@ -30,6 +31,7 @@ fn refused_events(cluster: &Cluster, info: &Value) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_subscription_begins_with_subscribed_and_a_heartbeat() {
     needs!();
     let cluster = Cluster::start();
@@ -38,11 +40,11 @@ fn a_subscription_begins_with_subscribed_and_a_heartbeat() {
     assert_eq!((reply.status, reply.header("content-type")), (200, Some("application/json")));
     assert_eq!(reply.header("transfer-encoding"), Some("chunked"));
     let stream = stream.unwrap();
-    let Next::Record(first) = stream.next(Duration::from_secs(10)) else { panic!("no event") };
+    let Next::Record(first) = stream.next(default_timeout()) else { panic!("no event") };
     assert_eq!(first["type"], "SUBSCRIBED");
     assert_eq!(first["subscribed"]["heartbeat_interval_seconds"], 15.0);
     assert_eq!(first["subscribed"]["master_info"]["port"], cluster.master().port());
-    let Next::Record(second) = stream.next(Duration::from_secs(10)) else { panic!("no event") };
+    let Next::Record(second) = stream.next(default_timeout()) else { panic!("no event") };
     assert_eq!(second["type"], "HEARTBEAT");
     // The framework's id consists of the master's id and a number.
     let master = cluster.state("/state")["id"].as_str().unwrap().to_owned();
@@ -50,6 +52,7 @@ fn a_subscription_begins_with_subscribed_and_a_heartbeat() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn calls_need_the_id_of_their_stream() {
     needs!();
     let cluster = Cluster::start();
@@ -81,6 +84,7 @@ fn calls_need_the_id_of_their_stream() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_second_subscription_takes_over() {
     needs!();
     let cluster = Cluster::start();
@@ -113,6 +117,7 @@ fn a_second_subscription_takes_over() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_invalid_framework_gets_one_error() {
     needs!();
     let cluster = Cluster::start_with(integration::Options::default().master("--no-root_submissions"));
@@ -137,6 +142,7 @@ fn an_invalid_framework_gets_one_error() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn events_and_calls_in_protobuf() {
     needs!();
     let cluster = Cluster::start();
@@ -163,6 +169,7 @@ fn events_and_calls_in_protobuf() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_scheduler_that_does_not_read_is_disconnected_and_others_continue() {
     needs!();
     let cluster = Cluster::start();

@@ -63,6 +63,7 @@ fn large_text() -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_in_a_task_has_its_own_streams_and_exit_code() {
     needs!();
     let cluster = Cluster::start();
@@ -83,6 +84,7 @@ fn a_command_in_a_task_has_its_own_streams_and_exit_code() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn large_input_of_a_command_is_passed_completely() {
     needs!();
     let cluster = Cluster::start();
@@ -98,6 +100,7 @@ fn large_input_of_a_command_is_passed_completely() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_shell_at_a_terminal() {
     needs!("setsid");
     let cluster = Cluster::start();
@@ -112,6 +115,7 @@ fn a_shell_at_a_terminal() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_ends_with_its_client() {
     needs!();
     let cluster = Cluster::start();
@@ -138,9 +142,10 @@ fn keeper(cluster: &Cluster) -> u32 {
 
 /// `SOAK=1` opens a thousand sessions.
 #[test]
+#[ignore = "needs root"]
 fn many_sessions_leave_nothing_behind() {
     needs!();
-    let count = if std::env::var("SOAK").is_ok_and(|soak| soak == "1") { 1000 } else { 50 };
+    let count = if testkit::is_soak() { 1000 } else { 50 };
     let mut cluster = Cluster::start();
     let _scheduler = start_long_task(&cluster);
     let run_sessions = |cluster: &Cluster| {
@@ -185,6 +190,7 @@ fn many_sessions_leave_nothing_behind() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sessions_end_with_the_agent_and_the_task_keeps_running() {
     needs!();
     let mut cluster = Cluster::start();
@@ -204,6 +210,7 @@ fn sessions_end_with_the_agent_and_the_task_keeps_running() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_reads_the_input_of_tepui_run() {
     needs!("setsid");
     let cluster = Cluster::start();
@@ -219,6 +226,7 @@ fn a_task_reads_the_input_of_tepui_run() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_ends_with_its_client_although_its_standard_error_is_closed() {
     needs!();
     let cluster = Cluster::start();
@@ -236,6 +244,7 @@ fn a_task_ends_with_its_client_although_its_standard_error_is_closed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_terminal_is_detached_and_attached_again() {
     needs!("setsid");
     let cluster = Cluster::start();
@@ -269,6 +278,7 @@ fn a_terminal_is_detached_and_attached_again() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_task_without_a_terminal_gets_input() {
     needs!();
     let cluster = Cluster::start();
@@ -304,6 +314,7 @@ fn read_tree(folder: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn files_with_any_names_are_copied_both_ways() {
     needs!();
     let cluster = Cluster::start();

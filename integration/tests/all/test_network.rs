@@ -5,13 +5,16 @@ use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::{Network, OrFail, needs};
 
-/// Whether bytes that are sent on one end of a connection soon arrive at the other.
-fn transmits(from: &mut TcpStream, to: &mut TcpStream) -> bool {
+/// How long the test watches for bytes that must not arrive.
+const SILENCE: Duration = Duration::from_millis(300);
+
+/// Whether bytes that are sent on one end of a connection arrive at the other within the limit.
+fn transmits(from: &mut TcpStream, to: &mut TcpStream, limit: Duration) -> bool {
     from.write_all(b"?").or_fail("writing");
-    receives(to, Duration::from_millis(300))
+    receives(to, limit)
 }
 
 fn receives(at: &mut TcpStream, limit: Duration) -> bool {
@@ -27,6 +30,7 @@ fn network_state() -> (std::path::PathBuf, usize) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_are_cut_and_restored_and_the_machine_is_not_changed() {
     needs!("ip", "nft", "nsenter", "unshare");
     let before = network_state();
@@ -43,15 +47,16 @@ fn connections_are_cut_and_restored_and_the_machine_is_not_changed() {
     let mut near = TcpStream::connect(there.socket(1000)).or_fail("connecting");
     let (mut far, peer) = listener.accept().or_fail("a connection");
     assert_eq!(peer.ip(), here.ip);
-    assert!(transmits(&mut near, &mut far) && transmits(&mut far, &mut near));
+    assert!(transmits(&mut near, &mut far, default_timeout()));
+    assert!(transmits(&mut far, &mut near, default_timeout()));
     network.drop_packets(std::slice::from_ref(&here), std::slice::from_ref(&there));
-    assert!(!transmits(&mut near, &mut far), "it arrives all the same");
+    assert!(!transmits(&mut near, &mut far, SILENCE), "it arrives all the same");
     network.heal();
-    assert!(receives(&mut far, DEFAULT_TIMEOUT), "what was lost is not sent again");
+    assert!(receives(&mut far, default_timeout()), "what was lost is not sent again");
     network.partition(&[here], &[there]);
-    assert!(!transmits(&mut far, &mut near), "it arrives all the same");
+    assert!(!transmits(&mut far, &mut near, SILENCE), "it arrives all the same");
     network.heal();
-    assert!(receives(&mut near, DEFAULT_TIMEOUT), "what was lost is not sent again");
+    assert!(receives(&mut near, default_timeout()), "what was lost is not sent again");
     drop(network);
     assert_eq!(network_state(), before, "the thread is back, and the machine has no device more");
 }

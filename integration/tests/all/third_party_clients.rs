@@ -63,9 +63,10 @@ fn reconcile_kill_and_stop(client: &mut ThirdPartyClient, cluster: &Cluster, run
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pymesos_launches_reconciles_and_kills_across_a_restart_of_the_master() {
     needs!("python3");
-    let Some(clients) = installed("pymesos") else { return };
+    let clients = installed();
     let mut cluster = Cluster::start();
     let mut command = python(&clients, "python/scheduler.py");
     command.arg(cluster.master().to_string()).arg(tasks());
@@ -86,9 +87,10 @@ fn pymesos_launches_reconciles_and_kills_across_a_restart_of_the_master() {
 
 /// Scheduler and executor are both written with pymesos.
 #[test]
+#[ignore = "needs root"]
 fn an_executor_of_pymesos_runs_two_tasks_and_outlives_its_agent() {
     needs!("python3");
-    let Some(clients) = installed("pymesos' executor") else { return };
+    let clients = installed();
     // After a refused connection pymesos pauses for 1.5 to 2.5 s, and then for longer.
     let options = Options::default().agent("--executor_reregistration_timeout=15secs");
     let mut cluster = Cluster::start_with(options);
@@ -136,9 +138,10 @@ fn an_executor_of_pymesos_runs_two_tasks_and_outlives_its_agent() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn mesos_framework_of_npm_launches_reconciles_and_kills() {
     needs!("node");
-    let Some(clients) = installed("mesos-framework") else { return };
+    let clients = installed();
     let cluster = Cluster::start();
     let mut command = pdeathsig_command("node");
     command.arg(script("js/scheduler.js")).arg(clients.join("js"));
@@ -152,9 +155,10 @@ fn mesos_framework_of_npm_launches_reconciles_and_kills() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pymesos_makes_operator_calls() {
     needs!("python3");
-    let Some(clients) = installed("pymesos' operator") else { return };
+    let clients = installed();
     let cluster = Cluster::start();
     let mut command = python(&clients, "python/operator_calls.py");
     command.arg(cluster.master().to_string()).arg(cluster.agent().to_string());
@@ -192,9 +196,10 @@ fn pymesos_makes_operator_calls() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pymesos_watches_the_cluster_as_an_operator() {
     needs!("python3");
-    let Some(clients) = installed("pymesos' operator") else { return };
+    let clients = installed();
     let cluster = Cluster::start();
     let mut command = python(&clients, "python/operator_calls.py");
     command.arg(cluster.master().to_string()).arg(cluster.agent().to_string());

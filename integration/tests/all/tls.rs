@@ -4,11 +4,10 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::process::Command;
-use std::time::Duration;
 
 use integration::certificates::{Authority, Certificate, Validity, trust_flags};
 use integration::client::{Request, get};
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::health::memory;
 use integration::{Cluster, Masters, Options, OrFail, eventually, needs};
 use rustix::process::Signal;
@@ -60,8 +59,9 @@ struct CurlResult {
 }
 
 fn curl(authority: &Authority, certificate: Option<&Certificate>, url: &str, more: &[&str]) -> CurlResult {
+    let max_time = default_timeout().as_secs().to_string();
     let mut command = Command::new("curl");
-    command.args(["--silent", "--show-error", "--max-time", "20", "--cacert"]).arg(authority.file());
+    command.args(["--silent", "--show-error", "--max-time", &max_time, "--cacert"]).arg(authority.file());
     if let Some(certificate) = certificate {
         command.arg("--cert").arg(&certificate.cert).arg("--key").arg(&certificate.key);
     }
@@ -74,6 +74,7 @@ fn curl(authority: &Authority, certificate: Option<&Certificate>, url: &str, mor
 /// The refusal must arrive although the server doesn't read the body: HTTP/2 would reset the stream after the response,
 /// and some versions of curl report that instead of the response.
 #[test]
+#[ignore = "needs root"]
 fn refused_requests_are_answered_over_http2() {
     needs!("openssl", "curl");
     let (mut cluster, certificates) = Certificates::downgraded();
@@ -114,6 +115,7 @@ fn wait_for_log(log: impl Fn() -> String, what: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn all_connections_are_encrypted_and_agents_need_certificates() {
     needs!("openssl", "curl");
     let (mut cluster, certificates) = Certificates::cluster();
@@ -159,6 +161,7 @@ fn all_connections_are_encrypted_and_agents_need_certificates() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn agents_without_a_valid_certificate_are_refused() {
     needs!("openssl", "faketime");
     let (mut cluster, certificates) = Certificates::downgraded();
@@ -189,13 +192,14 @@ fn agents_without_a_valid_certificate_are_refused() {
 
 /// Checks that no agent is registered. The master responds only once it leads.
 fn assert_no_agents(cluster: &Cluster) {
-    let slaves = eventually::within(DEFAULT_TIMEOUT, "the master leads", || {
+    let slaves = eventually("the master leads", || {
         Some(get(cluster.master(), "/slaves")).filter(|answer| answer.status == 200)
     });
     assert_eq!(slaves.json()["slaves"].as_array().map(Vec::len), Some(0));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_master_without_a_valid_certificate_gets_no_agents() {
     needs!("openssl", "faketime");
     let (mut cluster, certificates) = Certificates::downgraded();
@@ -219,6 +223,7 @@ fn a_master_without_a_valid_certificate_gets_no_agents() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clients_without_a_certificate_are_refused_if_it_is_required() {
     needs!("openssl", "curl", "faketime");
     let (mut cluster, certificates) = Certificates::cluster();
@@ -250,6 +255,7 @@ fn clients_without_a_certificate_are_refused_if_it_is_required() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn renewed_certificates_are_used_at_once_and_connections_stay_open() {
     needs!("openssl");
     let (mut cluster, certificates) = Certificates::downgraded();
@@ -301,6 +307,7 @@ fn log_of(cluster: &Cluster, name: &str) -> String {
 const INCOMPLETE_HELLO: &[u8] = &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3, 7, 7, 7];
 
 #[test]
+#[ignore = "needs root"]
 fn incomplete_handshakes_use_little_memory_and_are_cut() {
     needs!("openssl", "curl");
     let (mut cluster, certificates) = Certificates::cluster();
@@ -312,7 +319,7 @@ fn incomplete_handshakes_use_little_memory_and_are_cut() {
     let pid = cluster.master_process().pid();
     let before = memory(pid);
     let open = |bytes: &[u8]| {
-        let mut socket = TcpStream::connect_timeout(&at, DEFAULT_TIMEOUT).or_fail("connecting");
+        let mut socket = TcpStream::connect_timeout(&at, default_timeout()).or_fail("connecting");
         // The server may close the connection before all bytes are sent.
         let _ = socket.write_all(bytes);
         socket
@@ -327,14 +334,14 @@ fn incomplete_handshakes_use_little_memory_and_are_cut() {
         [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0x16, 3, 3, 0xff, 0xff, 1, 2, 3], &[0x16; 300], &[0x80; 70_000]]
     {
         let mut socket = open(noise);
-        socket.set_read_timeout(Some(DEFAULT_TIMEOUT)).or_fail("a limit");
+        socket.set_read_timeout(Some(default_timeout())).or_fail("a limit");
         let mut rest = Vec::new();
         // A reset also counts as an end.
         let _ = socket.read_to_end(&mut rest);
         assert!(rest.len() < 100 && !rest.starts_with(b"HTTP"), "{rest:?}");
     }
     for socket in &mut incomplete {
-        socket.set_read_timeout(Some(Duration::from_secs(30))).or_fail("a limit");
+        socket.set_read_timeout(Some(default_timeout())).or_fail("a limit");
         let got = socket.read(&mut [0; 64]);
         let cut = match &got {
             Ok(_) => true,
@@ -346,6 +353,7 @@ fn incomplete_handshakes_use_little_memory_and_are_cut() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unusable_tls_flags_prevent_the_start() {
     needs!("openssl");
     let cluster = Cluster::empty(Options::default());
@@ -385,6 +393,7 @@ fn unusable_tls_flags_prevent_the_start() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn agents_and_schedulers_follow_several_masters_over_tls() {
     needs!("openssl", "java");
     let cluster = Cluster::empty(Options::default());

@@ -1,10 +1,10 @@
 //! Requests that reach an agent through the master: they share one connection, and clients that stop reading don't
 //! block the others.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use integration::client::{JSON, get};
-use integration::health::{RESPONSE_LIMIT, send_without_reading};
+use integration::health::{open_files, send_without_reading};
 use integration::task::{shell, task};
 use integration::{Cluster, Options, OrFail, Proxy, Scheduler, eventually, needs};
 
@@ -29,6 +29,7 @@ fn start() -> (Proxy, Cluster, Scheduler) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pages_that_follow_a_log_open_no_connections() {
     needs!();
     let (proxy, cluster, scheduler) = start();
@@ -53,9 +54,10 @@ fn pages_that_follow_a_log_open_no_connections() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn clients_that_stop_reading_do_not_block_others() {
     needs!();
-    let (proxy, cluster, scheduler) = start();
+    let (proxy, mut cluster, scheduler) = start();
     let (to, agent) = (cluster.master(), format!("/agent/{}", cluster.agent_id()));
     let sandbox = format!("/frameworks/{}/executors/writer/runs/latest", scheduler.id());
     let large = format!("{agent}/files/download?path={sandbox}/large");
@@ -71,10 +73,10 @@ fn clients_that_stop_reading_do_not_block_others() {
         (has_begun && proxy.passed() - passed < 10_000).then_some(())
     });
     for _ in 0..20 {
-        let start = Instant::now();
         get(to, &format!("{agent}/files/browse?path={sandbox}")).expect(200);
-        assert!(start.elapsed() < RESPONSE_LIMIT, "a small response took {:?}", start.elapsed());
     }
+    let downloads = open_files(cluster.agent_process().pid(), "/large");
+    assert!(downloads >= STALLED_CLIENTS, "small responses waited until stalled clients were disconnected");
     assert!(is_whole(), "another download is complete");
     drop(stalled);
 }

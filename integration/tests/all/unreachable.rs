@@ -8,11 +8,9 @@ use integration::{Cluster, Options, Scheduler, eventually, needs};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-/// A cluster whose master marks an agent unreachable after three seconds.
+/// A cluster whose master marks an agent unreachable after a few seconds.
 fn start_impatient_cluster() -> Cluster {
-    Cluster::start_with(
-        Options::default().master("--agent_ping_timeout=1secs").master("--max_agent_ping_timeouts=2"),
-    )
+    Cluster::start_with(Options::default().short_ping_timeout())
 }
 
 fn status(event: &Value, id: &str, state: &str) -> Option<Value> {
@@ -21,6 +19,7 @@ fn status(event: &Value, id: &str, state: &str) -> Option<Value> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_silent_agent_becomes_unreachable_and_its_tasks_return_with_it() {
     needs!();
     let mut cluster = start_impatient_cluster();
@@ -75,6 +74,7 @@ fn a_silent_agent_becomes_unreachable_and_its_tasks_return_with_it() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_that_is_marked_gone_ends_its_tasks_and_never_comes_back() {
     needs!();
     let mut cluster = Cluster::start();

@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
-use std::time::Duration;
 
 use integration::client::post;
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::test_env::TestEnv;
 use integration::third_party::script;
-use integration::{Cluster, Host, Marathon, Nodes, Options, OrFail, eventually, needs, within};
+use integration::{Cluster, Host, Marathon, Nodes, Options, OrFail, eventually, needs};
 use serde_json::{Value, json};
 
 use crate::dns::NameServer;
@@ -25,8 +24,6 @@ const HALF: usize = 5_000;
 const THREADS: usize = 8;
 /// So many connections in a row reach every instance, of at most three.
 const ENOUGH: usize = 60;
-/// Timeout for working addresses after an operator has removed all firewall rules.
-const REPAIR_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A connection to an instance.
 struct Session {
@@ -37,8 +34,8 @@ struct Session {
 
 impl Session {
     fn open(at: SocketAddr) -> io::Result<Session> {
-        let stream = TcpStream::connect_timeout(&at, DEFAULT_TIMEOUT)?;
-        stream.set_read_timeout(Some(DEFAULT_TIMEOUT))?;
+        let stream = TcpStream::connect_timeout(&at, default_timeout())?;
+        stream.set_read_timeout(Some(default_timeout()))?;
         let mut session = Session { stream: BufReader::new(stream), instance: String::new() };
         session.instance = session.receive()?;
         Ok(session)
@@ -170,6 +167,7 @@ fn open_sessions(host: &Host, at: SocketAddr, instances: &[String]) -> Vec<Sessi
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_are_spread_evenly_and_only_those_to_a_killed_instance_fail() {
     needs!("ip", "nft", "nsenter", "python3", "unshare");
     let fixture = Fixture::start(2);
@@ -206,6 +204,7 @@ fn connections_are_spread_evenly_and_only_those_to_a_killed_instance_fail() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_unhealthy_instance_keeps_its_connections_but_gets_no_new_ones() {
     needs!("ip", "nft", "nsenter", "python3", "unshare");
     let fixture = Fixture::start(1);
@@ -224,6 +223,7 @@ fn an_unhealthy_instance_keeps_its_connections_but_gets_no_new_ones() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn addresses_outlive_agents_and_firewall_rules() {
     needs!("dig", "ip", "nft", "nsenter", "python3", "unshare");
     let mut fixture = Fixture::start(2);
@@ -242,9 +242,7 @@ fn addresses_outlive_agents_and_firewall_rules() {
         move |host: &Host| host.run(|| Session::open(at)).is_ok_and(|session| session.instance == *instance)
     };
     let wait = |what: &str| {
-        within(REPAIR_TIMEOUT, what, || {
-            [named, fixed].into_iter().all(|at| hosts.iter().all(is_open(at))).then_some(())
-        });
+        eventually(what, || [named, fixed].into_iter().all(|at| hosts.iter().all(is_open(at))).then_some(()));
     };
     wait("both addresses work on both hosts");
     let mut sessions: Vec<Session> =
@@ -269,7 +267,7 @@ fn addresses_outlive_agents_and_firewall_rules() {
     fixture.marathon.send("PUT", "/v2/apps/web", &json!({"instances": 0})).expect(200);
     eventually("connections are refused when no instance is left", || {
         let refused = |host: &Host| {
-            let error = host.run(|| TcpStream::connect_timeout(&named, DEFAULT_TIMEOUT)).err();
+            let error = host.run(|| TcpStream::connect_timeout(&named, default_timeout())).err();
             error.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         };
         hosts.iter().all(refused).then_some(())

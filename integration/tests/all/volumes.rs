@@ -6,6 +6,7 @@ use integration::{Cluster, Marathon, Options, OrFail, eventually, needs};
 use serde_json::{Value, json};
 
 #[test]
+#[ignore = "needs root"]
 fn tasks_and_apps_share_a_directory_of_the_host() {
     needs!();
     let shared = tempfile::tempdir().or_fail("a directory");

@@ -2,7 +2,6 @@
 //! of a higher one has begun to act.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 
 use integration::OrFail;
 
@@ -14,22 +13,16 @@ use super::registry::History;
 const MIN_WRITES: usize = 60;
 /// Real agents must have been marked unreachable and have come back at least this often.
 const MIN_RETURNS: usize = 3;
-/// A leadership shorter than this many seconds, and without an offer, isn't counted.
-const MIN_TERM_SECONDS: f64 = 3.0;
 
 /// The leadership of one master.
 #[derive(Clone, Copy, Debug)]
 pub struct Term {
     epoch: u64,
     master: u16,
-    /// When the ensemble elected its master.
-    elected: u64,
     /// When the master raised the epoch in the registry.
     taken_over: u64,
     /// When the master had read the registry, if it got that far.
     led: Option<u64>,
-    /// When the first agent reregistered with it.
-    reached: Option<u64>,
 }
 
 /// Checks all logs, and returns the leaderships in order.
@@ -49,6 +42,13 @@ pub fn check(cluster: &ChaosCluster) -> Vec<Term> {
     check_agent_epochs(&agents, &launched);
     check_enough_happened(cluster, &masters, &history);
     terms
+}
+
+/// Whether the run has had enough events so far to be meaningful.
+pub fn has_enough_happened(cluster: &ChaosCluster) -> bool {
+    let masters: Vec<Vec<Line>> = (0..MASTERS).map(|master| read(&cluster.masters.log(master))).collect();
+    let history = History::from_transactions(&cluster.masters.ensemble.history());
+    history.changes() >= MIN_WRITES && returns(cluster, &masters) >= MIN_RETURNS
 }
 
 /// Checks that the run contained enough events to be meaningful.
@@ -84,25 +84,16 @@ fn returns(cluster: &ChaosCluster, masters: &[Vec<Line>]) -> usize {
 fn terms(masters: &[Vec<Line>]) -> Vec<Term> {
     let mut terms: BTreeMap<u64, Term> = BTreeMap::new();
     for (master, log) in (0..).zip(masters) {
-        let (mut elected, mut now) = (0, None);
         for line in log {
-            if line.contains(" elected as the leading master ") {
-                (elected, now) = (line.at, None);
-            }
             if line.contains(" registry taken over ") {
                 let (epoch, taken_over) = (line.number("epoch"), line.at);
-                let term = Term { epoch, master, elected, taken_over, led: None, reached: None };
+                let term = Term { epoch, master, taken_over, led: None };
                 let former = terms.insert(term.epoch, term);
                 assert!(former.is_none(), "an epoch was used twice: {former:?} {term:?}");
             }
             if line.contains(" leading epoch=") {
                 let own = terms.get_mut(&line.number("epoch")).filter(|term| term.master == master);
                 own.or_fail(format!("its own takeover: {}", line.text)).led = Some(line.at);
-                now = Some(line.number("epoch"));
-            }
-            let comes = [" agent re-registered ", " agent came back "].iter().any(|what| line.contains(what));
-            if let Some(term) = now.filter(|_| comes).and_then(|epoch| terms.get_mut(&epoch)) {
-                term.reached.get_or_insert(line.at);
             }
         }
     }
@@ -168,19 +159,6 @@ fn check_agent_epochs(agents: &[Vec<Line>], ordered: &BTreeSet<(String, u64)>) {
             }
         }
     }
-}
-
-/// Seconds from each election to the first offer, for leaders that an agent could reach.
-pub fn first_offers(cluster: &ChaosCluster, terms: &[Term], offered: &[(u64, SocketAddr)]) -> Vec<f64> {
-    let ends = terms.iter().skip(1).map(|term| Some(term.taken_over)).chain([None]);
-    let of_term = |(term, end): (&Term, Option<u64>)| {
-        let (led, _) = (term.led?, term.reached?);
-        let own = offered.iter().filter(|(_, from)| *from == cluster.masters.address(term.master));
-        let first = own.map(|(at, _)| *at).filter(|at| (led..end.unwrap_or(u64::MAX)).contains(at)).min();
-        let seconds = |at: u64| at.saturating_sub(term.elected) as f64 / 1e6;
-        first.map(seconds).or_else(|| end.map(seconds).filter(|lasted| *lasted > MIN_TERM_SECONDS))
-    };
-    terms.iter().zip(ends).filter_map(of_term).collect()
 }
 
 /// Makes a log from lines with seconds and text.

@@ -23,8 +23,9 @@ pub const SERVERS: u16 = 3;
 pub const MASTERS: u16 = 3;
 /// Number of agents with a host of their own.
 const AGENTS: u16 = 5;
-/// Flags of the masters: an agent that is cut off is marked unreachable before a fault ends.
-const FLAGS: [&str; 3] = ["--insecure", "--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=3"];
+/// Flags of the masters: a session expires, and an agent that is cut off is marked unreachable, before a fault ends.
+const FLAGS: [&str; 4] =
+    ["--insecure", "--zk_session_timeout=2secs", "--agent_ping_timeout=1secs", "--max_agent_ping_timeouts=3"];
 /// Timeout until everything has recovered after the last fault.
 pub const RECOVERY: Duration = Duration::from_secs(120);
 /// Interval between checks of which master leads.
@@ -134,7 +135,7 @@ impl ChaosCluster {
 
     /// The ids in a list on one of the leader's pages, without short-lived agents; none unless all of them are active.
     fn active(&self, page: &str, list: &str) -> Option<BTreeSet<String>> {
-        let request = Request::new("GET", page).timeout(Duration::from_secs(2));
+        let request = Request::new("GET", page).timeout(testkit::timeout_secs(2));
         let reply =
             request.send(self.leader_monitor.leader()?).ok().filter(|reply| reply.status == 200)?.json();
         let all = reply[list].as_array()?;

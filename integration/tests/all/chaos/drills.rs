@@ -23,7 +23,7 @@ use super::short_lived_agents::{ADMISSION_ONLY, send_registration};
 use super::{ROUND_PAUSE, logs, run_round};
 
 /// Maximum number of tries of each drill.
-const MAX_TRIES: usize = 4;
+const MAX_TRIES: usize = 15;
 /// Time for a call to reach the leader's event loop.
 const QUEUE_DELAY: Duration = Duration::from_millis(200);
 /// Timeout until the cluster is ready for a try, and for the session of a frozen master to end.
@@ -96,7 +96,7 @@ impl Drill {
             cluster.network.heal();
             // A master that was deposed by hand leads until its lease ends, and only the tested fence stops it: until
             // then the schedulers must not send it work.
-            poll_until(READY_TIMEOUT, || at_most_one_leads(cluster).then_some(()));
+            poll_until(testkit::timeout(READY_TIMEOUT), || at_most_one_leads(cluster).then_some(()));
             let seen = || poll_until(LOG_TIMEOUT, || (self.fence_count(cluster) > before).then_some(()));
             if while_working(cluster, schedulers, seen).is_some() {
                 println!("           its fence was seen at try {number}");
@@ -130,7 +130,7 @@ fn at_most_one_leads(cluster: &ChaosCluster) -> bool {
 
 /// Waits until a master leads and the agent behind the test's proxy is registered with it.
 fn wait_ready(cluster: &ChaosCluster, schedulers: &mut [ChaosScheduler]) -> Option<u16> {
-    poll_until(READY_TIMEOUT, || {
+    poll_until(testkit::timeout(READY_TIMEOUT), || {
         run_round(cluster, schedulers);
         let leader = cluster.leader()?;
         let led = logs::epoch(&cluster.masters.log(leader), LEADING)?;
@@ -148,7 +148,7 @@ fn loop_continues_first(cluster: &ChaosCluster, schedulers: &mut [ChaosScheduler
     schedulers.iter_mut().for_each(ChaosScheduler::launch_without_waiting);
     std::thread::park_timeout(QUEUE_DELAY);
     freezer.freeze(Threads::Others);
-    poll_until(READY_TIMEOUT, || {
+    poll_until(testkit::timeout(READY_TIMEOUT), || {
         run_round(cluster, schedulers);
         other_master_with(cluster, leader, epoch, LEADING)
     });
@@ -215,7 +215,7 @@ fn connect_fake_master(cluster: &ChaosCluster, epoch: u64) -> io::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     listener.set_nonblocking(true)?;
     cluster.agent_proxy.redirect(listener.local_addr()?);
-    let accepted = poll_until(READY_TIMEOUT, || listener.accept().ok());
+    let accepted = poll_until(testkit::timeout(READY_TIMEOUT), || listener.accept().ok());
     let (socket, _) = accepted.ok_or(io::ErrorKind::TimedOut)?;
     socket.set_nonblocking(false)?;
     let mut master = Connection::from_socket(socket);

@@ -29,11 +29,8 @@ const ROUND_PAUSE: Duration = Duration::from_millis(20);
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the ensemble has no majority in a long run.
 const LONG_QUORUM_LOSS: Duration = Duration::from_secs(60);
-/// Maximum number of seconds from an election to the first offer, for the median and for nine of ten elections. Some
-/// may take longer: the machine may be busy, and an elected master may be cut off at first.
-const USUAL_FIRST_OFFER_WAIT: f64 = 3.0;
-/// Maximum number of seconds from an election to the first offer.
-const MAX_FIRST_OFFER_WAIT: f64 = 60.0;
+/// Maximum number of additional partitions in a run that had too few events.
+const MAX_EXTRA_PARTITIONS: usize = 10;
 
 /// Lets every scheduler do one round of work. A scheduler that waits for a dead master doesn't block the others.
 #[track_caller]
@@ -63,6 +60,7 @@ fn drive_until(
     limit: Duration,
     missing: impl Fn(&[ChaosScheduler]) -> Vec<String>,
 ) {
+    let limit = testkit::timeout(limit);
     let start = Instant::now();
     loop {
         run_round(cluster, schedulers);
@@ -92,7 +90,7 @@ fn persistent_processes(scheduler: &ChaosScheduler) -> BTreeMap<String, BTreeSet
 #[track_caller]
 fn wait_until_all_registered(cluster: &ChaosCluster, schedulers: &mut [ChaosScheduler]) {
     let start = Instant::now();
-    while start.elapsed() < REGISTRATION_TIMEOUT && !cluster.all_registered() {
+    while start.elapsed() < testkit::timeout(REGISTRATION_TIMEOUT) && !cluster.all_registered() {
         run_round(cluster, schedulers);
         std::thread::park_timeout(ROUND_PAUSE);
     }
@@ -187,23 +185,31 @@ fn check_task_records(starts: &StartCounts, schedulers: &[ChaosScheduler]) {
     assert!(starts.keys().all(|key| known(&key)), "tasks of an unknown framework");
 }
 
-/// Prints the figures and checks them against limits that a busy machine can meet.
+/// Cuts off the agents again while the run has too few events: on a busy machine a fault may have no effect.
+fn partition_until_enough_happened(
+    cluster: &mut ChaosCluster,
+    schedulers: &mut [ChaosScheduler],
+    random: &mut SeededRng,
+) {
+    let plan =
+        [(Duration::ZERO, Step::Begin(Fault::LeaderWithoutAgents)), (2 * faults::FAULT_DURATION, Step::End)];
+    for _ in 0..MAX_EXTRA_PARTITIONS {
+        wait_until_all_registered(cluster, schedulers);
+        if checker::has_enough_happened(cluster) {
+            break;
+        }
+        execute_plan(cluster, schedulers, random, &plan);
+    }
+}
+
+/// Checks that the leader makes offers. The benchmark `kills` measures how soon after an election it does.
 #[track_caller]
-fn check_first_offers(cluster: &ChaosCluster, schedulers: &[ChaosScheduler], terms: &[checker::Term]) {
-    let offered: Vec<_> = schedulers.iter().flat_map(|scheduler| scheduler.offered.clone()).collect();
-    let mut waits = checker::first_offers(cluster, terms, &offered);
-    waits.sort_by(f64::total_cmp);
-    let (middle, worst) = (waits[waits.len() / 2], waits[waits.len() - 1]);
-    let soon = waits.iter().filter(|wait| **wait <= USUAL_FIRST_OFFER_WAIT).count();
-    println!(
-        "from an election to the first offer: {middle:.2} s in the middle, {worst:.2} s at worst, {soon} of {} within \
-         {USUAL_FIRST_OFFER_WAIT} s ({} elections)",
-        waits.len(),
-        terms.len()
-    );
-    assert!(middle <= USUAL_FIRST_OFFER_WAIT && worst < MAX_FIRST_OFFER_WAIT, "{waits:?}");
-    // With fewer than ten elections, one may be late.
-    assert!(waits.len() - soon <= (waits.len() / 10).max(1), "more than one of ten came late: {waits:?}");
+fn wait_for_new_offer(cluster: &ChaosCluster, schedulers: &mut [ChaosScheduler]) {
+    let count = |schedulers: &[ChaosScheduler]| schedulers.iter().map(|one| one.offer_events).sum::<usize>();
+    let before = count(schedulers);
+    drive_until(cluster, schedulers, RECOVERY, |schedulers| {
+        Vec::from_iter((count(schedulers) == before).then(|| "an offer after the faults".to_owned()))
+    });
 }
 
 /// A number from an environment variable.
@@ -213,9 +219,10 @@ fn number_from_env(variable: &str) -> Option<u64> {
 }
 
 #[test]
+#[ignore = "needs root, cgroup2"]
 fn nothing_is_lost_or_done_twice_while_everything_fails() {
     needs!("java", "ip", "nft", "nsenter", "unshare");
-    let soak = std::env::var_os("SOAK").is_some();
+    let soak = testkit::is_soak();
     let seed = number_from_env("SEED").unwrap_or_else(|| scheduler::now_micros() % 1_000_000);
     println!("SEED={seed}");
     let mut random = SeededRng::new(seed);
@@ -239,9 +246,11 @@ fn nothing_is_lost_or_done_twice_while_everything_fails() {
     let plan = faults::plan(&mut random, selected, kills, quorum_lost);
     schedulers.iter_mut().for_each(ChaosScheduler::expect_faults);
     execute_plan(&mut cluster, &mut schedulers, &mut random, &plan);
+    partition_until_enough_happened(&mut cluster, &mut schedulers, &mut random);
 
     // All faults are over: all agents are back with their ids, and the first tasks are still the same processes.
     assert_eq!(cluster.wait_all_registered(), ids);
+    wait_for_new_offer(&cluster, &mut schedulers);
     schedulers.iter_mut().for_each(ChaosScheduler::finish);
     drive_until(&cluster, &mut schedulers, RECOVERY, |schedulers| {
         all_of(schedulers, ChaosScheduler::unfinished)
@@ -263,7 +272,6 @@ fn nothing_is_lost_or_done_twice_while_everything_fails() {
     });
     check_task_records(&starts, &schedulers);
     let terms = checker::check(&cluster);
-    check_first_offers(&cluster, &schedulers, &terms);
     drills::check_all_seen(&cluster);
     let count = |kind| {
         schedulers.iter().flat_map(|w| w.records.values()).filter(|record| record.kind == kind).count()

@@ -7,14 +7,13 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use integration::Scheduler;
 use integration::client::{Next, Request};
+use integration::eventually::default_timeout;
 use integration::scheduler::PATH;
 use integration::task::{framework, is_terminal, scalar, shell};
 use serde_json::{Value, json};
 
 /// Timeout for a master's response during faults, before another master is tried.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Timeout for a response when there are no faults. It is longer, since test machines are slow and shared.
-const CALM_RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time limit of one round, so that other schedulers get their turn.
 const ROUND_LIMIT: Duration = Duration::from_millis(300);
 /// How long a call can wait in the socket of a stopped master.
@@ -77,8 +76,8 @@ pub struct ChaosScheduler {
     pub records: BTreeMap<String, TaskRecord>,
     /// Tasks whose launch a master refused.
     pub refused: BTreeSet<String>,
-    /// When offers arrived, in microseconds since 1970, and from which master.
-    pub offered: Vec<(u64, SocketAddr)>,
+    /// Number of events with offers so far.
+    pub offer_events: usize,
     /// Whether offers are kept for later or are no longer wanted.
     pub holding: bool,
     /// Timeout for a response.
@@ -104,9 +103,9 @@ impl ChaosScheduler {
             client,
             records: BTreeMap::new(),
             refused: BTreeSet::new(),
-            offered: Vec::new(),
+            offer_events: 0,
             holding: false,
-            response_timeout: CALM_RESPONSE_TIMEOUT,
+            response_timeout: default_timeout(),
             last_reconciliation: Instant::now(),
         }
     }
@@ -235,7 +234,7 @@ impl ChaosScheduler {
     fn record_event(&mut self, event: &Value) {
         assert_ne!(event["type"], "ERROR", "{event}");
         if event["type"] == "OFFERS" {
-            self.offered.push((now_micros(), self.client.master()));
+            self.offer_events += 1;
         }
         let status = &event["update"]["status"];
         let (Some(task), Some(state)) = (status["task_id"]["value"].as_str(), status["state"].as_str())
@@ -341,7 +340,7 @@ impl ChaosScheduler {
     /// Sets the timeout for the time after the last fault, and no longer wants offers.
     pub fn finish(&mut self) {
         self.holding = true;
-        self.response_timeout = CALM_RESPONSE_TIMEOUT;
+        self.response_timeout = default_timeout();
         self.call(json!({"type": "SUPPRESS"}));
     }
 }

@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use integration::client::Next;
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::leftovers::parent;
 use integration::task::{framework, shell, task};
-use integration::{Cluster, Fault, Options, Scheduler, eventually, needs, within};
+use integration::{Cluster, Fault, Options, Scheduler, eventually, needs};
 use serde_json::json;
 
 use super::{active, assert_no_panic, assert_works, run_to_end};
@@ -54,6 +54,7 @@ const LAUNCH_FAULTS: [(&str, &str, &str); 16] = [
 ];
 
 #[test]
+#[ignore = "needs root"]
 fn system_calls_that_fail_while_a_task_is_launched() {
     needs!("strace");
     let mut cluster = Cluster::start();
@@ -84,7 +85,7 @@ fn system_calls_that_fail_while_a_task_is_launched() {
 fn pass_offers(from: &mut Scheduler, to: &mut Scheduler) {
     from.send(json!({"type": "SUPPRESS"}));
     to.send(json!({"type": "REVIVE"}));
-    let until = Instant::now() + DEFAULT_TIMEOUT;
+    let until = Instant::now() + default_timeout();
     while to.offers() == 0 {
         assert!(Instant::now() < until, "no offer for the other scheduler");
         while let Next::Record(_) = from.next(Duration::ZERO) {}
@@ -135,6 +136,7 @@ fn zygote(agent: u32) -> u32 {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn system_calls_that_fail_in_a_keeper_while_its_task_ends() {
     needs!("strace");
     let mut cluster = Cluster::start();
@@ -174,6 +176,7 @@ fn system_calls_that_fail_in_a_keeper_while_its_task_ends() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_checkpoint_that_can_not_be_written_when_a_task_ends() {
     needs!("strace");
     let mut cluster = Cluster::start();
@@ -214,6 +217,7 @@ fn a_checkpoint_that_can_not_be_written_when_a_task_ends() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn system_calls_that_fail_while_an_agent_starts() {
     needs!("strace");
     // These faults last for the whole run of an agent: on every path, from its first call on.
@@ -231,7 +235,7 @@ fn system_calls_that_fail_while_an_agent_starts() {
     for (calls, error, when) in faults {
         cluster.options().agent_prefix = Fault { calls, error, when, path: None }.command_prefix();
         cluster.launch_agent();
-        let is_registered = within(Duration::from_secs(20), "it registers or ends", || {
+        let is_registered = eventually("it registers or ends", || {
             let active = active(&cluster)? > 0;
             (active || !cluster.agent_process().runs()).then_some(active)
         });

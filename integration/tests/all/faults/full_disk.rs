@@ -57,6 +57,7 @@ fn check_restart(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_space_for_any_file_of_a_launch() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });
@@ -66,6 +67,7 @@ fn no_space_for_any_file_of_a_launch() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_space_for_any_page_of_a_launch() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });
@@ -83,6 +85,7 @@ fn pull(cluster: &Cluster, image: &str) -> (i32, String) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_space_for_any_file_or_page_of_a_pull() {
     needs!("docker-registry", "skopeo", "nsenter", "unshare");
     let registry = Registry::start();
@@ -125,6 +128,7 @@ fn no_space_for_any_file_or_page_of_a_pull() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_read_only_disk_while_tasks_run_and_end() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::start_with(Options { disk_mb: Some(16), ..Options::default() });
@@ -167,6 +171,7 @@ fn a_read_only_disk_while_tasks_run_and_end() {
 /// The keeper writes a task's exit status into space that it has reserved at the start (Mesos: the executor reports it
 /// itself).
 #[test]
+#[ignore = "needs root"]
 fn a_task_that_ends_while_the_disk_is_full_and_the_agent_is_killed() {
     needs!("nsenter", "unshare");
     let options = Options { disk_mb: Some(16), runtime_on_disk: true, ..Options::default() };

@@ -23,12 +23,14 @@ fn assert_runs(cluster: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_log_on_a_full_disk_disturbs_nothing_else() {
     needs!();
     start_with_log("/dev/full".into());
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_log_without_a_reader_disturbs_nothing_else() {
     needs!("mkfifo");
     let folder = tempfile::tempdir().or_fail("a folder");

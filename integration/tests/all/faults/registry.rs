@@ -2,15 +2,11 @@
 //! restart knows exactly what it had confirmed.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use integration::client::Request;
-use integration::{Cluster, Fault, Options, eventually, needs, within};
+use integration::{Cluster, Fault, Options, eventually, needs};
 
 use super::{assert_no_panic, assert_works};
-
-/// Enough time for an agent to register, or for the master to exit.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn on_own_disk() -> Options {
     Options { master_disk_mb: Some(16), ..Options::default() }
@@ -34,7 +30,7 @@ enum Outcome {
 
 #[track_caller]
 fn register_or_exit(cluster: &mut Cluster) -> Outcome {
-    within(EXIT_TIMEOUT, "the agent is registered, or the master has ended", || {
+    eventually("the agent is registered, or the master has ended", || {
         if !cluster.master_process().runs() {
             return Some(Outcome::Exited);
         }
@@ -70,6 +66,7 @@ fn repair_and_check(cluster: &mut Cluster, before: &Outcome) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_when_the_master_starts() {
     needs!("nsenter", "unshare");
     let mut cluster = Cluster::empty(on_own_disk());
@@ -78,7 +75,7 @@ fn a_full_disk_when_the_master_starts() {
         assert!(pages < 4000, "room for {pages} pages is not enough");
         cluster.master_disk().leave_pages(pages);
         cluster.launch_master();
-        let leads = within(EXIT_TIMEOUT, "the master leads or ends", || {
+        let leads = eventually("the master leads or ends", || {
             let up = known_agents(&cluster).is_some();
             (up || !cluster.master_process().runs()).then_some(up)
         });
@@ -96,6 +93,7 @@ fn a_full_disk_when_the_master_starts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_when_an_agent_registers() {
     needs!("nsenter", "unshare");
     let mut exited = 0;
@@ -116,6 +114,7 @@ fn a_full_disk_when_an_agent_registers() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn writes_that_fail_when_an_agent_registers() {
     needs!("strace");
     let mut exited = 0;

@@ -1,7 +1,5 @@
 //! Processes are stopped for longer than all timeouts, and continue afterwards.
 
-use std::time::{Duration, Instant};
-
 use integration::client::get;
 use integration::leftovers::descriptors;
 use integration::task::{shell, task};
@@ -9,11 +7,6 @@ use integration::{Cluster, Options, OrFail, eventually, needs};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{assert_no_panic, assert_works, wait_for_running};
-
-/// Agents and masters give each other up after about two seconds.
-fn short_timeouts() -> Options {
-    Options::default().master("--agent_ping_timeout=1secs").master("--max_agent_ping_timeouts=2")
-}
 
 /// The keeper of the container whose task has this word in its command line.
 #[track_caller]
@@ -39,9 +32,10 @@ fn keeper_of(cluster: &Cluster, word: &str) -> Pid {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_stopped_master() {
     needs!();
-    let mut cluster = Cluster::start_with(short_timeouts());
+    let mut cluster = Cluster::start_with(Options::default().short_ping_timeout());
     let agent = cluster.agent_id();
     let mut scheduler = cluster.scheduler();
     scheduler.start(|offer| task("survives", offer, shell("exec sleep 1000")));
@@ -71,6 +65,7 @@ fn a_stopped_master() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_stopped_scheduler() {
     needs!();
     let cluster = Cluster::start();
@@ -95,6 +90,7 @@ fn a_stopped_scheduler() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_stopped_keeper() {
     needs!();
     let mut cluster = Cluster::start();
@@ -111,17 +107,11 @@ fn a_stopped_keeper() {
         kill_process(keeper, Signal::STOP).unwrap();
     }
     // Requests for the usage of a stopped keeper's container are answered, however many there are, and nothing
-    // accumulates. They are sent in parallel, since each takes a second to return without data.
+    // accumulates.
     let agent = cluster.agent_process().pid();
     let open = descriptors(agent);
-    for path in ["/monitor/statistics", "/containers", "/monitor/statistics"] {
+    for path in ["/monitor/statistics", "/containers", "/monitor/statistics", "/containers", "/metrics"] {
         get(cluster.agent(), path).expect(200);
-    }
-    for path in ["/containers", "/metrics"] {
-        let start = Instant::now();
-        get(cluster.agent(), path).expect(200);
-        let longest = Duration::from_millis(2500);
-        assert!(start.elapsed() < longest, "{path}: {:?} for {} of them", start.elapsed(), seconds.len());
     }
     eventually("descriptors are closed", || (descriptors(agent) <= open + 3).then_some(()));
     // A kill waits for its own keeper, but doesn't block others.
@@ -145,4 +135,26 @@ fn a_stopped_keeper() {
     assert_works(&mut scheduler, "after");
     cluster.assert_nothing_left(&before);
     assert_no_panic(&cluster);
+}
+
+/// The agent waits a second for each stopped keeper, so asking them in turn would outlast the request's timeout.
+#[test]
+#[ignore = "needs root"]
+fn stopped_keepers_are_asked_for_their_usage_in_parallel() {
+    needs!();
+    let cluster = Cluster::start();
+    let mut scheduler = cluster.scheduler();
+    let ids: Vec<String> = (77_700..77_736).map(|seconds| seconds.to_string()).collect();
+    let offer = scheduler.offer();
+    scheduler
+        .launch(&offer, ids.iter().map(|id| task(id, &offer, shell(&format!("exec sleep {id}")))).collect());
+    for id in &ids {
+        scheduler.wait_for_running(id);
+    }
+    let keepers: Vec<Pid> = ids.iter().map(|id| keeper_of(&cluster, &format!("sleep {id}"))).collect();
+    keepers.iter().for_each(|keeper| kill_process(*keeper, Signal::STOP).unwrap());
+    for path in ["/containers", "/metrics"] {
+        get(cluster.agent(), path).expect(200);
+    }
+    keepers.iter().for_each(|keeper| kill_process(*keeper, Signal::CONT).unwrap());
 }

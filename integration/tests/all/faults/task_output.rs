@@ -75,6 +75,7 @@ fn assert_works_or_disk_error(cluster: &Cluster, scheduler: &mut Scheduler, id: 
 }
 
 #[test]
+#[ignore = "needs root"]
 fn output_is_lost_only_while_the_disk_is_full() {
     needs!("nsenter", "unshare");
     for rotated in [false, true] {
@@ -117,6 +118,7 @@ fn image(cluster: &Cluster, arguments: &[&str]) -> (i32, String) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_pull_into_a_read_only_store() {
     needs!("docker-registry", "skopeo", "nsenter", "unshare");
     let registry = Registry::start();
@@ -140,6 +142,7 @@ fn a_pull_into_a_read_only_store() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_launch_from_a_read_only_store() {
     needs!("docker-registry", "skopeo", "nsenter", "unshare");
     let registry = Registry::start();

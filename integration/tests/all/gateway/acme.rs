@@ -58,6 +58,7 @@ impl Pebble {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn certificates_come_from_an_acme_server() {
     needs!("curl", "ip", "nft", "nsenter", "openssl", "pebble", "python3", "unshare");
     let network = Network::with_hosts(2);

@@ -40,9 +40,10 @@ fn write_file(dir: &Path, name: &str, content: &Value) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn dcoscli_logs_in_and_manages_apps() {
     needs!("python3");
-    let Some(clients) = installed("dcoscli") else { return };
+    let clients = installed();
     let fixture = OperatorFixture::start();
     let dcos = Dcos { clients, dir: fixture.cluster.path("") };
     let (url, [user, password]) = (format!("http://{}", fixture.gateway.address()), LOGIN);
@@ -83,9 +84,10 @@ fn dcoscli_logs_in_and_manages_apps() {
 }
 
 #[test]
+#[ignore = "needs root, chromium"]
 fn a_page_with_a_websocket_works_through_both_doors() {
     needs!("chromium", "node", "python3");
-    let Some(clients) = installed("playwright-core") else { return };
+    let clients = installed();
     let fixture = OperatorFixture::start();
     let labels = json!({
         "DCOS_SERVICE_NAME": "echo", "DCOS_SERVICE_SCHEME": "http", "DCOS_SERVICE_PORT_INDEX": "0",

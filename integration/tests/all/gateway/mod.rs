@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use integration::client::{Reply, Request, post};
+use integration::eventually::default_timeout;
 use integration::process::pdeathsig_command;
 use integration::test_env::TestEnv;
 use integration::third_party::script;
@@ -82,8 +83,9 @@ fn start_apps(marathon: &Marathon, apps: &[(&str, Value)]) {
 
 /// The content of a page on a server whose certificate is signed by this authority, or an error.
 fn https_get(authority: &Path, host: &str, at: SocketAddr, path: &str) -> Result<String, String> {
+    let max_time = default_timeout().as_secs().to_string();
     let mut command = pdeathsig_command("curl");
-    command.args(["--silent", "--show-error", "--fail", "--max-time", "10", "--cacert"]).arg(authority);
+    command.args(["--silent", "--show-error", "--fail", "--max-time", &max_time, "--cacert"]).arg(authority);
     command.arg("--resolve").arg(format!("{host}:{}:{}", at.port(), at.ip()));
     let output = command.arg(format!("https://{host}:{}{path}", at.port())).output().or_fail("starting curl");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use integration::client::{Next, Reply, Request};
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::{Chronos, Gateway, Marathon, OrFail, eventually, needs};
 use serde_json::{Value, json};
 
@@ -16,6 +16,7 @@ fn service(name: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_route_leads_to_its_server_and_needs_a_login() {
     needs!("dig", "python3");
     let fixture = OperatorFixture::start();
@@ -69,6 +70,7 @@ fn get(at: SocketAddr, path: &str, headers: &[(&str, &str)]) -> Reply {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn browsers_log_in_with_a_cookie_that_apps_never_see() {
     needs!("dig", "python3");
     let fixture = OperatorFixture::start();
@@ -97,6 +99,7 @@ fn browsers_log_in_with_a_cookie_that_apps_never_see() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bodies_streams_and_redirects_pass_through() {
     needs!("dig", "python3");
     let fixture = OperatorFixture::start();
@@ -116,13 +119,14 @@ fn bodies_streams_and_redirects_pass_through() {
     assert_eq!(moved.header("location"), Some("/service/echo/moved"));
 
     let stream = request("GET", "/service/echo/stream").events(at).or_fail("a stream");
-    assert_eq!(stream.next(DEFAULT_TIMEOUT), Next::Record(json!(1)), "at once");
+    assert_eq!(stream.next(default_timeout()), Next::Record(json!(1)), "at once");
     fixture.get(&token, "/service/echo/next").expect(200);
-    assert_eq!(stream.next(DEFAULT_TIMEOUT), Next::Record(json!(2)));
-    assert_eq!(stream.next(DEFAULT_TIMEOUT), Next::End);
+    assert_eq!(stream.next(default_timeout()), Next::Record(json!(2)));
+    assert_eq!(stream.next(default_timeout()), Next::End);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_of_operators_and_to_masters_are_encrypted() {
     needs!("curl", "openssl");
     let (mut cluster, certificates) = Certificates::downgraded();

@@ -21,6 +21,7 @@ fn visit(at: SocketAddr, host: &str, path: &str) -> Result<Value, u16> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn apps_are_found_by_the_host_names_and_paths_in_their_labels() {
     needs!("python3");
     let cluster = Cluster::start();
@@ -122,6 +123,7 @@ impl Drop for TlsConnection {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn certificates_are_chosen_by_name_and_exchanged_while_connections_are_open() {
     needs!("curl", "openssl", "python3");
     let cluster = Cluster::start();

@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::net::{Shutdown, TcpListener};
 
 use integration::certificates::Authority;
-use integration::libmesos::{Driver, is_installed};
+use integration::libmesos::Driver;
 use integration::masters::leads;
 use integration::process::{check_output, pdeathsig_command};
 use integration::third_party::script;
@@ -25,6 +25,7 @@ fn master_with(flags: &[&str]) -> Cluster {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_the_frameworks_own_process_and_address_count() {
     needs!();
     let mut cluster = master_with(&[]);
@@ -55,6 +56,7 @@ fn only_the_frameworks_own_process_and_address_count() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_driver_that_cannot_be_reached_gets_no_framework() {
     needs!();
     let mut cluster = master_with(&[]);
@@ -71,6 +73,7 @@ fn a_driver_that_cannot_be_reached_gets_no_framework() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_flag_or_a_firewall_rule_closes_the_protocol() {
     needs!();
     let rule = r#"--firewall_rules={"disabled_endpoints": {"paths": ["/api/v1/scheduler"]}}"#;
@@ -83,6 +86,7 @@ fn a_flag_or_a_firewall_rule_closes_the_protocol() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_agent_refuses_executors_by_its_flag_and_if_it_requires_tokens() {
     needs!("python3");
     let mut cluster = master_with(&[]);
@@ -104,11 +108,9 @@ fn an_agent_refuses_executors_by_its_flag_and_if_it_requires_tokens() {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn the_login_for_http_schedulers_is_required_and_can_be_revoked() {
     needs!();
-    if !is_installed("libmesos::revoked") {
-        return;
-    }
     let mut cluster = Cluster::empty(Options::default());
     let credentials = format!("--credentials={}", file(&cluster, "credentials", "fw hush\n").display());
     cluster.options().master = vec!["--authenticate_http_frameworks".to_owned(), credentials];
@@ -132,6 +134,7 @@ fn the_login_for_http_schedulers_is_required_and_can_be_revoked() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn with_tls_both_directions_have_verified_certificates() {
     needs!("python3", "openssl");
     let mut cluster = Cluster::empty(Options::default());
@@ -172,11 +175,9 @@ fn with_tls_both_directions_have_verified_certificates() {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn permissions_are_those_of_the_login() {
     needs!();
-    if !is_installed("libmesos::permissions") {
-        return;
-    }
     let mut cluster = Cluster::empty(Options::default());
     let credentials = format!("--credentials={}", file(&cluster, "credentials", "fw hush\n").display());
     let (fw, web) = (json!({"values": ["fw"]}), json!({"values": ["web"]}));

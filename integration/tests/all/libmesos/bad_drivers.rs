@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use integration::health::{assert_healthy, memory, wait_fds_closed};
 use integration::leftovers::descriptors;
-use integration::libmesos::{Driver, is_installed};
+use integration::libmesos::Driver;
 use integration::{Cluster, OrFail, needs};
 use model::random::SeededRng;
 use serde_json::{Value, json};
@@ -20,6 +20,7 @@ fn kill(framework: &str, task: &str) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn all_messages_of_a_closed_connection_are_handled_in_order() {
     needs!();
     let cluster = Cluster::start();
@@ -41,6 +42,7 @@ fn all_messages_of_a_closed_connection_are_handled_in_order() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_driver_that_subscribes_again_keeps_its_framework() {
     needs!();
     let cluster = Cluster::start();
@@ -65,11 +67,9 @@ fn a_driver_that_subscribes_again_keeps_its_framework() {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn two_hundred_drivers_do_not_notice_one_that_never_reads_and_others_that_vanish() {
     needs!();
-    if !is_installed("libmesos::two_hundred") {
-        return;
-    }
     let mut cluster = Cluster::start();
     let (master, pid) = (cluster.master(), cluster.master_process().pid());
     let (open, used) = (descriptors(pid), memory(pid));
@@ -150,6 +150,7 @@ fn valid_messages(driver: &RawDriver, framework: &str) -> Vec<(String, Vec<u8>)>
 }
 
 #[test]
+#[ignore = "needs root"]
 fn changed_messages_in_any_order_harm_no_other_framework() {
     needs!("python3");
     let mut cluster = Cluster::start();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use integration::client::get;
-use integration::libmesos::{Driver, RealMesos, executor, is_installed};
+use integration::libmesos::{Driver, RealMesos, executor};
 use integration::{Cluster, Ensemble, Masters, Options, OrFail, eventually, needs};
 
 use crate::authentication::file;
@@ -169,11 +169,9 @@ fn custom_executor(master: SocketAddr) -> Vec<Vec<String>> {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn commands_failover_and_executors_give_the_callbacks_of_mesos() {
     needs!("python3");
-    if !is_installed("libmesos::commands") {
-        return;
-    }
     let (cluster, mesos) = (Cluster::start(), RealMesos::start(&[]));
     for scenario in [failover, custom_executor, commands] {
         compare(cluster.master(), &mesos, scenario);
@@ -196,11 +194,9 @@ fn logins(master: SocketAddr) -> Vec<Vec<String>> {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn logins_give_the_callbacks_of_mesos() {
     needs!("python3");
-    if !is_installed("libmesos::logins") {
-        return;
-    }
     let mut cluster = Cluster::empty(Options::default());
     let credentials = format!("credentials={}", file(&cluster, "credentials", LOGINS).display());
     cluster.options().master = vec!["--authenticate_frameworks".to_owned(), format!("--{credentials}")];
@@ -226,11 +222,9 @@ fn across_leaders(url: &str, kill_leader: impl FnOnce()) -> Driver {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn a_killed_leader_gives_the_callbacks_of_mesos() {
     needs!("python3", "java");
-    if !is_installed("libmesos::leader") {
-        return;
-    }
     // Mesos in one process has no election, so the test publishes its masters.
     let (ensemble, first, second) = (Ensemble::shared(), RealMesos::start(&[]), RealMesos::start(&[]));
     let servers = ensemble.connect_string();
@@ -261,11 +255,9 @@ fn a_killed_leader_gives_the_callbacks_of_mesos() {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn reservations_and_volumes_have_the_older_format_as_with_mesos() {
     needs!("python3");
-    if !is_installed("libmesos::reservations") {
-        return;
-    }
     let resources = "cpus:2;mem:512;disk:1024;ports:[31000-31009];mem(web):64";
     let cluster =
         Cluster::start_with(Options { resources: Some(resources.to_owned()), ..Options::default() });

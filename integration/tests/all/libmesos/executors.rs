@@ -1,6 +1,6 @@
 //! Tasks and executors on libmesos across restarts and failovers, and in networks of their own.
 
-use integration::libmesos::{Driver, executor, is_installed};
+use integration::libmesos::{Driver, executor};
 use integration::task::{self, shell, task_of};
 use integration::{Cluster, Masters, Network, Options, Scheduler, eventually, needs};
 use serde_json::{Value, json};
@@ -44,12 +44,14 @@ fn patient() -> Options {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_executor_survives_a_restart_of_its_agent() {
     needs!("python3");
     finish_during_a_restart(&mut Cluster::start_with(patient()), &Value::Null);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn executors_in_networks_of_their_own_are_reached_there() {
     needs!("ip", "nft", "nsenter", "unshare", "python3");
     let _network = Network::with_hosts(1);
@@ -61,6 +63,7 @@ fn executors_in_networks_of_their_own_are_reached_there() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn another_process_cannot_act_as_a_registered_executor() {
     needs!("python3");
     let cluster = Cluster::start();
@@ -87,11 +90,9 @@ fn another_process_cannot_act_as_a_registered_executor() {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn tasks_and_messages_go_on_with_the_next_leader() {
     needs!("python3", "java");
-    if !is_installed("libmesos::next_leader") {
-        return;
-    }
     let mut masters = Masters::start(2, &[]);
     let _agent = masters.agent(Options::default());
     let executor = format!("--executor={}", executor());
@@ -115,11 +116,9 @@ fn tasks_and_messages_go_on_with_the_next_leader() {
 }
 
 #[test]
+#[ignore = "needs root, libmesos"]
 fn a_framework_moves_from_the_http_api_to_libmesos_and_back() {
     needs!();
-    if !is_installed("libmesos::moves") {
-        return;
-    }
     let cluster = Cluster::start();
     let mut scheduler = cluster.scheduler();
     scheduler.start(|offer| task::task("t", offer, shell("exec sleep 60")));

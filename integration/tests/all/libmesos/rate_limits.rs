@@ -8,6 +8,7 @@ use serde_json::json;
 use super::raw::{CALL, RawDriver, call, contains};
 
 #[test]
+#[ignore = "needs root"]
 fn calls_wait_for_their_turn_and_too_many_are_an_error() {
     needs!();
     let limits = r#"--rate_limits={"aggregate_default_qps": 20, "aggregate_default_capacity": 20}"#;

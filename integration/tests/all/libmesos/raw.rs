@@ -4,7 +4,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream};
 
 use integration::client::{Reply, Request};
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::{OrFail, eventually};
 use rustix::net::{AddressFamily, SocketType, bind, connect, socket};
 use serde_json::Value;
@@ -109,7 +109,7 @@ impl RawDriver {
             }
             self.link = None;
             let (link, _) = eventually("a connection from the server", || self.listener.accept().ok());
-            link.set_read_timeout(Some(DEFAULT_TIMEOUT)).or_fail("a timeout");
+            link.set_read_timeout(Some(default_timeout())).or_fail("a timeout");
             self.link = Some(BufReader::new(link));
         }
     }

@@ -5,7 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 
 use integration::client::{get_index, post};
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::leftovers::Scope;
 use integration::{Cluster, Host, Marathon, Nodes, Options, OrFail, eventually, needs};
 use rustix::process::Signal;
@@ -50,6 +50,7 @@ fn addresses_inside(container: &Host) -> Vec<(String, String)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn apps_reach_each_other_on_other_hosts_but_not_in_other_networks() {
     needs!("ip", "nft", "nsenter", "unshare");
     let mut nodes = Nodes::start(2, 0, Options::default());
@@ -135,10 +136,10 @@ impl Connection {
         let listener = to.container.run(|| TcpListener::bind((address, 0)).or_fail("listening"));
         let at = listener.local_addr().or_fail("an address");
         let near =
-            from.container.run(|| TcpStream::connect_timeout(&at, DEFAULT_TIMEOUT).or_fail("connecting"));
+            from.container.run(|| TcpStream::connect_timeout(&at, default_timeout()).or_fail("connecting"));
         let (far, _) = listener.accept().or_fail("a connection");
         for end in [&near, &far] {
-            end.set_read_timeout(Some(DEFAULT_TIMEOUT)).or_fail("setting a limit");
+            end.set_read_timeout(Some(default_timeout())).or_fail("setting a limit");
         }
         Connection([near, far])
     }
@@ -154,6 +155,7 @@ impl Connection {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_outlive_agents_and_networks_are_repaired() {
     needs!("ip", "nft", "nsenter", "unshare");
     let mut nodes = Nodes::start(2, 0, Options::default());

@@ -13,6 +13,7 @@ use crate::container_networks::with_port;
 const PLUGINS: &str = "/usr/lib/cni";
 
 #[test]
+#[ignore = "needs root"]
 fn plugins_connect_containers_and_release_their_addresses() {
     needs!("ip", "nft", "nsenter", "unshare", "/usr/lib/cni/bridge");
     let network = Network::with_hosts(2);

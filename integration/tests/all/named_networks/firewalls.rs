@@ -81,6 +81,7 @@ fn follow_advice(agent: &mut Cluster, host: &Host, programs: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn networks_work_beside_other_firewalls_or_the_agent_names_the_command() {
     needs!("ip", "nft", "nsenter", "unshare");
     let mut nodes = Nodes::start(2, 0, Options::default());
@@ -132,6 +133,7 @@ fn networks_work_beside_other_firewalls_or_the_agent_names_the_command() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_host_in_a_named_network_is_no_router_for_others() {
     needs!("ip", "nft", "nsenter", "unshare");
     let nodes = Nodes::start(1, 2, Options::default());
@@ -148,7 +150,7 @@ fn a_host_in_a_named_network_is_no_router_for_others() {
     ));
     let _server = outside.run(|| TcpListener::bind(far).or_fail("listening"));
     let is_reached = || client.run(|| TcpStream::connect_timeout(&far, Duration::from_secs(1)).is_ok());
-    assert!(is_reached(), "as long as the operator wants it");
+    eventually("the host forwards while the operator wants it", || is_reached().then_some(()));
     host.shell("sysctl -qw net.ipv4.ip_forward=0");
     assert!(!is_reached());
 

@@ -49,6 +49,7 @@ fn start(scheduler: &mut Scheduler, id: &str, wanted: &[Wanted]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn mistakes_in_networks_are_refused_with_their_reason() {
     needs!("ip", "nft", "nsenter", "unshare");
     let nodes = Nodes::start(1, 0, Options::default());

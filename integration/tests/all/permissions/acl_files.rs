@@ -18,6 +18,7 @@ fn only_users(users: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn master_and_agent_each_obey_their_own_file() {
     needs!("openssl");
     let master = json!({
@@ -74,7 +75,9 @@ fn master_and_agent_each_obey_their_own_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_strict_file_without_agents_names_the_missing_list() {
+    needs!();
     let mut cluster = Cluster::empty(Options::default().master(r#"--acls={"permissive": false}"#));
     cluster.start_master();
     cluster.launch_agent();
@@ -89,7 +92,9 @@ fn a_strict_file_without_agents_names_the_missing_list() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn static_reservations_of_an_agent_need_a_permission() {
+    needs!();
     let nobody = json!({"reserve_resources": [{"principals": {"type": "ANY"}, "roles": {"type": "NONE"}}]});
     let resources = Some("cpus(web):1;mem:512".to_owned());
     let mut cluster =

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 
 use integration::client::{Next, Reply, Request};
 use integration::docs::repository;
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::{OrFail, needs, routes};
 use serde_json::{Value, json};
 
@@ -176,7 +176,9 @@ impl Visitor<'_> {
         let request = request.header("Authorization", self.shop.login("vera"));
         let reply = if what.contains("SUBSCRIBE") {
             let (reply, stream) = request.stream(to).or_fail(what);
-            let Next::Record(state) = stream.or_fail(what).next(DEFAULT_TIMEOUT) else { panic!("no state") };
+            let Next::Record(state) = stream.or_fail(what).next(default_timeout()) else {
+                panic!("no state")
+            };
             Reply { body: state.to_string().into(), ..reply }
         } else {
             request.send(to).or_fail(what)
@@ -258,6 +260,7 @@ impl Visitor<'_> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_viewer_of_one_path_sees_nothing_of_others_and_changes_nothing() {
     needs!("openssl");
     let shop = Shop::closed();

@@ -1,9 +1,7 @@
 //! `tepui access`, and the effect of grants on schedulers, streams, shells and tokens.
 
-use std::time::Duration;
-
 use integration::client::{Next, Request, Stream};
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::scheduler::PATH as SCHEDULER;
 use integration::task::framework;
 use integration::{Cluster, Masters, Options, OrFail, eventually, needs};
@@ -22,7 +20,7 @@ fn assert_has(text: &str, part: &str) {
 #[track_caller]
 fn next_event(stream: &Stream) -> Option<Value> {
     loop {
-        match stream.next(DEFAULT_TIMEOUT) {
+        match stream.next(default_timeout()) {
             Next::Record(event) if event["type"] == "HEARTBEAT" => {}
             Next::Record(event) => return Some(event),
             Next::End => return None,
@@ -32,6 +30,7 @@ fn next_event(stream: &Stream) -> Option<Value> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_cluster_is_closed_without_locking_out_admins_or_frameworks() {
     needs!("openssl");
     let mut shop = Shop::open(&[], &[]);
@@ -85,6 +84,7 @@ fn a_cluster_is_closed_without_locking_out_admins_or_frameworks() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn shells_logs_and_tokens_follow_the_grants() {
     needs!("openssl");
     let shop = Shop::closed();
@@ -117,6 +117,7 @@ fn shells_logs_and_tokens_follow_the_grants() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn event_streams_show_only_a_clients_own_paths() {
     needs!("openssl");
     let mut shop = Shop::closed();
@@ -145,7 +146,7 @@ fn event_streams_show_only_a_clients_own_paths() {
         let waiting = scope.spawn(move || {
             let path = format!("/access?after={version}");
             let request = Request::new("GET", &path).header("Authorization", login);
-            request.timeout(Duration::from_secs(60)).send(master).or_fail(&path)
+            request.timeout(2 * default_timeout()).send(master).or_fail(&path)
         });
         shop.access("ops", "revoke nora /new").expect(0);
         assert_eq!(waiting.join().unwrap().expect(200).json()["version"], version + 1);
@@ -156,6 +157,7 @@ fn event_streams_show_only_a_clients_own_paths() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_editor_reserves_only_for_roles_at_the_own_path() {
     needs!("openssl");
     let shop = Shop::closed();
@@ -176,6 +178,7 @@ fn an_editor_reserves_only_for_roles_at_the_own_path() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn standby_masters_obey_the_grants_and_a_new_leader_has_them() {
     needs!("java", "openssl");
     let files = Cluster::empty(Options::default());

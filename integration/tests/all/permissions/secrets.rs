@@ -1,11 +1,14 @@
 //! Secrets obey the roles at their folder.
 
 use integration::client::Request;
+use integration::needs;
 
 use super::Shop;
 
 #[test]
+#[ignore = "needs root"]
 fn secrets_need_a_role_at_their_folder() {
+    needs!();
     let shop = Shop::closed();
     let status = |name: &str, method: &str, path: &str| {
         let path = format!("/secrets{path}");

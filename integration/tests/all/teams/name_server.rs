@@ -8,6 +8,7 @@ use super::{TeamCluster, gateway_addresses, get};
 use crate::dns::NameServer;
 
 #[test]
+#[ignore = "needs root"]
 fn lists_of_all_names_need_a_role_for_the_whole_cluster() {
     needs!();
     let teams = TeamCluster::start(gateway_addresses(), &[]);

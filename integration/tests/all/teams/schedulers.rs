@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 use integration::client::Next;
 use integration::docs::repository;
-use integration::eventually::DEFAULT_TIMEOUT;
+use integration::eventually::default_timeout;
 use integration::{OrFail, eventually, needs};
 use serde_json::{Value, json};
 
@@ -187,6 +187,7 @@ fn try_all(name: &str, server: SocketAddr, path: &str, bodies: &[Value]) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn no_route_shows_or_changes_what_belongs_to_others() {
     needs!("python3");
     let teams = TeamCluster::start(gateway_addresses(), &[]);
@@ -226,7 +227,9 @@ fn no_route_shows_or_changes_what_belongs_to_others() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn editors_change_their_own_apps_and_jobs_also_without_a_master() {
+    needs!();
     let mut teams = TeamCluster::start(gateway_addresses(), &[]);
     let (marathon, chronos) = (teams.marathon.address(), teams.chronos.address());
     let events = request("anna", "GET", "/v2/events", &Value::Null).events(marathon).or_fail("events");
@@ -234,7 +237,7 @@ fn editors_change_their_own_apps_and_jobs_also_without_a_master() {
     send("ops", marathon, "POST", "/v2/apps", &idle("/vault/web")).expect(201);
     send("ben", marathon, "POST", "/v2/apps", &idle("/shop/web")).expect(201);
     loop {
-        let Next::Record(event) = events.next(DEFAULT_TIMEOUT) else { panic!("the deployment has no end") };
+        let Next::Record(event) = events.next(default_timeout()) else { panic!("the deployment has no end") };
         assert!(!event.to_string().contains(OTHER), "{event}");
         if event["eventType"] == "deployment_success" {
             break;

@@ -34,9 +34,10 @@ fn sign_in(browser: &mut ThirdPartyClient, open: &str, click: &str, login: &str)
 }
 
 #[test]
+#[ignore = "needs root, chromium"]
 fn people_sign_in_to_consoles_and_commands_with_their_groups() {
     needs!("node", "chromium");
-    let Some(clients) = installed("single sign-on") else { return };
+    let clients = installed();
     let provider = TestEnv::new();
     let teams = TeamCluster::start(gateway_addresses(), &flags(&provider));
     teams.change_grants(&json!({"grant": {"who": "team:web", "role": "view", "path": "/shop"}}));
@@ -90,6 +91,7 @@ fn people_sign_in_to_consoles_and_commands_with_their_groups() {
 }
 
 #[test]
+#[ignore = "needs ca-certificates"]
 fn a_provider_that_is_down_is_named_and_stops_nothing_else() {
     let (provider, mut cluster) = (TestEnv::new(), Cluster::empty(Options::default()));
     let login = |cluster: &Cluster| cluster.cli(&["login", "--token_file=token"]).wait().expect(1).stderr;
