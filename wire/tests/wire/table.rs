@@ -3,20 +3,17 @@
 use crate::catalog::POOL;
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor, Syntax};
 use std::collections::BTreeSet;
-use std::path::Path;
+
+/// The fields and enum values of Mesos' v1 API, one per line after a header.
+const TABLE: &str = include_str!("v1-schema.tsv");
 
 /// package, message, kind, name, number, label, type, default, deprecated
 type Row = [String; 9];
 
 #[test]
 fn every_row_of_the_schema_table_is_compiled_and_nothing_else() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/facts/mesos/v1-schema.tsv");
-    let Ok(table) = std::fs::read_to_string(&path) else {
-        println!("SKIPPED: schema table: {} is not there", path.display());
-        return;
-    };
-    let expected: BTreeSet<Row> = table.lines().skip(1).map(row).collect();
-    assert_eq!(expected.len(), table.lines().count() - 1, "the table has a row twice");
+    let expected: BTreeSet<Row> = TABLE.lines().skip(1).map(row).collect();
+    assert_eq!(expected.len(), TABLE.lines().count() - 1, "the table has a row twice");
     let mut compiled = BTreeSet::new();
     for message in POOL.all_messages().filter(|message| ours(message.package_name())) {
         message_rows(&message, &mut compiled);
