@@ -31,8 +31,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(600);
 
 fn agents() -> usize {
     let asked = std::env::var("SIM_AGENTS").ok().and_then(|text| text.parse().ok());
-    let soak = std::env::var("SOAK").is_ok_and(|soak| soak == "1");
-    asked.unwrap_or(if soak { SOAK_AGENTS } else { DEFAULT_AGENTS })
+    asked.unwrap_or(if testkit::is_soak() { SOAK_AGENTS } else { DEFAULT_AGENTS })
 }
 
 /// Resident memory of this process in MB.

@@ -471,7 +471,8 @@ impl MasterFuzzer {
 #[test]
 fn random_messages_do_not_break_the_master() {
     // `SIM_FUZZ_RUNS` sets the number of runs.
-    let runs = std::env::var("SIM_FUZZ_RUNS").ok().and_then(|runs| runs.parse().ok()).unwrap_or(4);
+    let default_runs = if testkit::is_soak() { 4 } else { 2 };
+    let runs = std::env::var("SIM_FUZZ_RUNS").ok().and_then(|runs| runs.parse().ok()).unwrap_or(default_runs);
     for seed in 0..runs {
         let mut fuzzer = MasterFuzzer::new(seed);
         let mut busy = 0;

@@ -1,6 +1,6 @@
-//! Simulates whole clusters with random faults, one per seed. `SIM_SEEDS` sets the number of seeds, and `SIM_SECONDS`
-//! (default 10) the time; the first limit that is reached ends the run. `SIM_FIRST` is the first seed, and
-//! `SIM_THREADS` the number of threads. There are three kinds of worlds: with one master at a time, with three that
+//! Simulates whole clusters with random faults, one per seed. `SIM_SEEDS` overrides the number of seeds,
+//! `SIM_FIRST` is the first seed, `SIM_SEED` selects a single one, and `SIM_THREADS` sets the number of threads.
+//! There are three kinds of worlds: with one master at a time, with three that
 //! contend in an ensemble, and with operations on reservations and volumes.
 //! `SIM_AUDIT` is the number of events between two audits of the master (default 1). Audits are
 //! half of the work; in very long runs fewer are enough, because what one misses another finds.
@@ -15,6 +15,19 @@ use crate::world::World;
 /// worlds are short, because most errors of long ones also show in short ones, often while the cluster comes to rest.
 const MIN_FAULT_SECONDS: f64 = 80.0;
 const MAX_FAULT_FACTOR: f64 = 15.0;
+
+/// Number of seeds in which each kind of fault happens at least once.
+const SEEDS_WITH_ALL_FAULTS: u64 = 400;
+/// Faults that the default number of seeds may lack. The rarest happens in about one seed of forty.
+const RARE_FAULTS: [Fault; 7] = [
+    Fault::StorageSlow,
+    Fault::HostWiped,
+    Fault::AgentShutDown,
+    Fault::AgentMarkedGone,
+    Fault::AgentDrained,
+    Fault::MachineDown,
+    Fault::ResourcesAdded,
+];
 
 /// Duration of the faults: between one and two minutes is as likely as between ten and twenty.
 fn fault_duration(world: &mut World) -> Duration {
@@ -42,20 +55,27 @@ impl Masters {
         }
     }
 
-    /// Number of seeds in which each kind of fault happens at least once.
-    fn seeds_with_all(self) -> u64 {
+    /// Number of seeds unless `SIM_SEEDS` is set.
+    fn default_seeds(self) -> u64 {
         match self {
-            Masters::Single => 30,
-            Masters::Contending | Masters::WithOperations => 400,
+            _ if testkit::is_soak() => SEEDS_WITH_ALL_FAULTS,
+            Masters::Single => 12,
+            Masters::Contending => 8,
+            Masters::WithOperations => 5,
         }
     }
 
-    /// The faults that must have happened in enough seeds.
-    fn faults(self) -> Vec<Fault> {
-        match self {
-            Masters::Single | Masters::WithOperations => Fault::ALL.to_vec(),
-            Masters::Contending => Fault::ALL.into_iter().chain(Fault::AMONG_MASTERS).collect(),
+    /// The faults that must have happened in this number of seeds.
+    fn required_faults(self, seeds: u64) -> Vec<Fault> {
+        let mut faults = Fault::ALL.to_vec();
+        if seeds < self.default_seeds() {
+            faults.clear();
+        } else if seeds < SEEDS_WITH_ALL_FAULTS {
+            faults.retain(|fault| !RARE_FAULTS.contains(fault));
+        } else if self == Masters::Contending {
+            faults.extend(Fault::AMONG_MASTERS);
         }
+        faults
     }
 }
 
@@ -105,23 +125,13 @@ fn check(masters: Masters, seed: u64) -> Result<World, String> {
 /// Interval of progress messages.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Number of seeds that a run with a time limit starts in any case. Fewer may lack events that the tests require.
-const MIN_SEEDS: u64 = 2;
-
-/// Whether a run with a time limit starts no more seeds, after it has started `seeds` of them.
-pub fn is_time_over(started: Instant, limit: Duration, seeds: u64) -> bool {
-    seeds >= MIN_SEEDS && started.elapsed() >= limit
-}
-
 /// Progress of a run, shared by its threads.
 struct Run {
     started: Instant,
     first: u64,
     next: u64,
-    /// Number of seeds, if it is limited.
-    wanted: Option<u64>,
-    /// Duration of the run, if it is limited.
-    limit: Option<Duration>,
+    /// Number of seeds.
+    wanted: u64,
     last_progress: Instant,
     done: u64,
     /// See [`World::counts`].
@@ -133,16 +143,14 @@ struct Run {
 }
 
 impl Run {
-    fn from_environment() -> Run {
-        let (wanted, seconds) = (number("SIM_SEEDS"), number("SIM_SECONDS"));
+    fn from_environment(masters: Masters) -> Run {
+        let wanted = number("SIM_SEEDS").unwrap_or_else(|| masters.default_seeds());
         let first = number("SIM_FIRST").unwrap_or(0);
-        let seconds = seconds.or(if wanted.is_none() { Some(10) } else { None });
         Run {
             started: Instant::now(),
             first,
             next: first,
             wanted,
-            limit: seconds.map(Duration::from_secs),
             last_progress: Instant::now(),
             done: 0,
             sums: [0; 4],
@@ -154,9 +162,7 @@ impl Run {
 
     /// The next seed; none if the run has reached its limit.
     fn take(&mut self) -> Option<u64> {
-        let enough = self.wanted.is_some_and(|wanted| self.next - self.first >= wanted)
-            || self.limit.is_some_and(|limit| is_time_over(self.started, limit, self.next - self.first));
-        if enough || self.failure.is_some() {
+        if self.next - self.first >= self.wanted || self.failure.is_some() {
             return None;
         }
         self.next += 1;
@@ -183,9 +189,11 @@ impl Run {
     #[allow(clippy::cast_precision_loss)]
     fn progress(&self) -> String {
         let took = self.started.elapsed();
-        let of = self.wanted.map(|wanted| format!(" of {wanted}")).unwrap_or_default();
         let rate = self.done as f64 / took.as_secs_f64().max(0.001);
-        format!("{}{of} seeds from {} on in {took:.1?}, {rate:.1} a second", self.done, self.first)
+        format!(
+            "{} of {} seeds from {} on in {took:.1?}, {rate:.1} a second",
+            self.done, self.wanted, self.first
+        )
     }
 
     fn report(self, masters: Masters) {
@@ -206,11 +214,17 @@ impl Run {
             println!(
                 "operations: {finished} finished, {failed} failed, {dropped} dropped; {volumes} tasks with a volume"
             );
-            assert!(self.done < 10 || !self.operations.contains(&0), "too little happened");
+            assert!(
+                self.done < masters.default_seeds() || !self.operations.contains(&0),
+                "too little happened"
+            );
         }
-        let missing: Vec<Fault> =
-            masters.faults().into_iter().filter(|fault| self.faults.of(*fault) == 0).collect();
-        assert!(self.done < masters.seeds_with_all() || missing.is_empty(), "never happened: {missing:?}");
+        let missing: Vec<Fault> = masters
+            .required_faults(self.done)
+            .into_iter()
+            .filter(|fault| self.faults.of(*fault) == 0)
+            .collect();
+        assert!(missing.is_empty(), "never happened: {missing:?}");
     }
 }
 
@@ -238,7 +252,7 @@ fn run(masters: Masters) {
     }
     let threads = number("SIM_THREADS").and_then(|threads| usize::try_from(threads).ok());
     let threads = threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
-    let run = Mutex::new(Run::from_environment());
+    let run = Mutex::new(Run::from_environment(masters));
     let lock = || -> MutexGuard<'_, Run> { run.lock().expect("no thread panics while holding it") };
     std::thread::scope(|scope| {
         for _ in 0..threads {

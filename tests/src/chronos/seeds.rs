@@ -4,11 +4,13 @@
 use super::Simulation;
 use crate::framework::seeds;
 
+const DEFAULT_SEEDS: u64 = 8;
+
 #[test]
 fn whatever_happens_each_due_run_starts_once_or_is_reported() {
-    let Some(totals) = seeds::run(|seed| Simulation::new(seed, None)) else { return };
+    let Some(totals) = seeds::run(DEFAULT_SEEDS, |seed| Simulation::new(seed, None)) else { return };
     let [seeds, events, starts, missed, dependent] = totals;
     println!("{seeds} seeds: {events} events, {starts} tasks started, {missed} reports of missed runs");
     println!("{dependent} runs of jobs that depend on others");
-    assert!(starts > 0 && (seeds < 100 || missed > 0 && dependent > 0), "too little happened");
+    assert!(starts > 0 && (seeds < DEFAULT_SEEDS || missed > 0 && dependent > 0), "too little happened");
 }

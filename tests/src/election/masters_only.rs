@@ -190,7 +190,7 @@ fn simulate(seed: u64, tracing: bool) -> Result<Sums, String> {
 /// `SIM_ELECTIONS` sets the number of seeds.
 #[test]
 fn whatever_happens_one_at_a_time_leads_and_in_the_end_one_does() {
-    let wanted = std::env::var("SIM_ELECTIONS").ok().and_then(|text| text.parse().ok()).unwrap_or(1000);
+    let wanted = std::env::var("SIM_ELECTIONS").ok().and_then(|text| text.parse().ok()).unwrap_or(300);
     let first = std::env::var("SIM_ELECTION").ok().and_then(|text| text.parse().ok());
     let seeds = first.map_or(0..wanted, |seed| seed..seed + 1);
     let mut sums = [0; 4];

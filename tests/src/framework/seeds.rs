@@ -38,27 +38,22 @@ pub fn check<S: Simulation>(seed: u64, begin: impl Fn(u64) -> S) -> Result<[u64;
     ))
 }
 
-/// Runs as many seeds as a variable sets, or as fit into `SIM_SECONDS` (default 10). `SIM_FIRST` is the first seed.
+/// Runs as many seeds as a variable sets, or else `default_seeds`. `SIM_FIRST` is the first seed.
 /// Returns their number and the sums of the counts; none if a single seed was selected.
-pub fn run<S: Simulation>(begin: impl Fn(u64) -> S + Sync) -> Option<[u64; 5]> {
+pub fn run<S: Simulation>(default_seeds: u64, begin: impl Fn(u64) -> S + Sync) -> Option<[u64; 5]> {
     if let Some(seed) = number(S::ONE) {
         if let Err(trace) = check(seed, begin) {
             panic!("{trace}");
         }
         return None;
     }
-    let wanted = number(S::MANY);
-    let limit = Duration::from_secs(number("SIM_SECONDS").unwrap_or(10));
+    let wanted = number(S::MANY).unwrap_or(default_seeds);
     let (next, started) = (AtomicU64::new(number("SIM_FIRST").unwrap_or(0)), Instant::now());
     let first = next.load(Relaxed);
     let (totals, failure) = (Mutex::new([0; 5]), Mutex::new(None::<String>));
     let last_progress = Mutex::new(started);
-    let is_wanted = |seed: u64| match wanted {
-        Some(wanted) => seed - first < wanted,
-        None => !crate::seeds::is_time_over(started, limit, seed - first),
-    };
     let worker = || {
-        while let Some(seed) = Some(next.fetch_add(1, Relaxed)).filter(|seed| is_wanted(*seed)) {
+        while let Some(seed) = Some(next.fetch_add(1, Relaxed)).filter(|seed| seed - first < wanted) {
             match check(seed, &begin) {
                 Ok([events, one, two, three]) => {
                     let mut totals = lock(&totals);

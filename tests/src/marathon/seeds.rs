@@ -4,20 +4,25 @@
 use super::Simulation;
 use crate::framework::seeds;
 
+const DEFAULT_SEEDS: u64 = 8;
+const DEFAULT_SEEDS_WITH_VOLUMES: u64 = 4;
+
 #[test]
 fn whatever_happens_apps_run_as_they_should() {
-    let Some(totals) = seeds::run(|seed| Simulation::new(seed, None)) else { return };
+    let Some(totals) = seeds::run(DEFAULT_SEEDS, |seed| Simulation::new(seed, None)) else { return };
     let [seeds, events, launches, kills, strict] = totals;
     println!("{seeds} seeds: {events} events, {launches} launches");
     println!(
         "{kills} kills of serving instances, {strict} of them with a minimum to keep and no fault to excuse"
     );
-    assert!(launches > 0 && (seeds < 100 || strict > 0), "too little happened");
+    assert!(launches > 0 && (seeds < DEFAULT_SEEDS || strict > 0), "too little happened");
 }
 
 #[test]
 fn resident_instances_keep_their_volumes() {
-    let Some([seeds, events, launches, ..]) = seeds::run(|seed| Simulation::with_volumes(seed, None)) else {
+    let Some([seeds, events, launches, ..]) =
+        seeds::run(DEFAULT_SEEDS_WITH_VOLUMES, |seed| Simulation::with_volumes(seed, None))
+    else {
         return;
     };
     println!("{seeds} seeds with volumes: {events} events, {launches} launches");
