@@ -78,7 +78,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs gzip, bzip2, xz, zstd"]
     fn first_bytes_tell_and_everything_comes_out() {
+        testkit::require_programs(&["gzip", "bzip2", "xz", "zstd"]);
         for (program, compression) in [
             ("cat", Compression::Plain),
             ("gzip", Compression::Gzip),

@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn waiting_ends_with_the_condition_or_the_timeout() {
         let mut calls = 0;
-        let third = wait_until(Duration::from_secs(5), || {
+        let third = wait_until(testkit::timeout_secs(60), || {
             calls += 1;
             (calls == 3).then_some(calls)
         });

@@ -171,7 +171,7 @@ mod tests {
     async fn until(what: impl Fn() -> bool) {
         let start = Instant::now();
         while !what() {
-            assert!(start.elapsed() < Duration::from_secs(20));
+            assert!(start.elapsed() < testkit::timeout_secs(60));
             tokio::task::yield_now().await;
         }
     }

@@ -148,7 +148,7 @@ mod tests {
         set_by_call(1, 1_000_000).unwrap();
         assert_eq!(levels.recv().unwrap(), 1);
         assert!(set_by_call(1, -1).is_err());
-        let back = tokio::task::spawn_blocking(move || levels.recv_timeout(Duration::from_secs(20)));
+        let back = tokio::task::spawn_blocking(move || levels.recv_timeout(testkit::timeout_secs(60)));
         assert_eq!((back.await.unwrap(), level()), (Ok(START), START));
     }
 }

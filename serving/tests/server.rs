@@ -74,7 +74,7 @@ fn start(settings: HttpSettings) -> (HttpServer, Apps) {
 }
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), what).await.expect("this must happen soon")
+    tokio::time::timeout(testkit::timeout_secs(60), what).await.expect("this must happen soon")
 }
 
 async fn connect(to: SocketAddr) -> SendRequest<Full<Bytes>> {
@@ -248,7 +248,7 @@ async fn a_running_request_is_answered_at_the_end() {
 #[tokio::test]
 async fn idle_connections_stay_as_long_as_there_is_room() {
     let limits =
-        ServerLimits { connections: 3, first_request: Duration::from_millis(300), ..Default::default() };
+        ServerLimits { connections: 3, first_request: testkit::timeout_secs(2), ..Default::default() };
     let (server, _) = start(HttpSettings { limits, ..settings(&[]) });
     let ping = || request(Method::GET, "/ping", &[], "");
     let mut first = connect(server.address()).await;
@@ -295,7 +295,7 @@ async fn a_refused_request_with_a_slow_body_makes_room() {
     let ping = open(server.address(), request(Method::GET, "/ping", &[], ""));
     // The rest of a refused request is read for up to ten seconds.
     let both = async { tokio::join!(until_closed, ping).1.status() };
-    assert_eq!(tokio::time::timeout(Duration::from_secs(5), both).await, Ok(StatusCode::OK));
+    assert_eq!(tokio::time::timeout(testkit::timeout_secs(8), both).await, Ok(StatusCode::OK));
     server.stop().await;
 }
 

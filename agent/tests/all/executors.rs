@@ -8,7 +8,7 @@ use wire::link::from_agent::Body as FromAgent;
 use wire::link::{self, from_master::Body as FromMaster};
 use wire::v1;
 
-use crate::common::{WAIT_TIMEOUT, framework, task};
+use crate::common::{framework, task, wait_timeout};
 use crate::fake::TestAgent;
 
 const PATH: &str = "/api/v1/executor";
@@ -39,7 +39,7 @@ fn subscribe(at: SocketAddr) -> Stream {
 
 #[track_caller]
 fn next(stream: &Stream, kind: &str) -> Value {
-    match stream.next(WAIT_TIMEOUT) {
+    match stream.next(wait_timeout()) {
         Next::Record(event) if event["type"] == kind => event,
         other => panic!("{kind} expected: {other:?}"),
     }
@@ -96,7 +96,7 @@ async fn an_executor_talks_with_its_agent() {
     // A second stream takes the place of the first. After both are gone, the executor may still call.
     let second = subscribe(at);
     next(&second, "SUBSCRIBED");
-    assert_eq!(first.next(WAIT_TIMEOUT), Next::End);
+    assert_eq!(first.next(wait_timeout()), Next::End);
     drop(second);
     assert_eq!(send(at, &message()).0, 202);
     agent.stop().await.unwrap();

@@ -1,7 +1,5 @@
 //! The link to the master: registration, reconnection, restarts of both sides, and shutdown.
 
-use std::time::Duration;
-
 use agent::logic::ContainerState;
 use wire::link;
 use wire::link::from_agent::Body;
@@ -54,14 +52,15 @@ async fn links_that_are_cut_one_after_another_are_made_again_soon() {
     let mut set = TestAgent::new().await;
     let agent = set.agent().await;
     set.master.register().await;
-    let began = std::time::Instant::now();
-    // After a link that worked, the agent reconnects without a long pause. With eight doublings the pause would be the
-    // longest.
-    for _ in 0..8 {
-        set.master.cut();
-        set.master.register().await;
-    }
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
+    // After a link that worked, the agent reconnects without a long pause. If the pause doubled each time, these
+    // reconnects would take a minute.
+    let reconnects = async {
+        for _ in 0..16 {
+            set.master.cut();
+            set.master.register().await;
+        }
+    };
+    tokio::time::timeout(testkit::timeout_secs(30), reconnects).await.expect("the backoff is not reset");
     agent.stop().await.unwrap();
 }
 

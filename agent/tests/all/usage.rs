@@ -1,7 +1,6 @@
 //! Resource usage of containers, some of which are slow to respond.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::Barrier;
 
@@ -26,7 +25,7 @@ async fn containers_are_asked_together() {
         Some(runtime::Statistics { memory_current_bytes: Some(7), ..Default::default() });
     *set.fake.together.lock().unwrap() = Some(Arc::new(Barrier::new(names.len())));
     for page in ["/containers", "/monitor/statistics", "/metrics"] {
-        let response = tokio::time::timeout(Duration::from_secs(20), get(agent.address(), page));
+        let response = tokio::time::timeout(testkit::timeout_secs(60), get(agent.address(), page));
         let answer = response.await.unwrap_or_else(|_| panic!("{page}: one is asked after the other"));
         if page == "/metrics" {
             assert!(answer.text().contains("mesos_"), "{}", answer.text());

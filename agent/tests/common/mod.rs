@@ -15,7 +15,9 @@ use wire::link::{self, FromAgent, FromMaster, from_agent, from_master};
 use wire::v1;
 
 /// Timeout for all waits, long enough for the slowest machine.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub fn wait_timeout() -> Duration {
+    testkit::timeout_secs(60)
+}
 
 type Outbox = mpsc::Sender<Result<FromMaster, Status>>;
 
@@ -99,7 +101,7 @@ impl TestMaster {
                 break outbox;
             }
         };
-        let outbox = tokio::time::timeout(WAIT_TIMEOUT, found).await.expect("a link");
+        let outbox = tokio::time::timeout(wait_timeout(), found).await.expect("a link");
         outbox.send(Ok(FromMaster::new(1, body))).await.unwrap();
     }
 
@@ -119,7 +121,7 @@ impl TestMaster {
     }
 
     async fn receive_any(&mut self) -> from_agent::Body {
-        let message = tokio::time::timeout(WAIT_TIMEOUT, self.messages.recv()).await;
+        let message = tokio::time::timeout(wait_timeout(), self.messages.recv()).await;
         message.expect("the agent sends something in time").expect("the server runs")
     }
 
@@ -271,7 +273,7 @@ async fn request(address: SocketAddr, head: &str, body: &[u8]) -> Answer {
     stream.write_all(head.as_bytes()).await.unwrap();
     stream.write_all(body).await.unwrap();
     let mut bytes = Vec::new();
-    tokio::time::timeout(WAIT_TIMEOUT, stream.read_to_end(&mut bytes)).await.unwrap().unwrap();
+    tokio::time::timeout(wait_timeout(), stream.read_to_end(&mut bytes)).await.unwrap().unwrap();
     let end = bytes.windows(4).position(|w| w == b"\r\n\r\n").expect("a head");
     let head = String::from_utf8(bytes[..end].to_vec()).unwrap().to_ascii_lowercase();
     let mut body = bytes[end + 4..].to_vec();
@@ -297,7 +299,7 @@ fn unchunk(mut bytes: &[u8]) -> Vec<u8> {
 
 /// Waits until a condition holds.
 pub async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
+    let deadline = tokio::time::Instant::now() + wait_timeout();
     while !holds().await {
         assert!(tokio::time::Instant::now() < deadline, "{what}");
         tokio::time::sleep(Duration::from_millis(20)).await;

@@ -18,6 +18,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("files_that_can_not_be_given_to_others", |world| Box::pin(unmapped(world))),
     ("a_docker_task_without_network", |world| Box::pin(no_network(world))),
     ("limits_of_the_operator", |world| Box::pin(limits(world))),
+    ("disk_limit_of_the_operator", |world| Box::pin(disk_limit(world))),
     ("limits_that_the_host_can_not_give", |world| Box::pin(impossible(world))),
     ("the_name_of_cgroups_v1_on_the_host_that_has_it", |world| Box::pin(blkio(world))),
 ];
@@ -137,36 +138,35 @@ fn disk_of(path: &Path) -> Option<String> {
 
 async fn limits(world: &mut World) {
     world.flags = vec![("container_cpuset_cpus", "0"), ("container_cpuset_mems", "0")];
-    let disk = disk_of(world.dir.path());
-    match &disk {
-        Some(disk) => {
-            let max: &'static str = format!("{disk} wbps=2MB riops=100000").leak();
-            world.flags.push(("container_io_max", max));
-        }
-        None => println!(
-            "SKIPPED: limits_of_the_operator: the disk's limit: {} lies on no disk",
-            world.dir.path().display()
-        ),
-    }
     world.start().await;
-    // 3 MB at 2 MB a second, past the page cache.
-    let command = "while read name list rest; do case $name in ?*s_allowed_list:) echo $name $list ;; esac; done < /proc/self/status; \
-                   dd if=/dev/zero of=$MESOS_SANDBOX/big bs=65536 count=48 oflag=direct 2>/dev/null";
-    for image in [true, false] {
-        let id = if image { "image" } else { "bare" };
-        let info = if image { with_image(task(id, command), &world.image()) } else { task(id, command) };
-        let begun = std::time::Instant::now();
-        world.master.run(&framework("F", true), info).await;
-        let updates = lines(&world.master.until_end().await);
-        assert_eq!(
-            updates.last().unwrap(),
-            "TASK_FINISHED: Command exited with status 0",
-            "{}",
-            world.output(id, "stderr")
-        );
-        assert!(disk.is_none() || begun.elapsed().as_millis() > 800, "{:?}", begun.elapsed());
+    let command = "while read name list rest; do case $name in ?*s_allowed_list:) echo $name $list ;; esac; done < /proc/self/status";
+    for id in ["image", "bare"] {
+        run_to_success(world, id, command).await;
         assert_eq!(world.output(id, "stdout"), "Cpus_allowed_list: 0\nMems_allowed_list: 0\n", "{id}");
     }
+}
+
+/// Needs root, a disk.
+async fn disk_limit(world: &mut World) {
+    let disk = disk_of(world.dir.path()).expect("this test needs TMPDIR on a block device");
+    world.flags = vec![("container_io_max", format!("{disk} wbps=2MB riops=100000").leak())];
+    world.start().await;
+    // 3 MB at 2 MB a second, past the page cache.
+    let command = "dd if=/dev/zero of=$MESOS_SANDBOX/big bs=65536 count=48 oflag=direct 2>/dev/null";
+    for id in ["image", "bare"] {
+        let begun = std::time::Instant::now();
+        run_to_success(world, id, command).await;
+        assert!(begun.elapsed().as_millis() > 800, "{id}: {:?}", begun.elapsed());
+    }
+}
+
+/// Runs a task that must succeed. Only the task with the id `image` has an image.
+async fn run_to_success(world: &mut World, id: &str, command: &str) {
+    let info = if id == "image" { with_image(task(id, command), &world.image()) } else { task(id, command) };
+    world.master.run(&framework("F", true), info).await;
+    let updates = lines(&world.master.until_end().await);
+    let errors = world.output(id, "stderr");
+    assert_eq!(updates.last().unwrap(), "TASK_FINISHED: Command exited with status 0", "{errors}");
 }
 
 /// Each limit is named with its value, the kernel's error, and advice. Nothing is left of the trial.

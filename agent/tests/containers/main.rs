@@ -1,7 +1,8 @@
 //! Tests of a whole agent with real containers, driven by a test master over the real link.
 //!
 //! This program has its own test harness: the keepers of its containers are this program again, started with
-//! `supervise`, which has to be detected before any thread exists.
+//! `supervise`, which has to be detected before any thread exists. Every scenario needs root, so the harness treats all
+//! of them as `#[ignore = "needs root"]`.
 
 #![allow(clippy::unwrap_used)]
 #![forbid(unsafe_code)]
@@ -52,9 +53,11 @@ fn main() {
         filters.iter().all(|filter| *filter == "terse") || filters.iter().any(fits)
     });
     if flag("--list") {
-        if !flag("--ignored") {
-            chosen.for_each(|(name, _)| println!("{name}: test"));
-        }
+        chosen.for_each(|(name, _)| println!("{name}: test"));
+        return;
+    }
+    if !flag("--ignored") && !flag("--include-ignored") {
+        chosen.for_each(|(name, _)| println!("test {name} ... ignored, needs root"));
         return;
     }
     undo_log::listen();

@@ -150,7 +150,7 @@ async fn killed(world: &mut World) {
 
 /// Polls without a pause for a short-lived state.
 fn spin(mut come: impl FnMut() -> bool) {
-    let deadline = std::time::Instant::now() + crate::common::WAIT_TIMEOUT;
+    let deadline = std::time::Instant::now() + crate::common::wait_timeout();
     while !come() {
         assert!(std::time::Instant::now() < deadline, "it never comes so far");
         std::thread::yield_now();

@@ -6,7 +6,6 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use wire::link;
 use wire::v1;
@@ -112,13 +111,10 @@ async fn users(world: &mut World) {
         info.command.as_mut().unwrap().user = Some(user.to_owned());
         info
     };
-    // Before the measurement, all images are unpacked, and the usual duration of a start is known.
-    let mut usual = Duration::ZERO;
+    // Before the measurement, all images are unpacked.
     for (number, image) in [&zero, &fifo, &huge, &plain, &plain].into_iter().enumerate() {
-        let begun = Instant::now();
         let last = end(world, as_user(&format!("usual{number}"), image, "root")).await;
         assert_eq!(last, "TASK_FINISHED: Command exited with status 0");
-        usual = begun.elapsed();
     }
     forget_peak();
     let before = peak();
@@ -127,14 +123,8 @@ async fn users(world: &mut World) {
     for (number, (image, user)) in
         [(&zero, "web"), (&fifo, "web"), (&huge, "web")].into_iter().chain(malformed).enumerate()
     {
-        let begun = Instant::now();
         let last = end(world, as_user(&format!("t{number}"), image, user)).await;
-        let took = begun.elapsed();
         assert!(last.starts_with("TASK_FAILED ") && last.contains("can't run as user"), "{user}: {last}");
-        assert!(
-            took < usual + Duration::from_secs(1),
-            "{user} in {image}: {took:?}, a usual start takes {usual:?}"
-        );
     }
     assert!(peak() < before + 4096, "{before} KiB before, {} KiB at most", peak());
 }

@@ -44,10 +44,7 @@ pub fn agent(args: &[String]) {
 
 /// Runs a test and checks for leftovers.
 pub fn run_scenario(name: &str, scenario: Scenario) {
-    if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: {name}: containers need root");
-        return;
-    }
+    testkit::require_root();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     runtime.block_on(async {
         let mut world = World::new(name).await;

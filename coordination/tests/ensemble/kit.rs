@@ -79,9 +79,9 @@ pub fn contend(zookeeper: &ZooKeeper, port: u16) -> watch::Receiver<Leadership> 
 }
 
 pub async fn with_timeout<T>(what: impl std::fmt::Display, work: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(TEST_TIMEOUT, work).await {
+    match tokio::time::timeout(testkit::timeout(TEST_TIMEOUT), work).await {
         Ok(done) => done,
-        Err(_) => panic!("not within {TEST_TIMEOUT:?}: {what}"),
+        Err(_) => panic!("timed out: {what}"),
     }
 }
 

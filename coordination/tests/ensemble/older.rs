@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use coordination::{
     FencedStore as _, FencedStoreError, LeaderContender as _, RecordChange, Session, ZooKeeperStore,
 };
-use integration::{Ensemble, needs};
+use integration::Ensemble;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::net::{TcpListener, TcpStream};
@@ -171,8 +171,9 @@ fn remove(key: &str) -> RecordChange {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn masters_lead_and_write_with_servers_of_zookeeper_3_4() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let old = OldServer::before(ensemble.address(0), NEWER).await;
     let url = old.url(&ensemble, "/deep/mesos");
@@ -216,8 +217,9 @@ async fn masters_lead_and_write_with_servers_of_zookeeper_3_4() {
 
 /// With few records, no request is used that older servers don't support.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn many_records_are_read_from_servers_of_zookeeper_3_5() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let old = OldServer::before(ensemble.address(0), &[MULTI_READ]).await;
     let mut candidate = Candidate::start(old.url(&ensemble, "/mesos").parse().unwrap(), 1);
@@ -237,8 +239,9 @@ async fn many_records_are_read_from_servers_of_zookeeper_3_5() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn a_server_that_closes_connections_is_not_retried_all_the_time() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let old = OldServer::before(ensemble.address(0), &[CREATE]).await;
     let start = Instant::now();

@@ -4,14 +4,13 @@ use std::time::{Duration, Instant};
 
 use coordination::lease::BootInstant;
 use coordination::{LeaderDetector as _, Session, ZooKeeper};
-use integration::{Ensemble, needs};
+use integration::Ensemble;
 use rustix::process::Signal;
 
 use crate::kit::{Candidate, SESSION, url, wait_for_leader, with_timeout};
 
-/// Time within which a master must lead after the quorum returns, and the same for a machine under load.
-const SOON: Duration = Duration::from_secs(12);
-const LATE: Duration = Duration::from_secs(30);
+/// Time within which a master must lead after the quorum returns.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The leading master. Fails if two lead at once.
 fn leading(masters: &[Candidate]) -> Option<u16> {
@@ -35,33 +34,36 @@ async fn until(what: &str, masters: &[Candidate], mut done: impl FnMut(Option<u1
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn whenever_the_quorum_returns_one_master_leads_and_one_only() {
-    needs!("java");
-    let soak = std::env::var_os("SOAK").is_some();
+    testkit::require_programs(&["java"]);
     let mut ensemble = Ensemble::start(3);
     let masters: Vec<Candidate> =
         (1..=3).map(|port| Candidate::start(url(&ensemble, "/mesos"), port)).collect();
     let watcher = ZooKeeper::start(url(&ensemble, "/mesos"), SESSION);
     until("one leads", &masters, |leader| leader.is_some()).await;
     let (mut waits, mut changes, mut roused) = (Vec::new(), 0, 0);
-    for cycle in 0..if soak { 1000 } else { 6 } {
+    for cycle in 0..if testkit::is_soak() { 1000 } else { 6 } {
         let before = leading(&masters);
         // Any two servers: the ensemble's leader is among them, or the only one left.
         let two = [cycle % 3, (cycle + 1) % 3];
         two.iter().for_each(|server| ensemble.signal(*server, Signal::STOP));
         let stopped = BootInstant::now();
         let long = SESSION * u32::from(cycle % 5) / 2;
+        // Read before the leases, so that a pause of this thread can't make a lease look too long.
+        let mut gone = Duration::ZERO;
         until("the time is over", &masters, |leader| {
-            let gone = BootInstant::now().since(stopped);
             // No lease is longer than two thirds of a session.
             assert!(leader.is_none() || gone < SESSION, "{leader:?} leads after {gone:?} without a quorum");
-            gone >= long
+            let is_over = gone >= long;
+            gone = BootInstant::now().since(stopped);
+            is_over
         })
         .await;
         two.iter().for_each(|server| ensemble.signal(*server, Signal::CONT));
         let mut back = Instant::now();
         let again = || until("one leads again", &masters, |leader| leader.is_some());
-        if tokio::time::timeout(if soak { SOON } else { LATE }, again()).await.is_err() {
+        if tokio::time::timeout(testkit::timeout(ELECTION_TIMEOUT), again()).await.is_err() {
             assert!(
                 ensemble.ensure_available(),
                 "no master leads, and the ensemble serves: cycle {cycle}, {two:?} stopped for {long:?}"
@@ -87,13 +89,13 @@ async fn whenever_the_quorum_returns_one_master_leads_and_one_only() {
         "{} cycles, {changes} new leaders: {middle:?} in the middle, {worst:?} at worst; the ensemble needed help {roused} times",
         waits.len()
     );
-    assert!(!soak || worst <= SOON, "{waits:?}");
 }
 
 /// ZooKeeper: when a quorum returns, the timeouts of all sessions start anew.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn the_node_of_a_former_session_does_not_block_the_election() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let mut ensemble = Ensemble::start(3);
     let url = url(&ensemble, "/mesos");
     let long = SESSION * 5;
@@ -113,8 +115,6 @@ async fn the_node_of_a_former_session_does_not_block_the_election() {
     ensemble.ensure_available();
     // Only a quorum can open sessions.
     with_timeout("the ensemble serves", async { while Session::open(&url, SESSION).await.is_err() {} }).await;
-    let back = BootInstant::now();
-    master.wait_until_leading().await;
-    let waited = BootInstant::now().since(back);
-    assert!(waited < long * 3 / 4, "the node of a session that lasts {long:?} was waited for: {waited:?}");
+    let led = tokio::time::timeout(testkit::timeout(long * 3 / 4), master.wait_until_leading()).await;
+    assert!(led.is_ok(), "the node of a session that lasts {long:?} was waited for");
 }

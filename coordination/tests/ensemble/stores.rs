@@ -90,8 +90,9 @@ macro_rules! every_store {
 
         mod zookeeper {
             $(#[tokio::test(flavor = "multi_thread")]
+            #[ignore = "needs java"]
             async fn $guarantee() {
-                integration::needs!("java");
+                testkit::require_programs(&["java"]);
                 super::$guarantee(&super::Place::zookeeper().await).await;
             })+
         }

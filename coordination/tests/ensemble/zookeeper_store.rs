@@ -7,7 +7,7 @@ use coordination::{
     FencedStore as _, FencedStoreError, LeaderContender as _, LeaderTerm, RecordChange, Session,
     ZooKeeperStore, ZooKeeperUrl,
 };
-use integration::{Ensemble, needs};
+use integration::Ensemble;
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
 
 use crate::kit::{Candidate, SESSION, catch_up, url, url_as, with_timeout};
@@ -25,8 +25,9 @@ fn of(term: &LeaderTerm) -> ZooKeeperStore {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn the_next_leader_reads_all_written_records() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let url = url(&ensemble, "/mesos");
     let mut first = Candidate::start(url.clone(), 1);
@@ -76,8 +77,9 @@ async fn nodes(client: &Client, root: &str) -> Vec<String> {
 
 /// Threats M5: nodes that were created before a login was configured would stay open to all clients.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn records_from_before_a_login_was_set_are_protected_by_it() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut open = Candidate::start(url(&ensemble, "/mesos"), 1);
     let mut records = of(&open.wait_until_leading().await);
@@ -107,8 +109,9 @@ async fn records_from_before_a_login_was_set_are_protected_by_it() {
 /// Apps may have passwords in their variables. Earlier versions left records readable for all, and during an upgrade
 /// their leaders may still lead in between.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn records_that_were_readable_become_private() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let start = |port| Candidate::start(url_as(&ensemble, "tepui:secret", "/marathon"), port);
     let (owner, stranger) = (
@@ -145,8 +148,9 @@ async fn records_that_were_readable_become_private() {
 /// While a password is being changed, both are listed, and processes with either of them read and write the same
 /// records.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn the_password_can_be_changed_while_others_have_the_old_one() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let url = |passwords: &[&str]| -> ZooKeeperUrl {
         let urls = passwords
@@ -175,8 +179,9 @@ async fn the_password_can_be_changed_while_others_have_the_old_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn writes_whose_answers_are_lost_are_done_once_or_not_at_all() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let mut ensemble = Ensemble::start(3);
     let url = url(&ensemble, "/mesos");
     let mut master = Candidate::start(url.clone(), 1);
@@ -236,8 +241,9 @@ async fn writes_whose_answers_are_lost_are_done_once_or_not_at_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn other_contents_and_newer_formats_are_refused_and_not_changed() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut master = Candidate::start(url(&ensemble, "/mesos"), 1);
     let term = master.wait_until_leading().await;
@@ -259,8 +265,9 @@ async fn other_contents_and_newer_formats_are_refused_and_not_changed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn records_have_the_logins_rights() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut master = Candidate::start(url_as(&ensemble, "me:secret", "/mesos"), 1);
     let mut records = of(&master.wait_until_leading().await);
@@ -277,8 +284,9 @@ async fn records_have_the_logins_rights() {
 
 /// A leader that ends between writing the parts of a large value and its record leaves unused parts.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs java"]
 async fn parts_that_no_record_names_are_removed() {
-    needs!("java");
+    testkit::require_programs(&["java"]);
     let ensemble = Ensemble::shared();
     let mut master = Candidate::start(url_as(&ensemble, "me:secret", "/mesos"), 1);
     let term = master.wait_until_leading().await;

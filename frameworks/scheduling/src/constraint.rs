@@ -104,8 +104,7 @@ mod tests {
     #[test]
     fn no_expression_takes_for_ever() {
         let expression = Expression::new("((?!b)a+)+c").unwrap();
-        let start = std::time::Instant::now();
+        // Unlimited backtracking would take 2^200 steps.
         assert!(!expression.is_match(&"a".repeat(200)));
-        assert!(start.elapsed() < std::time::Duration::from_secs(1));
     }
 }

@@ -39,7 +39,7 @@ async fn listen() -> (TcpListener, HostPort) {
 
 async fn request(listener: &TcpListener) -> (TcpStream, Request) {
     let (mut stream, _) =
-        tokio::time::timeout(Duration::from_secs(10), listener.accept()).await.unwrap().unwrap();
+        tokio::time::timeout(testkit::timeout_secs(60), listener.accept()).await.unwrap().unwrap();
     let mut bytes = Vec::new();
     let end = loop {
         stream.read_buf(&mut bytes).await.unwrap();
@@ -111,7 +111,7 @@ fn subscribe() -> Call {
 
 /// Fails after a time-out: a broken client would wait for ever.
 async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(Duration::from_secs(20), what).await.expect("it came to an end within 20 seconds")
+    tokio::time::timeout(testkit::timeout_secs(60), what).await.expect("timed out")
 }
 
 /// A standby master redirects to the leader. Chunks of the stream don't match the boundaries of its records.
@@ -213,7 +213,7 @@ async fn what_is_passed_on_is_read_while_it_arrives() {
         stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nhalf").await.unwrap();
         stream
     });
-    let request = HttpRequest { timeout: Duration::from_secs(1), ..HttpRequest::get("/x") };
+    let request = HttpRequest { timeout: testkit::timeout_secs(3), ..HttpRequest::get("/x") };
     let response = soon(HttpClient::new().forward_streaming(&to, &request)).await.unwrap();
     assert_eq!(response.headers()["content-length"], "8");
     let mut body = response.into_body();

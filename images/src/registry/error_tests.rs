@@ -20,7 +20,7 @@ impl Resolve for FailingResolver {
 async fn failed(url: &str, names: fn() -> NoAddress) -> RegistryError {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let builder = reqwest::Client::builder().no_proxy().dns_resolver(FailingResolver(names));
-    let client = builder.timeout(std::time::Duration::from_secs(10)).build().unwrap();
+    let client = builder.timeout(testkit::timeout_secs(60)).build().unwrap();
     let source = Arc::new(client.get(url).send().await.unwrap_err());
     RegistryError::Unreachable { registry: "r".into(), what: "x".into(), source }
 }

@@ -129,6 +129,9 @@ mod tests {
         }
     }
 
+    /// A helper that never answers, with a child that outlasts the test.
+    const HANGING: &str = "sleep 86400 & echo $! > pid; mv pid child; wait";
+
     /// Runs a shell script as a helper.
     async fn scripted(script: &str) -> (Result<Option<Credential>, String>, tempfile::TempDir) {
         use std::os::unix::fs::PermissionsExt;
@@ -137,7 +140,12 @@ mod tests {
         let text = format!("#!/bin/sh\ncd '{}'\n{script}\n", place.path().display());
         std::fs::write(&program, text).unwrap();
         std::fs::set_permissions(&program, PermissionsExt::from_mode(0o755)).unwrap();
-        (run(program.as_os_str(), "r.example:5000", Duration::from_secs(1)).await, place)
+        let timeout = if script == HANGING { Duration::from_secs(1) } else { testkit::timeout_secs(30) };
+        let found = tokio::time::timeout(
+            testkit::timeout_secs(60),
+            run(program.as_os_str(), "r.example:5000", timeout),
+        );
+        (found.await.expect("the helper is not stopped"), place)
     }
 
     #[tokio::test]
@@ -159,20 +167,18 @@ mod tests {
         let hostile = [
             ("echo s3cret; exit 3", "it failed"),
             ("echo s3cret", "not JSON"),
-            ("sleep 60 & echo $! > child; wait", "did not answer within 1 s"),
+            (HANGING, "did not answer within 1 s"),
             ("while :; do echo s3cret; done", "says more than 65536 bytes"),
             ("kill -9 $$", "it failed"),
         ];
         for (script, expected) in hostile {
-            let started = std::time::Instant::now();
             let (found, place) = scripted(script).await;
             let why = found.unwrap_err();
             assert!(why.contains(expected) && !why.contains("s3cret"), "{script}: {why}");
-            assert!(started.elapsed() < Duration::from_secs(10), "{script}");
             if let Ok(child) = std::fs::read_to_string(place.path().join("child")) {
                 let state =
                     || std::fs::read_to_string(format!("/proc/{}/stat", child.trim())).unwrap_or_default();
-                let deadline = std::time::Instant::now() + Duration::from_secs(5);
+                let deadline = std::time::Instant::now() + testkit::timeout_secs(60);
                 while !state().is_empty() && !state().contains(") Z ") {
                     assert!(std::time::Instant::now() < deadline, "what it started goes on");
                     tokio::time::sleep(Duration::from_millis(10)).await;

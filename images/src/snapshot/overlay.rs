@@ -66,7 +66,9 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn lower_directories_are_topmost_first_each_once_down_to_an_opaque_root() {
+        testkit::require_root();
         let place = tempfile::tempdir().unwrap();
         let layer = |name: &str, opaque| {
             let fs = place.path().join(name);

@@ -10,7 +10,7 @@ use crate::kit::layout::{
     Blobs, BuiltImage, Compression, OCI_MANIFEST, build, config, gzip, sha256, tiny_image,
 };
 use crate::kit::tars::{Member, dir, file, hardlink, symlink, tar};
-use crate::kit::{describe, is_root, leftovers, open, pull, pull_error, run};
+use crate::kit::{describe, leftovers, open, pull, pull_error, run};
 
 fn two_layers() -> BuiltImage {
     let base = tar(&[dir("etc/"), file("etc/motd", "one"), file("etc/old", "x")]);
@@ -36,10 +36,9 @@ fn member(name: &str, data: impl Into<Vec<u8>>) -> Member {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_archive_made_by_skopeo_is_the_image() {
-    if !is_root("an_archive_made_by_skopeo_is_the_image") {
-        return;
-    }
+    testkit::require_root();
     let (place, built) = (tempfile::tempdir().unwrap(), two_layers());
     let (layout, archive) = (place.path().join("layout"), place.path().join("image.tar"));
     Blobs::of(&built).write(&layout, "t", OCI_MANIFEST, &built.manifest);
@@ -75,10 +74,9 @@ async fn an_archive_made_by_skopeo_is_the_image() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn archives_of_other_times_and_tools_are_read() {
-    if !is_root("archives_of_other_times_and_tools_are_read") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = open(&place.path().join("store")).await;
     let write = |file: &str, members: &[Member]| -> PathBuf {
@@ -168,10 +166,9 @@ async fn archives_of_other_times_and_tools_are_read() {
 
 /// `docker save … | gzip` and its like.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn archives_may_be_compressed_as_a_whole() {
-    if !is_root("archives_may_be_compressed_as_a_whole") {
-        return;
-    }
+    testkit::require_root();
     let (place, built) = (tempfile::tempdir().unwrap(), two_layers());
     let (layout, plain) = (place.path().join("layout"), place.path().join("image.tar"));
     Blobs::of(&built).write(&layout, "t", OCI_MANIFEST, &built.manifest);
@@ -210,10 +207,9 @@ async fn archives_may_be_compressed_as_a_whole() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn archives_that_are_broken_or_lead_away_are_refused() {
-    if !is_root("archives_that_are_broken_or_lead_away_are_refused") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let layer = tar(&[file("f", "x")]);
     let good = config(&[sha256(&layer)]);

@@ -11,7 +11,7 @@ use crate::kit::layout::{
 };
 use crate::kit::registry::Registry;
 use crate::kit::tars::{dir, file, hardlink, noise, symlink, tar};
-use crate::kit::{Events, is_root, leftovers, open, pull, pull_error, pull_with};
+use crate::kit::{Events, leftovers, open, pull, pull_error, pull_with};
 
 /// busybox below, a change above it, and a deletion on top.
 fn three_layers() -> BuiltImage {
@@ -42,10 +42,9 @@ fn three_layers() -> BuiltImage {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_image_of_every_compression_is_pulled_and_unpacked() {
-    if !is_root("an_image_of_every_compression_is_pulled_and_unpacked") {
-        return;
-    }
+    testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let built = three_layers();
     registry.push(&built, "team/app:v1");
@@ -97,10 +96,9 @@ async fn an_image_of_every_compression_is_pulled_and_unpacked() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn docker_manifests_and_indexes_lead_to_the_same_image() {
-    if !is_root("docker_manifests_and_indexes_lead_to_the_same_image") {
-        return;
-    }
+    testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let own = build(&[(tar(&[file("who", "ours")]), Compression::Gzip)]);
     let layout = tempfile::tempdir().unwrap();
@@ -150,10 +148,9 @@ async fn docker_manifests_and_indexes_lead_to_the_same_image() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_second_pull_needs_no_network_and_force_looks_again() {
-    if !is_root("a_second_pull_needs_no_network_and_force_looks_again") {
-        return;
-    }
+    testkit::require_root();
     let (mut registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let (first, second) = (crate::kit::layout::tiny_image("first"), crate::kit::layout::tiny_image("second"));
     registry.push(&first, "app:latest");
@@ -182,10 +179,9 @@ async fn a_second_pull_needs_no_network_and_force_looks_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn pulls_at_the_same_time_are_one_pull() {
-    if !is_root("pulls_at_the_same_time_are_one_pull") {
-        return;
-    }
+    testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let content = crate::kit::tars::Member { data: noise(4 << 20, 3), ..file("big", "") };
     let shared = tar(&[content]);
@@ -211,10 +207,9 @@ async fn pulls_at_the_same_time_are_one_pull() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn what_is_missing_is_named() {
-    if !is_root("what_is_missing_is_named") {
-        return;
-    }
+    testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     registry.push(&crate::kit::layout::tiny_image("x"), "app:v1");
     let store = open(place.path()).await;
@@ -234,10 +229,9 @@ async fn what_is_missing_is_named() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_image_without_layers_and_one_with_the_same_layer_twice() {
-    if !is_root("an_image_without_layers_and_one_with_the_same_layer_twice") {
-        return;
-    }
+    testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let layer = || (tar(&[file("f", "f")]), Compression::Gzip);
     registry.push(&build(&[layer(), (tar(&[file("g", "g")]), Compression::Gzip), layer()]), "twice");

@@ -10,7 +10,7 @@ use crate::hostile::big;
 use crate::kit::layout::{Blobs, BuiltImage, Compression, OCI_MANIFEST, build, descriptor, gzip, sha256};
 use crate::kit::server::{Server, valid_response};
 use crate::kit::tars::{Member, file, noise, tar};
-use crate::kit::{config, is_root, pull, pull_error, rerun_test, run_expecting, short_limits};
+use crate::kit::{config, pull, pull_error, rerun_test, run_expecting, short_limits};
 
 /// Memory that a hostile layer may take in addition to that of an honest one, in kilobytes.
 const MAX_EXTRA_KB: u64 = 64 << 10;
@@ -89,24 +89,29 @@ mod images_of {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn bombs_take_little_memory() {
-    if !is_root("bombs_take_little_memory") {
-        return;
+    if crate::kit::is_child() {
+        return measured();
     }
+    testkit::require_root();
     // The images are built here, so that this memory is not counted for the reading process.
     let place = tempfile::tempdir().unwrap();
     for (what, make) in BOMBS.into_iter().chain([("honest", big as Make)]) {
         let image = make();
         Blobs::of(&image).write(&place.path().join(what), "t", OCI_MANIFEST, &image.manifest);
     }
-    let measured = rerun_test("bounds::measured", None, &[(IMAGES_DIR, place.path().to_str().unwrap())]);
+    let measured = rerun_test(CHILD_TEST, None, &[(IMAGES_DIR, place.path().to_str().unwrap())]);
     println!("{}", run_expecting(measured, "every bomb was small"));
 }
 
+/// The test that runs [`measured`] in a child process.
+const CHILD_TEST: &str = "bounds::bombs_take_little_memory";
+
 /// Runs as a process of its own, to measure only its memory.
-#[tokio::test]
+#[tokio::main(flavor = "current_thread")]
 async fn measured() {
-    let Some(place) = std::env::var_os(IMAGES_DIR).map(std::path::PathBuf::from) else { return };
+    let place = std::path::PathBuf::from(std::env::var_os(IMAGES_DIR).unwrap());
     let limits = Limits { layer_bytes: 64 << 20, entries: 20_000, ..short_limits() };
     let store = ImageStore::open(StoreConfig { limits, ..config(&place.join("store")) }).await.unwrap();
     let name = |what: &str| format!("oci:{}:t", place.join(what).display());
@@ -125,10 +130,9 @@ async fn measured() {
 
 /// The registry sends no layer before all are requested: a pull of one after another would never end.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layers_come_side_by_side() {
-    if !is_root("layers_come_side_by_side") {
-        return;
-    }
+    testkit::require_root();
     let layer = |n: u64| (tar(&[Member { data: noise(1000, n), ..file("f", "") }]), Compression::Gzip);
     let image = build(&[layer(1), layer(2), layer(3), layer(4), layer(5)]);
     let wanted = Limits::default().parallel_layers;
@@ -143,14 +147,13 @@ async fn layers_come_side_by_side() {
             *count += 1;
             more.notify_all();
             let (_count, late) =
-                more.wait_timeout_while(count, Duration::from_secs(10), |count| *count < wanted).unwrap();
+                more.wait_timeout_while(count, testkit::timeout_secs(30), |count| *count < wanted).unwrap();
             *is_met.lock().unwrap() |= !late.timed_out();
         }
         valid_response(&image, request)
     });
     let place = tempfile::tempdir().unwrap();
-    let limits = Limits { idle_timeout: Duration::from_secs(15), ..short_limits() };
-    let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
+    let store = ImageStore::open(config(place.path())).await.unwrap();
     pull(&store, &server.image("app")).await.unwrap();
     assert!(*all_requested.lock().unwrap(), "no {wanted} layers were ever asked for at once");
     assert_eq!(*requested.0.lock().unwrap(), 5);

@@ -9,7 +9,7 @@ use images::{ImageName, ImageStore, PrunePolicy, PruneReport, StoreError};
 
 use crate::kit::layout::{Blobs, BuiltImage, Compression, OCI_MANIFEST, build, tiny_image};
 use crate::kit::tars::{file, tar};
-use crate::kit::{is_root, list, open, pull};
+use crate::kit::{list, open, pull};
 
 struct Setup {
     dir: tempfile::TempDir,
@@ -65,10 +65,9 @@ fn unused_for(time: Duration) -> PrunePolicy {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn names_go_by_the_time_of_their_last_use() {
-    if !is_root("names_go_by_the_time_of_their_last_use") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new().await;
     let shared = (tar(&[file("f", "shared")]), Compression::Gzip);
     let image = |text: &str| build(&[shared.clone(), (tar(&[file("g", text)]), Compression::Gzip)]);
@@ -99,10 +98,9 @@ async fn names_go_by_the_time_of_their_last_use() {
 
 /// The last use was recorded while the clock was wrong by years.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_use_in_a_time_to_come_counts_as_one_of_now() {
-    if !is_root("a_use_in_a_time_to_come_counts_as_one_of_now") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new().await;
     let name = setup.add("early", &tiny_image("e")).await;
     let years = HOUR * 24 * 3650;
@@ -119,10 +117,9 @@ async fn a_use_in_a_time_to_come_counts_as_one_of_now() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn for_headroom_everything_unused_may_go() {
-    if !is_root("for_headroom_everything_unused_may_go") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new().await;
     let (idle, busy) = (setup.add("idle", &tiny_image("i")).await, setup.add("busy", &tiny_image("b")).await);
     let held = pull(&setup.store, &busy.to_string()).await.unwrap();
@@ -141,10 +138,9 @@ async fn for_headroom_everything_unused_may_go() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn parts_of_blobs_go_when_they_are_old_or_space_is_wanted() {
-    if !is_root("parts_of_blobs_go_when_they_are_old_or_space_is_wanted") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new().await;
     let part = setup.path("store/partial/sha256").join("a".repeat(64));
     std::fs::write(&part, "12345").unwrap();
@@ -168,10 +164,9 @@ async fn parts_of_blobs_go_when_they_are_old_or_space_is_wanted() {
 /// Starts of containers (pull, root file system, a look at its files, removal), while two collectors with separate
 /// handles of the store remove everything unused as fast as they can.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs root"]
 async fn collection_takes_nothing_from_a_launch() {
-    if !is_root("collection_takes_nothing_from_a_launch") {
-        return;
-    }
+    testkit::require_root();
     let setup = Arc::new(Setup::new().await);
     let layer = |text: &str| (tar(&[file(text, text)]), Compression::Gzip);
     let files = ["a", "b", "c", "d"];
@@ -192,7 +187,7 @@ async fn collection_takes_nothing_from_a_launch() {
         })
     });
     // The launches run until enough layers were collected, at most until then.
-    let deadline = Instant::now() + Duration::from_secs(60);
+    let deadline = Instant::now() + testkit::timeout_secs(120);
     let launchers: Vec<_> = files
         .into_iter()
         .zip(images)

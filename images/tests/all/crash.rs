@@ -10,7 +10,7 @@ use images::{Digest, LayerEvent, Progress, PullOptions};
 use crate::kit::layout::{BuiltImage, Compression, build};
 use crate::kit::registry::Registry;
 use crate::kit::tars::{Member, dir, file, noise, tar};
-use crate::kit::{describe, is_root, leftovers, list, open, pull, rerun_test};
+use crate::kit::{describe, leftovers, list, open, pull, rerun_test};
 
 fn image() -> BuiltImage {
     let layer = |seed: u64| {
@@ -33,10 +33,12 @@ impl Progress for Steps {
     }
 }
 
-/// Not a test of its own: the process that is killed.
-#[tokio::test]
+/// The test that runs [`child`] in a child process.
+const CHILD_TEST: &str = "crash::a_killed_pull_leaves_a_whole_store";
+
+/// The child process that is killed.
 async fn child() {
-    let Ok(store) = std::env::var("CRASH_STORE") else { return };
+    let store = std::env::var("CRASH_STORE").unwrap();
     println!("STEP begin");
     let store = open(Path::new(&store)).await;
     println!("STEP opened");
@@ -47,7 +49,7 @@ async fn child() {
 
 fn start(store: &Path, name: &str) -> Child {
     let store = store.display().to_string();
-    let mut command = rerun_test("crash::child", None, &[("CRASH_STORE", &store), ("CRASH_IMAGE", name)]);
+    let mut command = rerun_test(CHILD_TEST, None, &[("CRASH_STORE", &store), ("CRASH_IMAGE", name)]);
     command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap()
 }
 
@@ -60,10 +62,12 @@ fn kill_after(mut process: Child, steps: usize) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_killed_pull_leaves_a_whole_store() {
-    if !is_root("a_killed_pull_leaves_a_whole_store") {
-        return;
+    if crate::kit::is_child() {
+        return child().await;
     }
+    testkit::require_root();
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
     let built = image();
     registry.push(&built, "app:v1");

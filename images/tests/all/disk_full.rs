@@ -6,12 +6,15 @@ use images::PrunePolicy;
 
 use crate::kit::layout::{Blobs, Compression, OCI_MANIFEST, build, tiny_image};
 use crate::kit::tars::{Member, file, noise, tar};
-use crate::kit::{eventually, is_root, leftovers, open, pull, pull_error, rerun_test, run_expecting};
+use crate::kit::{eventually, leftovers, open, pull, pull_error, rerun_test, run_expecting};
 
-/// Not a test of its own: runs where the store is on a small tmpfs.
-#[tokio::test]
+/// The test that runs [`child`] in a child process.
+const CHILD_TEST: &str = "disk_full::a_full_disk_is_named_and_left_clean";
+
+/// The child process: runs where the store is on a small tmpfs.
+#[tokio::main(flavor = "current_thread")]
 async fn child() {
-    let Ok(place) = std::env::var("FULL_PLACE") else { return };
+    let place = std::env::var("FULL_PLACE").unwrap();
     let (place, root) = (Path::new(&place), Path::new(&place).join("disk/store"));
     let store = open(&root).await;
     let used = |root: &Path| {
@@ -34,10 +37,12 @@ async fn child() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_is_named_and_left_clean() {
-    if !is_root("a_full_disk_is_named_and_left_clean") {
-        return;
+    if crate::kit::is_child() {
+        return child();
     }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let data = |seed| Member { data: noise(6 << 20, seed), ..file("big", "") };
     let big = build(&[
@@ -53,8 +58,5 @@ fn a_full_disk_is_named_and_left_clean() {
     std::fs::create_dir(place.path().join("disk")).unwrap();
     let script = format!("mount -t tmpfs -o size=8m,nr_inodes=2000 none '{}/disk'", place.path().display());
     let path = place.path().display().to_string();
-    run_expecting(
-        rerun_test("disk_full::child", Some(&script), &[("FULL_PLACE", &path)]),
-        "FULL AND FREE AGAIN",
-    );
+    run_expecting(rerun_test(CHILD_TEST, Some(&script), &[("FULL_PLACE", &path)]), "FULL AND FREE AGAIN");
 }

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use images::{DownloadEvent, Downloader};
 
 use crate::kit::server::{Request, Response, Server};
-use crate::kit::short_limits;
 use crate::kit::tars::noise;
+use crate::kit::{short_limits, stall_limits};
 
 /// Downloads a file. Returns its content or the error with its causes, and the reports of retries.
 async fn download(url: &str, limit: u64) -> (Result<Vec<u8>, String>, Vec<String>) {
@@ -21,7 +21,7 @@ async fn download(url: &str, limit: u64) -> (Result<Vec<u8>, String>, Vec<String
             retries.lock().unwrap().push(error.to_string());
         }
     };
-    let downloader = Downloader::new(short_limits());
+    let downloader = Downloader::new(if url.ends_with("/silent") { stall_limits() } else { short_limits() });
     let done = downloader.download(url, file.try_clone().unwrap(), limit, &listener).await;
     let outcome = done.map_err(|error| format!("{error}: {:?}", std::error::Error::source(&error)));
     let outcome = outcome.map(|size| {

@@ -8,6 +8,7 @@ use std::process::{Command, Stdio};
 
 use images::{UnpackLimits, Unpacked, open_dir_below, unpack_files, unpack_gzip};
 
+use crate::kit::layout::gzip;
 use crate::kit::tars::{Member, dir, file, hardlink, symlink, tar};
 use crate::kit::zips::{Zipped, zip, zipped};
 
@@ -33,7 +34,9 @@ fn compressed(program: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs gzip, bzip2, xz"]
 fn archives_of_every_kind_with_odd_names() {
+    testkit::require_programs(&["gzip", "bzip2", "xz"]);
     let names = ["plain", "with blank", "ümläut", "-rf", ".wh.name", "a\nb", "deep/er/file", "./dot"];
     let files: Vec<Member> = names.iter().map(|name| file(name, name)).collect();
     let members: Vec<Zipped> = names.iter().map(|name| zipped(name, 0o100644, *name)).collect();
@@ -155,7 +158,7 @@ fn bombs_and_broken_zips_are_named() {
     moved[second] = b'X';
     for (archive, why) in [
         (zip(&[zipped("f", 0o100644, zeros.clone())]), "more than 1048576 bytes"),
-        (compressed("gzip", &tar(&[Member { data: zeros, ..file("f", "") }])), "more than 1048576"),
+        (gzip(&tar(&[Member { data: zeros, ..file("f", "") }])), "more than 1048576"),
         (zip(&vec![good(); 101]), "more than 100 entries"),
         (zip(&[Zipped { sum: Some(7), ..good() }]), "checksum is wrong"),
         (zip(&[Zipped { stated: Some(3), ..good() }]), "longer than the archive says"),
@@ -179,7 +182,7 @@ fn bombs_and_broken_zips_are_named() {
 #[test]
 fn a_file_that_gzip_packed_alone() {
     let into = || tempfile::tempfile().unwrap();
-    let bytes = compressed("gzip", b"content");
+    let bytes = gzip(b"content");
     assert_eq!(unpack_gzip(&stored(&bytes), &mut into(), 7, &|| false).unwrap(), 7);
     for (bytes, limit, why) in [
         (&bytes[..], 6, "more than 6 bytes"),

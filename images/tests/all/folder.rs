@@ -3,13 +3,12 @@
 use std::fs;
 
 use crate::kit::layout::{Blobs, OCI_MANIFEST, sha256, tiny_image};
-use crate::kit::{is_root, open, pull, pull_error, run};
+use crate::kit::{open, pull, pull_error, run};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_layout_made_by_other_tools_is_pulled() {
-    if !is_root("a_layout_made_by_other_tools_is_pulled") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let path = |name: &str| place.path().join(name).display().to_string();
     let layout = path("layout");
@@ -34,10 +33,9 @@ async fn a_layout_made_by_other_tools_is_pulled() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_tag_that_moved_is_seen() {
-    if !is_root("a_tag_that_moved_is_seen") {
-        return;
-    }
+    testkit::require_root();
     let (layout, place) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let store = open(place.path()).await;
     let name = format!("oci:{}:t", layout.path().display());
@@ -49,10 +47,9 @@ async fn a_tag_that_moved_is_seen() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn names_in_a_layout_are_whole_names() {
-    if !is_root("names_in_a_layout_are_whole_names") {
-        return;
-    }
+    testkit::require_root();
     let (place, image) = (tempfile::tempdir().unwrap(), tiny_image("named"));
     let (dir, store) = (place.path().join("layout"), open(&place.path().join("store")).await);
     Blobs::of(&image).write(&dir, "localhost/x:1", OCI_MANIFEST, &image.manifest);
@@ -78,10 +75,9 @@ async fn names_in_a_layout_are_whole_names() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layouts_that_are_broken_or_lead_away_are_refused() {
-    if !is_root("layouts_that_are_broken_or_lead_away_are_refused") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = open(&place.path().join("store")).await;
     let image = tiny_image("x");

@@ -10,7 +10,7 @@ use crate::hostile::{big, serve_changed};
 use crate::kit::layout::{sha256, tiny_image};
 use crate::kit::registry::free_port;
 use crate::kit::server::{Request, Response, Server, valid_response};
-use crate::kit::{config, is_root, open, pull, pull_error, short_limits};
+use crate::kit::{config, open, pull, pull_error, short_limits, stall_limits};
 
 /// The fault in the first response.
 type TemporaryFault = fn(Response) -> Response;
@@ -48,10 +48,9 @@ fn faulty_server(is_faulty: RequestFilter, fault: TemporaryFault) -> Server {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn one_hiccup_fails_nothing() {
-    if !is_root("one_hiccup_fails_nothing") {
-        return;
-    }
+    testkit::require_root();
     let parts: [(&str, RequestFilter); 3] = [
         ("/token", |request| request.path.starts_with("/token")),
         ("/manifests/", |request| request.path.contains("/manifests/")),
@@ -61,7 +60,8 @@ async fn one_hiccup_fails_nothing() {
         for (what, fault) in TEMPORARY_FAULTS {
             let server = faulty_server(is_faulty, fault);
             let place = tempfile::tempdir().unwrap();
-            let store = open(place.path()).await;
+            let limits = if what.starts_with("stalled") { stall_limits() } else { short_limits() };
+            let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
             pull(&store, &server.image("app"))
                 .await
                 .unwrap_or_else(|e| panic!("{part} {what}: {}", e.report()));
@@ -76,10 +76,9 @@ async fn one_hiccup_fails_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn what_fails_again_and_again_ends_after_all_tries_together() {
-    if !is_root("what_fails_again_and_again_ends_after_all_tries_together") {
-        return;
-    }
+    testkit::require_root();
     // Each fails half of the time: a request and its body share their retries.
     let count = AtomicUsize::new(0);
     let image = tiny_image("x");
@@ -118,10 +117,9 @@ impl Progress for StartsRegistry {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_registry_that_is_away_for_seconds_is_waited_for() {
-    if !is_root("a_registry_that_is_away_for_seconds_is_waited_for") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = ImageStore::open(StoreConfig { limits: Limits::default(), ..config(place.path()) }).await;
     let store = store.unwrap();
@@ -135,10 +133,9 @@ async fn a_registry_that_is_away_for_seconds_is_waited_for() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_body_without_a_length_that_ends_early_is_gone_on_with() {
-    if !is_root("a_body_without_a_length_that_ends_early_is_gone_on_with") {
-        return;
-    }
+    testkit::require_root();
     let image = big();
     let total = image.layers[1].len();
     let ranged = move |request: &Request, mut response: Response, limit: usize| {

@@ -10,7 +10,7 @@ use crate::kit::layout::{
 };
 use crate::kit::server::{Request, Response, Server, valid_response};
 use crate::kit::tars::{file, noise, tar};
-use crate::kit::{config, is_root, leftovers, open, pull, pull_error, short_limits};
+use crate::kit::{config, leftovers, open, pull, pull_error, short_limits};
 
 pub fn big() -> BuiltImage {
     let member = crate::kit::tars::Member { data: noise(3 << 20, 1), ..file("big", "") };
@@ -49,10 +49,9 @@ pub async fn assert_refused(server: &Server, expected: &str) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn blobs_that_are_not_what_the_manifest_says() {
-    if !is_root("blobs_that_are_not_what_the_manifest_says") {
-        return;
-    }
+    testkit::require_root();
     let image = big();
     // a) truncated, with a correct and with a wrong length header
     assert_refused(
@@ -129,10 +128,9 @@ async fn blobs_that_are_not_what_the_manifest_says() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn documents_that_are_not_what_they_are_called() {
-    if !is_root("documents_that_are_not_what_they_are_called") {
-        return;
-    }
+    testkit::require_root();
     // e) the configuration names the digest of another tar
     let wrong_diff_id = |tamper: fn(&mut BuiltImage)| {
         let mut image = tiny_image("x");
@@ -183,10 +181,9 @@ async fn documents_that_are_not_what_they_are_called() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn indexes_and_manifests_without_end() {
-    if !is_root("indexes_and_manifests_without_end") {
-        return;
-    }
+    testkit::require_root();
     // An index can't contain itself, but it can lead to ever new ones.
     let mut documents = vec![tiny_image("x").manifest];
     for _ in 0..6 {
@@ -232,10 +229,9 @@ async fn indexes_and_manifests_without_end() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn bombs_end_in_bounded_space() {
-    if !is_root("bombs_end_in_bounded_space") {
-        return;
-    }
+    testkit::require_root();
     let zeros = |length: usize| crate::kit::tars::Member { data: vec![0; length], ..file("zeros", "") };
     let (bomb, place) = (tar(&[zeros(64 << 20)]), tempfile::tempdir().unwrap());
     let limits = Limits { layer_bytes: 8 << 20, ..short_limits() };
@@ -283,10 +279,9 @@ async fn bombs_end_in_bounded_space() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn foreign_urls_are_never_asked() {
-    if !is_root("foreign_urls_are_never_asked") {
-        return;
-    }
+    testkit::require_root();
     let elsewhere = Server::start(|_| Response::new(200, "gotcha"));
     let mut image = tiny_image("x");
     let plain = descriptor(Compression::Gzip.media_type(), &image.layers[0]);

@@ -8,7 +8,7 @@ use images::{CopySnapshotter, ImageStore};
 
 use crate::kit::layout::{Blobs, Compression, OCI_MANIFEST, build};
 use crate::kit::tars::{Member, dir, file, hardlink, symlink, tar};
-use crate::kit::{describe, is_root, open, pull, pull_error};
+use crate::kit::{describe, open, pull, pull_error};
 use crate::snapshots::{comparable, list_overlay, remove_in_container};
 
 /// A store of its own with an image of these layers.
@@ -61,10 +61,9 @@ fn base() -> Vec<Member> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn directories_without_an_entry_look_as_below() {
-    if !is_root("directories_without_an_entry_look_as_below") {
-        return;
-    }
+    testkit::require_root();
     let kept = ["tmp|d|1777|0:0", "home|d|755|0:0", "home/app|d|700|1000:1000"];
     for (what, layers) in [
         ("files", vec![vec![file("tmp/x", "1"), file("home/app/f", "1")]]),
@@ -99,10 +98,9 @@ async fn directories_without_an_entry_look_as_below() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn whiteouts_hide_nothing_of_their_own_layer() {
-    if !is_root("whiteouts_hide_nothing_of_their_own_layer") {
-        return;
-    }
+    testkit::require_root();
     let base = || vec![dir("d/"), file("d/x", "1"), file("d/y", "2"), dir("e/"), file("e/x", "3")];
     for (what, layer, expected) in [
         ("below a deleted directory", vec![file("d/.wh.x", ""), file(".wh.d", "")], ["d|-", "e/x|f|644|0:0"]),
@@ -129,10 +127,9 @@ async fn whiteouts_hide_nothing_of_their_own_layer() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn whiteouts_of_nothing_leave_nothing() {
-    if !is_root("whiteouts_of_nothing_leave_nothing") {
-        return;
-    }
+    testkit::require_root();
     let real = || file("d/real", "x");
     for (what, layers) in [
         ("a new directory", vec![vec![dir("d/"), file("d/.wh.gone", ""), real()]]),
@@ -164,10 +161,9 @@ async fn whiteouts_of_nothing_leave_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn hard_links_reach_files_of_other_layers() {
-    if !is_root("hard_links_reach_files_of_other_layers") {
-        return;
-    }
+    testkit::require_root();
     let base = vec![dir("data/").mode(0o750), file("data/a", "orig").mode(0o640).owner(5, 6)];
     let links = vec![hardlink("data/b", "data/a"), hardlink("new/c", "data/b")];
     let fixture = LayeredImage::new(&[base.clone(), links.clone(), vec![hardlink("d", "new/c")]]).await;
@@ -208,10 +204,9 @@ async fn hard_links_reach_files_of_other_layers() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn everybody_may_enter_the_root() {
-    if !is_root("everybody_may_enter_the_root") {
-        return;
-    }
+    testkit::require_root();
     // The root's mode as in the output of `tar -C "$(mktemp -d)" .`.
     for (mode, expected) in [(0o700, "|d|755|"), (0o750, "|d|755|"), (0o711, "|d|711|"), (0o1777, "|d|1777|")]
     {
@@ -223,10 +218,9 @@ async fn everybody_may_enter_the_root() {
 /// Owners in the layers of an overlay are mapped into a container's user namespace when it is mounted, those in `upper`
 /// are not.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn what_lies_on_top_is_a_layer_and_goes_with_the_rest() {
-    if !is_root("what_lies_on_top_is_a_layer_and_goes_with_the_rest") {
-        return;
-    }
+    testkit::require_root();
     let fixture =
         LayeredImage::new(&[base(), vec![file("home/app/f", "1"), hardlink("home/app/g", "z")]]).await;
     let image = pull(&fixture.store, &fixture.name).await.unwrap();
@@ -250,10 +244,9 @@ async fn what_lies_on_top_is_a_layer_and_goes_with_the_rest() {
 
 /// A store of an earlier version has no record of what its layers depend on.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layers_of_earlier_versions_are_used_as_they_are() {
-    if !is_root("layers_of_earlier_versions_are_used_as_they_are") {
-        return;
-    }
+    testkit::require_root();
     let fixture = LayeredImage::new(&[base(), vec![file("tmp/x", "1")]]).await;
     pull(&fixture.store, &fixture.name).await.unwrap();
     let layers = fixture.place.path().join("store/layers/sha256");

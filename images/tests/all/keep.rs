@@ -7,7 +7,7 @@ use images::{ImageStore, PrunePolicy, PruneReport, Removed, StoreError};
 
 use crate::kit::layout::{Blobs, BuiltImage, Compression, OCI_MANIFEST, build, tiny_image};
 use crate::kit::tars::{file, tar};
-use crate::kit::{eventually, is_root, list, open, pull};
+use crate::kit::{eventually, list, open, pull};
 
 struct Setup {
     dir: tempfile::TempDir,
@@ -43,10 +43,9 @@ fn images_with_shared_layer() -> (BuiltImage, BuiltImage) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn removal_keeps_what_others_need() {
-    if !is_root("removal_keeps_what_others_need") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
     let (a, b) = images_with_shared_layer();
@@ -71,10 +70,9 @@ async fn removal_keeps_what_others_need() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layers_in_use_stay_whoever_asks() {
-    if !is_root("layers_in_use_stay_whoever_asks") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
     let name = setup.layout("a", &tiny_image("a"));
@@ -105,10 +103,9 @@ async fn layers_in_use_stay_whoever_asks() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_snapshot_whose_directory_vanished_holds_nothing() {
-    if !is_root("a_snapshot_whose_directory_vanished_holds_nothing") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
     let name = setup.layout("a", &tiny_image("a"));
@@ -123,10 +120,9 @@ async fn a_snapshot_whose_directory_vanished_holds_nothing() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_snapshot_whose_record_did_not_reach_the_disk_is_found_and_holds_nothing() {
-    if !is_root("a_snapshot_whose_record_did_not_reach_the_disk_is_found_and_holds_nothing") {
-        return;
-    }
+    testkit::require_root();
     // What a crash of the host may leave of a record: no file, an empty one, or zeroes.
     for left in [None, Some(vec![]), Some(vec![0; 200])] {
         let setup = Setup::new();
@@ -149,10 +145,9 @@ async fn a_snapshot_whose_record_did_not_reach_the_disk_is_found_and_holds_nothi
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layers_without_a_name_are_pruned() {
-    if !is_root("layers_without_a_name_are_pruned") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
     let mut broken = build(&[
@@ -187,10 +182,9 @@ fn is_syncing() -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn layers_of_an_earlier_boot_count_only_when_settled() {
-    if !is_root("layers_of_an_earlier_boot_count_only_when_settled") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let store = setup.store().await;
     let name = setup.layout("a", &tiny_image("a"));
@@ -227,10 +221,9 @@ async fn layers_of_an_earlier_boot_count_only_when_settled() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn two_processes_may_pull_and_remove_at_once() {
-    if !is_root("two_processes_may_pull_and_remove_at_once") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let stores = [setup.store().await, setup.store().await];
     let (a, b) = images_with_shared_layer();

@@ -5,7 +5,7 @@ use crate::kit::layout::{
 };
 use crate::kit::server::{Response, Server, valid_response};
 use crate::kit::tars::{Member, file, tar};
-use crate::kit::{config, is_root, open, pull};
+use crate::kit::{config, open, pull};
 
 /// The image with one media type replaced by another.
 fn relabelled(mut image: BuiltImage, from: &str, to: &str) -> BuiltImage {
@@ -16,10 +16,9 @@ fn relabelled(mut image: BuiltImage, from: &str, to: &str) -> BuiltImage {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_first_bytes_of_a_layer_say_how_it_is_packed() {
-    if !is_root("the_first_bytes_of_a_layer_say_how_it_is_packed") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = open(&place.path().join("store")).await;
     let quoted = |kind: &str| format!(r#""{kind}""#);
@@ -43,10 +42,9 @@ async fn the_first_bytes_of_a_layer_say_how_it_is_packed() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn vague_types_of_manifests_and_configurations_say_nothing() {
-    if !is_root("vague_types_of_manifests_and_configurations_say_nothing") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let store = open(place.path()).await;
     for (number, vague) in
@@ -79,10 +77,9 @@ async fn vague_types_of_manifests_and_configurations_say_nothing() {
 
 /// Large files of zeros compress by a factor of a thousand; they are no bomb.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn zeros_are_as_small_as_gzip_makes_them() {
-    if !is_root("zeros_are_as_small_as_gzip_makes_them") {
-        return;
-    }
+    testkit::require_root();
     let plain = tar(&[Member { data: vec![0; 64 << 20], ..file("zeros", "") }]);
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::best());
     std::io::Write::write_all(&mut encoder, &plain).unwrap();

@@ -8,7 +8,7 @@ use images::{DockerConfig, ImageStore, StoreConfig};
 use crate::kit::layout::{BuiltImage, tiny_image};
 use crate::kit::registry::Registry;
 use crate::kit::server::{Request, Response, Server, valid_response};
-use crate::kit::{config, is_root, pull, pull_error};
+use crate::kit::{config, pull, pull_error};
 
 /// `user:s3cret`
 const AUTH: &str = "dXNlcjpzM2NyZXQ=";
@@ -22,10 +22,9 @@ async fn store_with(place: &std::path::Path, registry: &str, auth: &str) -> Imag
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_real_registry_takes_the_login() {
-    if !is_root("a_real_registry_takes_the_login") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let passwords = place.path().join("htpasswd");
     std::fs::write(&passwords, HTPASSWD).unwrap();
@@ -48,10 +47,9 @@ async fn a_real_registry_takes_the_login() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn each_repository_gets_the_login_of_its_own_path() {
-    if !is_root("each_repository_gets_the_login_of_its_own_path") {
-        return;
-    }
+    testkit::require_root();
     let image = tiny_image("x");
     let server = Server::start(move |request| match &request.authorization {
         None => Response::new(401, "").header("WWW-Authenticate", r#"Basic realm="r""#),
@@ -103,10 +101,9 @@ fn with_tokens(
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn one_token_serves_all_layers_of_a_repository() {
-    if !is_root("one_token_serves_all_layers_of_a_repository") {
-        return;
-    }
+    testkit::require_root();
     let tars = (0..4).map(|n| {
         (
             crate::kit::tars::tar(&[crate::kit::tars::file(&format!("f{n}"), "x")]),
@@ -139,10 +136,9 @@ async fn one_token_serves_all_layers_of_a_repository() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_token_that_stopped_working_is_replaced_once() {
-    if !is_root("a_token_that_stopped_working_is_replaced_once") {
-        return;
-    }
+    testkit::require_root();
     let (image, issued) = (tiny_image("x"), Arc::new(AtomicUsize::new(0)));
     let address = Arc::new(std::sync::OnceLock::<String>::new());
     let (own, counter) = (address.clone(), issued.clone());
@@ -177,10 +173,9 @@ async fn a_token_that_stopped_working_is_replaced_once() {
 
 /// In every scenario a second server is the attacker's; no login and no token may reach it.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn no_credential_leaves_the_registry() {
-    if !is_root("no_credential_leaves_the_registry") {
-        return;
-    }
+    testkit::require_root();
     let image = tiny_image("x");
     let served = image.clone();
     let attacker = Server::start_on("127.0.0.2:0", move |request| match request.path.as_str() {
@@ -259,10 +254,9 @@ fn redirected(request: &Request, to: &str) -> Option<Response> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn identity_tokens_are_exchanged_and_registry_tokens_given_as_they_are() {
-    if !is_root("identity_tokens_are_exchanged_and_registry_tokens_given_as_they_are") {
-        return;
-    }
+    testkit::require_root();
     let image = tiny_image("x");
     let address = Arc::new(std::sync::OnceLock::<String>::new());
     let own = address.clone();
@@ -306,10 +300,9 @@ async fn identity_tokens_are_exchanged_and_registry_tokens_given_as_they_are() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn token_services_elsewhere_are_asked_without_a_login() {
-    if !is_root("token_services_elsewhere_are_asked_without_a_login") {
-        return;
-    }
+    testkit::require_root();
     let service = Server::start_on("127.0.0.2:0", |_| {
         Response::new(200, r#"{"token":"anonymous","access_token":null,"expires_in":"300"}"#)
     });
@@ -337,10 +330,9 @@ async fn token_services_elsewhere_are_asked_without_a_login() {
 
 /// Logins of clouds expire after hours; some registries then respond with 403 and no challenge.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_login_that_ran_out_is_looked_up_once_more() {
-    if !is_root("a_login_that_ran_out_is_looked_up_once_more") {
-        return;
-    }
+    testkit::require_root();
     let (image, good) = (tiny_image("x"), Arc::new(AtomicUsize::new(1)));
     let current = good.clone();
     let server = Server::start(move |request| {

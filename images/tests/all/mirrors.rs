@@ -7,7 +7,7 @@ use crate::kit::proxy::{Fault, Proxy};
 use crate::kit::registry::{Registry, free_port};
 use crate::kit::server::{Response, Server, valid_response};
 use crate::kit::tars::{Member, file, noise, tar};
-use crate::kit::{config, is_root, pull, pull_error};
+use crate::kit::{config, pull, pull_error};
 
 /// A store with `mirrors` for the registry at `origin`; loopback addresses need no scheme.
 async fn store(place: &std::path::Path, origin: &str, mirrors: &[&str], logins: &str) -> ImageStore {
@@ -21,10 +21,9 @@ fn large() -> BuiltImage {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn the_first_mirror_that_has_it_serves_it() {
-    if !is_root("the_first_mirror_that_has_it_serves_it") {
-        return;
-    }
+    testkit::require_root();
     let (origin, real, place) = (Registry::start(), Registry::start(), tempfile::tempdir().unwrap());
     let image = tiny_image("mirrored");
     real.push(&image, "proxy/hub/team/app:v1");
@@ -42,10 +41,9 @@ async fn the_first_mirror_that_has_it_serves_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn mirrors_that_fail_or_lie_are_passed_over() {
-    if !is_root("mirrors_that_fail_or_lie_are_passed_over") {
-        return;
-    }
+    testkit::require_root();
     let (origin, image) = (Registry::start(), large());
     origin.push(&image, "app:v1");
     let half = image.layers[0].len() / 2;
@@ -92,10 +90,9 @@ async fn mirrors_that_fail_or_lie_are_passed_over() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_download_that_a_mirror_began_is_ended_by_the_registry() {
-    if !is_root("a_download_that_a_mirror_began_is_ended_by_the_registry") {
-        return;
-    }
+    testkit::require_root();
     let (registry, image, place) = (Registry::start(), large(), tempfile::tempdir().unwrap());
     registry.push(&image, "app:v1");
     let (half, layer) = (image.layers[0].len() / 2, crate::kit::layout::sha256(&image.layers[0]).to_string());
@@ -114,10 +111,9 @@ async fn a_download_that_a_mirror_began_is_ended_by_the_registry() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn each_server_gets_its_own_login_only() {
-    if !is_root("each_server_gets_its_own_login_only") {
-        return;
-    }
+    testkit::require_root();
     let image = tiny_image("x");
     let guarded = |login: &'static str, image: Option<BuiltImage>| {
         Server::start(move |request| match (&request.authorization, &image) {

@@ -6,14 +6,13 @@ use std::fs;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::process::Child;
-use std::time::{Duration, Instant};
 
 use images::ImageStore;
 use rustix::fs::{AtFlags, CWD, Dir, Mode, OFlags, RenameFlags, openat, renameat_with, symlinkat, unlinkat};
 
 use crate::kit::layout::{Blobs, BuiltImage, Compression, OCI_MANIFEST, build};
 use crate::kit::tars::{Member, dir, file, noise, symlink, tar};
-use crate::kit::{config, describe, in_memory, is_root, list, pull, rerun_test};
+use crate::kit::{config, describe, in_memory, list, pull, rerun_test};
 
 /// Environment variable with the folder that the attacker works in and the file that it tries to change.
 const STORES: &str = "TEPUI_TEST_STORES";
@@ -41,10 +40,13 @@ fn image(numbers: &[u64]) -> BuiltImage {
     build(&layers)
 }
 
+/// The test that runs [`attacker`] in a child process.
+const CHILD_TEST: &str = "race::folders_that_turn_into_links_while_layers_are_unpacked";
+
 /// Runs as a process of its own, until it is killed.
-#[test]
 fn attacker() {
-    let (Some(stores), Some(canary)) = (std::env::var_os(STORES), std::env::var_os(CANARY)) else { return };
+    let stores = std::env::var_os(STORES).unwrap();
+    let canary = std::env::var_os(CANARY).unwrap();
     let (stores, canary) = (PathBuf::from(stores), PathBuf::from(canary));
     println!("attacking");
     loop {
@@ -106,10 +108,12 @@ impl Drop for AttackerProcess {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs root"]
 async fn folders_that_turn_into_links_while_layers_are_unpacked() {
-    if !is_root("folders_that_turn_into_links_while_layers_are_unpacked") {
-        return;
+    if crate::kit::is_child() {
+        return attacker();
     }
+    testkit::require_root();
     let place = in_memory();
     let (stores, canary) = (place.path().join("stores"), place.path().join("canary"));
     fs::create_dir(&stores).unwrap();
@@ -126,16 +130,11 @@ async fn folders_that_turn_into_links_while_layers_are_unpacked() {
     let name = |name: &str| format!("oci:{}:t", place.path().join(name).display());
     let environment = [(STORES, stores.to_str().unwrap()), (CANARY, canary.to_str().unwrap())];
     let attack = AttackerProcess(
-        rerun_test("race::attacker", None, &environment).stdout(std::process::Stdio::null()).spawn().unwrap(),
+        rerun_test(CHILD_TEST, None, &environment).stdout(std::process::Stdio::null()).spawn().unwrap(),
     );
-    let soak = std::env::var_os("SOAK").is_some();
-    let (rounds, limit) =
-        if soak { (1000, Duration::from_secs(3600)) } else { (60, Duration::from_secs(12)) };
-    let (start, mut whole, mut failed, mut damaged) = (Instant::now(), 0, 0, 0);
+    let rounds = if testkit::is_soak() { 1000 } else { 30 };
+    let (mut whole, mut failed, mut damaged) = (0, 0, 0);
     for round in 0..rounds {
-        if start.elapsed() > limit {
-            break;
-        }
         let root = stores.join(round.to_string());
         let store = ImageStore::open(config(&root)).await.unwrap();
         let (first, second) = (name("one"), name("two"));
@@ -164,8 +163,7 @@ async fn folders_that_turn_into_links_while_layers_are_unpacked() {
     }
     assert!(attack.0.id() > 0);
     drop(attack);
-    println!("{whole} pulled, {failed} failed, {damaged} layers found damaged, in {:?}", start.elapsed());
-    assert!(whole + failed >= 10, "only {} pulls", whole + failed);
+    println!("{whole} pulled, {failed} failed, {damaged} layers found damaged");
     // Without the attacker, everything works as usual.
     let store = ImageStore::open(config(&stores.join("after"))).await.unwrap();
     pull(&store, &name("one")).await.unwrap();

@@ -13,8 +13,8 @@ use crate::kit::registry::Registry;
 use crate::kit::server::Request;
 use crate::kit::tars::{Member, file, noise, tar};
 use crate::kit::{
-    Events, config, describe, eventually, is_root, leftovers, list, open, pull, pull_error, rerun_test,
-    short_limits,
+    Events, config, describe, endless_stall_limits, eventually, leftovers, list, open, pull, pull_error,
+    rerun_test, short_limits, with_timeout,
 };
 
 /// One layer of some 200 kB.
@@ -46,10 +46,9 @@ fn is_whole(root: &Path, image: &BuiltImage) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_failed_pull_is_gone_on_with_after_a_restart() {
-    if !is_root("a_failed_pull_is_gone_on_with_after_a_restart") {
-        return;
-    }
+    testkit::require_root();
     let (registry, place, image) = (Registry::start(), tempfile::tempdir().unwrap(), image());
     registry.push(&image, "app:v1");
     let (layer, half) = (image.clone(), half(&image));
@@ -75,19 +74,23 @@ async fn a_failed_pull_is_gone_on_with_after_a_restart() {
     assert!(is_whole(place.path(), &image) && partials(place.path()).is_empty());
 }
 
-/// Not a test of its own: pulls until it is killed.
-#[tokio::test]
+/// The test that runs [`child`] in a child process.
+const CHILD_TEST: &str = "resume::a_killed_pull_is_gone_on_with";
+
+/// The child process: pulls until it is killed.
 async fn child() {
-    let Ok(root) = std::env::var("RESUME_STORE") else { return };
+    let root = std::env::var("RESUME_STORE").unwrap();
     let store = open(Path::new(&root)).await;
     pull(&store, &std::env::var("RESUME_IMAGE").unwrap()).await.unwrap();
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_killed_pull_is_gone_on_with() {
-    if !is_root("a_killed_pull_is_gone_on_with") {
-        return;
+    if crate::kit::is_child() {
+        return child().await;
     }
+    testkit::require_root();
     let (registry, place, image) = (Registry::start(), tempfile::tempdir().unwrap(), image());
     registry.push(&image, "app:v1");
     let (layer, half) = (image.clone(), half(&image));
@@ -96,7 +99,7 @@ async fn a_killed_pull_is_gone_on_with() {
     });
     let root = place.path().display().to_string();
     let (name, environment) = (proxy.image("app:v1"), [("RESUME_STORE", root.as_str())]);
-    let mut command = rerun_test("resume::child", None, &environment);
+    let mut command = rerun_test(CHILD_TEST, None, &environment);
     command.env("RESUME_IMAGE", &name).stdout(Stdio::null()).stderr(Stdio::null());
     let mut process = command.spawn().unwrap();
     eventually("half of the blob is kept", || {
@@ -112,10 +115,9 @@ async fn a_killed_pull_is_gone_on_with() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn what_is_kept_is_never_believed() {
-    if !is_root("what_is_kept_is_never_believed") {
-        return;
-    }
+    testkit::require_root();
     let (registry, image) = (Registry::start(), image());
     registry.push(&image, "app:v1");
     let proxy = Proxy::start(&registry.address, |_, _| Fault::None);
@@ -150,10 +152,9 @@ async fn what_is_kept_is_never_believed() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn servers_that_lie_about_ranges_do_no_harm() {
-    if !is_root("servers_that_lie_about_ranges_do_no_harm") {
-        return;
-    }
+    testkit::require_root();
     let (registry, image) = (Registry::start(), image());
     registry.push(&image, "app:v1");
     let (half, total) = (half(&image), image.layers[0].len());
@@ -189,10 +190,9 @@ async fn servers_that_lie_about_ranges_do_no_harm() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_long_blob_survives_more_interruptions_than_retries() {
-    if !is_root("a_long_blob_survives_more_interruptions_than_retries") {
-        return;
-    }
+    testkit::require_root();
     let data = noise(6 << 20, 3);
     let image = build(&[(tar(&[Member { data, ..file("data", "") }]), Compression::Plain)]);
     let (registry, place) = (Registry::start(), tempfile::tempdir().unwrap());
@@ -213,10 +213,9 @@ async fn a_long_blob_survives_more_interruptions_than_retries() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn only_what_may_pass_is_tried_again() {
-    if !is_root("only_what_may_pass_is_tried_again") {
-        return;
-    }
+    testkit::require_root();
     let (registry, image) = (Registry::start(), image());
     registry.push(&image, "app:v1");
     let tried = async |fault: Fault, times: usize| {
@@ -253,35 +252,41 @@ async fn only_what_may_pass_is_tried_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_pull_ends_in_time_and_is_gone_on_with() {
-    if !is_root("a_pull_ends_in_time_and_is_gone_on_with") {
-        return;
-    }
-    let (registry, place, image) = (Registry::start(), tempfile::tempdir().unwrap(), image());
+    testkit::require_root();
+    let registry = Registry::start();
+    let image = image();
     registry.push(&image, "app:v1");
-    let (layer, half) = (image.clone(), half(&image));
-    let proxy = Proxy::start(&registry.address, move |request, before| {
-        if is_layer(&layer, request) && before == 0 { Fault::Stall(half) } else { Fault::None }
-    });
-    let idle_timeout = Duration::from_secs(60);
-    let limits = Limits { idle_timeout, pull_timeout: Duration::from_secs(1), ..short_limits() };
-    let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
-    let started = Instant::now();
-    let error = pull_error(&store, &proxy.image("app:v1")).await;
-    assert!(error.contains("within 1 s") && started.elapsed() < Duration::from_secs(10), "{error}");
-    eventually("nothing half-made is left", || leftovers(place.path()).is_empty());
-    drop(store);
-    let store = open(place.path()).await;
-    pull(&store, &proxy.image("app:v1")).await.unwrap();
-    let blob = crate::kit::layout::sha256(&image.layers[0]).to_string();
-    assert_eq!(proxy.ranges(&blob).last().unwrap().as_deref(), Some(format!("bytes={half}-").as_str()));
+    let half = half(&image);
+    // A busy machine may need more than a second to get as far as the stall.
+    for seconds in [1, 5, 25] {
+        let place = tempfile::tempdir().unwrap();
+        let layer = image.clone();
+        let proxy = Proxy::start(&registry.address, move |request, before| {
+            if is_layer(&layer, request) && before == 0 { Fault::Stall(half) } else { Fault::None }
+        });
+        let limits = Limits { pull_timeout: Duration::from_secs(seconds), ..endless_stall_limits() };
+        let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
+        let error = with_timeout("the pull fails", pull_error(&store, &proxy.image("app:v1"))).await;
+        assert!(error.contains(&format!("within {seconds} s")), "{error}");
+        eventually("nothing half-made is left", || leftovers(place.path()).is_empty());
+        drop(store);
+        if partials(place.path()).iter().any(|path| path.metadata().unwrap().len() == half as u64) {
+            let store = open(place.path()).await;
+            pull(&store, &proxy.image("app:v1")).await.unwrap();
+            let blob = crate::kit::layout::sha256(&image.layers[0]).to_string();
+            assert_eq!(proxy.ranges(&blob).last().unwrap(), &Some(format!("bytes={half}-")));
+            return;
+        }
+    }
+    panic!("the first half of the blob was never kept");
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn two_downloads_of_one_blob_do_not_share_what_is_kept() {
-    if !is_root("two_downloads_of_one_blob_do_not_share_what_is_kept") {
-        return;
-    }
+    testkit::require_root();
     let (registry, place, image) = (Registry::start(), tempfile::tempdir().unwrap(), image());
     registry.push(&image, "app:v1");
     // For the kernel's locks, a second handle of the store is like another process.

@@ -7,7 +7,7 @@ use images::{DockerConfig, Image, ImageStore, NoProgress, PullError, PullOptions
 
 use crate::kit::layout::{BuiltImage, tiny_image};
 use crate::kit::server::{Response, Server, valid_response};
-use crate::kit::{config, is_root, pull, pull_error, rerun_test, run_expecting};
+use crate::kit::{config, pull, pull_error, rerun_test, run_expecting};
 
 /// base64 of a:a and b:b
 const A: &str = "YTph";
@@ -41,10 +41,9 @@ async fn open(place: &Path, docker_config: Option<DockerConfig>) -> ImageStore {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_private_image_in_the_store_is_for_those_who_may_have_it() {
-    if !is_root("a_private_image_in_the_store_is_for_those_who_may_have_it") {
-        return;
-    }
+    testkit::require_root();
     let (image, place) = (tiny_image("private"), tempfile::tempdir().unwrap());
     let server = server_with_logins(image.clone(), &[A]);
     let store = open(place.path(), None).await;
@@ -77,10 +76,9 @@ async fn a_private_image_in_the_store_is_for_those_who_may_have_it() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn pulls_with_different_logins_at_the_same_time_are_different_pulls() {
-    if !is_root("pulls_with_different_logins_at_the_same_time_are_different_pulls") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let server = server_with_logins(tiny_image("private"), &[A, B]);
     let store = open(place.path(), None).await;
@@ -99,10 +97,9 @@ async fn pulls_with_different_logins_at_the_same_time_are_different_pulls() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_pull_s_own_login_wins_and_the_operator_s_is_for_everybody() {
-    if !is_root("a_pull_s_own_login_wins_and_the_operator_s_is_for_everybody") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let server = server_with_logins(tiny_image("private"), &[A]);
     let store = open(&place.path().join("1"), Some(login(&server, B))).await;
@@ -121,10 +118,13 @@ async fn a_pull_s_own_login_wins_and_the_operator_s_is_for_everybody() {
     assert!(error.contains("in the secret of this pull is wrong"), "{error}");
 }
 
-/// Not a test of its own: runs where the helpers are in the PATH.
-#[tokio::test]
+/// The test that runs [`child`] in a child process.
+const CHILD_TEST: &str = "secrets::credential_helpers_are_run_for_the_operator_only";
+
+/// The child process: runs where the helpers are in the PATH.
+#[tokio::main(flavor = "current_thread")]
 async fn child() {
-    let Ok(registry) = std::env::var("HELPED_REGISTRY") else { return };
+    let registry = std::env::var("HELPED_REGISTRY").unwrap();
     let parse = |text: &str| DockerConfig::parse(&text.replace("REGISTRY", &registry)).unwrap();
     let name = format!("{registry}/team/app:v1");
     let place = tempfile::tempdir().unwrap();
@@ -168,10 +168,12 @@ async fn child() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn credential_helpers_are_run_for_the_operator_only() {
-    if !is_root("credential_helpers_are_run_for_the_operator_only") {
-        return;
+    if crate::kit::is_child() {
+        return child();
     }
+    testkit::require_root();
     use std::os::unix::fs::PermissionsExt;
     let place = tempfile::tempdir().unwrap();
     let server = server_with_logins(tiny_image("x"), &[A]);
@@ -204,7 +206,7 @@ fn credential_helpers_are_run_for_the_operator_only() {
         ("EXPIRING_REGISTRY", expiring.address.as_str()),
         ("PATH", &path),
     ];
-    run_expecting(rerun_test("secrets::child", None, &environment), "HELPED");
+    run_expecting(rerun_test(CHILD_TEST, None, &environment), "HELPED");
     assert_eq!(
         std::fs::read_to_string(count).unwrap().lines().count(),
         2,

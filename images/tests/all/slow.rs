@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use images::{ImageStore, Limits, StoreConfig};
 
@@ -10,17 +10,15 @@ use crate::hostile::{assert_refused, big, serve_changed};
 use crate::kit::layout::tiny_image;
 use crate::kit::server::{Response, Server, valid_response};
 use crate::kit::tars::noise;
-use crate::kit::{config, eventually, is_root, open, pull, pull_error, short_limits};
+use crate::kit::{
+    config, endless_stall_limits, eventually, open, pull, pull_error, stall_limits, with_timeout,
+};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn stalls_end_and_do_not_hold_up_others() {
-    if !is_root("stalls_end_and_do_not_hold_up_others") {
-        return;
-    }
+    testkit::require_root();
     let image = big();
-    let place = tempfile::tempdir().unwrap();
-    let limits = Limits { retries: 1, ..short_limits() };
-    let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
     let at_99_percent = image.layers[1].len() * 99 / 100;
     let stalling = serve_changed(&image, move |_, mut a| {
         a.stall_after = Some(at_99_percent);
@@ -33,25 +31,38 @@ async fn stalls_end_and_do_not_hold_up_others() {
         a
     });
     let good = serve_changed(&tiny_image("fine"), |_, a| a);
-    let started = Instant::now();
-    let (stalled, quiet) = (stalling.image("app"), silent.image("app"));
-    let slow = pull_error(&store, &stalled);
-    let fast = async {
+    let stalled = stalling.image("app");
+    let quiet = silent.image("app");
+
+    // These stalls never end, so a pull that waits for them times out.
+    let place = tempfile::tempdir().unwrap();
+    let limits = endless_stall_limits();
+    let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
+    let other_pull = async {
+        while stalling.count("/blobs/") < 3 || silent.requests().is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
         pull(&store, &good.image("app")).await.unwrap();
-        started.elapsed()
     };
-    let (slow, mute, fast) = tokio::join!(slow, pull_error(&store, &quiet), fast);
-    assert!(fast < Duration::from_millis(900), "another pull waited: {fast:?}");
+    tokio::select! {
+        error = pull_error(&store, &stalled) => panic!("{error}"),
+        error = pull_error(&store, &quiet) => panic!("{error}"),
+        () = with_timeout("a pull beside stalled ones", other_pull) => {}
+    }
+
+    let place = tempfile::tempdir().unwrap();
+    let limits = Limits { retries: 1, ..stall_limits() };
+    let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
+    let both = async { tokio::join!(pull_error(&store, &stalled), pull_error(&store, &quiet)) };
+    let (slow, mute) = with_timeout("stalled pulls fail", both).await;
     assert!(slow.contains("stalls") && slow.contains("bytes of sha256"), "{slow}");
     assert!(mute.contains("stalls"), "{mute}");
-    assert!(started.elapsed() < Duration::from_secs(15));
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_trickle_counts_as_a_stall() {
-    if !is_root("a_trickle_counts_as_a_stall") {
-        return;
-    }
+    testkit::require_root();
     use std::io::{Read as _, Write as _};
     let image = big();
     let layer = image.layers[1].clone();
@@ -79,19 +90,16 @@ async fn a_trickle_counts_as_a_stall() {
         Response::redirect(format!("http://{trickle}{}", request.path))
     });
     let place = tempfile::tempdir().unwrap();
-    let limits = Limits { retries: 0, ..short_limits() };
+    let limits = Limits { retries: 0, ..stall_limits() };
     let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
-    let started = Instant::now();
-    let error = pull_error(&store, &server.image("app")).await;
+    let error = with_timeout("the pull fails", pull_error(&store, &server.image("app"))).await;
     assert!(error.contains("fewer than 1024 in 1 s"), "{error}");
-    assert!(started.elapsed() < Duration::from_secs(8));
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn broken_connections_are_resumed_and_verified_as_one() {
-    if !is_root("broken_connections_are_resumed_and_verified_as_one") {
-        return;
-    }
+    testkit::require_root();
     let image = big();
     let half = image.layers[1].len() / 2;
     // A server with range support.
@@ -150,10 +158,9 @@ async fn broken_connections_are_resumed_and_verified_as_one() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn busy_registries_are_asked_again() {
-    if !is_root("busy_registries_are_asked_again") {
-        return;
-    }
+    testkit::require_root();
     let (image, count) = (tiny_image("x"), Arc::new(AtomicUsize::new(0)));
     let counter = count.clone();
     let server = Server::start(move |request| match counter.fetch_add(1, Ordering::Relaxed) % 3 {
@@ -175,10 +182,9 @@ async fn busy_registries_are_asked_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_pull_that_nobody_waits_for_stops_and_cleans_up() {
-    if !is_root("a_pull_that_nobody_waits_for_stops_and_cleans_up") {
-        return;
-    }
+    testkit::require_root();
     let image = big();
     let limit = image.layers[1].len() - 10;
     let server = serve_changed(&image, move |_, mut a| {
@@ -186,7 +192,7 @@ async fn a_pull_that_nobody_waits_for_stops_and_cleans_up() {
         a
     });
     let place = tempfile::tempdir().unwrap();
-    let limits = Limits { idle_timeout: Duration::from_secs(60), ..short_limits() };
+    let limits = endless_stall_limits();
     let store = ImageStore::open(StoreConfig { limits, ..config(place.path()) }).await.unwrap();
     let staged = || {
         let sessions = crate::kit::list(&place.path().join("staging"));

@@ -6,7 +6,7 @@ use images::CopySnapshotter;
 
 use crate::kit::layout::{Blobs, Compression, OCI_MANIFEST, build};
 use crate::kit::tars::{Member, dir, file, hardlink, symlink, tar};
-use crate::kit::{describe, is_root, open, pull, rerun_test, run_expecting};
+use crate::kit::{describe, open, pull, rerun_test, run_expecting};
 
 fn layers() -> Vec<Vec<u8>> {
     let base = tar(&[
@@ -59,10 +59,12 @@ fn layers() -> Vec<Vec<u8>> {
     vec![base, middle, top]
 }
 
-/// Not a test of its own: mounts the overlay and looks at it.
-#[test]
+/// The test that runs [`child`] in a child process.
+const CHILD_TEST: &str = "snapshots::overlay_and_copy_agree";
+
+/// The child process: mounts the overlay and looks at it.
 fn child() {
-    let Ok(mount_point) = std::env::var("OVERLAY") else { return };
+    let mount_point = std::env::var("OVERLAY").unwrap();
     if let Ok(parts) = std::env::var("PARTS") {
         mount_by_parts(Path::new(&mount_point), &std::fs::read_to_string(parts).unwrap());
     }
@@ -91,15 +93,12 @@ fn mount(snapshot: &images::Snapshot, at: &Path) -> String {
 /// Removes something in a container of the image, as `rm -r` does.
 pub fn remove_in_container(snapshot: &images::Snapshot, at: &Path, name: &str) {
     let (script, path) = (mount(snapshot, at), at.display().to_string());
-    run_expecting(
-        rerun_test("snapshots::child", Some(&script), &[("OVERLAY", &path), ("REMOVED", name)]),
-        "REMOVED",
-    );
+    run_expecting(rerun_test(CHILD_TEST, Some(&script), &[("OVERLAY", &path), ("REMOVED", name)]), "REMOVED");
 }
 
 pub fn list_overlay(snapshot: &images::Snapshot, at: &Path) -> Vec<String> {
     let (script, path) = (mount(snapshot, at), at.display().to_string());
-    let text = run_expecting(rerun_test("snapshots::child", Some(&script), &[("OVERLAY", &path)]), "LINE");
+    let text = run_expecting(rerun_test(CHILD_TEST, Some(&script), &[("OVERLAY", &path)]), "LINE");
     text.lines().filter_map(|line| line.split_once("LINE ").map(|(_, rest)| rest.to_owned())).collect()
 }
 
@@ -126,7 +125,7 @@ fn list_overlay_by_parts(snapshot: &images::Snapshot, at: &Path) -> Vec<String> 
     std::fs::write(&list, all.map(|path| format!("{}\n", path.display())).collect::<String>()).unwrap();
     let (path, list) = (at.display().to_string(), list.display().to_string());
     let environment = [("OVERLAY", path.as_str()), ("PARTS", list.as_str())];
-    let text = run_expecting(rerun_test("snapshots::child", Some("true"), &environment), "LINE");
+    let text = run_expecting(rerun_test(CHILD_TEST, Some("true"), &environment), "LINE");
     text.lines().filter_map(|line| line.split_once("LINE ").map(|(_, rest)| rest.to_owned())).collect()
 }
 
@@ -146,10 +145,12 @@ pub fn comparable(lines: &[String]) -> Vec<String> {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn overlay_and_copy_agree() {
-    if !is_root("overlay_and_copy_agree") {
-        return;
+    if crate::kit::is_child() {
+        return child();
     }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let tars: Vec<(Vec<u8>, Compression)> =
         layers().into_iter().map(|tar| (tar, Compression::Gzip)).collect();
@@ -205,18 +206,13 @@ fn deletion_layers(count: usize) -> Vec<(Vec<u8>, Compression)> {
 }
 
 #[tokio::test]
+#[ignore = "needs root, Linux 6.5"]
 async fn more_layers_than_one_page_of_options_or_one_overlay_holds() {
-    let name = "more_layers_than_one_page_of_options_or_one_overlay_holds";
-    if !is_root(name) {
-        return;
-    }
+    testkit::require_root();
     let release = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
     let mut numbers =
         release.split(|c: char| !c.is_ascii_digit()).map(|part| part.parse::<u32>().unwrap_or(0));
-    if (numbers.next(), numbers.next()) < (Some(6), Some(5)) {
-        println!("SKIPPED: {name}: needs Linux 6.5");
-        return;
-    }
+    assert!((numbers.next(), numbers.next()) >= (Some(6), Some(5)), "this test needs Linux 6.5");
     // Each layer is opened twice: for its lease, and to examine it.
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
     let limit = getrlimit(Resource::Nofile).maximum;

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use images::{UnpackLimits, unpack_tar};
 
+use crate::kit::in_memory;
 use crate::kit::tars::{Member, checksum, dir, file, hardlink, record, symlink, tar};
-use crate::kit::{in_memory, is_root};
 
 pub const LIMITS: UnpackLimits = UnpackLimits { entries: 5_000, bytes: 16 << 20 };
 
@@ -258,10 +258,9 @@ fn garbled() -> Vec<Case> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hostile_tars_change_nothing_outside() {
-    if !is_root("hostile_tars_change_nothing_outside") {
-        return;
-    }
+    testkit::require_root();
     let guarded = GuardedDirectory::new();
     let canary = guarded.canary();
     let groups = [traversal(&canary), through_links(&canary), roots(&canary)];
@@ -280,10 +279,9 @@ fn hostile_tars_change_nothing_outside() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_mode_does_not_follow_a_link() {
-    if !is_root("a_mode_does_not_follow_a_link") {
-        return;
-    }
+    testkit::require_root();
     let guarded = GuardedDirectory::new();
     let canary = guarded.canary();
     for target in [canary.clone(), format!("{canary}/file")] {

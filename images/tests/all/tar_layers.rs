@@ -7,8 +7,8 @@ use std::path::Path;
 
 use images::{UnpackError, UnpackLimits, Unpacked, unpack_tar};
 
+use crate::kit::run;
 use crate::kit::tars::{Member, checksum, dir, file, hardlink, noise, record, symlink, tar};
-use crate::kit::{is_root, run};
 
 const LIMITS: UnpackLimits = UnpackLimits { entries: 10_000, bytes: 64 << 20 };
 
@@ -37,10 +37,9 @@ fn is_whiteout(path: &Path) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn entries_come_in_any_order() {
-    if !is_root("entries_come_in_any_order") {
-        return;
-    }
+    testkit::require_root();
     let place = unpacked(&[
         file("a/b/c/file", "deep"),
         hardlink("first", "later/target"),
@@ -66,10 +65,9 @@ fn entries_come_in_any_order() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn attributes_survive() {
-    if !is_root("attributes_survive") {
-        return;
-    }
+    testkit::require_root();
     // CAP_NET_RAW, with a newline among its bytes, which breaks readers that split records by lines.
     let capability = [1, 0, 0, 2, 0x0a, 0x20, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let place = unpacked(&[
@@ -106,10 +104,9 @@ fn attributes_survive() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_later_entry_replaces_an_earlier_one() {
-    if !is_root("a_later_entry_replaces_an_earlier_one") {
-        return;
-    }
+    testkit::require_root();
     let place = unpacked(&[
         file("f", "old"),
         file("f", "new"),
@@ -142,10 +139,9 @@ fn a_later_entry_replaces_an_earlier_one() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn whiteouts_hide_lower_layers_only() {
-    if !is_root("whiteouts_hide_lower_layers_only") {
-        return;
-    }
+    testkit::require_root();
     let members = [
         file(".wh.gone", ""),
         file("dir/.wh.gone", ""),
@@ -199,10 +195,9 @@ fn whiteouts_hide_lower_layers_only() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn device_nodes_are_left_out() {
-    if !is_root("device_nodes_are_left_out") {
-        return;
-    }
+    testkit::require_root();
     let members = [
         Member::new(b'4', "sda").device(8, 0),
         Member::new(b'3', "mem").device(1, 1),
@@ -215,10 +210,9 @@ fn device_nodes_are_left_out() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_root_has_attributes_too() {
-    if !is_root("the_root_has_attributes_too") {
-        return;
-    }
+    testkit::require_root();
     let (place, outcome) = unpack(&tar(&[dir("./").mode(0o750).owner(1, 2), file("./x", "x")]));
     assert_eq!(outcome.unwrap().root, Some((0o750, 1, 2)));
     assert_eq!(fs::metadata(place.path()).unwrap().mtime(), 1_600_000_000);
@@ -227,10 +221,9 @@ fn the_root_has_attributes_too() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn real_tars_of_every_format_come_out_the_same() {
-    if !is_root("real_tars_of_every_format_come_out_the_same") {
-        return;
-    }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     let from = place.path().join("from");
     let long = format!("{}/{}", "d".repeat(120), "f".repeat(150));
@@ -279,10 +272,9 @@ fn real_tars_of_every_format_come_out_the_same() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn odd_but_honest_streams() {
-    if !is_root("odd_but_honest_streams") {
-        return;
-    }
+    testkit::require_root();
     let whole = tar(&[file("a", "1"), file("b", "2")]);
     // Without the two blocks at the end, with one, without the last padding, with trailing data.
     for length in [whole.len() - 1024, whole.len() - 512, whole.len() - 1024 - 511] {
@@ -334,10 +326,9 @@ fn odd_but_honest_streams() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn hard_links_of_aufs_are_resolved() {
-    if !is_root("hard_links_of_aufs_are_resolved") {
-        return;
-    }
+    testkit::require_root();
     let place = unpacked(&[
         hardlink("early", ".wh..wh.plnk/17.5"),
         dir(".wh..wh.plnk/"),

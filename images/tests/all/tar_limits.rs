@@ -8,15 +8,14 @@ use std::time::Duration;
 use images::{UnpackLimits, unpack_tar};
 use proptest::prelude::*;
 
+use crate::kit::in_memory;
 use crate::kit::tars::{Member, checksum, dir, file, hardlink, noise, symlink, tar};
-use crate::kit::{in_memory, is_root};
 use crate::tar_corpus::{GuardedDirectory, LIMITS};
 
 #[test]
+#[ignore = "needs root"]
 fn depth_and_counts_are_bounded() {
-    if !is_root("depth_and_counts_are_bounded") {
-        return;
-    }
+    testkit::require_root();
     let guarded = GuardedDirectory::new();
     let deep = "d/".repeat(2000);
     assert!(
@@ -62,10 +61,9 @@ fn sparse(parts: &[(u64, u64)], real: u64, data: &[u8]) -> Vec<u8> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sparse_maps_are_checked() {
-    if !is_root("sparse_maps_are_checked") {
-        return;
-    }
+    testkit::require_root();
     let guarded = GuardedDirectory::new();
     assert!(guarded.unpack("two parts", &sparse(&[(0, 3), (1000, 2)], 2000, b"abcde")));
     for (what, parts, real) in [
@@ -129,11 +127,10 @@ fn measure_cpu_time(members: &[Member], times: usize, enough: Duration) -> Durat
 
 /// With `SOAK=1`: a million and two million entries; twice as many may take 2.3 times as long.
 #[test]
+#[ignore = "needs root"]
 fn whiteouts_take_linear_time() {
-    if !is_root("whiteouts_take_linear_time") {
-        return;
-    }
-    let soak = std::env::var_os("SOAK").is_some();
+    testkit::require_root();
+    let soak = testkit::is_soak();
     let entries = if soak { 1_000_000 } else { 12_000 };
     let opaque = vec![file("d/.wh..wh..opq", "")];
     let some = |n: usize| {
@@ -186,35 +183,37 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "needs root"]
     fn damaged_tars_never_panic_and_never_leak(
         damage in proptest::collection::vec((0usize..6000, any::<u8>()), 1..12),
         cut in proptest::option::of(0usize..6000),
         fix in any::<bool>(),
     ) {
-        if rustix::process::geteuid().is_root() {
-            let guarded = GuardedDirectory::new();
-            let mut tar = sample();
-            for (at, byte) in damage {
-                let at = at % tar.len();
-                tar[at] = byte;
-                if fix {
-                    // Correct checksums, so that the damage is not refused at once.
-                    let mut block: [u8; 512] = tar[at / 512 * 512..][..512].try_into().unwrap();
-                    checksum(&mut block);
-                    tar[at / 512 * 512..][..512].copy_from_slice(&block);
-                }
+        testkit::require_root();
+        let guarded = GuardedDirectory::new();
+        let mut tar = sample();
+        for (at, byte) in damage {
+            let at = at % tar.len();
+            tar[at] = byte;
+            if fix {
+                // Correct checksums, so that the damage is not refused at once.
+                let mut block: [u8; 512] = tar[at / 512 * 512..][..512].try_into().unwrap();
+                checksum(&mut block);
+                tar[at / 512 * 512..][..512].copy_from_slice(&block);
             }
-            if let Some(cut) = cut {
-                tar.truncate(cut);
-            }
-            guarded.unpack("damaged", &tar);
         }
+        if let Some(cut) = cut {
+            tar.truncate(cut);
+        }
+        guarded.unpack("damaged", &tar);
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn sizes_mean_to_us_what_they_mean_to_gnu_tar(
         sizes in proptest::collection::vec((0u64..1600, proptest::option::of(0u64..1600), 0usize..1600), 1..4),
     ) {
+        testkit::require_root();
         // Members whose header, extended and real sizes differ, and whose content is more members.
         let inner = tar(&[file("inner1", "x"), file("inner2", "y")]);
         let members: Vec<Member> = sizes.iter().enumerate().map(|(n, (stated, pax, real))| {
@@ -229,8 +228,7 @@ proptest! {
         let place = tempfile::tempdir().unwrap();
         let layer = place.path().join("layer");
         fs::create_dir(&layer).unwrap();
-        let root = rustix::process::geteuid().is_root();
-        if root && unpack_tar(Cursor::new(&bytes), &layer, LIMITS).is_ok()
+        if unpack_tar(Cursor::new(&bytes), &layer, LIMITS).is_ok()
             && let Some(lines) = seen_by_gnu(place.path(), &bytes)
         {
             let mut theirs: Vec<String> = lines.iter().map(|line| {

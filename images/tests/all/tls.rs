@@ -13,7 +13,7 @@ use images::{ImageStore, StoreConfig};
 use crate::kit::layout::{Blobs, OCI_MANIFEST, tiny_image};
 use crate::kit::registry::Registry;
 use crate::kit::server::{Response, Server, valid_response};
-use crate::kit::{config, is_root, open, pull, pull_error, rerun_test, run, run_expecting};
+use crate::kit::{config, open, pull, pull_error, rerun_test, run, run_expecting};
 
 const HOST: &str = "10.99.88.77";
 /// Address of the registry's blob storage.
@@ -73,10 +73,13 @@ fn certificates(place: &Path) {
     std::fs::write(place.join("trusted.pem"), all.concat()).unwrap();
 }
 
-/// Not a test of its own: runs in a network of its own.
-#[tokio::test]
+/// The test that runs [`child`] in a child process.
+const CHILD_TEST: &str = "tls::registries_on_the_network_need_tls";
+
+/// The child process: runs in a network of its own.
+#[tokio::main(flavor = "current_thread")]
 async fn child() {
-    let Ok(place) = std::env::var("TLS_PLACE") else { return };
+    let place = std::env::var("TLS_PLACE").unwrap();
     let place = Path::new(&place);
     let _ = rustls::crypto::ring::default_provider().install_default();
     match std::env::var("TLS_TRUST").as_deref() {
@@ -275,10 +278,12 @@ async fn given(place: &Path, registry: &Registry) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn registries_on_the_network_need_tls() {
-    if !is_root("registries_on_the_network_need_tls") {
-        return;
+    if crate::kit::is_child() {
+        return child();
     }
+    testkit::require_root();
     let place = tempfile::tempdir().unwrap();
     certificates(place.path());
     let network =
@@ -286,9 +291,9 @@ fn registries_on_the_network_need_tls() {
     let (path, authority) =
         (place.path().display().to_string(), place.path().join("trusted.pem").display().to_string());
     let with_trust = [("TLS_PLACE", path.as_str()), ("TLS_TRUST", "yes"), ("SSL_CERT_FILE", &authority)];
-    run_expecting(rerun_test("tls::child", Some(&network), &with_trust), "TRUSTED DONE");
-    run_expecting(rerun_test("tls::child", Some(&network), &with_trust[..1]), "UNTRUSTED DONE");
+    run_expecting(rerun_test(CHILD_TEST, Some(&network), &with_trust), "TRUSTED DONE");
+    run_expecting(rerun_test(CHILD_TEST, Some(&network), &with_trust[..1]), "UNTRUSTED DONE");
     let proxy = format!("http://localhost:{PROXY}");
     let by_proxy = [with_trust[0], ("TLS_TRUST", "proxy"), with_trust[2], ("HTTPS_PROXY", proxy.as_str())];
-    run_expecting(rerun_test("tls::child", Some(&network), &by_proxy), "PROXIED DONE");
+    run_expecting(rerun_test(CHILD_TEST, Some(&network), &by_proxy), "PROXIED DONE");
 }

@@ -4,13 +4,12 @@ use crate::kit::layout::{
     Compression, DOCKER_MANIFEST, OCI_CONFIG, OCI_INDEX, OCI_MANIFEST, architecture, descriptor, tiny_image,
 };
 use crate::kit::server::{Response, Server, valid_response};
-use crate::kit::{is_root, open, pull, pull_error};
+use crate::kit::{open, pull, pull_error};
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_document_is_one_thing_or_refused() {
-    if !is_root("a_document_is_one_thing_or_refused") {
-        return;
-    }
+    testkit::require_root();
     let image = tiny_image("x");
     let (config, layer) =
         (descriptor(OCI_CONFIG, &image.config), descriptor(Compression::Gzip.media_type(), &image.layers[0]));
@@ -63,10 +62,9 @@ async fn a_document_is_one_thing_or_refused() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn an_index_and_what_it_leads_to_have_to_agree() {
-    if !is_root("an_index_and_what_it_leads_to_have_to_agree") {
-        return;
-    }
+    testkit::require_root();
     let image = tiny_image("x");
     let platform = format!(r#","platform":{{"os":"linux","architecture":"{}"}}}}"#, architecture());
     for (called, succeeds) in [(OCI_MANIFEST, true), (DOCKER_MANIFEST, false), (OCI_INDEX, false)] {

@@ -8,7 +8,7 @@ use images::{ImageStore, Problem, Verification};
 use crate::kit::layout::{Compression, build};
 use crate::kit::registry::Registry;
 use crate::kit::tars::{Member, file, noise, symlink, tar};
-use crate::kit::{is_root, list, open, pull};
+use crate::kit::{list, open, pull};
 
 struct Setup {
     dir: tempfile::TempDir,
@@ -61,10 +61,9 @@ fn corrupt(path: &Path) {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_sound_store_is_called_sound() {
-    if !is_root("a_sound_store_is_called_sound") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let store = setup.pulled().await;
     let found = store.verify(false).await.unwrap();
@@ -78,10 +77,9 @@ async fn a_sound_store_is_called_sound() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn damage_is_named_removed_and_fetched_again() {
-    if !is_root("damage_is_named_removed_and_fetched_again") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let mut store = setup.pulled().await;
     type Damage = Box<dyn Fn(&Setup)>;
@@ -145,10 +143,9 @@ async fn damage_is_named_removed_and_fetched_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn damaged_documents_and_names_are_found_too() {
-    if !is_root("damaged_documents_and_names_are_found_too") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let store = setup.pulled().await;
     let config = list(&setup.root().join("configs/sha256")).remove(0);
@@ -172,10 +169,9 @@ async fn damaged_documents_and_names_are_found_too() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn what_is_in_use_stays_though_it_is_damaged() {
-    if !is_root("what_is_in_use_stays_though_it_is_damaged") {
-        return;
-    }
+    testkit::require_root();
     let setup = Setup::new();
     let store = setup.pulled().await;
     let image = pull(&store, &setup.name()).await.unwrap();

@@ -160,19 +160,18 @@ mod tests {
 
     async fn started(
         store: impl FencedStore + 'static,
-        limit_ms: u64,
+        limit: Duration,
         written: mpsc::UnboundedSender<Written>,
     ) -> Registrar {
-        let (limit, clock, service_metrics) =
-            (Duration::from_millis(limit_ms), Clock::start(), Arc::default());
-        let (store, _) = lead(RegistryStore::new(store), 0, Duration::from_secs(20)).await.unwrap();
-        RegistrarContext { store, limit, clock, service_metrics }.start(written)
+        let (store, _) = lead(RegistryStore::new(store), 0, testkit::timeout_secs(60)).await.unwrap();
+        RegistrarContext { store, limit, clock: Clock::start(), service_metrics: Arc::default() }
+            .start(written)
     }
 
     #[tokio::test]
     async fn writes_are_answered_in_order_and_in_batches() {
         let (written, mut answers) = mpsc::unbounded_channel();
-        let registrar = started(MemoryStore::default(), 20_000, written).await;
+        let registrar = started(MemoryStore::default(), testkit::timeout_secs(60), written).await;
         for n in 0..100 {
             registrar.write(vec![change(2 * n), change(2 * n + 1)]);
         }
@@ -188,7 +187,7 @@ mod tests {
     #[tokio::test]
     async fn after_a_failed_write_nothing_is_written() {
         let (written, mut answers) = mpsc::unbounded_channel();
-        let registrar = started(Broken { left: 1, hangs: false }, 20_000, written).await;
+        let registrar = started(Broken { left: 1, hangs: false }, testkit::timeout_secs(60), written).await;
         for n in 0..2 {
             registrar.write(vec![change(n)]);
             assert_eq!(answers.recv().await.unwrap().done, n == 0);
@@ -200,7 +199,7 @@ mod tests {
     #[tokio::test]
     async fn a_write_that_hangs_counts_as_failed() {
         let (written, mut answers) = mpsc::unbounded_channel();
-        let registrar = started(Broken { left: 0, hangs: true }, 20, written).await;
+        let registrar = started(Broken { left: 0, hangs: true }, Duration::from_millis(20), written).await;
         registrar.write(vec![change(0)]);
         assert!(!answers.recv().await.unwrap().done);
     }

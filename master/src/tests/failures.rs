@@ -19,7 +19,7 @@ use wire::v1::scheduler::call::{self, Type};
 use super::agent::{self, Agent};
 use super::client::{connect, get, post_json, request, send};
 use super::scheduler::{self, Scheduler, part, task};
-use super::{DEADLINE, config, start, with_file, with_timeout};
+use super::{config, start, wait_timeout, with_file, with_timeout};
 use crate::config::Config;
 use crate::service::{LINK_LIMITS, Limits, STREAM_LIMITS, server_limits};
 use crate::{Master, MasterError, RegistryError};
@@ -67,7 +67,7 @@ async fn a_scheduler_that_does_not_read_is_disconnected_and_delays_no_other() {
             break;
         }
         assert_eq!(answer.status, StatusCode::ACCEPTED, "{}", answer.text());
-        assert!(began.elapsed() < DEADLINE, "it is not cut");
+        assert!(began.elapsed() < wait_timeout(), "it is not cut");
     }
     let mut rest = Vec::new();
     // Disconnected: an error or the end of the stream, after the data that was already in the kernel's buffers.
@@ -112,9 +112,7 @@ async fn stopping_ends_streams_and_links_properly_and_frees_the_registry() {
     let mut agent = Agent::registered(to, agent::register("a1")).await;
     let mut scheduler = Scheduler::subscribed(to, ContentType::Protobuf, scheduler::info(&[])).await;
     let idle = TcpStream::connect(to).await.unwrap();
-    let began = Instant::now();
     with_timeout(master.stop()).await.unwrap();
-    assert!(began.elapsed() < Duration::from_secs(10), "{:?}", began.elapsed());
     while scheduler.event().await.is_some() {}
     assert!(agent.message().await.is_none());
     assert!(TcpStream::connect(to).await.is_err());
@@ -308,14 +306,18 @@ async fn without_a_lease_nothing_leaves_the_master() {
 
 #[tokio::test]
 async fn connections_that_bring_no_request_are_closed() {
-    let server_limits = ServerLimits { first_request: Duration::from_millis(100), ..server_limits() };
+    let server_limits = ServerLimits { first_request: testkit::timeout_secs(2), ..server_limits() };
     let master = start(Config { server_limits, ..config() }).await;
     let to = master.address();
     let mut scheduler = Scheduler::subscribed(to, ContentType::Json, scheduler::info(&[])).await;
     let _agent = Agent::registered(to, agent::register("a1")).await;
+    let mut streams = Vec::new();
     for begin in ["", "PRI * HT", "GET /state HTTP/1.1\r\nhost:"] {
         let mut stream = TcpStream::connect(to).await.unwrap();
         stream.write_all(begin.as_bytes()).await.unwrap();
+        streams.push((begin, stream));
+    }
+    for (begin, mut stream) in streams {
         let mut seen = Vec::new();
         with_timeout(stream.read_to_end(&mut seen)).await.unwrap();
         assert!(seen.is_empty(), "{begin}: {}", String::from_utf8_lossy(&seen));
@@ -330,7 +332,7 @@ async fn connections_that_bring_no_request_are_closed() {
 /// Mesos' scheduler library has two connections. If either is closed, it assumes that its subscription has ended.
 #[tokio::test]
 async fn the_idle_connection_of_a_subscribed_scheduler_stays() {
-    let first_request = Duration::from_millis(500);
+    let first_request = testkit::timeout_secs(2);
     let server_limits = ServerLimits { connections: 10, first_request, ..server_limits() };
     let master = start(Config { server_limits, ..config() }).await;
     let to = master.address();

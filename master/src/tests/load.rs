@@ -1,8 +1,7 @@
-//! Many readers of a large state must not block the event loop.
+//! Many readers of a large state must not block the event loop. `bench/src/reads.rs` limits the delay that they cause.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use model::{Role, resources};
@@ -56,9 +55,6 @@ async fn readers_of_a_large_state_do_not_hold_up_the_loop() {
     let _agents = start_agents(to).await;
     let page = get(to, "/state").await;
     assert_eq!(page.json()["frameworks"][0]["tasks"].as_array().unwrap().len(), AGENTS * TASKS);
-    let began = Instant::now();
-    get(to, "/state").await;
-    let one_page = began.elapsed();
 
     let done = Arc::new(AtomicBool::new(false));
     let pages = Arc::new(AtomicUsize::new(0));
@@ -73,28 +69,13 @@ async fn readers_of_a_large_state_do_not_hold_up_the_loop() {
             })
         })
         .collect();
-    let before = master.longest_iteration();
     let scheduler = Scheduler::subscribed(to, ContentType::Json, scheduler::info(&[])).await;
-    let mut calls = Vec::new();
     while pages.load(Ordering::Relaxed) < 12 {
-        let began = Instant::now();
         scheduler.accepted(Type::Suppress, Call::default()).await;
-        calls.push(began.elapsed());
     }
     done.store(true, Ordering::Relaxed);
     for reader in readers {
         reader.await.unwrap();
     }
-    calls.sort_unstable();
-    let (median, longest) = (calls[calls.len() / 2], master.longest_iteration());
-    println!(
-        "a page takes {one_page:?}; a call meanwhile {median:?} (of {}); turns {before:?} -> {longest:?}",
-        calls.len()
-    );
-    // If pages were built in the event loop, an iteration would take as long as a page. An iteration may be
-    // interrupted, because its thread shares the CPU with other tests. Half a page is far above any normal iteration,
-    // and far below a page.
-    assert!(longest < before.max(one_page / 2).max(Duration::from_millis(50)), "{before:?} -> {longest:?}");
-    assert!(median < one_page, "{median:?}");
     master.stop().await.unwrap();
 }

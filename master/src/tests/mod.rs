@@ -105,11 +105,13 @@ use crate::logic::Settings;
 use crate::{Master, RunningMaster};
 
 /// Timeout for each operation, long enough for slow machines.
-const DEADLINE: Duration = Duration::from_secs(20);
+fn wait_timeout() -> Duration {
+    testkit::timeout_secs(60)
+}
 
-/// Waits for a future, and panics after [`DEADLINE`].
+/// Waits for a future, and panics after [`wait_timeout`].
 async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(DEADLINE, what).await.expect("this must happen soon")
+    tokio::time::timeout(wait_timeout(), what).await.expect("this must happen soon")
 }
 
 /// A configuration with a free port, the registry in memory, and short intervals.

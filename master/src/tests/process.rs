@@ -208,10 +208,17 @@ async fn the_level_of_the_log_is_set_for_a_while() {
         let answer = post_json(to, "/api/v1", r#"{"type":"GET_LOGGING_LEVEL"}"#).await.json();
         answer["get_logging_level"]["level"].as_u64().unwrap()
     };
-    let set = r#"{"type":"SET_LOGGING_LEVEL","set_logging_level":{"level":2,"duration":{"nanoseconds":300000000}}}"#;
-    let answer = post_json(to, "/api/v1", set).await;
-    assert_eq!((answer.status, answer.body.len()), (StatusCode::OK, 0));
+    let set = async |duration: std::time::Duration| {
+        let nanoseconds = duration.as_nanos();
+        let call = format!(
+            r#"{{"type":"SET_LOGGING_LEVEL","set_logging_level":{{"level":2,"duration":{{"nanoseconds":{nanoseconds}}}}}}}"#
+        );
+        let answer = post_json(to, "/api/v1", &call).await;
+        assert_eq!((answer.status, answer.body.len()), (StatusCode::OK, 0));
+    };
+    set(std::time::Duration::from_secs(3600)).await;
     assert_eq!(level().await, 2);
+    set(std::time::Duration::from_millis(300)).await;
     with_timeout(async {
         while level().await != 0 {
             tokio::time::sleep(std::time::Duration::from_millis(10)).await;
@@ -246,11 +253,13 @@ async fn large_responses_are_compressed_if_the_client_accepts_gzip() {
 #[tokio::test]
 async fn snapshots_of_metrics_are_answered_at_once() {
     let master = start(config()).await;
-    let began = std::time::Instant::now();
-    for _ in 0..20 {
-        assert_eq!(get(master.address(), "/metrics/snapshot").await.status, StatusCode::OK);
-    }
-    assert!(began.elapsed() < std::time::Duration::from_secs(8), "{:?}", began.elapsed());
+    // At Mesos' rate these requests would exceed the timeout.
+    with_timeout(async {
+        for _ in 0..150 {
+            assert_eq!(get(master.address(), "/metrics/snapshot").await.status, StatusCode::OK);
+        }
+    })
+    .await;
     master.stop().await.unwrap();
 }
 

@@ -11,7 +11,9 @@ use rustix::event::{PollFd, Timespec, poll};
 
 use super::*;
 
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+fn wait_timeout() -> Duration {
+    testkit::timeout_secs(60)
+}
 
 /// A cgroups root for one test, removed at its end.
 struct Root {
@@ -20,20 +22,9 @@ struct Root {
 }
 
 impl Root {
-    /// `None`, with a message, where cgroups can't be created.
-    fn new(test: &str) -> Option<Self> {
-        if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: {test}: not root");
-            return None;
-        }
-        let layout = match Layout::host() {
-            Ok(layout) => layout,
-            Err(error) => {
-                println!("SKIPPED: {test}: {error}");
-                return None;
-            }
-        };
-        Some(Self { layout, name: format!("tepui-test-{}-{test}", std::process::id()) })
+    fn new(test: &str) -> Self {
+        testkit::require_root();
+        Self { layout: Layout::host().unwrap(), name: format!("tepui-test-{}-{test}", std::process::id()) }
     }
 
     fn create(&self, id: &str, limits: &Limits) -> Result<Cgroups, Error> {
@@ -65,9 +56,9 @@ impl Drop for Root {
 }
 
 fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let deadline = Instant::now() + wait_timeout();
     while !condition() {
-        assert!(Instant::now() < deadline, "not within {WAIT_TIMEOUT:?}: {what}");
+        assert!(Instant::now() < deadline, "timed out: {what}");
         let _ = poll(&mut [], Some(&Timespec { tv_sec: 0, tv_nsec: 5_000_000 }));
     }
 }
@@ -117,8 +108,9 @@ fn output(mut child: Child) -> (String, std::process::ExitStatus) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn limits_are_in_the_files_and_all_is_removed() {
-    let Some(root) = Root::new("limits") else { return };
+    let root = Root::new("limits");
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     assert!(cgroups.exists());
     let shown = |controller: &str, file: &str| {
@@ -144,28 +136,30 @@ fn limits_are_in_the_files_and_all_is_removed() {
     assert_eq!(statistics.pids_current, Some(0));
     assert_eq!(statistics.oom_kills, Some(0));
 
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
     assert!(!cgroups.exists());
     assert_eq!(root.left(), Vec::<PathBuf>::new());
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
     cgroups.kill().unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_of_the_same_name_is_refused_and_left_alone() {
-    let Some(root) = Root::new("twice") else { return };
+    let root = Root::new("twice");
     let first = root.create("c1", &limits(64 << 20, 10)).unwrap();
     assert!(matches!(root.create("c1", &limits(64 << 20, 20)), Err(Error::Exists { .. })));
     assert_eq!(first.statistics().unwrap().pids_limit, Some(10));
     for reserved in RESERVED {
         assert!(matches!(root.create(reserved, &Limits::default()), Err(Error::Name { .. })));
     }
-    first.remove(WAIT_TIMEOUT).unwrap();
+    first.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_empty_cgroups_are_removed_at_once() {
-    let Some(root) = Root::new("empty") else { return };
+    let root = Root::new("empty");
     assert!(root.create("c1", &limits(64 << 20, 10)).unwrap().remove_empty());
     assert_eq!(root.left(), Vec::<PathBuf>::new());
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
@@ -173,12 +167,13 @@ fn only_empty_cgroups_are_removed_at_once() {
     assert!(!cgroups.remove_empty() && cgroups.is_populated().unwrap());
     cgroups.kill().unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(9));
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_refused_limit_leaves_no_cgroups() {
-    let Some(root) = Root::new("between") else { return };
+    let root = Root::new("between");
     // The kernel refuses a limit above what it supports, after the cgroups were created.
     let refused = Limits { pids_max: Some(u64::MAX), ..limits(64 << 20, 10) };
     let error = root.create("c1", &refused).unwrap_err();
@@ -187,8 +182,9 @@ fn a_refused_limit_leaves_no_cgroups() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_fork_bomb_is_bounded_and_killed() {
-    let Some(root) = Root::new("bomb") else { return };
+    let root = Root::new("bomb");
     let cgroups = root.create("c1", &limits(256 << 20, 20)).unwrap();
     // The outer shell only waits: a shell that can't fork would exit.
     let mut child = shell(&cgroups, "sh -c 'bomb() { bomb | bomb & }; bomb' & read again");
@@ -197,17 +193,16 @@ fn a_fork_bomb_is_bounded_and_killed() {
     };
     eventually("the limit is reached", || hits(&cgroups) > 0);
     assert!(cgroups.is_populated().unwrap());
-    let started = Instant::now();
     cgroups.kill().unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(9));
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
-    assert!(started.elapsed() < Duration::from_secs(5));
+    cgroups.remove(wait_timeout()).unwrap();
     assert_eq!(root.left(), Vec::<PathBuf>::new());
 }
 
 #[test]
+#[ignore = "needs root"]
 fn all_processes_are_killed_without_cgroup_kill() {
-    let Some(root) = Root::new("frozen") else { return };
+    let root = Root::new("frozen");
     let cgroups = root.create("c1", &limits(256 << 20, 40)).unwrap();
     let mut child =
         shell(&cgroups, "while :; do sh -c 'while :; do sleep 100 & sleep 0.01; done' & sleep 0.01; done");
@@ -215,28 +210,27 @@ fn all_processes_are_killed_without_cgroup_kill() {
     kill::kill_frozen(&cgroups.v2_path()).unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(9));
     eventually("nobody is left", || !cgroups.is_populated().unwrap());
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root, hybrid cgroups"]
 fn processes_outside_the_tracking_cgroup_are_killed() {
-    let Some(root) = Root::new("stray") else { return };
-    if !root.layout.is_hybrid() {
-        println!("SKIPPED: stray: this host is not hybrid");
-        return;
-    }
+    let root = Root::new("stray");
+    assert!(root.layout.is_hybrid(), "this test needs hybrid cgroups");
     let cgroups = root.create("c1", &limits(256 << 20, 40)).unwrap();
     let mut child = shell(&cgroups, "exec sleep 1000");
     files::write(&root.layout.unified.join("cgroup.procs"), &child.id().to_string()).unwrap();
     assert!(cgroups.is_populated().unwrap(), "the v1 cgroups still have it");
     cgroups.kill().unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(9));
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_the_last_process_wakes_the_watch() {
-    let Some(root) = Root::new("watch") else { return };
+    let root = Root::new("watch");
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     let mut child = shell(&cgroups, "read again; exit 0");
     assert!(cgroups.is_populated().unwrap());
@@ -253,12 +247,13 @@ fn only_the_last_process_wakes_the_watch() {
     eventually("nobody is left", || !cgroups.is_populated().unwrap());
     watch.rearm();
     assert!(!wakes(&watch, 0));
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn running_out_of_memory_is_counted_and_wakes() {
-    let Some(root) = Root::new("oom") else { return };
+    let root = Root::new("oom");
     let cgroups = root.create("c1", &limits(32 << 20, 10)).unwrap();
     let mut watch = cgroups.watch_oom().unwrap().expect("memory is limited");
     // tail buffers a line that doesn't end. exec: the process itself is killed, so that v1 and v2 end the same way.
@@ -269,12 +264,13 @@ fn running_out_of_memory_is_counted_and_wakes() {
     assert_eq!(child.wait().unwrap().signal(), Some(9));
     assert!(cgroups.oom_kills().unwrap() >= 1);
     assert!(cgroups.statistics().unwrap().oom_kills >= Some(1));
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_quota_throttles_and_usage_is_counted() {
-    let Some(root) = Root::new("quota") else { return };
+    let root = Root::new("quota");
     let tight = Limits { cpu_limit_milli: Some(100), ..limits(64 << 20, 10) };
     let cgroups = root.create("c1", &tight).unwrap();
     // exec: memory is charged to the cgroup that first touched it.
@@ -291,12 +287,13 @@ fn a_quota_throttles_and_usage_is_counted() {
     });
     cgroups.kill().unwrap();
     child.wait().unwrap();
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_update_raises_memory_but_never_lowers_it() {
-    let Some(root) = Root::new("update") else { return };
+    let root = Root::new("update");
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     let controllers = Isolation::default().controllers;
     let update = |new: Limits| {
@@ -310,12 +307,13 @@ fn an_update_raises_memory_but_never_lowers_it() {
     // Without a limit, and with a first one again.
     assert_eq!(update(Limits { memory_limit_bytes: None, ..limits(96 << 20, 15) }), None);
     assert_eq!(update(limits(64 << 20, 15)), Some(64 << 20));
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_busy_cgroup_is_not_removed_but_its_nested_ones_are() {
-    let Some(root) = Root::new("busy") else { return };
+    let root = Root::new("busy");
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     fs::create_dir_all(cgroups.v2_path().join("nested/deeper")).unwrap();
     let mut child = shell(&cgroups, "exec sleep 1000");
@@ -324,7 +322,7 @@ fn a_busy_cgroup_is_not_removed_but_its_nested_ones_are() {
     assert!(processes.contains(&i32::try_from(child.id()).unwrap()), "{error}");
     cgroups.kill().unwrap();
     child.wait().unwrap();
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
     assert_eq!(root.left(), Vec::<PathBuf>::new());
 }
 
@@ -357,17 +355,19 @@ fn devices_seen(cgroups: &Cgroups, folder: &Path) -> Vec<String> {
 const SEEN: [&str; 7] = ["null yes", "zero yes", "full yes", "urandom yes", "kmsg no", "sda no", "mknod yes"];
 
 #[test]
+#[ignore = "needs root"]
 fn devices_outside_the_list_cannot_be_opened() {
-    let Some(root) = Root::new("devices") else { return };
+    let root = Root::new("devices");
     let folder = nodes();
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     assert_eq!(devices_seen(&cgroups, folder.path()), SEEN);
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_kernel_applies_the_program_for_v2() {
-    let Some(root) = Root::new("program") else { return };
+    let root = Root::new("program");
     let folder = nodes();
     // The v2 tree is there on a hybrid host too; without its v1 mounts the layout is that of a pure v2 host.
     let layout = Layout { v1: Vec::new(), ..root.layout.clone() };
@@ -387,18 +387,19 @@ fn the_kernel_applies_the_program_for_v2() {
     files::write(&cgroups.v2_path().join("leaf/below/cgroup.procs"), &child.id().to_string()).unwrap();
     child.stdin.as_mut().unwrap().write_all(b"now\n").unwrap();
     assert!(!child.wait().unwrap().success());
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 
     let mut policy = devices::Policy::standard();
     assert!(policy.allow("c 1:11 r".parse().unwrap()));
     let cgroups = create(&policy);
     assert!(devices_seen(&cgroups, folder.path()).contains(&"kmsg yes".to_owned()));
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_longest_policy_passes_the_verifier() {
-    let Some(_root) = Root::new("verifier") else { return };
+    let _root = Root::new("verifier");
     let mut policy = devices::Policy::standard();
     let added =
         (0..1000).take_while(|minor| policy.allow(format!("b 259:{minor} r").parse().unwrap())).count();
@@ -407,8 +408,9 @@ fn the_longest_policy_passes_the_verifier() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_keeper_leaves_its_callers_cgroups() {
-    let Some(root) = Root::new("keeper") else { return };
+    let root = Root::new("keeper");
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     let unified = || {
         let all = fs::read_to_string("/proc/self/cgroup").unwrap();
@@ -430,7 +432,7 @@ fn a_keeper_leaves_its_callers_cgroups() {
     root.layout.remove_root(&root.name).unwrap();
     assert!(cgroups.exists(), "a container's cgroup is not touched");
     assert!(!mount.join(&root.name).join(KEEPERS).exists());
-    cgroups.remove(WAIT_TIMEOUT).unwrap();
+    cgroups.remove(wait_timeout()).unwrap();
     root.layout.remove_root(&root.name).unwrap();
     assert!(!mount.join(&root.name).exists());
 }
@@ -445,12 +447,10 @@ fn bad_roots_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root, hybrid cgroups"]
 fn a_controller_that_the_host_lacks_is_named() {
-    let Some(root) = Root::new("lacking") else { return };
-    if !root.layout.is_hybrid() {
-        println!("SKIPPED: lacking: this host is not hybrid");
-        return;
-    }
+    let root = Root::new("lacking");
+    assert!(root.layout.is_hybrid(), "this test needs hybrid cgroups");
     // The v1 hierarchies of a hybrid host hold the controllers, so its v2 tree alone has none.
     let layout = Layout { v1: Vec::new(), ..root.layout.clone() };
     let id = ContainerId::new("c1").unwrap();

@@ -14,7 +14,9 @@ use rustix::pipe::{PipeFlags, pipe_with};
 
 use super::*;
 
-const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
+fn wait_timeout() -> Duration {
+    testkit::timeout_secs(60)
+}
 
 /// How a test runs the init.
 #[derive(Clone, Copy)]
@@ -150,15 +152,15 @@ impl Drop for Running {
 }
 
 fn await_readable(file: &File) {
-    let timeout = Timespec { tv_sec: i64::try_from(WAIT_TIMEOUT.as_secs()).unwrap(), tv_nsec: 0 };
+    let timeout = Timespec { tv_sec: i64::try_from(wait_timeout().as_secs()).unwrap(), tv_nsec: 0 };
     let ready = poll(&mut [PollFd::new(file, PollFlags::IN)], Some(&timeout)).unwrap();
-    assert_eq!(ready, 1, "nothing within {WAIT_TIMEOUT:?}");
+    assert_eq!(ready, 1, "timed out waiting for output");
 }
 
 fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
+    let deadline = Instant::now() + wait_timeout();
     while !condition() {
-        assert!(Instant::now() < deadline, "not within {WAIT_TIMEOUT:?}: {what}");
+        assert!(Instant::now() < deadline, "timed out: {what}");
         let _ = poll(&mut [], Some(&Timespec { tv_sec: 0, tv_nsec: 5_000_000 }));
     }
 }
@@ -178,15 +180,42 @@ fn children(parent: i32) -> Vec<(i32, char)> {
     all
 }
 
-/// Setups with a pid namespace need root.
-fn setups(name: &str) -> Vec<Setup<'static>> {
-    let mut all = vec![Setup::default()];
-    if rustix::process::geteuid().is_root() {
-        all.push(Setup { namespace: true, ..Setup::default() });
-    } else {
-        println!("SKIPPED: {name} in a pid namespace: not root");
-    }
-    all
+fn namespace_setup() -> Setup<'static> {
+    testkit::require_root();
+    Setup { namespace: true, ..Setup::default() }
+}
+
+/// Defines two tests for each function: one without a pid namespace, and one with it.
+macro_rules! test_both_setups {
+    ($($name:ident)+) => {
+        mod without_namespace {
+            $(#[test]
+            fn $name() {
+                super::$name(super::Setup::default());
+            })+
+        }
+
+        mod with_namespace {
+            $(#[test]
+            #[ignore = "needs root"]
+            fn $name() {
+                super::$name(super::namespace_setup());
+            })+
+        }
+    };
+}
+
+test_both_setups! {
+    an_exit_code_is_passed_on
+    a_death_by_signal_is_reported_as_such
+    sigterm_reaches_a_plain_program
+    the_signal_handler_of_the_task_sets_the_exit_code
+    ten_thousand_signals_change_nothing
+    a_hundred_orphans_are_reaped
+    after_end_all_it_waits_for_the_last_process
+    without_a_task_it_waits_for_sigterm_or_the_keeper
+    a_program_that_can_not_run_is_reported_with_a_reason
+    the_task_gets_three_descriptors_and_default_signals
 }
 
 fn exited(code: i32) -> i32 {
@@ -207,142 +236,115 @@ fn the_image_is_sealed_and_small() {
     assert!(flags.contains(FdFlags::CLOEXEC));
 }
 
+fn an_exit_code_is_passed_on(setup: Setup<'_>) {
+    let mut init = Running::start(setup, "sh", &["sh", "-c", "exit 7"]);
+    let pid = init.expect_running();
+    assert!(!setup.namespace || pid == 2, "{pid}");
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(7) }));
+    assert_eq!(init.end(), exited(7));
+}
+
+fn a_death_by_signal_is_reported_as_such(setup: Setup<'_>) {
+    let mut init = Running::start(setup, "/bin/sh", &["sh", "-c", "kill -9 $$"]);
+    init.expect_running();
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: 9 }));
+    assert_eq!(init.end(), exited(137));
+}
+
+fn sigterm_reaches_a_plain_program(setup: Setup<'_>) {
+    let mut init = Running::start(setup, "sleep", &["sleep", "1000"]);
+    init.expect_running();
+    init.signal(libc::SIGTERM);
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: libc::SIGTERM }));
+    assert_eq!(init.end(), exited(128 + libc::SIGTERM));
+}
+
+fn the_signal_handler_of_the_task_sets_the_exit_code(setup: Setup<'_>) {
+    let script = "trap 'exit 5' USR2; echo ready; while :; do sleep 0.01; done";
+    let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
+    init.expect_running();
+    assert_eq!(init.line(), "ready");
+    init.signal(libc::SIGUSR2);
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(5) }));
+    init.end();
+}
+
+fn ten_thousand_signals_change_nothing(setup: Setup<'_>) {
+    let script = "trap : USR1; trap 'exit 6' TERM; echo ready; while :; do sleep 0.01; done";
+    let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
+    init.expect_running();
+    assert_eq!(init.line(), "ready");
+    for _ in 0..10_000 {
+        init.signal(libc::SIGUSR1);
+        init.signal(libc::SIGCHLD);
+    }
+    init.signal(libc::SIGTERM);
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(6) }));
+    init.end();
+}
+
+fn a_hundred_orphans_are_reaped(setup: Setup<'_>) {
+    // Each subshell exits at once, so its background process becomes a child of the init.
+    let script = "i=0; while [ $i -lt 100 ]; do (sleep 0.1 & ); i=$((i+1)); done; echo made; read _; exit 3";
+    let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
+    init.expect_running();
+    assert_eq!(init.line(), "made");
+    eventually("only the task is left, and no zombie", || children(init.pid).len() == 1);
+    drop(init.input.take());
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(3) }));
+    init.end();
+}
+
 #[test]
-fn an_exit_code_is_passed_on() {
-    for setup in setups("an_exit_code_is_passed_on") {
-        let mut init = Running::start(setup, "sh", &["sh", "-c", "exit 7"]);
+#[ignore = "needs root"]
+fn the_end_of_the_task_ends_its_namespace() {
+    let setup = namespace_setup();
+    // The background process holds the pipe's writing end: when the pipe closes, the process has ended.
+    let mut init = Running::start(setup, "sh", &["sh", "-c", "sleep 1000 & exit 0"]);
+    init.expect_running();
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: 0 }));
+    assert_eq!(init.end(), 0);
+    await_readable(&init.output);
+    assert_eq!(init.output(), "");
+}
+
+fn after_end_all_it_waits_for_the_last_process(setup: Setup<'_>) {
+    let script = "exec 5<&0; read _; (read _ <&5; echo last) & exit 3";
+    let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
+    init.expect_running();
+    init.signal(END_ALL);
+    let mut input = init.input.take().unwrap();
+    input.write_all(b"\n").unwrap();
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(3) }));
+    input.write_all(b"\n").unwrap();
+    assert_eq!(init.end(), exited(3));
+    assert_eq!(init.output(), "last\n");
+}
+
+fn without_a_task_it_waits_for_sigterm_or_the_keeper(setup: Setup<'_>) {
+    for end in [libc::SIGTERM, END_ALL] {
+        let mut init = Running::start(setup, "", &[]);
         let pid = init.expect_running();
-        assert!(!setup.namespace || pid == 2, "{pid}");
-        assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(7) }));
-        assert_eq!(init.end(), exited(7));
-    }
-}
-
-#[test]
-fn a_death_by_signal_is_reported_as_such() {
-    for setup in setups("a_death_by_signal_is_reported_as_such") {
-        let mut init = Running::start(setup, "/bin/sh", &["sh", "-c", "kill -9 $$"]);
-        init.expect_running();
-        assert_eq!(init.report(), Some(InitReport::Ended { wait_status: 9 }));
-        assert_eq!(init.end(), exited(137));
-    }
-}
-
-#[test]
-fn sigterm_reaches_a_plain_program() {
-    for setup in setups("sigterm_reaches_a_plain_program") {
-        let mut init = Running::start(setup, "sleep", &["sleep", "1000"]);
-        init.expect_running();
-        init.signal(libc::SIGTERM);
-        assert_eq!(init.report(), Some(InitReport::Ended { wait_status: libc::SIGTERM }));
-        assert_eq!(init.end(), exited(128 + libc::SIGTERM));
-    }
-}
-
-#[test]
-fn the_signal_handler_of_the_task_sets_the_exit_code() {
-    for setup in setups("the_signal_handler_of_the_task_sets_the_exit_code") {
-        let script = "trap 'exit 5' USR2; echo ready; while :; do sleep 0.01; done";
-        let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
-        init.expect_running();
-        assert_eq!(init.line(), "ready");
-        init.signal(libc::SIGUSR2);
-        assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(5) }));
-        init.end();
-    }
-}
-
-#[test]
-fn ten_thousand_signals_change_nothing() {
-    for setup in setups("ten_thousand_signals_change_nothing") {
-        let script = "trap : USR1; trap 'exit 6' TERM; echo ready; while :; do sleep 0.01; done";
-        let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
-        init.expect_running();
-        assert_eq!(init.line(), "ready");
-        for _ in 0..10_000 {
+        assert_eq!(pid, if setup.namespace { 1 } else { init.pid });
+        for _ in 0..100 {
             init.signal(libc::SIGUSR1);
             init.signal(libc::SIGCHLD);
         }
-        init.signal(libc::SIGTERM);
-        assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(6) }));
-        init.end();
-    }
-}
-
-#[test]
-fn a_hundred_orphans_are_reaped() {
-    for setup in setups("a_hundred_orphans_are_reaped") {
-        // Each subshell exits at once, so its background process becomes a child of the init.
-        let script =
-            "i=0; while [ $i -lt 100 ]; do (sleep 0.1 & ); i=$((i+1)); done; echo made; read _; exit 3";
-        let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
-        init.expect_running();
-        assert_eq!(init.line(), "made");
-        eventually("only the task is left, and no zombie", || children(init.pid).len() == 1);
-        drop(init.input.take());
-        assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(3) }));
-        init.end();
-    }
-}
-
-#[test]
-fn the_end_of_the_task_ends_its_namespace() {
-    for setup in setups("the_end_of_the_task_ends_its_namespace").into_iter().filter(|setup| setup.namespace)
-    {
-        // The background process holds the pipe's writing end: when the pipe closes, the process has ended.
-        let mut init = Running::start(setup, "sh", &["sh", "-c", "sleep 1000 & exit 0"]);
-        init.expect_running();
+        init.signal(end);
         assert_eq!(init.report(), Some(InitReport::Ended { wait_status: 0 }));
         assert_eq!(init.end(), 0);
-        await_readable(&init.output);
-        assert_eq!(init.output(), "");
-    }
-}
-
-#[test]
-fn after_end_all_it_waits_for_the_last_process() {
-    for setup in setups("after_end_all_it_waits_for_the_last_process") {
-        let script = "exec 5<&0; read _; (read _ <&5; echo last) & exit 3";
-        let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
-        init.expect_running();
-        init.signal(END_ALL);
-        let mut input = init.input.take().unwrap();
-        input.write_all(b"\n").unwrap();
-        assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(3) }));
-        input.write_all(b"\n").unwrap();
-        assert_eq!(init.end(), exited(3));
-        assert_eq!(init.output(), "last\n");
-    }
-}
-
-#[test]
-fn without_a_task_it_waits_for_sigterm_or_the_keeper() {
-    for setup in setups("without_a_task_it_waits_for_sigterm_or_the_keeper") {
-        for end in [libc::SIGTERM, END_ALL] {
-            let mut init = Running::start(setup, "", &[]);
-            let pid = init.expect_running();
-            assert_eq!(pid, if setup.namespace { 1 } else { init.pid });
-            for _ in 0..100 {
-                init.signal(libc::SIGUSR1);
-                init.signal(libc::SIGCHLD);
-            }
-            init.signal(end);
-            assert_eq!(init.report(), Some(InitReport::Ended { wait_status: 0 }));
-            assert_eq!(init.end(), 0);
-        }
     }
 }
 
 /// The signal only counts from the parent: a task that sends it ends as usual.
 #[test]
+#[ignore = "needs root"]
 fn a_task_does_not_keep_its_init() {
-    for setup in setups("a_task_does_not_keep_its_init").into_iter().filter(|setup| setup.namespace) {
-        let mut init =
-            Running::start(setup, "sh", &["sh", "-c", "trap '' 64; kill -64 1; sleep 1000 & exit 4"]);
-        init.expect_running();
-        assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(4) }));
-        assert_eq!(init.end(), exited(4));
-    }
+    let setup = namespace_setup();
+    let mut init = Running::start(setup, "sh", &["sh", "-c", "trap '' 64; kill -64 1; sleep 1000 & exit 4"]);
+    init.expect_running();
+    assert_eq!(init.report(), Some(InitReport::Ended { wait_status: exited(4) }));
+    assert_eq!(init.end(), exited(4));
 }
 
 fn failing(setup: Setup<'_>, program: &str) -> (InitReport, i32) {
@@ -360,29 +362,26 @@ fn file(folder: &Path, name: &str, content: &[u8], mode: u32) -> String {
     path.to_str().unwrap().to_owned()
 }
 
-#[test]
-fn a_program_that_can_not_run_is_reported_with_a_reason() {
+fn a_program_that_can_not_run_is_reported_with_a_reason(setup: Setup<'_>) {
     let folder = tempfile::tempdir().unwrap();
     let plain = file(folder.path(), "plain", b"#!/bin/sh\nexit 0\n", 0o644);
     let junk = file(folder.path(), "junk", b"no header, and no shell either\n", 0o755);
     let script = file(folder.path(), "script", b"#!/no/such/interpreter\n", 0o755);
     let empty = file(folder.path(), "empty", b"", 0o755);
     let inside = format!("{plain}/inside");
-    for setup in setups("a_program_that_can_not_run_is_reported_with_a_reason") {
-        for (program, errno, program_found, code) in [
-            ("no-such-program", libc::ENOENT, false, 127),
-            ("/no/such/program", libc::ENOENT, false, 127),
-            ("", libc::ENOENT, false, 127),
-            (script.as_str(), libc::ENOENT, true, 127),
-            (plain.as_str(), libc::EACCES, false, 126),
-            (folder.path().to_str().unwrap(), libc::EACCES, false, 126),
-            (inside.as_str(), libc::ENOTDIR, false, 126),
-            (junk.as_str(), libc::ENOEXEC, false, 126),
-            (empty.as_str(), libc::ENOEXEC, false, 126),
-        ] {
-            let expected = (InitReport::ExecFailed { errno, program_found }, exited(code));
-            assert_eq!(failing(setup, program), expected, "{program:?}");
-        }
+    for (program, errno, program_found, code) in [
+        ("no-such-program", libc::ENOENT, false, 127),
+        ("/no/such/program", libc::ENOENT, false, 127),
+        ("", libc::ENOENT, false, 127),
+        (script.as_str(), libc::ENOENT, true, 127),
+        (plain.as_str(), libc::EACCES, false, 126),
+        (folder.path().to_str().unwrap(), libc::EACCES, false, 126),
+        (inside.as_str(), libc::ENOTDIR, false, 126),
+        (junk.as_str(), libc::ENOEXEC, false, 126),
+        (empty.as_str(), libc::ENOEXEC, false, 126),
+    ] {
+        let expected = (InitReport::ExecFailed { errno, program_found }, exited(code));
+        assert_eq!(failing(setup, program), expected, "{program:?}");
     }
 }
 
@@ -419,18 +418,15 @@ fn the_path_of_the_environment_is_searched() {
     assert_eq!(run(&["PATH="], "tool"), Err(Some(missing)));
 }
 
-#[test]
-fn the_task_gets_three_descriptors_and_default_signals() {
-    for setup in setups("the_task_gets_three_descriptors_and_default_signals") {
-        let script = "ls /proc/self/fd; exec sed -n 's/^Sig\\(Blk\\|Ign\\):.//p' /proc/self/status";
-        let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
-        init.expect_running();
-        let output = init.output();
-        let lines: Vec<&str> = output.lines().collect();
-        // 3 is the folder that ls itself reads. Rust ignores SIGPIPE in this process, which must not be inherited.
-        assert_eq!(lines[..4], ["0", "1", "2", "3"], "{output}");
-        assert_eq!(lines[4..], ["0000000000000000", "0000000000000000"], "blocked, ignored: {output}");
-    }
+fn the_task_gets_three_descriptors_and_default_signals(setup: Setup<'_>) {
+    let script = "ls /proc/self/fd; exec sed -n 's/^Sig\\(Blk\\|Ign\\):.//p' /proc/self/status";
+    let mut init = Running::start(setup, "sh", &["sh", "-c", script]);
+    init.expect_running();
+    let output = init.output();
+    let lines: Vec<&str> = output.lines().collect();
+    // 3 is the folder that ls itself reads. Rust ignores SIGPIPE in this process, which must not be inherited.
+    assert_eq!(lines[..4], ["0", "1", "2", "3"], "{output}");
+    assert_eq!(lines[4..], ["0000000000000000", "0000000000000000"], "blocked, ignored: {output}");
 }
 
 #[test]
@@ -444,11 +440,9 @@ fn arguments_and_environment_arrive_as_they_were() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_init_can_not_be_traced_by_its_own_user() {
-    if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: the_init_can_not_be_traced_by_its_own_user: not root");
-        return;
-    }
+    testkit::require_root();
     let user = 65534;
     let setup = Setup { namespace: true, user: Some(user), ..Setup::default() };
     let mut init = Running::start(setup, "sleep", &["sleep", "1000"]);
@@ -469,7 +463,9 @@ fn the_init_can_not_be_traced_by_its_own_user() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_init_holds_nothing_but_its_report() {
+    testkit::require_root();
     let mut init = Running::start(Setup::default(), "sleep", &["sleep", "1000"]);
     init.expect_running();
     let held: Vec<OsString> = fs::read_dir(format!("/proc/{}/fd", init.pid))

@@ -163,11 +163,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn devices_of_volumes_replace_default_ones() {
-        if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: devices_of_volumes_replace_default_ones: making devices needs root");
-            return;
-        }
+        testkit::require_root();
         let dir = tempfile::tempdir().unwrap();
         for name in ["dev", "proc"] {
             fs::create_dir(dir.path().join(name)).unwrap();

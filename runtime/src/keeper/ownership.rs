@@ -50,11 +50,9 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs root"]
     fn only_the_content_of_the_folder_changes_its_owner() {
-        if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: only_the_content_of_the_folder_changes_its_owner: needs root");
-            return;
-        }
+        testkit::require_root();
         let outside = tempfile::tempdir().unwrap();
         let folder = outside.path().join("folder");
         fs::create_dir_all(folder.join("a/b")).unwrap();

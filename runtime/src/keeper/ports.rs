@@ -97,8 +97,9 @@ mod tests {
     use crate::network::tests::on_another_host;
 
     #[test]
+    #[ignore = "needs root"]
     fn a_port_has_one_owner() {
-        on_another_host("a_port_has_one_owner", || {
+        on_another_host(|| {
             let port = |protocol, host_port| PortMapping { protocol, host_port, container_port: 80 };
             let (tcp, udp) = (port(Protocol::Tcp, 8080), port(Protocol::Udp, 8080));
             let held = [reserve(tcp).unwrap(), reserve(udp).unwrap()];

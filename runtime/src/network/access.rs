@@ -62,8 +62,9 @@ mod tests {
     use crate::network::tests::on_another_host;
 
     #[test]
+    #[ignore = "needs root"]
     fn packets_of_unknown_agents_are_dropped() {
-        on_another_host("packets_of_unknown_agents_are_dropped", || {
+        on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
             let access = |port, agents: &[[u8; 4]]| VxlanAccess {
                 port,
@@ -73,7 +74,7 @@ mod tests {
             assert_eq!(access(4789, &[known]).apply(&filter, "tepui-test", false), Err(Errno::NOENT));
             table::create(&filter, "tepui-test").unwrap();
             let server = UdpSocket::bind("127.0.0.1:4789").unwrap();
-            server.set_read_timeout(Some(Duration::from_millis(50))).unwrap();
+            server.set_read_timeout(Some(testkit::timeout(Duration::from_millis(250)))).unwrap();
             let arrives = |from: [u8; 4]| {
                 let client = UdpSocket::bind((Ipv4Addr::from(from), 0)).unwrap();
                 // Depending on the kernel, the sender is informed of a dropped packet.

@@ -105,8 +105,9 @@ mod tests {
     use crate::network::tests::on_another_host;
 
     #[test]
+    #[ignore = "needs root"]
     fn only_udp_connections_to_local_ports_are_removed() {
-        on_another_host("only_udp_connections_to_local_ports_are_removed", || {
+        on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
             // Connections are only tracked if a rule needs it.
             table::create(&filter, "tepui-test").unwrap();

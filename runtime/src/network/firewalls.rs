@@ -193,8 +193,9 @@ mod tests {
     use crate::network::tests::on_another_host;
 
     #[test]
+    #[ignore = "needs root"]
     fn chains_that_drop_packets_get_an_exception_or_a_warning() {
-        on_another_host("chains_that_drop_packets_get_an_exception_or_a_warning", || {
+        on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
             let nothing: Vec<String> = Vec::new();
             assert_eq!(let_through(&filter, None).unwrap(), nothing);
@@ -224,8 +225,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_last_rule_that_drops_everything_closes_a_chain() {
-        on_another_host("a_last_rule_that_drops_everything_closes_a_chain", || {
+        on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
             let mut all = Transaction::new(IPV4, "filter");
             all.create_table();

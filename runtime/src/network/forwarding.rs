@@ -137,8 +137,9 @@ mod tests {
     use crate::network::tests::on_another_host;
 
     #[test]
+    #[ignore = "needs root"]
     fn interfaces_with_forwarding_by_the_operator_are_recognized() {
-        on_another_host("interfaces_with_forwarding_by_the_operator_are_recognized", || {
+        on_another_host(|| {
             let made = std::process::Command::new("ip")
                 .args(["link", "add", "own", "type", "veth", "peer", "name", "routed"])
                 .status()

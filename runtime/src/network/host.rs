@@ -263,8 +263,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn agents_on_one_host_have_ranges_and_tables_of_their_own() {
-        on_another_host("agents_on_one_host_have_ranges_and_tables_of_their_own", || {
+        on_another_host(|| {
             let ranges = ["10.215.0.0/19", "10.216.0.0/29"];
             let agents: Vec<HostNetwork> = (0..3).map(|_| claim(&ranges).unwrap()).collect();
             let taken: Vec<String> = agents.iter().map(|agent| agent.range().to_string()).collect();
@@ -283,8 +284,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_route_to_more_addresses_than_a_range_leaves_it_free() {
-        on_another_host("a_route_to_more_addresses_than_a_range_leaves_it_free", || {
+        on_another_host(|| {
             let ip = |arguments: &str| {
                 let done = std::process::Command::new("ip").args(arguments.split(' ')).status().unwrap();
                 assert!(done.success(), "{arguments}");
@@ -303,8 +305,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn flushed_tables_are_restored_with_the_ports_of_running_containers() {
-        on_another_host("flushed_tables_are_restored_with_the_ports_of_running_containers", || {
+        on_another_host(|| {
             let host = claim(&["10.215.0.0/16"]).unwrap();
             host.maintain([], []).unwrap();
             let port =
@@ -336,8 +339,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_new_table_has_the_ports_and_agents_of_named_networks() {
-        on_another_host("a_new_table_has_the_ports_and_agents_of_named_networks", || {
+        on_another_host(|| {
             let host = claim(&["10.215.0.0/16"]).unwrap();
             let agents = BTreeSet::from([Ipv4Addr::new(192, 0, 2, 7)]);
             // Without a table, it is only remembered.
@@ -361,8 +365,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn removed_interfaces_are_restored() {
-        on_another_host("removed_interfaces_are_restored", || {
+        on_another_host(|| {
             let host = claim(&["10.215.0.0/16"]).unwrap();
             host.maintain([], []).unwrap();
             let network = host.veth(None, |_| false, Vec::new()).unwrap();

@@ -65,8 +65,9 @@ mod tests {
     use crate::network::tests::on_another_host;
 
     #[test]
+    #[ignore = "needs root"]
     fn addresses_stay_until_their_last_user_ends() {
-        on_another_host("addresses_stay_until_their_last_user_ends", || {
+        on_another_host(|| {
             let is_there = |number| UdpSocket::bind((HostAddresses::address(number), 0)).is_ok();
             let first = HostAddresses::hold([1, 2]).unwrap();
             let second = HostAddresses::hold([1]).unwrap();

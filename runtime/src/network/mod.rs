@@ -113,18 +113,15 @@ pub(crate) mod tests {
     use super::*;
 
     /// Runs a test in its own network namespace, with an active loopback interface.
-    pub(crate) fn on_another_host(test: &str, act: impl FnOnce() + Send) {
-        if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: {test}: changing networks needs root");
-            return;
-        }
+    pub(crate) fn on_another_host(act: impl FnOnce() + Send) {
+        testkit::require_root();
         NetworkNamespace::create().unwrap().run(act).unwrap();
     }
 
     /// A UDP socket that gives up reading soon.
     pub(crate) fn socket(port: u16) -> UdpSocket {
         let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap();
-        socket.set_read_timeout(Some(Duration::from_millis(100))).unwrap();
+        socket.set_read_timeout(Some(testkit::timeout(Duration::from_millis(100)))).unwrap();
         socket
     }
 

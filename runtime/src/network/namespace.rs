@@ -72,8 +72,9 @@ mod tests {
     use crate::network::tests::on_another_host;
 
     #[test]
+    #[ignore = "needs root"]
     fn a_namespace_lasts_without_processes_and_can_be_opened_by_path() {
-        on_another_host("a_namespace_lasts_without_processes_and_can_be_opened_by_path", || {
+        on_another_host(|| {
             let namespace = NetworkNamespace::create().unwrap();
             let server = namespace.run(|| TcpListener::bind("127.0.0.1:80")).unwrap().unwrap();
             let connect = || TcpStream::connect(server.local_addr().unwrap());

@@ -239,8 +239,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn ports_come_and_go_with_their_container() {
-        on_another_host("ports_come_and_go_with_their_container", || {
+        on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
             let (first, second) = (container(2, 8080), container(3, 8081));
             assert_eq!(publish(&filter, &first.published()), Err(Errno::NOENT));
@@ -275,8 +276,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn containers_of_one_network_share_its_address() {
-        on_another_host("containers_of_one_network_share_its_address", || {
+        on_another_host(|| {
             let filter = Netlink::netfilter().unwrap();
             create(&filter, "tepui-test").unwrap();
             let [first, second] = [8080, 8081].map(|port| PublishedPorts {

@@ -15,7 +15,7 @@ use crate::world::{
 const OFTEN: Duration = Duration::from_millis(100);
 
 fn often(probe: Probe) -> Check {
-    let timeout = Some(Duration::from_secs(20));
+    let timeout = Some(testkit::timeout_secs(60));
     Check { probe, delay: Duration::ZERO, interval: OFTEN, timeout, other_address: None }
 }
 
@@ -47,8 +47,9 @@ fn wait_until(keeper: &mut KeeperHandle, wanted: impl Fn(&CheckResults) -> bool)
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_that_is_not_healthy_any_more_is_killed() {
-    let Some(world) = world("a_container_that_is_not_healthy_any_more_is_killed") else { return };
+    let world = world();
     let mut spec = sleeper(&world, "sick");
     let check = often(command("echo looked; [ -e /mnt/mesos/sandbox/well ]"));
     spec.health_check = Some(HealthCheck { check, grace: Duration::from_secs(1000), max_failures: 3 });
@@ -71,8 +72,9 @@ fn a_container_that_is_not_healthy_any_more_is_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ports_are_checked_in_the_containers_own_network() {
-    let Some(world) = world("ports_are_checked_in_the_containers_own_network") else { return };
+    let world = world();
     let serve =
         "mkdir /tmp/www; echo ok >/tmp/www/here; until [ -e /mnt/mesos/sandbox/go ]; do sleep 0.05; done
         exec busybox httpd -f -p 80 -h /tmp/www";
@@ -95,8 +97,9 @@ fn ports_are_checked_in_the_containers_own_network() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_check_that_times_out_is_killed_and_fails() {
-    let Some(world) = world("a_check_that_times_out_is_killed_and_fails") else { return };
+    let world = world();
     let mut spec = sleeper(&world, "slow");
     let check = Check { timeout: Some(OFTEN), ..often(command("trap '' TERM; sleep 1000 & sleep 1000")) };
     spec.health_check = Some(HealthCheck { check, grace: Duration::ZERO, max_failures: u32::MAX });
@@ -112,10 +115,9 @@ fn a_check_that_times_out_is_killed_and_fails() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn checks_continue_without_a_caller() {
-    let Some(world) = world("checks_continue_without_a_caller") else {
-        return;
-    };
+    let world = world();
     let mut spec = sleeper(&world, "alone");
     spec.check = Some(often(command("exit $(cat /mnt/mesos/sandbox/code)")));
     let code = world.sandbox("alone").join("code");
@@ -135,8 +137,9 @@ fn checks_continue_without_a_caller() {
 
 /// K22: a check each second that leaves a child process behind.
 #[test]
+#[ignore = "needs root"]
 fn k22_checks_with_remaining_processes_leak_nothing() {
-    let Some(world) = world("k22_checks_with_remaining_processes_leak_nothing") else { return };
+    let world = world();
     let mut spec = sleeper(&world, "leaving");
     let leaves = "echo >>/mnt/mesos/sandbox/runs; setsid sleep 86400 & sleep 86400 & exit 0";
     let check = often(command(leaves));
@@ -165,8 +168,9 @@ fn k22_checks_with_remaining_processes_leak_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_failed_port_check_has_a_reason() {
-    let Some(world) = world("a_failed_port_check_has_a_reason") else { return };
+    let world = world();
     let mut spec = sleeper(&world, "silent");
     spec.isolation.network = Network::None;
     let probe = Probe::Http { address: "[::1]:80".parse().unwrap(), tls: true, path: String::new() };

@@ -7,8 +7,9 @@ use runtime::{Exit, FailureKind, Rootfs, Stage};
 use crate::world::world;
 
 #[test]
+#[ignore = "needs root"]
 fn exit_codes_and_signals() {
-    let Some(world) = world("exit_codes_and_signals") else { return };
+    let world = world();
     assert_eq!(world.run(&world.spec("true", &["true"])).status, Exit::Code(0));
     assert_eq!(world.run(&world.script("seven", "exit 7")).status, Exit::Code(7));
     assert_eq!(world.run(&world.script("segv", "kill -SEGV $$")).status, Exit::Signal(libc::SIGSEGV));
@@ -19,8 +20,9 @@ fn exit_codes_and_signals() {
 
 /// As for images that consist of a single program.
 #[test]
+#[ignore = "needs root"]
 fn an_image_without_etc_has_name_resolution() {
-    let Some(world) = world("an_image_without_etc_has_name_resolution") else { return };
+    let world = world();
     fs::remove_dir_all(world.path("busybox/etc")).unwrap();
     let of_host = ["/etc/resolv.conf", "/etc/hosts"].map(|file| fs::read_to_string(file).unwrap());
     assert_eq!(world.output("bare", "cat /etc/resolv.conf /etc/hosts"), of_host.concat());
@@ -28,8 +30,9 @@ fn an_image_without_etc_has_name_resolution() {
 
 /// The command may end before the keeper has read the report of its start.
 #[test]
+#[ignore = "needs root"]
 fn a_command_that_ends_at_once_is_never_missed() {
-    let Some(world) = world("a_command_that_ends_at_once_is_never_missed") else { return };
+    let world = world();
     std::thread::scope(|scope| {
         for thread in 0..6 {
             let world = &world;
@@ -48,8 +51,9 @@ fn a_command_that_ends_at_once_is_never_missed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn output_goes_to_the_files_of_the_sandbox() {
-    let Some(world) = world("output_goes_to_the_files_of_the_sandbox") else { return };
+    let world = world();
     let script = "echo out; echo err >&2; cat; pwd > /mnt/mesos/sandbox/made";
     assert_eq!(world.output("o", script), "out\n");
     assert_eq!(world.stderr("o"), "err\n");
@@ -57,8 +61,9 @@ fn output_goes_to_the_files_of_the_sandbox() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_environment_is_the_given_one_with_path_and_home() {
-    let Some(world) = world("the_environment_is_the_given_one_with_path_and_home") else { return };
+    let world = world();
     let mut spec = world.script("env", "env; echo \"argv0=$0\"");
     spec.env.push(("A".into(), "b=c d".into()));
     spec.argv.push("zero".into());
@@ -72,8 +77,9 @@ fn the_environment_is_the_given_one_with_path_and_home() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_program_may_differ_from_its_first_argument() {
-    let Some(world) = world("the_program_may_differ_from_its_first_argument") else { return };
+    let world = world();
     let mut spec = world.spec("p", &["echo", "hello"]);
     spec.program = Some("/bin/busybox".into());
     world.run(&spec);
@@ -81,8 +87,9 @@ fn the_program_may_differ_from_its_first_argument() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_that_is_an_init_itself_is_pid_1() {
-    let Some(world) = world("a_command_that_is_an_init_itself_is_pid_1") else { return };
+    let world = world();
     let mut spec = world.script("own", "echo $$; exit 3");
     spec.own_init = true;
     assert_eq!(world.run(&spec).status, Exit::Code(3));
@@ -93,8 +100,9 @@ fn a_command_that_is_an_init_itself_is_pid_1() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn unusable_programs_are_refused_with_a_reason() {
-    let Some(world) = world("unusable_programs_are_refused_with_a_reason") else { return };
+    let world = world();
     let bin = world.path("busybox/bin");
     let put = |name: &str, text: &str, mode: u32| {
         fs::write(bin.join(name), text).unwrap();
@@ -122,8 +130,9 @@ fn unusable_programs_are_refused_with_a_reason() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn working_directories() {
-    let Some(world) = world("working_directories") else { return };
+    let world = world();
     let mut spec = world.spec("good", &["pwd"]);
     spec.cwd = "/mnt/mesos/sandbox".into();
     world.run(&spec);
@@ -143,8 +152,9 @@ fn working_directories() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn invalid_specs_are_refused() {
-    let Some(world) = world("invalid_specs_are_refused") else { return };
+    let world = world();
     let mut empty = world.spec("empty", &["true"]);
     empty.argv.clear();
     let mut zero = world.spec("zero", &["true", "a\0b"]);
@@ -167,10 +177,9 @@ fn invalid_specs_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_of_the_same_name_is_refused_while_the_first_is_there() {
-    let Some(world) = world("a_container_of_the_same_name_is_refused_while_the_first_is_there") else {
-        return;
-    };
+    let world = world();
     let spec = world.spec("twin", &["sleep", "100"]);
     let keeper = world.start(&spec);
     assert!(matches!(world.runtime.launch(&spec), Err(runtime::LaunchError::Exists(_))));
@@ -180,8 +189,9 @@ fn a_container_of_the_same_name_is_refused_while_the_first_is_there() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_an_image_the_command_sees_the_hosts_files() {
-    let Some(world) = world("without_an_image_the_command_sees_the_hosts_files") else { return };
+    let world = world();
     let before: Vec<_> = fs::read_dir("/dev").unwrap().flatten().map(|entry| entry.file_name()).collect();
     let mut spec = world.spec(
         "host",
@@ -207,8 +217,9 @@ fn without_an_image_the_command_sees_the_hosts_files() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_runtime_folder_is_hidden_from_a_command_on_the_hosts_files() {
-    let Some(world) = world("the_runtime_folder_is_hidden_from_a_command_on_the_hosts_files") else { return };
+    let world = world();
     let mut spec = world.spec("hidden", &["/bin/sh", "-c", "ls -A \"$0\""]);
     spec.argv.push(world.config.runtime_dir.display().to_string());
     spec.rootfs = Rootfs::Host;

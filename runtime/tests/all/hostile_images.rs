@@ -32,8 +32,9 @@ fn assert_link_is_refused(world: &World, id: &str, name: &str, target: &Path) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k01_mount_points_that_are_links_never_reach_the_host() {
-    let Some(world) = world("k01_mount_points_that_are_links_never_reach_the_host") else { return };
+    let world = world();
     let canary = Canary::new();
     let etc: Vec<_> = fs::read_dir("/etc").unwrap().flatten().map(|entry| entry.file_name()).collect();
     let targets = [
@@ -55,16 +56,18 @@ fn k01_mount_points_that_are_links_never_reach_the_host() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_mount_point_that_is_a_file_is_refused() {
-    let Some(world) = world("a_mount_point_that_is_a_file_is_refused") else { return };
+    let world = world();
     let mut spec = world.spec("file", &["true"]);
     world.add_layer(&mut spec, |layer| fs::write(layer.join("proc"), "").unwrap());
     assert_eq!(world.refused(&spec).kind, FailureKind::Refused);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k05_links_of_an_image_can_not_redirect_the_sandbox() {
-    let Some(world) = world("k05_links_of_an_image_can_not_redirect_the_sandbox") else { return };
+    let world = world();
     let canary = Canary::new();
     let mut spec = world.script("sandboxed", "echo in > /mnt/mesos/sandbox/file");
     world.add_layer(&mut spec, |layer| {
@@ -80,8 +83,9 @@ fn k05_links_of_an_image_can_not_redirect_the_sandbox() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k06_a_false_dev_null_is_never_used() {
-    let Some(world) = world("k06_a_false_dev_null_is_never_used") else { return };
+    let world = world();
     let pattern = fs::read_to_string("/proc/sys/kernel/core_pattern").unwrap();
     let mut spec =
         world.script("null", "cat /proc/keys; echo x > /proc/sys/kernel/core_pattern; stat -c %F /dev/null");
@@ -96,8 +100,9 @@ fn k06_a_false_dev_null_is_never_used() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k10_name_resolution_files_that_are_links_stay_inside() {
-    let Some(world) = world("k10_name_resolution_files_that_are_links_stay_inside") else { return };
+    let world = world();
     let canary = Canary::new();
     let mut spec = world.script("dns", "cat /etc/resolv.conf; echo x > /etc/hosts");
     world.add_layer(&mut spec, |layer| {
@@ -114,10 +119,9 @@ fn k10_name_resolution_files_that_are_links_stay_inside() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k23_output_files_that_are_links_are_refused() {
-    let Some(world) = world("k23_output_files_that_are_links_are_refused") else {
-        return;
-    };
+    let world = world();
     let canary = Canary::new();
     let spec = world.spec("swapped", &["echo", "x"]);
     symlink(canary.path().join("ptmx"), world.sandbox("swapped").join("stdout")).unwrap();
@@ -127,8 +131,9 @@ fn k23_output_files_that_are_links_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn layers_are_stacked_topmost_first() {
-    let Some(world) = world("layers_are_stacked_topmost_first") else { return };
+    let world = world();
     let mut spec = world.script("stack", "cat /which; echo new > /made; cat /made");
     let Rootfs::Overlay { lower, upper, .. } = &mut spec.rootfs else { unreachable!() };
     let upper = upper.clone();

@@ -7,8 +7,9 @@ use runtime::{Exit, FailureKind};
 use crate::world::{PROBE, eventually, keeper_pid, world};
 
 #[test]
+#[ignore = "needs root"]
 fn k11_privileges_are_bounded_for_root_and_others() {
-    let Some(world) = world("k11_privileges_are_bounded_for_root_and_others") else { return };
+    let world = world();
     let script = "grep -hE '^(Cap|NoNew|Seccomp:|Sig(Blk|Ign))' /proc/1/status /proc/self/status; id";
     let text = world.output("root", script);
     let bounded = "CapInh:\t0000000000000000\nCapPrm:\t00000000a00405fb\nCapEff:\t00000000a00405fb\nCapBnd:\t00000000a00405fb\nCapAmb:\t0000000000000000\nNoNewPrivs:\t1\nSeccomp:\t2\n";
@@ -26,8 +27,9 @@ fn k11_privileges_are_bounded_for_root_and_others() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_setuid_file_gives_nothing() {
-    let Some(world) = world("a_setuid_file_gives_nothing") else { return };
+    let world = world();
     let copy = world.path("busybox/bin/suid");
     fs::copy("/bin/busybox", &copy).unwrap();
     fs::set_permissions(&copy, fs::Permissions::from_mode(0o4755)).unwrap();
@@ -39,8 +41,9 @@ fn a_setuid_file_gives_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_filter_applies_without_no_new_privileges() {
-    let Some(world) = world("the_filter_applies_without_no_new_privileges") else { return };
+    let world = world();
     for user in [None, Some("33:34")] {
         let id = format!("user{}", user.is_some());
         let script = "grep -E '^(NoNew|Seccomp:)' /proc/self/status; busybox unshare -U true 2>&1";
@@ -55,8 +58,9 @@ fn the_filter_applies_without_no_new_privileges() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn namespaces_are_of_its_own_and_the_host_name_too() {
-    let Some(world) = world("namespaces_are_of_its_own_and_the_host_name_too") else { return };
+    let world = world();
     let mut spec = world.script("ns", "for n in mnt pid ipc uts cgroup net; do readlink /proc/self/ns/$n; done; hostname; cat /proc/self/cgroup");
     spec.hostname = Some("box".into());
     world.run(&spec);
@@ -78,8 +82,9 @@ fn namespaces_are_of_its_own_and_the_host_name_too() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k07_masked_and_read_only_paths() {
-    let Some(world) = world("k07_masked_and_read_only_paths") else { return };
+    let world = world();
     let script = "for p in acpi asound kcore keys key-users latency_stats timer_list timer_stats sched_debug scsi interrupts; do
             [ -e /proc/$p ] && { [ -d /proc/$p ] && ls -A /proc/$p || cat /proc/$p; }; done
         ls -A /sys/firmware; ls -A /sys/devices/virtual/powercap 2>/dev/null
@@ -91,8 +96,9 @@ fn k07_masked_and_read_only_paths() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k12_cgroups_can_not_be_changed_from_inside() {
-    let Some(world) = world("k12_cgroups_can_not_be_changed_from_inside") else { return };
+    let world = world();
     let script = "cd /sys/fs/cgroup; for f in cgroup.procs cgroup.subtree_control ../cgroup.procs memory.max; do
             echo 1 2>/dev/null > $f && echo \"wrote $f\"; done
         mkdir x 2>/dev/null && echo made
@@ -105,8 +111,9 @@ fn k12_cgroups_can_not_be_changed_from_inside() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k18_only_default_devices_are_allowed() {
-    let Some(world) = world("k18_only_default_devices_are_allowed") else { return };
+    let world = world();
     let script = "mknod /tmp/sda b 254 0 2>/dev/null && echo made; ls -A /dev | grep -vE '^(core|fd|full|kcore|mqueue|null|ptmx|pts|random|shm|stderr|stdin|stdout|tty|urandom|zero)$';
         head -c 1 /dev/zero | wc -c; head -c 1 /dev/urandom | wc -c; : > /dev/full; echo x > /dev/null";
     assert_eq!(world.output("devices", script), "1\n1\n");
@@ -123,8 +130,9 @@ fn k18_only_default_devices_are_allowed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k03_descriptors_of_the_caller_and_keeper_stay_out() {
-    let Some(world) = world("k03_descriptors_of_the_caller_and_keeper_stay_out") else { return };
+    let world = world();
     let leaked = fs::File::open("/").unwrap();
     rustix::io::fcntl_setfd(&leaked, rustix::io::FdFlags::empty()).unwrap();
     // The fourth descriptor is that of the folder that ls reads.
@@ -146,8 +154,9 @@ fn k03_descriptors_of_the_caller_and_keeper_stay_out() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k02_our_programs_can_not_be_overwritten_from_inside() {
-    let Some(world) = world("k02_our_programs_can_not_be_overwritten_from_inside") else { return };
+    let world = world();
     let before = fs::read(PROBE).unwrap();
     let script = "i=0; while [ $i -lt 200 ]; do i=$((i+1)); for p in /proc/*/exe; do
             case $(readlink $p) in /bin/busybox) ;; *) (echo broken > $p) 2>/dev/null && echo wrote; esac; done; done; true";
@@ -171,14 +180,16 @@ fn k02_our_programs_can_not_be_overwritten_from_inside() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pipes_break_as_they_should() {
-    let Some(world) = world("pipes_break_as_they_should") else { return };
+    let world = world();
     assert_eq!(world.output("pipe", "yes | head -n 1"), "y\n");
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k20_the_socket_is_private_to_root() {
-    let Some(world) = world("k20_the_socket_is_private_to_root") else { return };
+    let world = world();
     let keeper = world.start(&world.spec("socket", &["sleep", "100"]));
     let folder = world.config.runtime_dir.join("containers/socket");
     for (path, mode) in [
@@ -199,8 +210,9 @@ fn k20_the_socket_is_private_to_root() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_starts_while_hundreds_of_descriptors_are_open() {
-    let Some(world) = world("a_container_starts_while_hundreds_of_descriptors_are_open") else { return };
+    let world = world();
     let held: Vec<fs::File> = (0..300).map(|_| fs::File::open("/dev/null").unwrap()).collect();
     for file in &held {
         rustix::io::fcntl_setfd(file, rustix::io::FdFlags::empty()).unwrap();
@@ -210,8 +222,9 @@ fn a_container_starts_while_hundreds_of_descriptors_are_open() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_read_only_root_filesystem_and_open_files_limit() {
-    let Some(world) = world("a_read_only_root_filesystem_and_open_files_limit") else { return };
+    let world = world();
     let mut spec =
         world.script("ro", "touch /x 2>/dev/null && echo made; touch /mnt/mesos/sandbox/y && ulimit -n");
     spec.read_only_rootfs = true;

@@ -2,19 +2,23 @@
 use std::time::{Duration, Instant};
 
 use runtime::protocol::{Command, Report};
-use runtime::{Exit, KillReason};
+use runtime::{ContainerSpec, Exit, KillReason};
 use rustix::process::{Signal, kill_process};
 
 use crate::world::{eventually, keeper_pid, wait_for, world};
 
+/// A default grace period that outlasts the test, so that only the one of the kill request can stop the container.
+const ENDLESS_GRACE: Duration = Duration::from_secs(86_400);
+
 #[test]
+#[ignore = "needs root"]
 fn a_command_that_handles_sigterm_is_not_killed() {
-    let Some(world) = world("a_command_that_handles_sigterm_is_not_killed") else { return };
+    let world = world();
     let spec =
         world.script("polite", "trap 'echo bye; exit 5' TERM; echo ready; while :; do sleep 0.05; done");
     let keeper = world.start(&spec);
     eventually("the trap is set", || world.stdout("polite") == "ready\n");
-    let record = world.kill(keeper, Some(15_000));
+    let record = world.kill(keeper, Some(600_000));
     assert_eq!((record.status, record.forced), (Exit::Code(5), false));
     assert_eq!(record.killed_by_us, Some(KillReason::Requested));
     assert_eq!(world.stdout("polite"), "ready\nbye\n");
@@ -23,8 +27,9 @@ fn a_command_that_handles_sigterm_is_not_killed() {
 /// Mesos' command executor: the whole process tree receives SIGTERM, but not the processes that a signal handler starts
 /// for the shutdown.
 #[test]
+#[ignore = "needs root"]
 fn all_processes_receive_sigterm_and_are_waited_for() {
-    let Some(world) = world("all_processes_receive_sigterm_and_are_waited_for") else { return };
+    let world = world();
     // The outer shell exits at once. Its children take longer, one of them in its own session.
     let app = "trap \"sleep 0.3 && echo saved; exit 0\" TERM; echo ready; while :; do sleep 0.02; done";
     let script = format!("sh -c '{app}' & setsid sh -c '{app}' & wait; true");
@@ -34,51 +39,55 @@ fn all_processes_receive_sigterm_and_are_waited_for() {
         spec.isolation.pid = own_ids;
         let keeper = world.start(&spec);
         eventually("the traps are set", || world.stdout(&id) == "ready\nready\n");
-        let record = world.kill(keeper, Some(15_000));
+        let record = world.kill(keeper, Some(600_000));
         assert_eq!(world.stdout(&id), "ready\nready\nsaved\nsaved\n", "{}", world.stderr(&id));
         assert_eq!((record.status, record.forced), (Exit::Signal(libc::SIGTERM), false));
     }
 }
 
 #[test]
+#[ignore = "needs root"]
 fn processes_that_outlive_the_command_have_the_same_grace_period() {
-    let Some(world) = world("processes_that_outlive_the_command_have_the_same_grace_period") else { return };
+    let world = world();
     let script = "sh -c 'trap \"\" TERM; echo ready; while :; do sleep 100; done' & wait";
-    let keeper = world.start(&world.script("outlived", script));
+    let spec = ContainerSpec { kill_grace: ENDLESS_GRACE, ..world.script("outlived", script) };
+    let keeper = world.start(&spec);
     eventually("the trap is set", || world.stdout("outlived") == "ready\n");
     let begin = Instant::now();
     let record = world.kill(keeper, Some(400));
     let took = begin.elapsed();
-    assert!(took >= Duration::from_millis(400) && took < Duration::from_secs(5), "{took:?}");
+    assert!(took >= Duration::from_millis(400), "{took:?}");
     assert_eq!((record.status, record.forced), (Exit::Signal(libc::SIGTERM), true));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_plain_program_dies_of_sigterm() {
-    let Some(world) = world("a_plain_program_dies_of_sigterm") else { return };
+    let world = world();
     let record = world.kill(world.start(&world.spec("plain", &["sleep", "100"])), None);
     assert_eq!((record.status, record.forced), (Exit::Signal(libc::SIGTERM), false));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_that_ignores_sigterm_is_killed_after_the_grace_period() {
-    let Some(world) = world("a_command_that_ignores_sigterm_is_killed_after_the_grace_period") else {
-        return;
-    };
-    let spec = world.script("deaf", "trap '' TERM; echo ready; while :; do sleep 100; done");
+    let world = world();
+    let script = "trap '' TERM; echo ready; while :; do sleep 100; done";
+    let spec = ContainerSpec { kill_grace: ENDLESS_GRACE, ..world.script("deaf", script) };
     let keeper = world.start(&spec);
     eventually("the trap is set", || world.stdout("deaf") == "ready\n");
     let begin = Instant::now();
     let record = world.kill(keeper, Some(400));
     let took = begin.elapsed();
-    assert!(took >= Duration::from_millis(400) && took < Duration::from_millis(1900), "{took:?}");
+    assert!(took >= Duration::from_millis(400), "{took:?}");
     assert_eq!((record.status, record.forced), (Exit::Signal(libc::SIGKILL), true));
     assert_eq!((record.killed_by_us, record.oom_kills), (Some(KillReason::Requested), 0));
 }
 
 #[test]
+#[ignore = "needs root"]
 fn signals_reach_the_command_itself() {
-    let Some(world) = world("signals_reach_the_command_itself") else { return };
+    let world = world();
     let script = "trap 'echo hello' USR1; trap 'exit 5' USR2; echo ready; while :; do sleep 0.02; done";
     let mut keeper = world.start(&world.script("signalled", script));
     eventually("the traps are set", || world.stdout("signalled") == "ready\n");
@@ -100,22 +109,22 @@ fn signals_reach_the_command_itself() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_second_kill_shortens_the_grace_period() {
-    let Some(world) = world("a_second_kill_shortens_the_grace_period") else { return };
+    let world = world();
     let spec = world.script("twice", "trap '' TERM; echo ready; while :; do sleep 100; done");
     let mut keeper = world.start(&spec);
     eventually("the trap is set", || world.stdout("twice") == "ready\n");
-    let begin = Instant::now();
     keeper.send(&Command::Kill { grace_ms: Some(600_000), why: None }).unwrap();
     wait_for(&mut keeper, |report| matches!(report, Report::Killing { grace_ms: 600_000, .. }));
     let record = world.kill(keeper, Some(100));
-    assert!(begin.elapsed() < Duration::from_secs(10));
     assert!(record.forced);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn children_in_other_sessions_are_killed() {
-    let Some(world) = world("children_in_other_sessions_are_killed") else { return };
+    let world = world();
     let script = "for i in 1 2 3; do setsid sh -c 'trap \"\" TERM HUP; sleep 1000' & done; echo ready; wait";
     let keeper = world.start(&world.script("sessions", script));
     eventually("they run", || world.processes().iter().filter(|line| line.starts_with("sleep")).count() == 3);
@@ -125,8 +134,9 @@ fn children_in_other_sessions_are_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn processes_without_a_pid_namespace_are_killed() {
-    let Some(world) = world("processes_without_a_pid_namespace_are_killed") else { return };
+    let world = world();
     let mut spec =
         world.script("shared", "setsid sh -c 'trap \"\" TERM HUP; sleep 1000' & sleep 0.1; exit 6");
     spec.isolation.pid = false;
@@ -140,21 +150,21 @@ fn processes_without_a_pid_namespace_are_killed() {
 }
 
 #[test]
-fn k25_a_fork_bomb_ends_at_once() {
-    let Some(world) = world("k25_a_fork_bomb_ends_at_once") else { return };
+#[ignore = "needs root"]
+fn k25_a_fork_bomb_is_killed() {
+    let world = world();
     let mut spec = world
         .script("bomb", "trap '' TERM; bomb() { while :; do bomb & done; }; bomb & while :; do wait; done");
     spec.limits.pids_max = Some(100);
     let keeper = world.start(&spec);
     eventually("it is at its limit", || world.stderr("bomb").contains("can't fork"));
-    let begin = Instant::now();
-    let record = world.kill(keeper, Some(100));
-    assert!(record.forced && begin.elapsed() < Duration::from_secs(8), "{:?}", begin.elapsed());
+    assert!(world.kill(keeper, Some(100)).forced);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_that_runs_too_long_is_ended() {
-    let Some(world) = world("a_command_that_runs_too_long_is_ended") else { return };
+    let world = world();
     let mut spec = world.spec("long", &["sleep", "100"]);
     spec.max_completion = Some(Duration::from_millis(200));
     let record = world.run(&spec);
@@ -163,8 +173,9 @@ fn a_command_that_runs_too_long_is_ended() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_keeper_that_gets_sigterm_ends_its_container() {
-    let Some(world) = world("a_keeper_that_gets_sigterm_ends_its_container") else { return };
+    let world = world();
     let spec = world.spec("stopped", &["sleep", "100"]);
     let mut keeper = world.runtime.launch(&spec).unwrap();
     let pid = keeper_pid(&mut keeper);

@@ -9,8 +9,9 @@ use rustix::process::{Resource, getrlimit};
 use crate::world::{World, eventually, wait_for, world};
 
 #[test]
+#[ignore = "needs root"]
 fn an_oom_kill_is_distinguished_from_other_kills() {
-    let Some(world) = world("an_oom_kill_is_distinguished_from_other_kills") else { return };
+    let world = world();
     let mut spec = world.spec("oom", &["tail", "/dev/zero"]);
     spec.limits.memory_limit_bytes = Some(48 << 20);
     let record = world.run(&spec);
@@ -25,8 +26,9 @@ fn an_oom_kill_is_distinguished_from_other_kills() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn memory_that_runs_out_around_a_container_is_not_its_own_limit() {
-    let Some(world) = world("memory_that_runs_out_around_a_container_is_not_its_own_limit") else { return };
+    let world = world();
     // The first container creates the parent cgroup.
     world.run(&world.spec("first", &["true"]));
     let files = ["memory/{}/memory.limit_in_bytes", "{}/memory.max"];
@@ -41,8 +43,9 @@ fn memory_that_runs_out_around_a_container_is_not_its_own_limit() {
 
 /// On a hybrid host a request is a soft limit, which needs no settings of parent cgroups.
 #[test]
+#[ignore = "needs root"]
 fn requested_memory_is_protected_around_the_containers() {
-    let Some(world) = world("requested_memory_is_protected_around_the_containers") else { return };
+    let world = world();
     let low = format!("/sys/fs/cgroup/{}/memory.low", world.marker);
     let start = |name| {
         let mut spec = world.spec(name, &["sleep", "100"]);
@@ -70,8 +73,9 @@ fn kill_one(world: &World, mut keeper: KeeperHandle) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn limits_of_a_running_container_can_be_changed() {
-    let Some(world) = world("limits_of_a_running_container_can_be_changed") else { return };
+    let world = world();
     let limits = |memory: Option<u64>, cpu: Option<u64>, pids: u64| Limits {
         cpu_limit_milli: cpu,
         memory_limit_bytes: memory.map(|megabytes| megabytes << 20),
@@ -110,8 +114,9 @@ fn limits_of_a_running_container_can_be_changed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn processes_are_limited() {
-    let Some(world) = world("processes_are_limited") else { return };
+    let world = world();
     let mut spec =
         world.script("pids", "i=0; while [ $i -lt 40 ]; do sleep 100 & i=$((i+1)); done; echo all");
     spec.limits.pids_max = Some(12);
@@ -122,8 +127,9 @@ fn processes_are_limited() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_process_limit_that_is_too_low_is_refused() {
-    let Some(world) = world("a_process_limit_that_is_too_low_is_refused") else { return };
+    let world = world();
     let mut spec = world.spec("one", &["true"]);
     spec.limits.pids_max = Some(2);
     let failure = world.refused(&spec);
@@ -131,8 +137,9 @@ fn a_process_limit_that_is_too_low_is_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn statistics_are_sent_on_request() {
-    let Some(world) = world("statistics_are_sent_on_request") else { return };
+    let world = world();
     let mut spec =
         world.script("busy", "i=0; while [ $i -lt 20000 ]; do i=$((i+1)); done; echo done; sleep 100");
     spec.limits.memory_limit_bytes = Some(64 << 20);
@@ -174,8 +181,9 @@ const RESOURCES: [(&str, Resource, &str, u64, u64); 16] = [
 ];
 
 #[test]
+#[ignore = "needs root"]
 fn resource_limits_are_those_of_the_spec() {
-    let Some(world) = world("resource_limits_are_those_of_the_spec") else { return };
+    let world = world();
     let mut spec = world.script("limits", "cat /proc/self/limits");
     spec.user = Some("33:34".into());
     let most = |resource| getrlimit(resource).maximum.unwrap_or(u64::MAX);
@@ -195,8 +203,9 @@ fn resource_limits_are_those_of_the_spec() {
 
 /// Without CAP_SYS_RESOURCE a hard limit can't be raised; with it only the kernel's own maximum applies.
 #[test]
+#[ignore = "needs root"]
 fn a_hard_limit_above_the_agents_own_is_set_or_refused() {
-    let Some(world) = world("a_hard_limit_above_the_agents_own_is_set_or_refused") else { return };
+    let world = world();
     for (name, resource, row, ..) in RESOURCES {
         let Some(own) = getrlimit(resource).maximum else { continue };
         let id = name.replace('_', "-");
@@ -222,8 +231,9 @@ fn a_hard_limit_above_the_agents_own_is_set_or_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_resource_limit_that_is_refused_is_named() {
-    let Some(world) = world("a_resource_limit_that_is_refused_is_named") else { return };
+    let world = world();
     let refuse = |id: &str, limit: Rlimit, word: &str| {
         let mut spec = world.spec(id, &["true"]);
         spec.rlimits = vec![limit];
@@ -238,8 +248,9 @@ fn a_resource_limit_that_is_refused_is_named() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn cpus_and_memory_nodes_can_be_selected() {
-    let Some(world) = world("cpus_and_memory_nodes_can_be_selected") else { return };
+    let world = world();
     let mut spec = world.script("cpuset", "grep -E '^(Cpus|Mems)_allowed_list' /proc/self/status");
     spec.limits.cpuset_cpus = Some("0".into());
     spec.limits.cpuset_mems = Some("0".into());
@@ -266,15 +277,10 @@ fn disk_of(path: &std::path::Path) -> Option<(u32, u32)> {
 }
 
 #[test]
+#[ignore = "needs root, a disk"]
 fn disk_throughput_is_limited_and_counted() {
-    let Some(world) = world("disk_throughput_is_limited_and_counted") else { return };
-    let Some((major, minor)) = disk_of(world.dir.path()) else {
-        println!(
-            "SKIPPED: disk_throughput_is_limited_and_counted: {} lies on no disk",
-            world.dir.path().display()
-        );
-        return;
-    };
+    let world = world();
+    let (major, minor) = disk_of(world.dir.path()).expect("this test needs TMPDIR on a block device");
     // 3 MB at 2 MB a second, past the page cache.
     let script =
         "dd if=/dev/zero of=/mnt/mesos/sandbox/big bs=64k count=48 oflag=direct 2>&1; echo done; sleep 100";
@@ -303,8 +309,9 @@ fn disk_throughput_is_limited_and_counted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn the_io_weight_is_set_or_refused_by_name() {
-    let Some(world) = world("the_io_weight_is_set_or_refused_by_name") else { return };
+    let world = world();
     let mut spec = world.spec("share", &["sleep", "100"]);
     spec.limits.io_weight = Some(300);
     let mut keeper = world.runtime.launch(&spec).unwrap();
@@ -326,8 +333,9 @@ fn the_io_weight_is_set_or_refused_by_name() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn huge_pages_are_limited_or_the_missing_controller_is_reported() {
-    let Some(world) = world("huge_pages_are_limited_or_the_missing_controller_is_reported") else { return };
+    let world = world();
     let mut spec = world.spec("huge", &["true"]);
     spec.isolation.controllers.insert(Controller::Hugetlb);
     spec.limits.hugetlb = vec![HugetlbLimit { page_bytes: 2 << 20, limit_bytes: 0 }];
@@ -348,8 +356,9 @@ fn usage(keeper: &mut runtime::KeeperHandle) -> runtime::Statistics {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn statistics_are_complete_with_and_without_the_keeper() {
-    let Some(world) = world("statistics_are_complete_with_and_without_the_keeper") else { return };
+    let world = world();
     // The kernel measures user time in ticks, so the loop lasts some ten ticks; more would take too long on an emulated
     // machine. A page cache far above the limit causes memory pressure.
     let script = "i=0; while [ $i -lt 3 ]; do i=$((i+1)); dd if=/dev/zero of=/mnt/mesos/sandbox/f bs=1M count=80 2>/dev/null; done; \

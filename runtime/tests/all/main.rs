@@ -21,7 +21,7 @@
 //! | K13 | kernel settings are injected | `k13_no_setting_of_the_kernel_can_be_changed` |
 //! | K14 | the system call filter is bypassed | `k14_denied_calls_are_denied_natively`, `k14_the_filter_covers_32_bit_calls`, `k14_x32_calls_are_denied`, `k14_only_usual_socket_families_can_be_opened`, `k14_namespaces_cannot_be_made` |
 //! | K15 | metadata of the image is trusted | `k15_plans_have_no_labels_annotations_or_hooks` |
-//! | K16 | users and groups | `k16_malformed_users_are_refused`, `k16_hostile_user_databases_are_refused`, `k16_hostile_user_databases_are_refused_within_a_second`, `k16_joined_commands_ignore_later_changes_of_the_user_database` |
+//! | K16 | users and groups | `k16_malformed_users_are_refused`, `k16_hostile_user_databases_are_refused`, `k16_hostile_user_databases_fail_the_launch`, `k16_joined_commands_ignore_later_changes_of_the_user_database` |
 //! | K17 | names that are paths | `k17_ids_that_could_leave_the_folder_are_refused` |
 //! | K18 | devices | `k18_only_default_devices_are_allowed`, `k18_devices_stay_denied_without_a_keeper_and_in_nested_cgroups` |
 //! | K20 | the keeper's socket is reached from a container | `k20_the_socket_is_private_to_root`, `k20_sockets_refuse_containers_on_the_hosts_network` |
@@ -29,7 +29,7 @@
 //! | K22 | sessions that leak | `k22_short_connections_leak_nothing`, `k22_sessions_leak_nothing`, `k22_checks_with_remaining_processes_leak_nothing` |
 //! | K23 | output files are exchanged | `k23_output_files_that_are_links_are_refused`, `k23_exchanged_output_files_are_not_followed` |
 //! | K24 | programs of the image run on the host | `k24_nothing_of_an_image_runs_on_the_host`, `k24_hostile_copy_streams_are_refused` |
-//! | K25 | one container exhausts the host (except for inodes and dentries of a shared disk, which cgroups can't limit) | `k25_a_fork_bomb_ends_at_once`, `k25_neighbours_of_a_fork_bomb_keep_running` |
+//! | K25 | one container exhausts the host (except for inodes and dentries of a shared disk, which cgroups can't limit) | `k25_a_fork_bomb_is_killed`, `k25_neighbours_of_a_fork_bomb_keep_running` |
 #![forbid(unsafe_code)]
 #![allow(clippy::unwrap_used, reason = "a failed test shows its line")]
 

@@ -4,29 +4,16 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
 use runtime::{ContainerSpec, Exit, FailureKind, IdRange, Network, Rootfs, Stage};
 
-use crate::world::{World, skipped, world};
+use crate::world::{World, world};
 
 /// The ids of the tests' user namespaces.
 pub const IDS: IdRange = IdRange { base: 300_000, length: 65_536 };
 
-/// A test environment whose layers can be mapped; `None`, with a message, where that isn't possible.
-pub fn mapping_world(test: &str) -> Option<World> {
-    let world = world(test)?;
-    let mut spec = world.spec("can-map", &["true"]);
-    spec.user_namespace = Some(IDS);
-    let mut keeper = world.runtime.launch(&spec).unwrap();
-    match keeper.wait_exit() {
-        Err(error) if error.to_string().contains("idmapped mounts") => {
-            skipped(test, &error.to_string());
-            world.clean_up(keeper, &spec.id);
-            None
-        }
-        other => {
-            other.unwrap_or_else(|error| panic!("{error}\n{}", world.log(&spec.id)));
-            world.clean_up(keeper, &spec.id);
-            Some(world)
-        }
-    }
+/// A test environment whose layers can be mapped. Fails where the host has no idmapped mounts.
+pub fn mapping_world() -> World {
+    let world = world();
+    world.run(&mapped(world.spec("can-map", &["true"])));
+    world
 }
 
 fn mapped(mut spec: ContainerSpec) -> ContainerSpec {
@@ -35,8 +22,9 @@ fn mapped(mut spec: ContainerSpec) -> ContainerSpec {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn root_of_a_user_namespace_is_nobody_outside() {
-    let Some(world) = mapping_world("root_of_a_user_namespace_is_nobody_outside") else { return };
+    let world = mapping_world();
     let script = "id; cat /proc/self/uid_map /proc/self/gid_map; stat -c '%u %g' / /bin /mnt/mesos/sandbox; \
         touch /made /mnt/mesos/sandbox/made; stat -c '%u %g' /made /mnt/mesos/sandbox/made; echo out >> /dev/stdout; \
         grep -E '^(CapEff|CapInh|NoNewPrivs|Seccomp:)' /proc/self/status";
@@ -62,8 +50,9 @@ fn root_of_a_user_namespace_is_nobody_outside() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn users_of_a_user_namespace_can_access_their_files() {
-    let Some(world) = mapping_world("users_of_a_user_namespace_can_access_their_files") else { return };
+    let world = mapping_world();
     let private = world.path("busybox/private");
     fs::write(&private, "of web\n").unwrap();
     fs::set_permissions(&private, fs::Permissions::from_mode(0o600)).unwrap();
@@ -91,8 +80,9 @@ fn users_of_a_user_namespace_can_access_their_files() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn a_plain_folder_is_mapped_too() {
-    let Some(world) = mapping_world("a_plain_folder_is_mapped_too") else { return };
+    let world = mapping_world();
     let mut spec =
         mapped(world.script("plain", "stat -c %u / /etc/passwd; touch /made; ls /mnt/mesos/sandbox"));
     spec.rootfs = Rootfs::Directory(world.path("busybox"));
@@ -102,8 +92,9 @@ fn a_plain_folder_is_mapped_too() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn impossible_user_namespaces_are_refused() {
-    let Some(world) = world("impossible_user_namespaces_are_refused") else { return };
+    let world = world();
     let refuse = |id: &str, word: &str, change: &dyn Fn(&mut ContainerSpec)| {
         let mut spec = mapped(world.spec(id, &["true"]));
         change(&mut spec);
@@ -128,10 +119,9 @@ fn impossible_user_namespaces_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn k07_masks_can_not_be_removed_in_a_user_namespace() {
-    let Some(world) = mapping_world("k07_masks_can_not_be_removed_in_a_user_namespace") else {
-        return;
-    };
+    let world = mapping_world();
     let script = "mount -t tmpfs none /tmp && umount /tmp && echo mounts; \
         for p in /proc/keys /proc/sys /sys/firmware /dev /sys; do umount -l $p 2>/dev/null && echo \"uncovered $p\"; done; \
         mount -o remount,bind,rw /proc/sys 2>/dev/null && echo remounted; readlink /proc/self/fd/0; stat -c %u /dev/null";
@@ -142,10 +132,9 @@ fn k07_masks_can_not_be_removed_in_a_user_namespace() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_network_of_its_own_has_a_loopback_that_is_up_and_nothing_else() {
-    let Some(world) = world("a_network_of_its_own_has_a_loopback_that_is_up_and_nothing_else") else {
-        return;
-    };
+    let world = world();
     let mut spec = world.script(
         "net",
         // nc exits as soon as its peer closes the connection, even if it has unsent data: so only one side sends.
@@ -160,8 +149,9 @@ fn a_network_of_its_own_has_a_loopback_that_is_up_and_nothing_else() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn processes_can_be_shared_with_the_caller() {
-    let Some(world) = world("processes_can_be_shared_with_the_caller") else { return };
+    let world = world();
     let mut spec = world.script("pids", "readlink /proc/self/ns/pid; [ -d /proc/$0 ] && echo seen");
     spec.argv.push(std::process::id().to_string());
     spec.isolation.pid = false;
@@ -171,8 +161,9 @@ fn processes_can_be_shared_with_the_caller() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn shared_memory_is_the_callers_with_its_ipc_namespace() {
-    let Some(world) = world("shared_memory_is_the_callers_with_its_ipc_namespace") else { return };
+    let world = world();
     let name = format!("/dev/shm/{}", world.marker);
     fs::write(&name, "ours\n").unwrap();
     let script = "readlink /proc/self/ns/ipc; cat $0 2>/dev/null; stat -f -c %b /dev/shm";

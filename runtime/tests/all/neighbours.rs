@@ -35,8 +35,9 @@ fn run_victim(world: &World, spec: &ContainerSpec) -> Option<Exit> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k04_starting_processes_can_not_be_entered_by_neighbours() {
-    let Some(world) = world("k04_starting_processes_can_not_be_entered_by_neighbours") else { return };
+    let world = world();
     // The attacker sees the host's processes. It reads the descriptors and memory maps of every new process, and tries
     // to open its memory for writing, for which the kernel requires the same rights as for ptrace.
     let script = "echo ready; while [ ! -e /mnt/mesos/sandbox/stop ]; do for p in /proc/[0-9]*; do
@@ -68,10 +69,9 @@ fn share_rootfs(world: &World, spec: &mut ContainerSpec, own: &str) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k05_neighbours_can_not_redirect_mounts() {
-    let Some(world) = world("k05_neighbours_can_not_redirect_mounts") else {
-        return;
-    };
+    let world = world();
     let canary = Canary::new();
     let root = world.path("busybox");
     fs::create_dir_all(root.join("mnt/mesos/sandbox")).unwrap();
@@ -101,8 +101,9 @@ fn k05_neighbours_can_not_redirect_mounts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k05_a_shared_sandbox_can_not_redirect_output() {
-    let Some(world) = world("k05_a_shared_sandbox_can_not_redirect_output") else { return };
+    let world = world();
     let canary = Canary::new();
     let script = "cd /mnt/mesos/sandbox; echo ready; while [ ! -e stop ]; do
         ln -s $0/ptmx out; rm out; ln -s $0 out; rm out; : > out; rm out; done; true";
@@ -123,8 +124,9 @@ fn k05_a_shared_sandbox_can_not_redirect_output() {
 
 /// Masked paths are masked from the command's first instruction on, or the start fails.
 #[test]
+#[ignore = "needs root"]
 fn k06_neighbours_can_not_unmask_paths() {
-    let Some(world) = world("k06_neighbours_can_not_unmask_paths") else { return };
+    let world = world();
     let pattern = fs::read_to_string("/proc/sys/kernel/core_pattern").unwrap();
     // Only in this test's containers: the host's own /dev must not be attacked.
     let script = "echo ready; n=0; while [ ! -e /mnt/mesos/sandbox/stop ]; do for p in /proc/[0-9]*; do
@@ -168,8 +170,9 @@ fn knock_results(text: &str) -> Vec<(&str, &str)> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k20_sockets_refuse_containers_on_the_hosts_network() {
-    let Some(world) = world("k20_sockets_refuse_containers_on_the_hosts_network") else { return };
+    let world = world();
     let other = world.start(&world.spec("other", &["sleep", "1000"]));
     let folder = world.config.runtime_dir.join("containers/other");
     let socket = folder.join("keeper.sock");

@@ -25,10 +25,9 @@ fn prepared(
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn a_container_joins_the_namespace_that_its_caller_has_prepared() {
-    let Some(world) = mapping_world("a_container_joins_the_namespace_that_its_caller_has_prepared") else {
-        return;
-    };
+    let world = mapping_world();
     for (id, users) in [("plain", None), ("users", Some(IDS))] {
         let namespace = NetworkNamespace::create().unwrap();
         let add = ["link", "add", "name", "lan1", "type", "veth", "peer", "name", "lan2"];
@@ -58,8 +57,9 @@ fn a_container_joins_the_namespace_that_its_caller_has_prepared() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_port_of_the_host_leads_into_a_named_network() {
-    let Some(world) = world("a_port_of_the_host_leads_into_a_named_network") else { return };
+    let world = world();
     let host = NetworkNamespace::create().unwrap();
     // The keepers are started from there as well.
     host.run(|| publish_in_named_network(&world)).unwrap();

@@ -16,8 +16,9 @@ fn assert_output_is_kept(world: &World, spec: &ContainerSpec) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn output_is_kept_when_it_is_opened_by_path() {
-    let Some(world) = world("output_is_kept_when_it_is_opened_by_path") else { return };
+    let world = world();
     assert_output_is_kept(&world, &world.script("image", BY_NAME));
     let mut user = world.script("user", BY_NAME);
     user.user = Some("web".to_owned());
@@ -29,8 +30,9 @@ fn output_is_kept_when_it_is_opened_by_path() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn output_is_kept_in_a_user_namespace() {
-    let Some(world) = mapping_world("output_is_kept_in_a_user_namespace") else { return };
+    let world = mapping_world();
     for user in [None, Some("web")] {
         let mut spec = world.script(user.unwrap_or("root"), BY_NAME);
         spec.user_namespace = Some(IDS);
@@ -41,16 +43,18 @@ fn output_is_kept_in_a_user_namespace() {
 
 /// A cron job that logs after the command has closed its own output, as a daemon does.
 #[test]
+#[ignore = "needs root"]
 fn output_can_be_reopened_after_it_was_closed() {
-    let Some(world) = world("output_can_be_reopened_after_it_was_closed") else { return };
+    let world = world();
     let script = "exec >/dev/null 2>&1 </dev/null; sleep 0.2; echo late >/proc/1/fd/1; sleep 0.2; echo later >/proc/1/fd/1";
     assert_eq!(world.output("late", script), "late\nlater\n");
 }
 
 /// Java, Node.js and others adapt to the limits in these files; without them they would use the host's memory size.
 #[test]
+#[ignore = "needs root"]
 fn limits_can_be_read_inside() {
-    let Some(world) = world("limits_can_be_read_inside") else { return };
+    let world = world();
     let script = "cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes 2>/dev/null; \
         cat cpu.max cpu/cpu.cfs_quota_us 2>/dev/null; echo 1 2>/dev/null >memory/memory.limit_in_bytes && echo wrote; \
         echo max 2>/dev/null >memory.max && echo wrote; true";

@@ -19,8 +19,9 @@ fn orphan(world: &World, spec: &runtime::ContainerSpec) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_outlives_its_caller_and_is_found_again() {
-    let Some(world) = world("a_container_outlives_its_caller_and_is_found_again") else { return };
+    let world = world();
     let spec = world
         .script("orphan", "echo ready; while [ ! -e /mnt/mesos/sandbox/go ]; do sleep 0.05; done; exit 9");
     orphan(&world, &spec);
@@ -49,8 +50,9 @@ fn a_container_outlives_its_caller_and_is_found_again() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_that_ends_unobserved_leaves_its_record() {
-    let Some(world) = world("a_container_that_ends_unobserved_leaves_its_record") else { return };
+    let world = world();
     let spec = world
         .script("alone", "echo ready; while [ ! -e /mnt/mesos/sandbox/go ]; do sleep 0.05; done; kill -9 $$");
     orphan(&world, &spec);
@@ -63,8 +65,9 @@ fn a_container_that_ends_unobserved_leaves_its_record() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_keeper_that_was_killed_is_found_as_lost_and_cleaned_up() {
-    let Some(world) = world("a_keeper_that_was_killed_is_found_as_lost_and_cleaned_up") else { return };
+    let world = world();
     let spec = world.script("lost", "trap '' TERM HUP; echo ready; while :; do sleep 100; done");
     let mut keeper = world.runtime.launch(&spec).unwrap();
     let pid = keeper_pid(&mut keeper);
@@ -81,8 +84,9 @@ fn a_keeper_that_was_killed_is_found_as_lost_and_cleaned_up() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_are_found_after_the_cgroups_root_was_changed() {
-    let Some(world) = world("containers_are_found_after_the_cgroups_root_was_changed") else { return };
+    let world = world();
     let spec = world.spec("moved", &["sleep", "100"]);
     let mut keeper = world.runtime.launch(&spec).unwrap();
     let pid = keeper_pid(&mut keeper);
@@ -100,10 +104,9 @@ fn containers_are_found_after_the_cgroups_root_was_changed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn holding_the_containers_cgroup_ends_them_with_their_grace_period() {
-    let Some(world) = world("holding_the_containers_cgroup_ends_them_with_their_grace_period") else {
-        return;
-    };
+    let world = world();
     let mut holder =
         Process::new(PROBE).args(["hold-containers", &world.marker]).stdout(Stdio::piped()).spawn().unwrap();
     let mut line = String::new();
@@ -127,10 +130,9 @@ fn holding_the_containers_cgroup_ends_them_with_their_grace_period() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_keeper_killed_at_any_moment_of_the_start_leaves_nothing_after_cleanup() {
-    let Some(world) = world("a_keeper_killed_at_any_moment_of_the_start_leaves_nothing_after_cleanup") else {
-        return;
-    };
+    let world = world();
     for step in 0..25u32 {
         let spec = world.spec(&format!("early{step}"), &["sleep", "100"]);
         let mut keeper = world.runtime.launch(&spec).unwrap();
@@ -146,8 +148,9 @@ fn a_keeper_killed_at_any_moment_of_the_start_leaves_nothing_after_cleanup() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_slow_caller_can_not_hold_a_keeper() {
-    let Some(world) = world("a_slow_caller_can_not_hold_a_keeper") else { return };
+    let world = world();
     let spec = world.spec("slow", &["sleep", "100"]);
     let mut keeper = world.start(&spec);
     let mut slow = world.connect(&spec.id);

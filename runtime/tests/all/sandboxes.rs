@@ -64,26 +64,25 @@ const MAKE: &str = "cd /mnt/mesos/sandbox && busybox cp /bin/busybox id && busyb
     busybox chmod 755 . && grep ' /mnt/mesos/sandbox ' /proc/self/mountinfo";
 
 #[test]
+#[ignore = "needs root"]
 fn k21_setuid_files_of_a_task_are_unreachable() {
-    let Some(world) = world("k21_setuid_files_of_a_task_are_unreachable") else { return };
+    let world = world();
     assert_setuid_is_unreachable(&world, world.script("root", MAKE));
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn k21_setuid_files_of_a_user_namespace_are_unreachable() {
-    let Some(world) = mapping_world("k21_setuid_files_of_a_user_namespace_are_unreachable") else {
-        return;
-    };
+    let world = mapping_world();
     let mut spec = world.script("mapped", MAKE);
     spec.user_namespace = Some(IDS);
     assert_setuid_is_unreachable(&world, spec);
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k21_users_without_an_image_can_access_only_their_sandbox() {
-    let Some(world) = world("k21_users_without_an_image_can_access_only_their_sandbox") else {
-        return;
-    };
+    let world = world();
     for (id, user) in [("host-nobody", Some("65534:65534")), ("host-root", None)] {
         let script = "cd \"$0\" && pwd && echo hello > made && cat \"$0/made\" && cp /bin/busybox set && \
             chmod 4755 set && grep \" $0 \" /proc/self/mountinfo; \

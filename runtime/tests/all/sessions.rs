@@ -111,8 +111,9 @@ const PRINT_STATUS: &str = "grep -hE '^(Cap|NoNew|Seccomp:|Groups|Uid|Gid|Sig(Bl
 type Change = fn(&mut ContainerSpec);
 
 #[test]
+#[ignore = "needs root"]
 fn k11_joined_commands_have_the_same_restrictions() {
-    let Some(world) = world("k11_joined_commands_have_the_same_restrictions") else { return };
+    let world = world();
     let changes: [(&str, Change); 4] = [
         ("root", |_| {}),
         ("web", |spec| spec.user = Some("web".into())),
@@ -144,8 +145,9 @@ fn k11_joined_commands_have_the_same_restrictions() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k03_joined_commands_inherit_no_descriptors() {
-    let Some(world) = world("k03_joined_commands_inherit_no_descriptors") else { return };
+    let world = world();
     let (spec, keeper) = sleeper(&world, "fds", |_| {});
     // The last descriptor is that of the folder being listed.
     assert_eq!(output(&world, &spec, script("cd /proc/self/fd && echo *")).0, "0 1 2 3\n");
@@ -166,8 +168,9 @@ fn k03_joined_commands_inherit_no_descriptors() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn joined_commands_are_in_the_user_namespace() {
-    let Some(world) = mapping_world("joined_commands_are_in_the_user_namespace") else { return };
+    let world = mapping_world();
     let (spec, keeper) = sleeper(&world, "mapped", |spec| spec.user_namespace = Some(IDS));
     let (text, exit) =
         output(&world, &spec, script("id -u; cat /proc/self/uid_map; echo x > /dev/stdout; touch /root/x"));
@@ -178,8 +181,9 @@ fn joined_commands_are_in_the_user_namespace() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn commands_join_a_container_without_a_command() {
-    let Some(world) = world("commands_join_a_container_without_a_command") else { return };
+    let world = world();
     let (spec, keeper) = sleeper(&world, "idle", |spec| {
         (spec.kind, spec.argv) = (ContainerKind::Shared, Vec::new());
     });
@@ -191,8 +195,9 @@ fn commands_join_a_container_without_a_command() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn exit_codes_signals_input_and_refused_commands() {
-    let Some(world) = world("exit_codes_signals_input_and_refused_commands") else { return };
+    let world = world();
     let (spec, keeper) = sleeper(&world, "plain", |_| {});
     assert_eq!(output(&world, &spec, script("exit 7")).1, Exit::Code(7));
     assert_eq!(output(&world, &spec, script("kill -9 $$")).1, Exit::Signal(9));
@@ -240,10 +245,9 @@ fn exit_codes_signals_input_and_refused_commands() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k16_joined_commands_ignore_later_changes_of_the_user_database() {
-    let Some(world) = world("k16_joined_commands_ignore_later_changes_of_the_user_database") else {
-        return;
-    };
+    let world = world();
     let (spec, keeper) = sleeper(&world, "user", |spec| spec.user = Some("web".into()));
     let passwd = format!("/proc/{}/root/etc/passwd", pid_of(&world, &spec));
     fs::write(passwd, "root:x:0:0:root:/root:/bin/sh\nweb:x:0:0:web:/:/bin/sh\n").unwrap();
@@ -266,8 +270,9 @@ fn pid_of(world: &World, spec: &ContainerSpec) -> u32 {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_terminal_has_a_size_and_passes_keys_on_as_signals() {
-    let Some(world) = world("a_terminal_has_a_size_and_passes_keys_on_as_signals") else { return };
+    let world = world();
     let (spec, keeper) = sleeper(&world, "tty", |spec| spec.user = Some("web".into()));
     let request = JoinRequest {
         terminal: Some(WindowSize { rows: 33, columns: 99 }),
@@ -297,8 +302,9 @@ fn a_terminal_has_a_size_and_passes_keys_on_as_signals() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k22_sessions_leak_nothing() {
-    let Some(world) = world("k22_sessions_leak_nothing") else { return };
+    let world = world();
     let (spec, keeper) = sleeper(&world, "busy", |_| {});
     let before = world.processes().len();
     let pid = keeper_pid(&mut world.connect(&spec.id));
@@ -335,8 +341,9 @@ fn k22_sessions_leak_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sessions_end_with_their_container() {
-    let Some(world) = world("sessions_end_with_their_container") else { return };
+    let world = world();
     let (spec, keeper) = sleeper(&world, "ending", |_| {});
     let mut joined = join(&world, &spec, script("trap '' TERM; while :; do sleep 0.05; done"));
     // This also checks that nothing is left.
@@ -346,8 +353,9 @@ fn sessions_end_with_their_container() {
 
 /// The observer sees the container's processes from before their start until after their end.
 #[test]
+#[ignore = "needs root"]
 fn k04_joining_processes_can_not_be_entered() {
-    let Some(world) = world("k04_joining_processes_can_not_be_entered") else { return };
+    let world = world();
     let spy = "echo ready; while [ ! -e /mnt/mesos/sandbox/stop ]; do for p in /proc/[0-9]*; do
         exe=$(readlink $p/exe); case $exe in /bin/busybox) continue ;; '') ;; *) echo \"exe $p $exe $(cat $p/comm)\" ;; esac
         for f in $p/fd/*; do to=$(readlink $f) && case $to in pipe:*|/dev/null|*/std*) ;; *) echo \"fd $f $to $(cat $p/comm)\" ;; esac; done
@@ -377,8 +385,9 @@ fn k04_joining_processes_can_not_be_entered() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn input_of_callers_reaches_the_containers_own_command() {
-    let Some(world) = world("input_of_callers_reaches_the_containers_own_command") else { return };
+    let world = world();
     let mut spec = world.script("reader", "cat; echo end");
     spec.stdin = Stdin::Pipe;
     let mut keeper = world.start(&spec);
@@ -401,8 +410,9 @@ fn input_of_callers_reaches_the_containers_own_command() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_on_a_terminal_writes_to_its_file() {
-    let Some(world) = world("a_container_on_a_terminal_writes_to_its_file") else { return };
+    let world = world();
     let mut spec = world
         .script("typed", "read line; echo \"got $line\"; readlink /proc/self/fd/1; echo err >&2; exit 4");
     spec.stdin = Stdin::Terminal(WindowSize { rows: 24, columns: 80 });
@@ -418,8 +428,9 @@ fn a_container_on_a_terminal_writes_to_its_file() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn copies_need_no_program_of_the_image() {
-    let Some(world) = world("copies_need_no_program_of_the_image") else { return };
+    let world = world();
     let (spec, keeper) = sleeper(&world, "bare", |spec| spec.user = Some("web".into()));
     let root = format!("/proc/{}/root", pid_of(&world, &spec));
     fs::remove_dir_all(format!("{root}/bin")).unwrap();

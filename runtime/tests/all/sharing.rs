@@ -44,8 +44,9 @@ fn output(world: &World, spec: &ContainerSpec) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_container_without_a_command_lasts_until_it_is_killed() {
-    let Some(world) = world("a_container_without_a_command_lasts_until_it_is_killed") else { return };
+    let world = world();
     let spec = parent(&world, "idle");
     let keeper = world.start(&spec);
     let pid = world.connect(&spec.id).wait_started().unwrap().pid.cast_signed();
@@ -72,10 +73,9 @@ fn a_container_without_a_command_lasts_until_it_is_killed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_in_one_network_reach_each_other_but_not_the_hosts_loopback() {
-    let Some(world) = world("containers_in_one_network_reach_each_other_but_not_the_hosts_loopback") else {
-        return;
-    };
+    let world = world();
     let of_host = TcpListener::bind("127.0.0.1:0").unwrap();
     let pod = parent(&world, "pod");
     let shared = world.start(&pod);
@@ -90,8 +90,9 @@ fn containers_in_one_network_reach_each_other_but_not_the_hosts_loopback() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn names_and_files_belong_to_the_network() {
-    let Some(world) = world("names_and_files_belong_to_the_network") else { return };
+    let world = world();
     let hosts = world.path("hosts");
     fs::write(&hosts, "127.0.0.1 pod\n").unwrap();
     let mut pod = parent(&world, "pod");
@@ -130,8 +131,9 @@ fn end(world: &World, mut keeper: KeeperHandle) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn shared_memory_belongs_to_the_ipc_namespace() {
-    let Some(world) = world("shared_memory_belongs_to_the_ipc_namespace") else { return };
+    let world = world();
     let mut pod = parent(&world, "pod");
     pod.shm_bytes = 8 << 20;
     let shared = world.start(&pod);
@@ -161,8 +163,9 @@ fn shared_memory_belongs_to_the_ipc_namespace() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn children_have_users_and_limits_of_their_own() {
-    let Some(world) = mapping_world("children_have_users_and_limits_of_their_own") else { return };
+    let world = mapping_world();
     let mut pod = parent(&world, "pod");
     pod.user_namespace = Some(IDS);
     pod.limits.memory_limit_bytes = Some(32 << 20);
@@ -185,10 +188,9 @@ fn children_have_users_and_limits_of_their_own() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn limits_hold_for_containers_within_and_these_end_with_the_outer_one() {
-    let Some(world) = world("limits_hold_for_containers_within_and_these_end_with_the_outer_one") else {
-        return;
-    };
+    let world = world();
     let mut pod = parent(&world, "pod");
     pod.limits.pids_max = Some(12);
     let shared = world.start(&pod);
@@ -233,10 +235,9 @@ fn finish_outer(mut keeper: KeeperHandle) -> runtime::ExitRecord {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_parent_that_ends_while_a_child_starts_leaves_it_running_or_refused() {
-    let Some(world) = world("a_parent_that_ends_while_a_child_starts_leaves_it_running_or_refused") else {
-        return;
-    };
+    let world = world();
     let (mut ran, mut refused) = (0, 0);
     for round in 0..rounds(40u32, 2000) {
         let pod = parent(&world, &format!("pod{round}"));
@@ -279,8 +280,9 @@ fn a_parent_that_ends_while_a_child_starts_leaves_it_running_or_refused() {
 
 /// The parent's root may change every path in its own files, and here also mounts.
 #[test]
+#[ignore = "needs root"]
 fn k05_a_parent_can_not_redirect_what_its_children_share() {
-    let Some(world) = world("k05_a_parent_can_not_redirect_what_its_children_share") else { return };
+    let world = world();
     let canary = Canary::new();
     let script = "umount /dev/shm; rmdir /dev/shm; ln -s /proc/1/root$0 /dev/shm; rm -r /etc; mkdir /etc
         ln -s $0/ptmx /etc/hosts; ln -s /proc/self/root$0/ptmx /etc/resolv.conf; ln -s /dev/null /etc/hostname

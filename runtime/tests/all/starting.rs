@@ -15,10 +15,9 @@ fn pause(time: Duration) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_caller_killed_at_any_moment_of_a_launch_leaves_a_container_or_nothing() {
-    let Some(world) = world("a_caller_killed_at_any_moment_of_a_launch_leaves_a_container_or_nothing") else {
-        return;
-    };
+    let world = world();
     let mut kinds = [0; 3];
     for step in 0..60u32 {
         let spec = world.spec(&format!("half{step}"), &["sleep", "1000"]);
@@ -67,8 +66,9 @@ fn a_caller_killed_at_any_moment_of_a_launch_leaves_a_container_or_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn recovery_waits_for_a_starting_keeper() {
-    let Some(world) = world("recovery_waits_for_a_starting_keeper") else { return };
+    let world = world();
     // The state during a launch: a folder, and a log with the caller's lock, held by a process that is not yet a
     // keeper.
     let spec = world.spec("slow", &["true"]);
@@ -100,11 +100,9 @@ fn recovery_waits_for_a_starting_keeper() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_keeper_that_stopped_answering_before_recovery_still_holds_its_container() {
-    let Some(world) = world("a_keeper_that_stopped_answering_before_recovery_still_holds_its_container")
-    else {
-        return;
-    };
+    let world = world();
     let spec = world.spec("stopped", &["sleep", "1000"]);
     let mut keeper = world.start(&spec);
     // The kernel accepts the connection for the stopped keeper. So the container counts as running, and the keeper
@@ -139,8 +137,9 @@ fn send_signal(pid: u32, signal: Signal) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn keepers_survive_the_end_of_their_zygote() {
-    let Some(world) = world("keepers_survive_the_end_of_their_zygote") else { return };
+    let world = world();
     let me = std::process::id();
     let first = world.start(&world.spec("first", &["sleep", "1000"]));
     let second = world.start(&world.spec("second", &["sleep", "1000"]));
@@ -172,8 +171,9 @@ fn keepers_survive_the_end_of_their_zygote() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn keepers_survive_their_caller_but_the_zygote_does_not() {
-    let Some(world) = world("keepers_survive_their_caller_but_the_zygote_does_not") else { return };
+    let world = world();
     let spec = world.spec("stays", &["sleep", "1000"]);
     let mut caller = world.spawn_launcher(&spec);
     eventually("the container runs", || !world.processes().is_empty());
@@ -192,10 +192,9 @@ fn keepers_survive_their_caller_but_the_zygote_does_not() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn an_executable_that_starts_no_zygote_is_reported_with_its_exit_status() {
-    let Some(world) = world("an_executable_that_starts_no_zygote_is_reported_with_its_exit_status") else {
-        return;
-    };
+    let world = world();
     let mut config = world.config.clone();
     config.executable = "/bin/false".into();
     let host = runtime::Runtime::probe(&runtime::Isolation::default()).unwrap();
@@ -219,8 +218,9 @@ os.write(fds[1], sys.argv[2].encode())
 "#;
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_never_runs_twice_after_a_lost_response() {
-    let Some(world) = world("a_command_never_runs_twice_after_a_lost_response") else { return };
+    let world = world();
     for (greeting, launches) in [("", 3), ("hello", 1)] {
         let note = world.path(&format!("requests-{launches}"));
         let mut config = world.config.clone();

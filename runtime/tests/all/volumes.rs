@@ -43,8 +43,9 @@ fn output(world: &World, spec: &ContainerSpec) -> String {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn host_volumes_are_mounted_at_their_targets() {
-    let Some(world) = world("host_volumes_are_mounted_at_their_targets") else { return };
+    let world = world();
     let folder = folder(&world);
     let script = "cd /mnt/mesos/sandbox && cat /data/file /data/inner/file /etc/app/conf conf/inner/file && \
                   echo new > /data/new && ! touch /data/inner/x && ! touch conf/x && ! touch /etc/app/conf";
@@ -63,8 +64,9 @@ fn host_volumes_are_mounted_at_their_targets() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn missing_sources_and_links_are_refused() {
-    let Some(world) = world("missing_sources_and_links_are_refused") else { return };
+    let world = world();
     let (folder, canary) = (folder(&world), Canary::new());
     symlink(canary.path(), folder.join("link")).unwrap();
     for (name, why) in [("none", "No such file"), ("link", "symbolic links"), ("link/pts", "symbolic links")]
@@ -78,8 +80,9 @@ fn missing_sources_and_links_are_refused() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn k05_exchanged_volume_paths_do_not_lead_outside() {
-    let Some(world) = world("k05_exchanged_volume_paths_do_not_lead_outside") else { return };
+    let world = world();
     let canary = Canary::new();
     let (real, link) = (world.path("real"), world.path("link"));
     fs::create_dir_all(real.join("pts")).unwrap();
@@ -108,8 +111,9 @@ fn k05_exchanged_volume_paths_do_not_lead_outside() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sandbox_volumes_are_mounted_at_their_targets() {
-    let Some(world) = world("sandbox_volumes_are_mounted_at_their_targets") else { return };
+    let world = world();
     let script = "cat /etc/app.conf && touch /var/lib/app/made && stat -c '%u %g' /var/lib/app && ! touch /etc/app.conf";
     let mut spec = world.script("t", script);
     fs::write(world.sandbox("t").join("conf"), "conf\n").unwrap();
@@ -128,8 +132,9 @@ fn sandbox_volumes_are_mounted_at_their_targets() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn memory_folders_and_secrets_are_never_on_disk() {
-    let Some(world) = world("memory_folders_and_secrets_are_never_on_disk") else { return };
+    let world = world();
     let script = "cat /run/secrets/key && stat -c '%a %u' /run/secrets/key && ! touch /run/secrets/key && \
                   echo kept > /scratch/file && ! dd if=/dev/zero of=/scratch/large bs=64k count=100 && \
                   grep -c ' /run/secrets/key .* ramfs ' /proc/self/mountinfo && sleep 1000";
@@ -161,8 +166,9 @@ fn memory_folders_and_secrets_are_never_on_disk() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn volumes_in_dev_and_the_hosts_cgroups_follow_at_the_end() {
-    let Some(world) = world("volumes_in_dev_and_the_hosts_cgroups_follow_at_the_end") else { return };
+    let world = world();
     let folder = folder(&world);
     let script = "cat /dev/log /dev/more/file && ls /hostfs/sys/fs/cgroup | grep -q . && \
                   ! mkdir /hostfs/sys/fs/cgroup/made && ! touch /hostfs/made && echo fine";
@@ -177,8 +183,9 @@ fn volumes_in_dev_and_the_hosts_cgroups_follow_at_the_end() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn without_an_image_nothing_is_made_on_the_host() {
-    let Some(world) = world("without_an_image_nothing_is_made_on_the_host") else { return };
+    let world = world();
     let folder = folder(&world);
     // The parent folder must show nothing but the sandbox.
     let elsewhere = tempfile::tempdir().unwrap();
@@ -200,8 +207,9 @@ fn without_an_image_nothing_is_made_on_the_host() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
 fn volumes_keep_their_owners_in_a_user_namespace() {
-    let Some(world) = mapping_world("volumes_keep_their_owners_in_a_user_namespace") else { return };
+    let world = mapping_world();
     let folder = folder(&world);
     chown(folder.join("file"), Some(33), Some(34)).unwrap();
     fs::set_permissions(folder.join("file"), fs::Permissions::from_mode(0o600)).unwrap();

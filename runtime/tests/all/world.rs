@@ -18,7 +18,9 @@ use rustix::process::Pid;
 pub const PROBE: &str = env!("CARGO_BIN_EXE_keeper-probe");
 
 /// Time limit of each wait in a test.
-pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+pub fn wait_timeout() -> Duration {
+    testkit::timeout_secs(60)
+}
 
 /// Programs of busybox that tests use.
 const APPLETS: &[&str] = &[
@@ -36,12 +38,10 @@ pub struct World {
     pub marker: String,
 }
 
-/// Creates a test environment; `None`, with a message, where containers can't run.
-pub fn world(test: &str) -> Option<World> {
-    if !rustix::process::geteuid().is_root() {
-        skipped(test, "containers need root");
-        return None;
-    }
+/// Creates a test environment.
+pub fn world() -> World {
+    testkit::require_root();
+    testkit::require_programs(&["busybox"]);
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let marker = format!("tepui-test-{}-{}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
     let dir = tempfile::Builder::new().prefix("tepui-runtime-").tempdir().unwrap();
@@ -52,18 +52,12 @@ pub fn world(test: &str) -> Option<World> {
     config.executable = PathBuf::from(PROBE);
     let host = Runtime::probe(&Isolation::default()).unwrap();
     let runtime = Runtime::new(config.clone(), host).unwrap();
-    Some(World { dir, runtime, config, marker })
-}
-
-/// Reports that a test can't run here; on CI that is a failure.
-pub fn skipped(test: &str, why: &str) {
-    assert!(std::env::var_os("CI").is_none(), "{test} can't be skipped on CI: {why}");
-    println!("SKIPPED: {test}: {why}");
+    World { dir, runtime, config, marker }
 }
 
 /// Number of rounds of a test: the first usually, the second with `SOAK=1`.
 pub fn rounds<T>(usual: T, soak: T) -> T {
-    if std::env::var("SOAK").is_ok_and(|value| value == "1") { soak } else { usual }
+    if testkit::is_soak() { soak } else { usual }
 }
 
 fn make_rootfs(root: &Path) {
@@ -294,12 +288,12 @@ pub fn resident_kilobytes(pid: Pid) -> usize {
     text.split(' ').nth(1).unwrap().parse::<usize>().unwrap() * 4
 }
 
-/// Waits for a condition, at most [`WAIT_TIMEOUT`]. Polls less often during long waits.
+/// Waits for a condition, at most [`wait_timeout`]. Polls less often during long waits.
 pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
     let begin = Instant::now();
     while !condition() {
         let waited = begin.elapsed();
-        assert!(waited < WAIT_TIMEOUT, "not within {WAIT_TIMEOUT:?}: {what}");
+        assert!(waited < wait_timeout(), "timed out: {what}");
         let pause = (waited / 16).clamp(Duration::from_millis(5), Duration::from_millis(50));
         let pause = rustix::event::Timespec { tv_sec: 0, tv_nsec: i64::from(pause.subsec_nanos()) };
         let _ = rustix::event::poll(&mut [], Some(&pause));

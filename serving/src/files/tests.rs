@@ -138,6 +138,6 @@ fn many_clients_that_take_nothing_hold_no_thread() {
             }
             size
         };
-        assert_eq!(tokio::time::timeout(Duration::from_secs(20), read).await, Ok(200_000));
+        assert_eq!(tokio::time::timeout(testkit::timeout_secs(20), read).await, Ok(200_000));
     });
 }

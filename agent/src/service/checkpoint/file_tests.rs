@@ -422,20 +422,15 @@ fn former_agents_are_forgotten_with_their_last_sandbox() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_full_disk_leaves_nothing_of_a_launch() {
-    if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: a_full_disk_leaves_nothing_of_a_launch: needs root to mount a small tmpfs");
-        return;
-    }
+    testkit::require_root();
     let dir = tempfile::tempdir().unwrap();
     let mounted = std::process::Command::new("mount")
         .args(["-t", "tmpfs", "-o", "size=64k,nr_inodes=64", "tmpfs"])
         .arg(dir.path())
         .status();
-    if !mounted.is_ok_and(|status| status.success()) {
-        println!("SKIPPED: a_full_disk_leaves_nothing_of_a_launch: can't mount a tmpfs");
-        return;
-    }
+    assert!(mounted.unwrap().success());
     let outcome = std::panic::catch_unwind(|| fill(dir.path()));
     let unmounted = std::process::Command::new("umount").arg(dir.path()).status();
     assert!(unmounted.is_ok_and(|status| status.success()));

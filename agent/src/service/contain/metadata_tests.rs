@@ -62,7 +62,9 @@ async fn pulled(store: &ImageStore, layout: &Path) -> ImageConfig {
 }
 
 #[tokio::test]
+#[ignore = "needs busybox"]
 async fn k15_labels_and_annotations_of_an_image_steer_nothing() {
+    testkit::require_programs(&["busybox"]);
     let dir = tempfile::tempdir().unwrap();
     let keys = keys();
     assert!(keys.len() > 2000 && keys.contains_key("namespaces/user"), "{}", keys.len());

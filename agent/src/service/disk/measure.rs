@@ -183,11 +183,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn mounts_are_not_entered() {
-        if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: mounts_are_not_entered: needs root to mount");
-            return;
-        }
+        testkit::require_root();
         let dir = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
         fs::write(other.path().join("large"), vec![1; 1_000_000]).unwrap();
@@ -195,10 +193,7 @@ mod tests {
         fs::create_dir(&point).unwrap();
         let mounted =
             std::process::Command::new("mount").arg("--bind").arg(other.path()).arg(&point).status();
-        if !mounted.is_ok_and(|status| status.success()) {
-            println!("SKIPPED: mounts_are_not_entered: can't mount");
-            return;
-        }
+        assert!(mounted.unwrap().success());
         let measured = measure(dir.path());
         let unmounted = std::process::Command::new("umount").arg(&point).status();
         assert!(unmounted.is_ok_and(|status| status.success()));

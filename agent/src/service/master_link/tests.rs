@@ -83,7 +83,7 @@ impl TestLink {
 #[tokio::test]
 async fn an_agent_without_other_messages_sends_heartbeats() {
     let mut link = TestLink::start().await;
-    let message = tokio::time::timeout(Duration::from_secs(60), link.messages.recv()).await;
+    let message = tokio::time::timeout(testkit::timeout_secs(60), link.messages.recv()).await;
     let body = message.expect("a heartbeat comes in time").and_then(|message| message.body);
     assert!(matches!(body, Some(from_agent::Body::Heartbeat(_))), "{body:?}");
 }
@@ -146,7 +146,7 @@ async fn a_new_leader_is_tried_while_the_former_one_does_not_answer() {
         tokio::task::yield_now().await;
     }
     leaders.send_replace(at(next.local_addr().unwrap()));
-    let came = tokio::time::timeout(CONNECT_TIMEOUT / 2, next.accept()).await;
+    let came = tokio::time::timeout(testkit::timeout(CONNECT_TIMEOUT * 9 / 10), next.accept()).await;
     assert!(came.is_ok(), "it waits for the former one");
     running.abort();
 }

@@ -219,7 +219,8 @@ mod tests {
 
     async fn forward(zones: Vec<(&str, Vec<SocketAddr>)>, others: Vec<SocketAddr>, name: &str) -> Message {
         let zones = zones.into_iter().map(|(zone, servers)| (Name::from_ascii(zone).unwrap(), servers));
-        let resolvers = Resolvers { zones: zones.collect(), others: Some(others), timeout: LIMIT };
+        let resolvers =
+            Resolvers { zones: zones.collect(), others: Some(others), timeout: testkit::timeout(LIMIT) };
         let forwarder = Forwarder::new(resolvers, "127.0.0.1:53".parse().unwrap(), false);
         let answer = forwarder.forward(&Name::from_ascii(name).unwrap(), &query(name), false).await.unwrap();
         let answer = Message::from_vec(&answer).unwrap();

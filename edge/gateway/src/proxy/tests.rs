@@ -226,13 +226,13 @@ async fn the_time_out_begins_after_the_request() {
             let _ = stream.read_to_end(&mut Vec::new()).await;
         }
     });
-    let response_timeout = Duration::from_millis(400);
+    let response_timeout = testkit::timeout_secs(2);
     let proxy = ReverseProxy::new(ProxySettings { response_timeout, ..ProxySettings::default() });
     let front = start_proxy(&proxy, vec![upstream(server.await)]);
     let mut client = TcpStream::connect(front).await.unwrap();
     client.write_all(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\n").await.unwrap();
     for part in [&b"a"[..], b"b", b"c", b"d", b"e", b"f", b"end"] {
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(response_timeout / 5).await;
         client.write_all(part).await.unwrap();
     }
     read_until(&mut client, "204 No Content").await;

@@ -1,7 +1,6 @@
 //! Tests the whole service with a simulated master.
 
 use std::path::Path;
-use std::time::Duration;
 
 use coordination::HostPort;
 use marathon::{Config, FLAGS, HTTP_FLAGS};
@@ -143,8 +142,9 @@ async fn offers_are_requested_again_if_the_master_refuses() {
 
     let mut revives = 0;
     while revives < 2 {
-        let (stream, call) =
-            tokio::time::timeout(Duration::from_secs(20), next_call(&listener)).await.expect("another call");
+        let (stream, call) = tokio::time::timeout(testkit::timeout_secs(60), next_call(&listener))
+            .await
+            .expect("another call");
         let refused = call.r#type() == call::Type::Revive && revives == 0;
         revives += u32::from(call.r#type() == call::Type::Revive);
         answer(stream, if refused { "503 Service Unavailable" } else { "202 Accepted" }).await;

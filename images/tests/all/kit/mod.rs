@@ -16,16 +16,6 @@ use images::{
     Digest, Image, ImageStore, LayerEvent, Limits, NoProgress, Progress, PullError, PullOptions, StoreConfig,
 };
 
-/// Whether the process may create device nodes, mounts and `trusted.*` attributes; prints a note if the test is
-/// skipped.
-pub fn is_root(test: &str) -> bool {
-    let root = rustix::process::geteuid().is_root();
-    if !root {
-        println!("SKIPPED: {test}: needs root");
-    }
-    root
-}
-
 /// A temporary directory, in memory if possible, because tests create and delete thousands of files.
 pub fn in_memory() -> tempfile::TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
@@ -36,11 +26,11 @@ pub fn config(root: &Path) -> StoreConfig {
     StoreConfig { limits: short_limits(), ..StoreConfig::at(root) }
 }
 
-/// Limits with which a stall is detected within a second.
+/// Limits with short pauses between retries, and with timeouts that a passing test never reaches.
 pub fn short_limits() -> Limits {
     Limits {
-        connect_timeout: Duration::from_secs(2),
-        idle_timeout: Duration::from_secs(1),
+        connect_timeout: testkit::timeout_secs(60),
+        idle_timeout: testkit::timeout_secs(60),
         retries: 3,
         first_pause: Duration::from_millis(10),
         max_pause: Duration::from_secs(2),
@@ -48,6 +38,22 @@ pub fn short_limits() -> Limits {
         resume_from: 1,
         ..Limits::default()
     }
+}
+
+/// Limits with which a stall is detected within a second.
+pub fn stall_limits() -> Limits {
+    Limits { idle_timeout: Duration::from_secs(1), ..short_limits() }
+}
+
+/// Limits with which a stall outlasts the test.
+pub fn endless_stall_limits() -> Limits {
+    Limits { idle_timeout: Duration::from_secs(86_400), ..short_limits() }
+}
+
+/// Waits for a future, and fails the test if it takes too long.
+pub async fn with_timeout<T>(what: &str, work: impl Future<Output = T>) -> T {
+    let done = tokio::time::timeout(testkit::timeout_secs(60), work).await;
+    done.unwrap_or_else(|_| panic!("timed out: {what}"))
 }
 
 pub async fn open(root: &Path) -> ImageStore {
@@ -87,9 +93,9 @@ impl Events {
     }
 }
 
-/// Waits for a condition, at most 20 seconds.
+/// Waits for a condition, and fails the test if it takes too long.
 pub fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
+    let deadline = Instant::now() + testkit::timeout_secs(60);
     while !condition() {
         assert!(Instant::now() < deadline, "never came true: {what}");
         pause(Duration::from_millis(10));
@@ -152,8 +158,16 @@ pub fn pause(time: Duration) {
     let _ = rustix::event::poll(&mut [], Some(&time));
 }
 
-/// A command that runs one test of this binary again, as a process of its own. If `script` is given, it runs first, in
-/// private mount and network namespaces.
+/// The variable that marks a process of [`rerun_test`].
+const CHILD_VARIABLE: &str = "TEPUI_TEST_CHILD";
+
+/// Whether [`rerun_test`] started this process.
+pub fn is_child() -> bool {
+    std::env::var_os(CHILD_VARIABLE).is_some()
+}
+
+/// A command that runs one test of this binary again, as a child process; the test checks [`is_child`]. If `script` is
+/// given, it runs first, in private mount and network namespaces.
 pub fn rerun_test(test: &str, script: Option<&str>, environment: &[(&str, &str)]) -> Command {
     let own = std::env::current_exe().unwrap();
     let mut command = match script {
@@ -164,7 +178,10 @@ pub fn rerun_test(test: &str, script: Option<&str>, environment: &[(&str, &str)]
         }
         None => Command::new(own),
     };
-    command.args([test, "--exact", "--nocapture"]).envs(environment.iter().copied());
+    command
+        .args([test, "--exact", "--include-ignored", "--nocapture"])
+        .env(CHILD_VARIABLE, "1")
+        .envs(environment.iter().copied());
     command
 }
 

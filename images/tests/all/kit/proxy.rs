@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use super::server::Request;
 
@@ -130,7 +129,7 @@ fn reply(mut client: TcpStream, fault: &Fault, mut head: String, body: &[u8]) ->
     client.flush().ok()?;
     if matches!(fault, Fault::Stall(_)) {
         // Waits until the client gives up.
-        client.set_read_timeout(Some(Duration::from_secs(30))).ok()?;
+        client.set_read_timeout(Some(testkit::timeout_secs(60))).ok()?;
         let _ = client.read(&mut [0; 1]);
     }
     Some(())

@@ -42,6 +42,7 @@ impl Registry {
         std::fs::write(&file, config).unwrap();
         let log = File::create(place.path().join("log")).unwrap();
         let errors = log.try_clone().unwrap();
+        testkit::require_programs(&["docker-registry", "skopeo"]);
         let mut command = Command::new("docker-registry");
         command.arg("serve").arg(&file).stdin(Stdio::null()).stdout(log).stderr(errors);
         let mut process = command.spawn().expect("docker-registry (Debian package) starts");

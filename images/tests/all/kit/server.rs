@@ -4,7 +4,6 @@ use std::io::{BufRead as _, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -97,7 +96,7 @@ impl Server {
             for connection in listener.incoming().flatten() {
                 let (handler, requests, tls) = (handler.clone(), requests.clone(), tls.clone());
                 // A silent client is dropped after this time.
-                connection.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+                connection.set_read_timeout(Some(testkit::timeout_secs(60))).unwrap();
                 std::thread::spawn(move || match tls {
                     Some(tls) => {
                         let tls = ServerConnection::new(tls).unwrap();

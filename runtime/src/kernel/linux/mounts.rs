@@ -243,11 +243,8 @@ mod tests {
     use super::*;
 
     /// Runs a test in a mount namespace of its own thread.
-    fn in_private_namespace(test: &str, act: impl FnOnce(&Path) + Send) {
-        if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: {test}: mounting needs root");
-            return;
-        }
+    fn in_private_namespace(act: impl FnOnce(&Path) + Send) {
+        testkit::require_root();
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path();
         std::thread::scope(|scope| {
@@ -287,30 +284,34 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_overlay_of_many_odd_paths_by_parts() {
-        in_private_namespace("an_overlay_of_many_odd_paths_by_parts", |dir| {
+        in_private_namespace(|dir| {
             overlay_works(dir, |layers| Linux.overlay(layers));
         });
     }
 
     /// Linux 6.5 and 6.6 have fsconfig, but not the option for one layer.
     #[test]
+    #[ignore = "needs root"]
     fn an_overlay_on_a_kernel_without_the_option_for_layers() {
-        in_private_namespace("an_overlay_on_a_kernel_without_the_option_for_layers", |dir| {
+        in_private_namespace(|dir| {
             overlay_works(dir, |layers| overlay_as_possible(layers, "no-such-option"));
         });
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_overlay_of_many_odd_paths_on_an_older_kernel() {
-        in_private_namespace("an_overlay_of_many_odd_paths_on_an_older_kernel", |dir| {
+        in_private_namespace(|dir| {
             overlay_works(dir, overlay_by_options);
         });
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn all_mounts_at_a_path_are_removed_in_this_namespace_only() {
-        in_private_namespace("all_mounts_at_a_path_are_removed_in_this_namespace_only", |dir| {
+        in_private_namespace(|dir| {
             fs::write(dir.join("file"), "").unwrap();
             for _ in 0..2 {
                 let target = fs::File::open(dir).unwrap();
@@ -326,8 +327,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn a_read_only_clone_can_not_be_written_through() {
-        in_private_namespace("a_read_only_clone_can_not_be_written_through", |dir| {
+        in_private_namespace(|dir| {
             let file = dir.join("program");
             fs::write(&file, "x").unwrap();
             let clone = Linux.read_only_clone(&file).unwrap();

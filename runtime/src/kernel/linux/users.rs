@@ -130,11 +130,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn namespaces_are_joined_without_their_users() {
-        if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: namespaces_are_joined_without_their_users: namespaces need root");
-            return;
-        }
+        testkit::require_root();
         let seen = in_child(|| {
             let file =
                 |name: &str| Ok::<u64, io::Error>(fs::metadata(format!("/proc/self/ns/{name}"))?.ino());

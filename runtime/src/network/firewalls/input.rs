@@ -126,13 +126,10 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn firewalls_that_drop_vxlan_packets_are_named_with_the_remedy() {
-        const NAME: &str = "firewalls_that_drop_vxlan_packets_are_named_with_the_remedy";
-        if Command::new("nft").arg("--version").output().is_err() {
-            println!("SKIPPED: {NAME}: nft is missing");
-            return;
-        }
-        on_another_host(NAME, || {
+        testkit::require_programs(&["nft"]);
+        on_another_host(|| {
             for (ruleset, remedy) in rulesets() {
                 let done = Command::new("nft").arg(format!("flush ruleset; {ruleset}")).status().unwrap();
                 assert!(done.success(), "{ruleset}");

@@ -104,8 +104,9 @@ impl Container {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn containers_reach_each_other_across_hosts() {
-    on_another_host("containers_reach_each_other_across_hosts", || {
+    on_another_host(|| {
         let hosts = connected_hosts();
         let endpoints = ["192.0.2.1:4789", "192.0.2.2:4789"];
         let here = Site::new(&hosts[0], 7, endpoints);
@@ -126,8 +127,9 @@ fn containers_reach_each_other_across_hosts() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn networks_with_the_same_subnet_are_separate() {
-    on_another_host("networks_with_the_same_subnet_are_separate", || {
+    on_another_host(|| {
         let hosts = connected_hosts();
         let endpoints = ["192.0.2.1:4789", "192.0.2.2:4789"];
         let sites = [7, 8].map(|vni| {
@@ -150,8 +152,9 @@ fn networks_with_the_same_subnet_are_separate() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn agents_on_one_host_need_different_ports() {
-    on_another_host("agents_on_one_host_need_different_ports", || {
+    on_another_host(|| {
         let host = NetworkNamespace::create().unwrap();
         let endpoints = ["127.0.0.1:4789", "127.0.0.2:4790"];
         let first = Site::new(&host, 7, endpoints);
@@ -174,8 +177,9 @@ fn agents_on_one_host_need_different_ports() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn removed_parts_are_restored() {
-    on_another_host("removed_parts_are_restored", || {
+    on_another_host(|| {
         let host = NetworkNamespace::create().unwrap();
         let endpoints = ["127.0.0.1:4789", "127.0.0.1:4790"];
         let mut here = Site::new(&host, 7, endpoints);
@@ -236,8 +240,9 @@ fn serve_virtually(table: &mut VirtualAddressTable, to: SocketAddrV4) -> SocketA
 }
 
 #[test]
+#[ignore = "needs root"]
 fn ports_of_the_host_lead_to_containers() {
-    on_another_host("ports_of_the_host_lead_to_containers", || {
+    on_another_host(|| {
         let host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
         host.maintain([], []).unwrap();
         let uplink = host.veth(None, |_| false, Vec::new()).unwrap();

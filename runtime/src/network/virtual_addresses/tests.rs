@@ -12,7 +12,7 @@ use crate::spec::{PortMapping, VethNetwork};
 
 const ADDRESS: Ipv4Addr = Ipv4Addr::new(11, 0, 0, 1);
 const VIRTUAL: SocketAddrV4 = SocketAddrV4::new(ADDRESS, 80);
-const TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Servers for TCP and UDP.
 struct Instance {
@@ -39,7 +39,7 @@ fn find<T>(instances: &[Instance], pick: impl Fn(&Instance) -> Option<T>) -> (us
         if let Some(found) = all.find_map(|(number, instance)| Some((number, pick(instance)?))) {
             return found;
         }
-        assert!(start.elapsed() < TIMEOUT, "no instance has received anything");
+        assert!(start.elapsed() < testkit::timeout(TIMEOUT), "no instance has received anything");
         std::thread::yield_now();
     }
 }
@@ -56,7 +56,7 @@ fn connect(instances: &[Instance]) -> (usize, TcpStream, TcpStream) {
     let (number, (server, _)) = find(instances, |instance| instance.tcp.accept().ok());
     server.set_nonblocking(false).unwrap();
     for end in [&client, &server] {
-        end.set_read_timeout(Some(TIMEOUT)).unwrap();
+        end.set_read_timeout(Some(testkit::timeout(TIMEOUT))).unwrap();
     }
     (number, client, server)
 }
@@ -95,8 +95,9 @@ fn refusal(to: impl Into<SocketAddr>) -> Option<ErrorKind> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn connections_are_spread_evenly() {
-    on_another_host("connections_are_spread_evenly", || {
+    on_another_host(|| {
         let instances = [1, 2, 3].map(Instance::new);
         set(&mut new_table("a"), &instances.each_ref(), &[]);
         let mut counts = [0; 3];
@@ -109,8 +110,9 @@ fn connections_are_spread_evenly() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn only_connections_to_ended_instances_end() {
-    on_another_host("only_connections_to_ended_instances_end", || {
+    on_another_host(|| {
         let instances = [1, 2].map(Instance::new);
         let [first, second] = &instances;
         let mut table = new_table("a");
@@ -139,8 +141,9 @@ fn only_connections_to_ended_instances_end() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn other_ports_are_refused_and_those_of_the_host_stay() {
-    on_another_host("other_ports_are_refused_and_those_of_the_host_stay", || {
+    on_another_host(|| {
         let instances = [1, 2].map(Instance::new);
         let mut table = new_table("a");
         set(&mut table, &[&instances[0]], &[]);
@@ -165,8 +168,9 @@ fn other_ports_are_refused_and_those_of_the_host_stay() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_table_is_restored_taken_over_and_removed() {
-    on_another_host("a_table_is_restored_taken_over_and_removed", || {
+    on_another_host(|| {
         let instances = [1, 2].map(Instance::new);
         let [first, second] = &instances;
         let filter = Netlink::netfilter().unwrap();
@@ -207,8 +211,9 @@ fn a_table_is_restored_taken_over_and_removed() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_range_that_the_network_uses_gets_no_route() {
-    on_another_host("a_range_that_the_network_uses_gets_no_route", || {
+    on_another_host(|| {
         let ip = |arguments: &str| {
             let done = Command::new("ip").args(arguments.split(' ')).status().unwrap();
             assert!(done.success(), "{arguments}");
@@ -247,8 +252,9 @@ impl Container {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn instances_on_this_host_are_reached_by_their_containers() {
-    on_another_host("instances_on_this_host_are_reached_by_their_containers", || {
+    on_another_host(|| {
         let host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
         host.maintain([], []).unwrap();
         let first = Container::new(&host, None);

@@ -79,8 +79,11 @@ fn ports_are_checked_where_they_are_reached() {
 }
 
 /// Checks an instance at this port every second, until the view is dropped.
-fn start_checks(port: u16) -> (watch::Sender<Arc<View>>, mpsc::Receiver<Input<State>>, JoinSet<TermEnd>) {
-    let check = json!({"protocol": "HTTP", "intervalSeconds": 1, "timeoutSeconds": 1});
+fn start_checks(
+    port: u16,
+    timeout: Duration,
+) -> (watch::Sender<Arc<View>>, mpsc::Receiver<Input<State>>, JoinSet<TermEnd>) {
+    let check = json!({"protocol": "HTTP", "intervalSeconds": 1, "timeoutSeconds": timeout.as_secs()});
     let app = json!({"id": "/web", "cmd": "sleep 1000", "healthChecks": [check]});
     let (views, seen) = watch::channel(Arc::new(running(&app, port).1));
     let (inputs, results) = mpsc::channel(1);
@@ -113,7 +116,8 @@ async fn first_result(answer: Option<&'static str>) -> Result<(), String> {
             }
         }
     });
-    let (views, mut results, mut checks) = start_checks(port);
+    let timeout = if answer.is_some() { testkit::timeout_secs(60) } else { Duration::from_secs(1) };
+    let (views, mut results, mut checks) = start_checks(port, timeout);
     let result = next_result(&mut results).await;
     drop(views);
     let end = checks.join_next().await;
@@ -145,7 +149,7 @@ async fn a_quick_failure_after_a_slow_answer_counts() {
             }
         }
     });
-    let (_views, mut results, _checks) = start_checks(port);
+    let (_views, mut results, _checks) = start_checks(port, testkit::timeout_secs(60));
     assert_eq!(next_result(&mut results).await, Ok(()));
     assert_eq!(next_result(&mut results).await, Err("the answer was HTTP 500".to_owned()));
 }

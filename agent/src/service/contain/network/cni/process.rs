@@ -137,19 +137,21 @@ mod tests {
     fn input_and_both_outputs() {
         // More than a pipe holds.
         let input = vec![b'x'; 300_000];
-        let done = shell("cat; echo problem >&2; exit 3", &input, MINUTE).unwrap();
+        let done = shell("cat; echo problem >&2; exit 3", &input, testkit::timeout(MINUTE)).unwrap();
         assert_eq!((done.status.code(), done.output == input), (Some(3), true));
         assert_eq!(done.errors, b"problem\n");
         // A program that reads nothing.
-        assert!(shell("exit 0", &input, MINUTE).unwrap().status.success());
-        assert!(run(&mut Command::new("/no/such/program"), b"", Instant::now() + MINUTE).is_err());
+        assert!(shell("exit 0", &input, testkit::timeout(MINUTE)).unwrap().status.success());
+        assert!(
+            run(&mut Command::new("/no/such/program"), b"", Instant::now() + testkit::timeout(MINUTE))
+                .is_err()
+        );
     }
 
     #[test]
     fn a_program_in_the_background_is_not_awaited() {
-        let started = Instant::now();
-        let done = shell("sleep 30 & echo done $!", b"", MINUTE).unwrap();
-        assert!(started.elapsed() < Duration::from_secs(25));
+        // Waiting for it would outlast the test, and leave no process to kill.
+        let done = shell("sleep 600 & echo done $!", b"", MINUTE * 20).unwrap();
         let text = String::from_utf8(done.output).unwrap();
         let pid = text.trim().strip_prefix("done ").unwrap().parse().unwrap();
         rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
@@ -157,10 +159,14 @@ mod tests {
 
     #[test]
     fn output_is_limited() {
-        let why = shell("while :; do echo 0123456789012345678901234567890123456789; done", b"", MINUTE);
+        let why = shell(
+            "while :; do echo 0123456789012345678901234567890123456789; done",
+            b"",
+            testkit::timeout(MINUTE),
+        );
         assert!(why.err().unwrap().to_string().contains("more than 1024 KiB"));
         let script = "i=0; while [ $i -lt 3000 ]; do echo line $i >&2; i=$((i + 1)); done";
-        let errors = shell(script, b"", MINUTE).unwrap().errors;
+        let errors = shell(script, b"", testkit::timeout(MINUTE)).unwrap().errors;
         assert!(errors.len() == MAX_ERRORS && errors.ends_with(b"line 2999\n"));
     }
 
@@ -177,7 +183,7 @@ mod tests {
         });
         let pid = Pid::from_raw(pid.unwrap()).unwrap();
         if let Ok(sleep) = pidfd_open(pid, PidfdFlags::empty()) {
-            assert_eq!(count_ready(&[sleep.as_fd()], Duration::from_secs(20)).unwrap(), 1);
+            assert_eq!(count_ready(&[sleep.as_fd()], testkit::timeout(MINUTE)).unwrap(), 1);
         }
     }
 }
