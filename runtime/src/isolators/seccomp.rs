@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::spec::Capability;
 
+mod architectures;
 mod calls;
 mod filter;
 #[cfg(test)]
@@ -58,7 +59,6 @@ fn verdicts(bounding: &BTreeSet<Capability>) -> BTreeMap<&'static str, SyscallAc
         all.extend(names.iter().map(|name| (*name, verdict.clone())));
     };
     set(calls::ALLOWED, SyscallAction::Allow);
-    set(calls::NEWER, SyscallAction::Allow);
     set(calls::DENIED, SyscallAction::Deny);
     // A call may belong to several capabilities: first all are denied, then those of the held capabilities are allowed.
     for (_, names) in calls::BY_CAPABILITY {

@@ -11,6 +11,8 @@ use tracing::{Event, Level, Metadata, Subscriber};
 
 /// Longest line in bytes.
 const MAX_LINE: usize = 4096;
+/// libcontainer is built without libseccomp and says so at each start. The filter is loaded by `isolators::seccomp`.
+const NO_LIBSECCOMP_WARNING: &str = "seccomp not available";
 
 struct Log(OwnedFd);
 
@@ -41,6 +43,9 @@ impl Subscriber for Log {
         let mut line = Line(format!("{} ", crate::keeper::unix_ms()));
         let _ = write!(line.0, "{} {}:", event.metadata().level(), event.metadata().target());
         event.record(&mut line);
+        if line.0.contains(NO_LIBSECCOMP_WARNING) {
+            return;
+        }
         let mut end = line.0.len().min(MAX_LINE);
         while !line.0.is_char_boundary(end) {
             end -= 1;

@@ -67,12 +67,8 @@ pub(super) const ALLOWED: &[&str] = &[
     "getrandom", "sysinfo", "uname",
     // Of one architecture only.
     "arch_prctl", "arm_fadvise64_64", "arm_sync_file_range", "breakpoint", "cacheflush", "modify_ldt",
-    "set_tls", "sync_file_range2",
-];
-
-/// Allowed where the installed libseccomp supports them (2.5 doesn't).
-#[rustfmt::skip]
-pub(super) const NEWER: &[&str] = &[
+    "set_tls",
+    // Since Linux 6.5.
     "cachestat", "fchmodat2", "futex_requeue", "futex_wait", "futex_wake", "getxattrat", "listxattrat",
     "map_shadow_stack", "mseal", "removexattrat", "setxattrat",
 ];

@@ -9,8 +9,8 @@ use std::io;
 use std::sync::LazyLock;
 
 use libc::sock_filter as Instruction;
-use libseccomp::{ScmpArch, ScmpSyscall};
 
+use super::architectures::Architecture;
 use super::{SyscallAction, verdicts};
 use crate::kernel::bpf;
 use crate::spec::Capability;
@@ -35,13 +35,6 @@ const KILL_PROCESS: u32 = 0x8000_0000;
 const DENY: u32 = ERRNO | libc::EPERM.cast_unsigned();
 const NOT_IMPLEMENTED: u32 = ERRNO | libc::ENOSYS.cast_unsigned();
 
-/// The machine's native and its 32-bit architecture, each with the kernel's constant for it.
-#[cfg(target_arch = "x86_64")]
-const ARCHITECTURES: [(ScmpArch, u32); 2] = [(ScmpArch::X8664, 0xc000_003e), (ScmpArch::X86, 0x4000_0003)];
-/// The machine's native and its 32-bit architecture, each with the kernel's constant for it.
-#[cfg(target_arch = "aarch64")]
-const ARCHITECTURES: [(ScmpArch, u32); 2] = [(ScmpArch::Aarch64, 0xc000_00b7), (ScmpArch::Arm, 0x4000_0028)];
-
 /// A loadable filter. Create it before the container's process is forked, and load it in that process.
 #[derive(Clone, Debug)]
 pub struct Filter {
@@ -58,10 +51,10 @@ impl Filter {
         let verdicts = verdicts(bounding);
         let mut program = Assembler::default();
         let mut other = program.verdict(KILL_PROCESS);
-        for (architecture, name) in ARCHITECTURES.into_iter().rev() {
+        for architecture in Architecture::SUPPORTED.into_iter().rev() {
             let search = program.search(&ranges(&by_number(&verdicts, architecture)));
             let search = program.load(NUMBER_AT, search);
-            other = program.branch((JUMP_IF_EQUAL, name), search, other);
+            other = program.branch((JUMP_IF_EQUAL, architecture.audit_arch()), search, other);
         }
         program.load(ARCHITECTURE_AT, other);
         Self { program: program.reversed.into_iter().rev().collect() }
@@ -92,29 +85,13 @@ impl Filter {
 /// The verdicts by system call number.
 fn by_number(
     verdicts: &BTreeMap<&'static str, SyscallAction>,
-    architecture: ScmpArch,
+    architecture: Architecture,
 ) -> BTreeMap<u32, SyscallAction> {
-    let number = |name: &str| {
-        let number = ScmpSyscall::from_name_by_arch(name, architecture).ok()?;
-        // Negative numbers: the architecture lacks the call.
-        u32::try_from(i32::from(number)).ok()
-    };
-    let mut all: BTreeMap<u32, SyscallAction> =
-        verdicts.iter().filter_map(|(name, verdict)| Some((number(name)?, verdict.clone()))).collect();
-    if architecture == ScmpArch::X86 {
-        for number in BESIDE_MULTIPLEXERS {
-            let name = ScmpSyscall::from_raw_syscall(number.cast_signed()).get_name_by_arch(architecture);
-            if let Some(verdict) = name.ok().and_then(|name| verdicts.get(name.as_str())) {
-                all.insert(number, verdict.clone());
-            }
-        }
-    }
-    all
+    verdicts
+        .iter()
+        .filter_map(|(name, verdict)| Some((architecture.number(name)?, verdict.clone())))
+        .collect()
 }
-
-/// Numbers of the calls that 32-bit x86 got later (up to Linux 5.1) and previously had only through socketcall and ipc.
-/// libseccomp resolves their names to negative numbers, so they are looked up by number.
-const BESIDE_MULTIPLEXERS: std::ops::RangeInclusive<u32> = 337..=402;
 
 /// The first system call number of a range, and its verdict.
 type Range<'a> = (u32, Option<&'a SyscallAction>);

@@ -1,17 +1,26 @@
-//! Tests the tables against the installed libseccomp, and the filter against the kernel, with real system calls through
+//! Tests the tables against libseccomp's, and the filter against the kernel, with real system calls through
 //! each ABI.
 
 use std::collections::BTreeSet;
+use std::process::Command;
 
-use libseccomp::{ScmpArch, ScmpSyscall};
-
-use super::calls::{ALLOWED, BY_CAPABILITY, CONDITIONAL, DENIED, NEWER, UNLISTED};
+use super::architectures::Architecture;
+use super::calls::{ALLOWED, BY_CAPABILITY, CONDITIONAL, DENIED, UNLISTED};
 use super::*;
 use crate::kernel::probe::{Outcome, SyscallAbi, probe};
 
 const PERM: Outcome = Outcome::Returned(-(libc::EPERM as i64));
 const NOSYS: Outcome = Outcome::Returned(-(libc::ENOSYS as i64));
 const BADF: Outcome = Outcome::Returned(-(libc::EBADF as i64));
+
+const NATIVE: Architecture = Architecture::SUPPORTED[0];
+/// All architectures, with libseccomp's names for them.
+const ARCHITECTURES: [(Architecture, &str); 4] = [
+    (Architecture::X86_64, "x86_64"),
+    (Architecture::X86, "x86"),
+    (Architecture::Aarch64, "aarch64"),
+    (Architecture::Arm, "arm"),
+];
 
 fn capabilities(names: &[&str]) -> BTreeSet<Capability> {
     names.iter().map(|name| name.parse().unwrap()).collect()
@@ -21,19 +30,46 @@ fn by_capability() -> BTreeSet<&'static str> {
     BY_CAPABILITY.iter().flat_map(|(_, names)| names.iter().copied()).collect()
 }
 
+fn listed() -> BTreeSet<&'static str> {
+    [ALLOWED, DENIED, CONDITIONAL, UNLISTED].into_iter().flatten().copied().chain(by_capability()).collect()
+}
+
+/// Asks libseccomp for the name of a system call number.
+fn libseccomp_name(architecture: &str, number: u32) -> Option<String> {
+    let mut resolver = Command::new("scmp_sys_resolver");
+    let output = resolver.args(["-a", architecture, &number.to_string()]).output().unwrap();
+    let name = String::from_utf8(output.stdout).unwrap().trim().to_owned();
+    (output.status.success() && name != "UNKNOWN").then_some(name)
+}
+
 #[test]
-fn libseccomp_has_every_name() {
-    for name in
-        ALLOWED.iter().chain(DENIED).chain(CONDITIONAL).chain(UNLISTED).copied().chain(by_capability())
-    {
-        assert!(ScmpSyscall::from_name(name).is_ok(), "{name}");
+fn every_name_is_a_call_of_some_architecture() {
+    for name in listed() {
+        assert!(ARCHITECTURES.iter().any(|(architecture, _)| architecture.number(name).is_some()), "{name}");
     }
+}
+
+#[test]
+#[ignore = "needs scmp_sys_resolver"]
+fn numbers_agree_with_libseccomp() {
+    testkit::require_programs(&["scmp_sys_resolver"]);
+    let listed = listed();
+    let mut wrong = Vec::new();
+    for (architecture, libseccomp_arch) in ARCHITECTURES {
+        let numbers = (0..500).chain(0xf_0001..=0xf_0005);
+        let calls = numbers.filter_map(|number| Some((libseccomp_name(libseccomp_arch, number)?, number)));
+        let calls: Vec<_> = calls.filter(|(name, _)| listed.contains(name.as_str())).collect();
+        assert!(calls.len() > 250, "{architecture:?}: {calls:?}");
+        let differing = calls.into_iter().filter(|(name, number)| architecture.number(name) != Some(*number));
+        wrong.extend(differing.map(|call| (architecture, call)));
+    }
+    assert_eq!(wrong, []);
 }
 
 #[test]
 fn no_name_is_in_two_tables() {
     let mut seen = BTreeSet::new();
-    let plain = [ALLOWED, NEWER, DENIED, CONDITIONAL, UNLISTED].into_iter().flatten().copied();
+    let plain = [ALLOWED, DENIED, CONDITIONAL, UNLISTED].into_iter().flatten().copied();
     for name in plain.chain(by_capability()) {
         assert!(seen.insert(name), "{name}");
     }
@@ -47,20 +83,12 @@ fn every_capability_is_one() {
 }
 
 #[test]
+#[ignore = "needs scmp_sys_resolver"]
 fn every_native_call_is_decided_on() {
-    let restricted = by_capability();
-    let mut forgotten = Vec::new();
-    for number in 0..600 {
-        let Ok(name) = ScmpSyscall::from_raw_syscall(number).get_name_by_arch(ScmpArch::Native) else {
-            continue;
-        };
-        let name = name.as_str();
-        let listed =
-            [ALLOWED, NEWER, DENIED, CONDITIONAL, UNLISTED].iter().any(|table| table.contains(&name));
-        if !listed && !restricted.contains(name) {
-            forgotten.push(name.to_owned());
-        }
-    }
+    testkit::require_programs(&["scmp_sys_resolver"]);
+    let listed = listed();
+    let names = (0..600).filter_map(|number| libseccomp_name(std::env::consts::ARCH, number));
+    let forgotten: Vec<String> = names.filter(|name| !listed.contains(name.as_str())).collect();
     assert!(forgotten.is_empty(), "{forgotten:?}");
 }
 
@@ -84,15 +112,8 @@ fn filtered(abi: SyscallAbi, number: i64, args: [u64; 5]) -> Outcome {
     probe(&|| filter.load().is_ok(), abi, number, args)
 }
 
-/// The number of a call; 32-bit x86 also has separate socket calls beside socketcall, which libseccomp hides.
-fn number(name: &str, arch: ScmpArch) -> i64 {
-    match (i32::from(ScmpSyscall::from_name_by_arch(name, arch).unwrap()), name) {
-        (0.., _) => i32::from(ScmpSyscall::from_name_by_arch(name, arch).unwrap()).into(),
-        (_, "socket") => 359,
-        (_, "socketpair") => 360,
-        (_, "connect") => 362,
-        _ => panic!("{name} is no call of {arch:?}"),
-    }
+fn number(name: &str, arch: Architecture) -> i64 {
+    arch.number(name).unwrap_or_else(|| panic!("{arch:?} has no call {name}")).into()
 }
 
 /// Arguments with which an allowed call does nothing, and which a denied one never evaluates.
@@ -102,7 +123,7 @@ fn first(argument: u64) -> [u64; 5] {
     [argument, 0, 0, 0, 0]
 }
 
-fn check(abi: SyscallAbi, arch: ScmpArch, cases: &[(&str, [u64; 5], Outcome)]) {
+fn check(abi: SyscallAbi, arch: Architecture, cases: &[(&str, [u64; 5], Outcome)]) {
     for (name, args, expected) in cases {
         let got = filtered(abi, number(name, arch), *args);
         assert_eq!(got, *expected, "{name} {args:x?} by {abi:?}");
@@ -112,8 +133,7 @@ fn check(abi: SyscallAbi, arch: ScmpArch, cases: &[(&str, [u64; 5], Outcome)]) {
 #[test]
 fn k14_denied_calls_are_denied_natively() {
     for name in DENIED.iter().copied().chain(by_capability()).filter(|name| *name != "chroot") {
-        let number = i32::from(ScmpSyscall::from_name_by_arch(name, ScmpArch::Native).unwrap());
-        if number >= 0 {
+        if let Some(number) = NATIVE.number(name) {
             assert_eq!(filtered(SyscallAbi::Native, number.into(), NOTHING), PERM, "{name}");
         }
     }
@@ -127,12 +147,12 @@ fn k14_namespaces_cannot_be_made() {
         cases.push(("clone", first(bit | 17), PERM));
     }
     cases.push(("clone", first(u64::from(NEW_NAMESPACES[4]) | 1 << 40 | 17), PERM));
-    check(SyscallAbi::Native, ScmpArch::Native, &cases);
+    check(SyscallAbi::Native, NATIVE, &cases);
 }
 
 #[test]
 fn k14_only_usual_socket_families_can_be_opened() {
-    let number = number("socket", ScmpArch::Native);
+    let number = number("socket", NATIVE);
     for family in 0..64u64 {
         let got = filtered(SyscallAbi::Native, number, [family, 0x8_0002, 0, 0, 0]);
         assert_eq!(got == PERM, !FAMILIES.map(u64::from).contains(&family), "family {family}: {got:?}");
@@ -154,7 +174,7 @@ fn k14_only_usual_socket_families_can_be_opened() {
         ("socket", [40, 1, 0, 0, 0], PERM),
         ("socket", [1 << 32 | 38, 5, 0, 0, 0], PERM),
     ];
-    check(SyscallAbi::Native, ScmpArch::Native, &cases);
+    check(SyscallAbi::Native, NATIVE, &cases);
 }
 
 #[test]
@@ -170,7 +190,7 @@ fn allowed_calls_reach_the_kernel() {
         ("kill", [0x7fff_ffff, 0, 0, 0, 0], Outcome::Returned(-(libc::ESRCH as i64))),
         ("sched_yield", NOTHING, Outcome::Returned(0)),
     ];
-    check(SyscallAbi::Native, ScmpArch::Native, &cases);
+    check(SyscallAbi::Native, NATIVE, &cases);
 }
 
 #[test]
@@ -187,12 +207,11 @@ mod x86 {
     use super::*;
 
     #[test]
+    #[ignore = "needs 32-bit system calls"]
     fn k14_the_filter_covers_32_bit_calls() {
         const GETPID: i64 = 20;
-        if probe(&|| true, SyscallAbi::Int80, GETPID, NOTHING) == NOSYS {
-            println!("SKIPPED: k14_the_filter_covers_32_bit_calls: this kernel runs no 32-bit calls");
-            return;
-        }
+        let unfiltered = probe(&|| true, SyscallAbi::Int80, GETPID, NOTHING);
+        assert_ne!(unfiltered, NOSYS, "this kernel runs no 32-bit system calls");
         let mut cases = vec![
             ("socketcall", [1, 0, 0, 0, 0], PERM),
             ("socket", [38, 2, 0, 0, 0], PERM),
@@ -213,7 +232,7 @@ mod x86 {
             ("personality", first(0x4_0000), NOSYS),
         ];
         cases.extend(NEW_NAMESPACES.map(|bit| ("clone", first(u64::from(bit) | 17), PERM)));
-        check(SyscallAbi::Int80, ScmpArch::X86, &cases);
+        check(SyscallAbi::Int80, Architecture::X86, &cases);
         assert_eq!(filtered(SyscallAbi::Int80, 9999, NOTHING), NOSYS);
     }
 
@@ -292,19 +311,17 @@ mod program {
 
     #[test]
     fn the_filter_decides_every_number_as_its_tables() {
-        #[cfg(target_arch = "x86_64")]
-        let architectures = [(ScmpArch::X8664, 0xc000_003e), (ScmpArch::X86, 0x4000_0003)];
-        #[cfg(target_arch = "aarch64")]
-        let architectures = [(ScmpArch::Aarch64, 0xc000_00b7), (ScmpArch::Arm, 0x4000_0028)];
         for held in [Capability::defaults(), BTreeSet::new(), capabilities(&["CAP_SYS_ADMIN", "CAP_NET_RAW"])]
         {
             let filter = Filter::new(&held);
             let verdicts = verdicts(&held);
-            for (arch, audit) in architectures {
+            for arch in Architecture::SUPPORTED {
+                let audit = arch.audit_arch();
+                let names: std::collections::BTreeMap<u32, &str> =
+                    listed().into_iter().filter_map(|name| Some((arch.number(name)?, name))).collect();
                 for number in (0..700).chain([0x3fff_ffff, 0x4000_0000, 0x4000_0029, u32::MAX]) {
-                    let syscall = ScmpSyscall::from_raw_syscall(i32::try_from(number).unwrap_or(-1));
-                    let name = syscall.get_name_by_arch(arch).ok();
-                    let verdict = name.as_deref().and_then(|name| verdicts.get(name));
+                    let name = names.get(&number);
+                    let verdict = name.and_then(|name| verdicts.get(name));
                     for argument in arguments() {
                         let got = run(filter.program(), audit, number, argument);
                         assert_eq!(

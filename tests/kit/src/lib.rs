@@ -1,0 +1,81 @@
+//! Helpers for the tests of all crates: scaled timeouts, and checks of what a test needs from its host.
+//!
+//! A test that needs more than the Rust toolchain is marked `#[ignore = "needs …"]`, so the test runner reports it as
+//! skipped unless it is selected, as `make test` does for root. A test never returns early: if it runs and the host lacks
+//! something, it fails.
+
+#![forbid(unsafe_code)]
+
+use std::path::Path;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+/// The variable that multiplies every timeout of the tests, for slow or busy machines.
+pub const TIMEOUT_SCALE_VARIABLE: &str = "TEST_TIMEOUT_SCALE";
+const MAX_TIMEOUT_SCALE: u32 = 100;
+const PROGRAM_DIRECTORIES: [&str; 4] = ["/usr/bin", "/usr/sbin", "/bin", "/sbin"];
+
+/// Scales the time after which a test gives up waiting. A passing test never reaches it.
+#[must_use]
+pub fn timeout(base: Duration) -> Duration {
+    static SCALE: LazyLock<u32> = LazyLock::new(|| {
+        let text = std::env::var(TIMEOUT_SCALE_VARIABLE).unwrap_or_default();
+        parse_scale(&text).unwrap_or_else(|| {
+            panic!(
+                "{TIMEOUT_SCALE_VARIABLE} must be a whole number from 1 to {MAX_TIMEOUT_SCALE}, not '{text}'"
+            )
+        })
+    });
+    base * *SCALE
+}
+
+/// [`timeout`] for whole seconds.
+#[must_use]
+pub fn timeout_secs(seconds: u64) -> Duration {
+    timeout(Duration::from_secs(seconds))
+}
+
+fn parse_scale(text: &str) -> Option<u32> {
+    match text.trim() {
+        "" => Some(1),
+        number => number.parse().ok().filter(|scale| (1..=MAX_TIMEOUT_SCALE).contains(scale)),
+    }
+}
+
+/// Whether `make soak` runs the tests, which selects their long forms.
+#[must_use]
+pub fn is_soak() -> bool {
+    std::env::var_os("SOAK").is_some()
+}
+
+/// Fails the test unless it runs as root.
+#[track_caller]
+pub fn require_root() {
+    assert!(rustix::process::geteuid().is_root(), "this test needs root");
+}
+
+/// Fails the test unless these programs are installed.
+#[track_caller]
+pub fn require_programs(programs: &[&str]) {
+    for program in programs {
+        let is_installed = PROGRAM_DIRECTORIES.iter().any(|dir| Path::new(dir).join(program).exists());
+        assert!(is_installed, "this test needs {program}; `make deps` installs it");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_scale_is_a_small_whole_number() {
+        assert_eq!(["", " 3\n", "100"].map(parse_scale), [Some(1), Some(3), Some(100)]);
+        assert_eq!(["0", "101", "1.5", "x"].map(parse_scale), [None; 4]);
+    }
+
+    #[test]
+    #[should_panic(expected = "needs no-such-program")]
+    fn a_missing_program_fails_the_test() {
+        require_programs(&["sh", "no-such-program"]);
+    }
+}
