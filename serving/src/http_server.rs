@@ -167,8 +167,7 @@ impl HttpServer {
             audit: AuditLog::open(&settings.audit)?,
         });
         let (end, ended) = oneshot::channel();
-        // Boxed: otherwise idle connections would reserve memory for the future of a request.
-        let handler = move |request, connection| Box::pin(answer(app.clone(), request, connection));
+        let handler = move |request, connection| answer(app.clone(), request, connection);
         let ended = async {
             // It ends by a message, or when its sender is dropped with the server.
             let _ = ended.await;

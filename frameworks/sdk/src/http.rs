@@ -10,7 +10,7 @@ use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST, LOCATION};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
-use hyper_util::client::legacy::{Client as Pool, Error as PoolError};
+use hyper_util::client::legacy::{Client as Pool, Error as PoolError, ResponseFuture};
 use hyper_util::rt::TokioExecutor;
 use security::{AuthHeader, ClientTls, await_optional};
 
@@ -300,7 +300,13 @@ impl HttpClient {
         request: &HttpRequest,
     ) -> Result<Response<Incoming>, HttpError> {
         let built = self.build_request(to, path, request)?;
-        self.pool.request(built).await.map_err(|error| pool_error(to, path, error))
+        self.send_pooled(built).await.map_err(|error| pool_error(to, path, error))
+    }
+
+    /// Not `async`: an `async fn` is compiled again in each crate that awaits it, here with all of hyper's client.
+    #[inline(never)]
+    fn send_pooled(&self, request: Request<Full<Bytes>>) -> ResponseFuture {
+        self.pool.request(request)
     }
 
     pub(crate) fn build_request(

@@ -6,13 +6,15 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use coordination::HostPort;
 use http::{HeaderMap, Request, StatusCode};
-use http_body_util::BodyExt as _;
+use http_body_util::{BodyExt as _, Either, Full};
 use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use tokio::sync::mpsc;
 
 use crate::http::{HttpClient, HttpError, HttpRequest, HttpResponse, broken, read_body};
+
+type RequestBody = Either<Full<Bytes>, Pieces>;
 
 /// A response whose body is streamed. Dropping it closes the connection.
 #[derive(Debug)]
@@ -74,7 +76,8 @@ impl HttpClient {
     /// # Errors
     /// No connection, or it broke before the response.
     pub async fn open(&self, to: &HostPort, request: &HttpRequest) -> Result<StreamingResponse, HttpError> {
-        exchange(self, to, &request.path, self.build_request(to, &request.path, request)?).await
+        let built = self.build_request(to, &request.path, request)?.map(Either::Left);
+        exchange(self, to, &request.path, built).await
     }
 
     /// As [`HttpClient::open`], with a request body that is streamed until the sender of `pieces` is dropped. The
@@ -85,21 +88,29 @@ impl HttpClient {
         request: &HttpRequest,
         pieces: mpsc::Receiver<Bytes>,
     ) -> Result<StreamingResponse, HttpError> {
-        let built = self.build_request(to, &request.path, request)?.map(|_| Pieces(pieces));
+        let built = self.build_request(to, &request.path, request)?.map(|_| Either::Right(Pieces(pieces)));
         exchange(self, to, &request.path, built).await
     }
 }
 
-/// Opens a connection for one request, whose response may never end.
-async fn exchange<B>(
+/// Opens a connection for one request, whose response may never end. The future is boxed so that hyper's client is
+/// compiled here once, and not in each crate that awaits it.
+#[inline(never)]
+fn exchange<'a>(
+    http: &'a HttpClient,
+    to: &'a HostPort,
+    path: &'a str,
+    request: Request<RequestBody>,
+) -> Pin<Box<dyn Future<Output = Result<StreamingResponse, HttpError>> + Send + 'a>> {
+    Box::pin(connect_and_send(http, to, path, request))
+}
+
+async fn connect_and_send(
     http: &HttpClient,
     to: &HostPort,
     path: &str,
-    mut request: Request<B>,
-) -> Result<StreamingResponse, HttpError>
-where
-    B: Body<Data = Bytes, Error = std::convert::Infallible> + Send + 'static,
-{
+    mut request: Request<RequestBody>,
+) -> Result<StreamingResponse, HttpError> {
     let stream = http.connector().connect(&to.host, to.port).await;
     let stream =
         stream.map_err(|error| HttpError::Connect { to: to.to_string(), source: Box::new(error) })?;

@@ -72,7 +72,7 @@ pub async fn serve(
         // A dropped sender means that the master has ended, too.
         let _ = ends.wait_for(|end| *end).await;
     };
-    serving::server::serve(listener, tls, limits, handler, end).await;
+    serving::server::serve_on(serving::server::Workers::default(), listener, tls, limits, handler, end).await;
 }
 
 async fn dispatch(

@@ -9,7 +9,7 @@ mod workers;
 
 use std::error::Error;
 use std::net::SocketAddr;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +23,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
+use crate::body;
 use connection::serve_connection;
 use table::ConnectionTable;
 use workers::{Accepted, spawn};
@@ -55,23 +56,47 @@ impl Default for ServerLimits {
     }
 }
 
+type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+type BoxHandler =
+    Box<dyn Fn(Request<RequestBody>, ConnectionHandle) -> BoxFuture<Response<body::Body>> + Send + Sync>;
+
+/// Erases a handler's type, so that hyper's server is compiled once for all handlers. Boxing also keeps idle connections
+/// from reserving memory for the future of a request.
+fn boxed<H, F>(handler: H) -> BoxHandler
+where
+    H: Fn(Request<RequestBody>, ConnectionHandle) -> F + Send + Sync + 'static,
+    F: Future<Output = Response<body::Body>> + Send + 'static,
+{
+    Box::new(move |request, connection| Box::pin(handler(request, connection)))
+}
+
 /// Serves requests with `handler` until `end` is ready, then lets running requests finish for some seconds.
-pub async fn serve<H, F, B>(
+pub async fn serve<H, F>(
     listener: TcpListener,
     tls: Option<ServerTls>,
     limits: ServerLimits,
     handler: H,
-    end: impl Future<Output = ()>,
+    end: impl Future<Output = ()> + Send + 'static,
 ) where
     H: Fn(Request<RequestBody>, ConnectionHandle) -> F + Send + Sync + 'static,
-    F: Future<Output = Response<B>> + Send + 'static,
-    B: Body<Data = Bytes> + Send + Unpin + 'static,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
+    F: Future<Output = Response<body::Body>> + Send + 'static,
 {
-    serve_on(Workers::default(), listener, tls, limits, handler, end).await;
+    serve_boxed(listener, tls, limits, boxed(handler), Box::pin(end)).await;
 }
 
-/// As [`serve`], with the connections on the threads of `workers`. TLS handshakes run in the caller's runtime.
+#[inline(never)]
+fn serve_boxed(
+    listener: TcpListener,
+    tls: Option<ServerTls>,
+    limits: ServerLimits,
+    handler: BoxHandler,
+    end: BoxFuture<()>,
+) -> BoxFuture<()> {
+    Box::pin(serve_on(Workers::default(), listener, tls, limits, handler, end))
+}
+
+/// As [`serve`], for servers with many requests: nothing is boxed, and the connections run on the threads of `workers`.
+/// TLS handshakes run in the caller's runtime.
 pub async fn serve_on<H, F, B>(
     workers: Workers,
     listener: TcpListener,
