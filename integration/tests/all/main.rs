@@ -59,6 +59,7 @@ mod progress;
 mod pull;
 mod reconfiguration;
 mod released;
+mod released_cluster;
 mod released_interfaces;
 mod renewed_logins;
 mod reservations;

@@ -81,6 +81,7 @@ fn recovered_agents(cluster: &Cluster) -> Option<Vec<Value>> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn master_and_agent_read_the_data_of_releases() {
     needs!("tar");
     for archive in archives() {
@@ -117,6 +118,7 @@ fn master_and_agent_read_the_data_of_releases() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_master_reads_the_data_of_releases_in_zookeeper() {
     needs!("tar", "java");
     for archive in archives() {
@@ -202,10 +204,15 @@ fn define(marathon: &Marathon, chronos: &Chronos) -> Value {
     definitions(marathon, chronos)
 }
 
-/// Writes the archive of a new release, only if `RELEASE` is set: see integration/released/README.md.
+/// Writes the files of a new release: see integration/released/README.md. Without `RELEASE` they are discarded.
 #[test]
+#[ignore = "needs root, x86-64"]
 fn write_an_archive() {
-    let Ok(release) = std::env::var("RELEASE") else { return };
+    let scratch = tempfile::tempdir().or_fail("a directory");
+    let stem = match std::env::var("RELEASE") {
+        Ok(release) => format!("{}/released/{release}", env!("CARGO_MANIFEST_DIR")),
+        Err(_) => format!("{}/release", scratch.path().display()),
+    };
     needs!("tar", "java", "gcc", "docker-registry", "skopeo");
     let registry = Registry::start();
     let mut cluster = Cluster::start_with(options());
@@ -253,12 +260,12 @@ fn write_an_archive() {
         "defined": defined,
     });
     fs::write(cluster.path("stored.json"), format!("{stored:#}\n")).or_fail("stored.json");
-    let archive = format!("{}/released/{release}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{stem}.tar.gz");
     let mut tar = Command::new("tar");
     tar.args(["--xattrs", "--xattrs-include=*", "--numeric-owner", "--sparse", "--exclude=*/log", "-czf"]);
     check_output(tar.arg(&archive).arg("-C").arg(cluster.path("")).arg("stored.json").args(FOLDERS));
     println!("wrote {archive}");
-    let offered = format!("{}/released/{release}.txt", env!("CARGO_MANIFEST_DIR"));
+    let offered = format!("{stem}.txt");
     fs::write(&offered, crate::released_interfaces::current_interfaces()).or_fail(offered);
 }
 

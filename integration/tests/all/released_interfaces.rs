@@ -189,6 +189,7 @@ fn flags_of_releases_are_accepted() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn pages_have_the_keys_of_releases() {
     needs!();
     let servers = Servers::start();
