@@ -11,6 +11,7 @@ use serde_json::Value;
 
 /// The crates of this workspace, and which others each may depend on.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
+    ("testkit", &[]),
     ("wire", &[]),
     ("images", &[]),
     ("runtime", &[]),
@@ -64,7 +65,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "simulation",
         &["wire", "model", "coordination", "agent", "master", "marathon", "chronos", "sdk", "scheduling"],
     ),
-    ("integration", &["wire", "model"]),
+    ("integration", &["wire", "model", "testkit"]),
     (
         "fuzz",
         &[
@@ -122,6 +123,9 @@ const IMPURE: &[(&str, &str)] = &[
     ("std::thread", "logic has no threads"),
     ("std::env", "logic has no environment"),
     ("Instant::now", "time is an argument"),
+    (".elapsed()", "time is an argument"),
+    ("Timestamp::now", "time is an argument"),
+    ("Zoned::now", "time is an argument"),
     ("SystemTime", "time is an argument"),
     ("HashMap", "its order depends on a random seed"),
     ("HashSet", "its order depends on a random seed"),
@@ -184,9 +188,31 @@ fn sources() -> Vec<(String, String)> {
     found
 }
 
-/// The part of a file before its unit tests.
-fn product(text: &str) -> &str {
-    text.split("\n#[cfg(test)]").next().unwrap_or(text)
+/// The numbered lines of a file without its `#[cfg(test)]` items. rustfmt ends an item at the indentation of its attribute.
+fn product(text: &str) -> Vec<(usize, &str)> {
+    let mut lines = Vec::new();
+    let mut test_item_indent = None;
+    for (number, line) in (1..).zip(text.lines()) {
+        let code = line.trim_start();
+        let indent = line.len() - code.len();
+        if let Some(item_indent) = test_item_indent {
+            if indent == item_indent && !code.starts_with("//") && code.ends_with([';', '}', ',']) {
+                test_item_indent = None;
+            }
+        } else if code == "#[cfg(test)]" {
+            test_item_indent = Some(indent);
+        } else {
+            lines.push((number, line));
+        }
+    }
+    lines
+}
+
+#[test]
+fn only_test_items_are_exempt_from_the_rules() {
+    let text = "#[cfg(test)]\nmod fixture;\nfn step() {\n    #[cfg(test)]\n    audit();\n}\n\
+                #[cfg(test)]\nmod tests {\n    fn a() {\n    }\n}\nfn last() {}\n";
+    assert_eq!(product(text), [(3, "fn step() {"), (6, "}"), (12, "fn last() {}")]);
 }
 
 fn is_test(name: &str) -> bool {
@@ -263,11 +289,11 @@ fn logic_is_pure() {
         if !PURE.iter().any(|folder| name.starts_with(folder)) || is_test(&name) {
             continue;
         }
-        for (number, line) in product(&text).lines().enumerate() {
+        for (number, line) in product(&text) {
             let code = line.split("//").next().unwrap_or(line);
             for (token, why) in IMPURE {
                 if code.contains(token) {
-                    violations.push(format!("{name}:{} has {token}: {why}", number + 1));
+                    violations.push(format!("{name}:{number} has {token}: {why}"));
                 }
             }
         }
@@ -312,11 +338,11 @@ fn every_file_begins_with_a_description() {
 fn files_and_functions_stay_short() {
     let mut violations = Vec::new();
     for (name, text) in sources() {
-        let lines = product(&text).lines().count();
-        if lines > MAX_LINES {
-            violations.push(format!("{name}: {lines} lines"));
+        let product = product(&text);
+        if product.len() > MAX_LINES {
+            violations.push(format!("{name}: {} lines", product.len()));
         }
-        for (function, lines) in functions(product(&text)) {
+        for (function, lines) in functions(&product) {
             if lines > MAX_FUNCTION_LINES && !is_test(&name) {
                 violations.push(format!("{name}: fn {function} has {lines} lines"));
             }
@@ -327,10 +353,10 @@ fn files_and_functions_stay_short() {
 
 /// Names of functions and their number of lines from signature to closing brace. They are found by indentation, which
 /// rustfmt guarantees.
-fn functions(text: &str) -> Vec<(String, usize)> {
+fn functions(lines: &[(usize, &str)]) -> Vec<(String, usize)> {
     let mut found = Vec::new();
     let mut open: Option<(String, usize, usize)> = None;
-    for (number, line) in text.lines().enumerate() {
+    for (number, (_, line)) in lines.iter().enumerate() {
         let indent = line.len() - line.trim_start().len();
         let code = line.trim_start();
         if let Some((name, start, at)) = &open {
@@ -354,8 +380,8 @@ fn functions(text: &str) -> Vec<(String, usize)> {
 #[test]
 fn links_in_the_documents_are_valid() {
     let root = root();
-    let mut documents =
-        vec!["README.md".to_owned(), "ARCHITECTURE.md".to_owned(), "BENCHMARKS.md".to_owned()];
+    let top_level = ["README.md", "ARCHITECTURE.md", "BENCHMARKS.md", "CONTRIBUTING.md", "SECURITY.md"];
+    let mut documents = top_level.map(str::to_owned).to_vec();
     for entry in fs::read_dir(root.join("docs")).into_iter().flatten().flatten() {
         documents.push(format!("docs/{}", entry.file_name().to_string_lossy()));
     }
@@ -381,10 +407,25 @@ fn the_sources_have_no_stubs() {
             continue;
         }
         for (number, line) in text.lines().enumerate() {
-            if ["todo!(", "unimplemented!(", "#[ignore", "FIXME"].iter().any(|t| line.contains(t)) {
+            // `make test` runs the tests that are ignored for what they need.
+            let is_disabled = line.contains("#[ignore") && !line.contains("#[ignore = \"needs ");
+            if is_disabled || ["todo!(", "unimplemented!(", "FIXME"].iter().any(|t| line.contains(t)) {
                 violations.push(format!("{name}:{}: {}", number + 1, line.trim()));
             }
         }
     }
     fail_if_any("stubs", &violations);
+}
+
+#[test]
+fn tests_neither_skip_themselves_nor_read_files_beside_the_repository() {
+    let mut violations = Vec::new();
+    for (name, text) in sources().into_iter().filter(|(name, _)| name != "integration/tests/all/rules.rs") {
+        for (number, line) in (1..).zip(text.lines()) {
+            if ["SKIPPED:", "../shared"].iter().any(|token| line.contains(token)) {
+                violations.push(format!("{name}:{number}: {}", line.trim()));
+            }
+        }
+    }
+    fail_if_any("checks that can't fail; see CONTRIBUTING.md", &violations);
 }
