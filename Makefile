@@ -1,12 +1,11 @@
-# Targets for users and contributors. Each installs the packages that it needs; scripts/deps.sh says what for.
+# Targets for users and contributors. Each but `check` installs the packages that it needs; scripts/deps.sh says what for.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
 .DEFAULT_GOAL := help
-.PHONY: help build release packages demo test lint deny bench soak deps
+.PHONY: help build release packages demo check test lint deny bench soak deps
 
-PROFILE := $(if $(CI),ci,default)
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 help: ## list the targets
@@ -15,30 +14,33 @@ help: ## list the targets
 deps: ## install what building and testing need (Debian, Ubuntu)
 	@scripts/deps.sh test
 
-build: ## build the binary quickly: target/debug/tepui
+build: ## build the binary quickly, as `cargo install` does: target/release/tepui
 	@scripts/deps.sh build
-	# Built once: nothing is prepared for the next time, or for a debugger.
-	CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=0 cargo build --locked --bin tepui
+	cargo build --release --locked --bin tepui
 
-release: ## build the optimised binary: target/release/tepui
+release: ## build the fully optimised binary: target/dist/tepui
 	@scripts/deps.sh build
-	cargo build --release --bin tepui
+	cargo build --profile dist --locked --bin tepui
 
 packages: ## build a package for Debian and Ubuntu, and an archive for others: target/packages
 	@scripts/deps.sh build
-	cargo build --release --bin tepui
-	scripts/packages.sh "$(TARGET)/release/tepui" "$(TARGET)/packages"
+	cargo build --profile dist --locked --bin tepui
+	scripts/packages.sh "$(TARGET)/dist/tepui" "$(TARGET)/packages"
 
 demo: ## show a cluster on this machine: two schedulers, and an app that survives its agent; Ctrl-C ends it
 	@scripts/demo.sh
 
-test: ## run all tests, also with real clusters, registries and a virtual machine
-	@scripts/test.sh "$(PROFILE)"
+check: ## formatting, clippy, unit tests and the simulation; needs no root and installs nothing
+	@scripts/check.sh
+
+test: ## all tests, also with real clusters, registries and a virtual machine; ONLY='test(NAME)' selects some
+	@scripts/test.sh
 
 lint: ## check formatting and lints
 	@scripts/deps.sh build
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
+	scripts/lint_scripts.sh
 
 deny: ## check licences, sources and duplicates of dependencies
 	@scripts/deps.sh deny
@@ -47,8 +49,8 @@ deny: ## check licences, sources and duplicates of dependencies
 
 bench: ## run the benchmarks, each next to another tool in the same run
 	@scripts/deps.sh bench
-	cargo build --release --workspace --bins
-	"$(TARGET)/release/bench"
+	cargo build --profile dist --locked --workspace --bins
+	"$(TARGET)/dist/bench"
 
 soak: ## run for hours: 100,000 seeds of the simulation (SIM_SEEDS), 10,000 tasks (TASKS), long tests and fuzzing (FUZZ_SECONDS)
 	@scripts/soak.sh

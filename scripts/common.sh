@@ -52,6 +52,15 @@ target_dir() {
     printf '%s\n' "${CARGO_TARGET_DIR:-$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)/target}"
 }
 
+# Checks formatting, then builds all programs and tests. Clippy runs as part of that build.
+build_with_lints() {
+    step "formatting"
+    cargo fmt --all --check
+    step "building and lints"
+    export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/rustc_with_lints.sh
+    cargo build --workspace --all-targets --locked
+}
+
 # One ZooKeeper ensemble for all tests that don't stop its servers; it ends with this script.
 share_ensemble() {
     [ -x /usr/bin/java ] || return 0

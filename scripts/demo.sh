@@ -17,7 +17,7 @@ if [ "${1:-}" != cluster ]; then
     exit
 fi
 
-tepui=$(target_dir)/debug/tepui
+tepui=$(target_dir)/release/tepui
 dir=$(mktemp -d /var/tmp/tepui-demo.XXXXXX)
 cgroup=$(basename "$dir")
 registry=127.0.0.1:$(free_port 5000)

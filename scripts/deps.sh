@@ -7,9 +7,7 @@ set -euo pipefail
 
 # package, the file that shows that it is there, why
 build='gcc|/usr/bin/cc|compiles the C parts of dependencies
-libc6-dev|/usr/include/stdio.h|links programs
-pkg-config|/usr/bin/pkg-config|finds libseccomp
-libseccomp-dev|/usr/include/seccomp.h|seccomp filters of containers'
+libc6-dev|/usr/include/stdio.h|links programs'
 demo="$build
 busybox-static|/bin/busybox|the programs of test images
 docker-registry|/usr/bin/docker-registry|a real registry on the loopback
@@ -46,6 +44,12 @@ prometheus|/usr/bin/promtool|checks metrics
 curl|/usr/bin/curl|examples of the documentation
 jq|/usr/bin/jq|examples of the documentation
 procps|/usr/bin/pgrep|examples of the documentation
+seccomp|/usr/bin/scmp_sys_resolver|checks the numbers of system calls
+shellcheck|/usr/bin/shellcheck|lints shell scripts
+ca-certificates|/etc/ssl/certs/ca-certificates.crt|roots for TLS clients
+zstd|/usr/bin/zstd|makes test archives
+xz-utils|/usr/bin/xz|makes test archives
+bzip2|/usr/bin/bzip2|makes test archives
 lintian|/usr/bin/lintian|checks the package for Debian"
 deny='python3|/usr/bin/python3|fetches cargo-deny
 python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart'

@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 # shellcheck source=scripts/common.sh
 . scripts/common.sh
 
-tepui=${1:-$(target_dir)/release/tepui}
+tepui=${1:-$(target_dir)/dist/tepui}
 [ -x "$tepui" ] || die "$tepui is missing: run make release, or name another binary"
 [ "$(id -u)" -eq 0 ] || die "containers need root"
 scripts/deps.sh test

@@ -41,13 +41,11 @@ seeds() {
 
 tests() {
     step "building"
-    cargo build --workspace --bins --locked
+    cargo build --workspace --all-targets --locked
     step "every test in its long form, ${TASKS:=10000} tasks through one agent"
     share_ensemble
-    local ran=0
-    SOAK=1 TASKS="$TASKS" TERMS="${TERMS:-50}" cargo nextest run --workspace --locked --profile soak -E 'not test(/^large::|^election::/) and not test(/^seeds::(seeds|whatever)|^(marathon|chronos)::seeds::/)' || ran=$?
-    scripts/skipped.sh "$(target_dir)/nextest/soak/junit.xml"
-    [ "$ran" -eq 0 ] || die "tests failed"
+    SOAK=1 TASKS="$TASKS" TERMS="${TERMS:-50}" scripts/nextest.sh soak \
+        'not test(/^large::|^election::/) and not test(/^seeds::(seeds|whatever)|^(marathon|chronos)::seeds::/)'
 }
 
 fuzz() {
@@ -58,8 +56,8 @@ fuzz() {
 kills() {
     step "${KILLS:=180} leaders killed under 5,000 agents with 50,000 tasks"
     scripts/deps.sh bench
-    cargo build --release --workspace --bins --locked
-    KILLS="$KILLS" "$(target_dir)/release/bench" kills
+    cargo build --profile dist --workspace --bins --locked
+    KILLS="$KILLS" "$(target_dir)/dist/bench" kills
 }
 
 scripts/deps.sh test

@@ -1,24 +1,22 @@
 #!/usr/bin/env bash
 # Runs all tests: formatting, lints, units, properties, simulation, documentation, and integration with real components.
 # Prints at the end how long each step took, and why tests failed.
-# Use: test.sh [PROFILE]   (a profile of .config/nextest.toml)
-#   SIM_SECONDS=20   seconds for the simulation
+#   ONLY='test(NAME)'   builds, and runs only the tests that this nextest filter selects
 set -euo pipefail
 cd "$(dirname "$0")/.."
 # shellcheck source=scripts/common.sh
 . scripts/common.sh
-profile=${1:-default}
-junit=$(target_dir)/nextest/$profile/junit.xml
-export SIM_SECONDS="${SIM_SECONDS:-20}"
+junit=$(target_dir)/nextest/default/junit.xml
 rm -f "$junit"
-storm_failures=
-trap 'scripts/slowest.sh "$junit"; seconds_per_step; printf %s "$storm_failures"; scripts/failures.sh "$junit"' EXIT
+trap 'scripts/slowest.sh "$junit"; seconds_per_step; scripts/failures.sh "$junit"' EXIT
 
 # Packages that tests need, and what their virtual machine is made of.
 prepare() {
     scripts/deps.sh test
-    integration/vm/kernel.sh target/vm
-    integration/vm/debian.sh target/vm
+    if [ "$(id -u)" -eq 0 ] && grep -qx ID=debian /etc/os-release; then
+        integration/vm/kernel.sh target/vm
+        integration/vm/debian.sh target/vm
+    fi
 }
 
 step "what this machine lacks"
@@ -29,17 +27,11 @@ if [ "$(id -u)" -eq 0 ]; then
     prepare >target/prepare.log 2>&1 &
     preparing=$!
 else
-    echo "not root: tests with containers will be skipped; 'sudo -E env PATH=\$PATH make test' runs them too"
-    scripts/deps.sh test
+    # In the foreground, since sudo may ask for a password.
+    prepare
 fi
 
-step "formatting"
-cargo fmt --all --check
-
-step "building and lints"
-# The binaries are what integration tests start. Built together with the tests, they share all crates with them.
-export RUSTC_WORKSPACE_WRAPPER=$PWD/scripts/rustc_with_lints.sh
-cargo build --workspace --all-targets --locked
+build_with_lints
 
 step "what tests need beside it"
 if [ -n "${preparing:-}" ]; then
@@ -47,29 +39,16 @@ if [ -n "${preparing:-}" ]; then
     cat target/prepare.log
 fi
 
-step "licences, sources and duplicates of dependencies"
-cargo deny --log-level error check bans licenses sources
+if [ -z "${ONLY:-}" ]; then
+    step "lints of scripts and workflows"
+    scripts/lint_scripts.sh
+    step "licences, sources and duplicates of dependencies"
+    cargo deny --log-level error check bans licenses sources
+    step "examples in doc comments"
+    cargo test --workspace --locked --doc --quiet >target/examples.log 2>&1 || die "$(cat target/examples.log)"
+fi
 
-# By itself: it measures how soon offers come again.
-step "everything fails for a minute"
-ran=0
-storm='package(integration) and test(/^chaos::nothing_is_lost/)'
-cargo nextest run --workspace --locked --profile "$profile" -E "$storm" || ran=$?
-# The next run of nextest replaces the report.
-storm_failures=$(scripts/failures.sh "$junit")$'\n'
-
-# Beside the others: it is one compiler after another.
-cargo test --workspace --locked --doc --quiet >target/examples.log 2>&1 &
-examples=$!
-
-step "all other tests (simulation for $SIM_SECONDS s)"
+step "tests"
 share_ensemble
-rm -f "$junit"
-cargo nextest run --workspace --locked --profile "$profile" -E "not ($storm)" || ran=$?
-scripts/skipped.sh "$junit"
-[ "$ran" -eq 0 ] || die "tests failed"
-
-step "examples in the documentation"
-wait "$examples" || die "$(cat target/examples.log)"
-
+scripts/nextest.sh default "${ONLY:-}" || die "tests failed"
 step "all passed"

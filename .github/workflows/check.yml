@@ -27,10 +27,6 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - name: Install the build dependencies
-        run: |
-          sudo apt-get update -qq
-          sudo apt-get install -y -qq --no-install-recommends libseccomp-dev pkg-config
       - name: Install the toolchain of rust-toolchain.toml
         run: rustup toolchain install
       - uses: actions/cache@v5

@@ -12,7 +12,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use anyhow::{Result, ensure};
 use integration::Scheduler;
 use integration::client::get;
-use integration::libmesos::{RealMesos, is_installed};
+use integration::libmesos::RealMesos;
 use serde_json::json;
 use tempfile::TempDir;
 
@@ -26,7 +26,8 @@ pub fn run(figures: &mut Figures) -> Result<()> {
 
 /// Starts Mesos with further flags (`name=value`).
 pub fn start_mesos(flags: &[&str]) -> Result<RealMesos> {
-    ensure!(is_installed("bench"), "this benchmark needs Mesos; scripts/deps.sh bench installs it");
+    let is_installed = integration::images::target_dir().join("clients/libmesos/stamp").is_file();
+    ensure!(is_installed, "this benchmark needs Mesos; scripts/deps.sh bench installs it");
     Ok(RealMesos::start(flags))
 }
 

@@ -12,8 +12,8 @@ use crate::cluster::binary;
 
 /// Files that are downloaded once for all machines, with the script that downloads them.
 const DOWNLOADS: [(&str, &str); 2] = [("kernel", "kernel.sh"), ("debian", "debian.sh")];
-/// How often the machine is booted.
-const BOOTS: u32 = 2;
+/// Time limit of one boot. Under emulation everything takes some ten times longer.
+const BOOT_TIMEOUT_SECONDS: u64 = 900;
 /// Commands in the machine's container image, all from busybox.
 const COMMANDS: [&str; 6] = ["sh", "cat", "grep", "tail", "dd", "sleep"];
 
@@ -60,12 +60,24 @@ fn image(dir: &Path) -> PathBuf {
     layout
 }
 
-/// Builds a machine with the binary under test and additional programs (path here, path in the machine), and boots it
-/// twice with the same disk. Each time it runs until it ends or the time limit is reached. The machine runs `tests` of the
-/// program /runtime-tests beside its scripts.
+/// What a machine runs.
+#[derive(Debug)]
+pub struct Scenario<'a> {
+    /// Its name in `vm/guest.sh`.
+    pub name: &'a str,
+    /// How often the machine is booted, with the same disk.
+    pub boots: u32,
+    /// Additional programs: the path here, and the path in the machine.
+    pub programs: &'a [(&'a Path, &'a Path)],
+    /// Tests of the program /runtime-tests.
+    pub runtime_tests: &'a [&'a str],
+}
+
+/// Builds a machine with the binary under test, and runs a scenario in it.
 #[track_caller]
-pub fn run(programs: &[(&Path, &Path)], tests: &[&str], seconds: u32) -> Results {
-    let dir = build_folder().join("vm");
+pub fn run(scenario: &Scenario<'_>) -> Results {
+    let seconds = testkit::timeout_secs(BOOT_TIMEOUT_SECONDS).as_secs();
+    let dir = build_folder().join("vm").join(scenario.name);
     fs::create_dir_all(&dir).or_fail(dir.display());
     let shared = workspace().join("target/vm");
     for (name, fetch) in DOWNLOADS {
@@ -76,12 +88,14 @@ pub fn run(programs: &[(&Path, &Path)], tests: &[&str], seconds: u32) -> Results
     }
     let mut build = script("build.sh");
     build.arg(&dir).arg(binary()).arg(image(&dir));
-    for (program, path) in programs {
+    for (program, path) in scenario.programs {
         build.arg(program).arg(path);
     }
-    check_status(build.env("RUNTIME_TESTS", tests.join("\n")));
+    check_status(
+        build.env("SCENARIO", scenario.name).env("RUNTIME_TESTS", scenario.runtime_tests.join("\n")),
+    );
     let mut console = String::new();
-    for _ in 0..BOOTS {
+    for _ in 0..scenario.boots {
         let mut machine = script("run.sh");
         let output = machine.arg(&dir).arg(seconds.to_string()).stdin(Stdio::null()).output();
         let output = output.or_fail("running the machine");
@@ -103,7 +117,7 @@ pub fn run(programs: &[(&Path, &Path)], tests: &[&str], seconds: u32) -> Results
 #[derive(Debug)]
 pub struct Results {
     values: BTreeMap<String, String>,
-    seconds: u32,
+    seconds: u64,
 }
 
 impl Results {

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the virtual machine's initramfs and root disk: Debian with systemd, packages of the binary under test, an image,
 # and the test scripts. Nothing is mounted or installed on the host.
-# Usage: build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/ and debian/; PATH is where a program goes)
+# Usage: SCENARIO=cgroups|units build.sh DIR TEPUI OCI_LAYOUT [PROGRAM PATH]...   (DIR has kernel/ and debian/; PATH is where a program goes)
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 dir=$(cd "$1" && pwd)
@@ -16,10 +16,13 @@ cp -a "$dir/debian/." "$root"
 add_program() {
     mkdir -p "$root$(dirname "$2")" && strip -o "$root$2" "$1"
 }
-# The machine installs the first package and upgrades to the second.
+# The machine installs the first package. The scenario `units` upgrades to the second.
+echo "$SCENARIO" >"$root/scenario"
+echo "${TEST_TIMEOUT_SCALE:-1}" >"$root/timeout-scale"
 strip -o "$dir/tepui" "$tepui"
 for version in 1 2; do
     COMPRESSION=none ONLY_PACKAGE=1 "$here/../../scripts/packages.sh" "$dir/tepui" "$root/packages" "$version"
+    [ "$SCENARIO" = units ] || break
 done
 rm "$dir/tepui"
 while [ $# -ge 2 ]; do

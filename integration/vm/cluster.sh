@@ -3,11 +3,12 @@
 result() { echo "RESULT cluster::$1 $2"; }
 result controllers "$(cat /sys/fs/cgroup/cgroup.controllers)"
 
-# Waits up to $1 seconds for a command to succeed. Starting a process takes long under emulation, so frequent checks would
-# slow the tests down.
+# Waits up to three times $1 seconds, times TEST_TIMEOUT_SCALE, for a command to succeed. Starting a process takes long
+# under emulation, so frequent checks would slow the tests down.
 within() {
     read -r up _ </proc/uptime
-    end=$((${up%.*} + $1))
+    read -r scale </timeout-scale
+    end=$((${up%.*} + $1 * 3 * scale))
     shift
     until "$@" >/dev/null 2>&1; do
         read -r up _ </proc/uptime
@@ -90,7 +91,8 @@ result device "$(tr '\n' ' ' </tmp/device.out)"
 # The runtime's own tests that depend on the version of cgroups. They need a folder on the disk, since this kernel can't
 # map file owners on a tmpfs.
 while read -r name; do
-    TMPDIR=/var/tmp CI=true /runtime-tests --exact "$name" --nocapture >/tmp/test.log 2>&1 && outcome=ok || outcome=failed
+    TMPDIR=/var/tmp TEST_TIMEOUT_SCALE=$(cat /timeout-scale) /runtime-tests --include-ignored --exact "$name" --nocapture \
+        >/tmp/test.log 2>&1 && outcome=ok || outcome=failed
     grep -q '1 passed' /tmp/test.log || outcome="not run or failed: $(tail -n 30 /tmp/test.log | tr '\n' ' ')"
     result "runtime::$name" "$outcome"
 done </runtime-tests.list

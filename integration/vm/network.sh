@@ -6,7 +6,8 @@ result() { echo "RESULT network::$1 $2"; }
 # The same as in cluster.sh.
 within() {
     read -r up _ </proc/uptime
-    end=$((${up%.*} + $1))
+    read -r scale </timeout-scale
+    end=$((${up%.*} + $1 * 3 * scale))
     shift
     until "$@" >/dev/null 2>&1; do
         read -r up _ </proc/uptime

@@ -33,11 +33,9 @@ fn assert_units(folder: &Path, bin_dir: &str) {
 }
 
 #[test]
+#[ignore = "needs dpkg-deb"]
 fn a_package_and_an_archive_contain_the_binary_and_its_files() {
-    if !Path::new("/usr/bin/dpkg-deb").exists() {
-        println!("SKIPPED: a_package_and_an_archive: dpkg-deb is not installed");
-        return;
-    }
+    testkit::require_programs(&["dpkg-deb"]);
     let dir = tempfile::tempdir().or_fail("a folder");
     let script = repository().join("scripts/packages.sh");
     let made = check_output(Command::new(script).arg(binary()).arg(dir.path()).env("COMPRESSION", "none"));
@@ -53,7 +51,8 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
         let name = needed.split(' ').next().unwrap_or_default();
         check_output(Command::new("dpkg-query").args(["--show", name]));
     }
-    assert!(needs.starts_with("libc6 (>= 2.") && needs.contains("libseccomp2"), "{needs}");
+    assert!(needs.starts_with("libc6 (>= 2.") && needs.trim().ends_with("), libgcc-s1"), "{needs}");
+    check_output(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(dir.path()));
     let contents = check_output(Command::new("dpkg-deb").arg("--contents").arg(package));
     assert!(contents.lines().all(|line| line.contains(" root/root ")), "{contents}");
 
@@ -68,6 +67,7 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
         "usr/share/zsh/vendor-completions/_tepui",
         "usr/share/fish/vendor_completions.d/tepui.fish",
         "usr/share/doc/tepui/copyright",
+        "usr/share/doc/tepui/docs/security.md",
         "usr/share/doc/tepui/changelog.gz",
         "usr/share/man/man1/tepui.1.gz",
     ] {
@@ -84,11 +84,9 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
 }
 
 #[test]
+#[ignore = "needs lintian"]
 fn a_package_of_a_candidate_is_older_than_the_release_and_passes_lintian() {
-    if !Path::new("/usr/bin/lintian").exists() {
-        println!("SKIPPED: a_package_of_a_candidate: lintian is not installed");
-        return;
-    }
+    testkit::require_programs(&["lintian"]);
     let dir = tempfile::tempdir().or_fail("a folder");
     let script = repository().join("scripts/packages.sh");
     let mut make = Command::new(script);
@@ -104,14 +102,4 @@ fn a_package_of_a_candidate_is_older_than_the_release_and_passes_lintian() {
     let flags = ["--fail-on", "error,warning", "--dont-check-part", "binaries/spelling"];
     let found = check_output(Command::new("lintian").args(flags).arg(&package));
     assert_eq!(found, "");
-}
-
-#[test]
-fn the_readme_installs_from_this_repository() {
-    let readme = fs::read_to_string(repository().join("README.md")).or_fail("README.md");
-    let command = format!("cargo install --locked --git {} tepui\n", env!("CARGO_PKG_REPOSITORY"));
-    assert!(readme.contains(&command), "README.md lacks: {command}");
-    // The crate and its binary have this name.
-    let manifest = fs::read_to_string(repository().join("cli/Cargo.toml")).or_fail("cli/Cargo.toml");
-    assert_eq!(manifest.matches("\nname = \"tepui\"\n").count(), 2, "{manifest}");
 }

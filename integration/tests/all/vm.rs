@@ -7,12 +7,9 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use integration::OrFail;
 use integration::cluster::binary;
-use integration::machine::{Results, build_folder, run};
-
-/// Time limit in seconds. Under emulation everything takes some ten times longer.
-const TIMEOUT_SECONDS: u32 = 900;
+use integration::machine::{Results, Scenario, build_folder, run};
+use integration::{OrFail, needs};
 
 /// Tests of the runtime that run in the machine.
 const RUNTIME_TESTS: [&str; 17] = [
@@ -56,22 +53,28 @@ fn runtime_tests() -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs root, Debian, x86-64"]
 fn pure_cgroup_v2() {
-    if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: pure_cgroup_v2: only root can put a Debian into a folder");
-        return;
-    }
+    needs!("qemu-system-x86_64", "mmdebstrap", "umoci");
     let (tests, probe) = (runtime_tests(), binary().with_file_name("keeper-probe"));
     // The path of the keeper's program is compiled into the tests.
+    let programs = [(tests.as_path(), Path::new("/runtime-tests")), (&probe, &probe)];
     let results =
-        run(&[(&tests, Path::new("/runtime-tests")), (&probe, &probe)], &RUNTIME_TESTS, TIMEOUT_SECONDS);
-    check_units(&results);
+        run(&Scenario { name: "cgroups", boots: 1, programs: &programs, runtime_tests: &RUNTIME_TESTS });
     check_cluster_limits(&results);
-    check_network(&results);
-    check_volume(&results);
     for test in RUNTIME_TESTS {
         assert_eq!(results.value(&format!("cluster::runtime::{test}")), "ok");
     }
+}
+
+#[test]
+#[ignore = "needs root, Debian, x86-64"]
+fn systemd_units_and_a_power_failure() {
+    needs!("qemu-system-x86_64", "mmdebstrap", "umoci");
+    let results = run(&Scenario { name: "units", boots: 2, programs: &[], runtime_tests: &[] });
+    check_units(&results);
+    check_network(&results);
+    check_volume(&results);
 }
 
 fn check_network(results: &Results) {
