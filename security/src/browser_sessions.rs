@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use http::header::COOKIE;
 use http::{HeaderMap, HeaderValue};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
@@ -122,10 +121,8 @@ impl BrowserSessions {
 
     /// The values of all cookies with this name. Another site of the same domain may have set some.
     fn cookie_values(&self, headers: &HeaderMap) -> Vec<[u8; ID_LENGTH + KEY_LENGTH]> {
-        let values = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let pairs = values.flat_map(|value| value.split(';')).filter_map(|pair| pair.trim().split_once('='));
-        let own = pairs.filter(|(name, _)| *name == self.name).take(10);
-        own.filter_map(|(_, value)| URL_SAFE_NO_PAD.decode(value).ok()?.try_into().ok()).collect()
+        let own = crate::cookies::values(headers, &self.name).take(10);
+        own.filter_map(|value| URL_SAFE_NO_PAD.decode(value).ok()?.try_into().ok()).collect()
     }
 }
 
@@ -140,6 +137,8 @@ fn nonce() -> Nonce {
 
 #[cfg(test)]
 mod tests {
+    use http::header::COOKIE;
+
     use super::*;
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));

@@ -26,10 +26,12 @@
 #![forbid(unsafe_code)]
 
 pub mod access;
+pub mod acme;
 mod auth_header;
 pub mod authenticator;
 mod browser_sessions;
 mod caller;
+pub mod cookies;
 pub mod credentials;
 mod csrf;
 mod file;

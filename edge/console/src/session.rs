@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse as _, Response};
-use http::header::{ACCEPT, AUTHORIZATION, COOKIE, HeaderValue};
+use http::header::{ACCEPT, AUTHORIZATION, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, Uri};
 use security::RequestGuard;
@@ -125,9 +125,7 @@ impl PageRequest {
 
     /// The chosen theme, `light` or `dark`, so that the page has the right colours from the beginning.
     pub fn theme(&self) -> Option<&'static str> {
-        let cookies = self.headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        let chosen =
-            cookies.flat_map(|value| value.split(';')).find_map(|one| one.trim().strip_prefix("theme="));
+        let chosen = security::cookies::values(&self.headers, "theme").next();
         ["light", "dark"].into_iter().find(|theme| chosen == Some(*theme))
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Between them a cookie has the verifier and the page that the person wants to see.
 
-use http::header::{COOKIE, HOST};
+use http::header::HOST;
 use http::{HeaderMap, HeaderValue, Uri};
 use wire::query::{Query, decode, encode};
 
@@ -66,10 +66,8 @@ impl BrowserSignIn<'_> {
 
     /// The verifier and the next page, if this browser has started the sign-in with this state.
     fn started(&self, state: &str) -> Option<(String, String)> {
-        let cookies = self.headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-        cookies.flat_map(|value| value.split(';')).find_map(|cookie| {
-            let (verifier, next) =
-                cookie.trim().strip_prefix(COOKIE_NAME)?.strip_prefix('=')?.split_once('.')?;
+        security::cookies::values(self.headers, COOKIE_NAME).find_map(|cookie| {
+            let (verifier, next) = cookie.split_once('.')?;
             (Derived::new(verifier).state == state).then_some((verifier.to_owned(), decode(next, false)?))
         })
     }

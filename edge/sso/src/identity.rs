@@ -10,6 +10,8 @@ const LEEWAY: f64 = 60.0;
 /// Longest name of a person in bytes.
 const MAX_NAME_LENGTH: usize = 256;
 
+const GOOGLE: &str = "https://accounts.google.com";
+
 pub(crate) type Claims = Map<String, Value>;
 
 /// The values that a sign-in in a browser derives from its secret verifier.
@@ -48,7 +50,9 @@ impl ExpectedClaims<'_> {
         let claims: Claims =
             decoded.and_then(|json| serde_json::from_slice(&json).ok()).ok_or("it is no unencrypted JWT")?;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
-        if text("iss") != Some(self.issuer) {
+        if !text("iss")
+            .is_some_and(|issuer| issuer == self.issuer || is_google(issuer) && is_google(self.issuer))
+        {
             return Err("it is of another issuer");
         }
         let is_for_cluster = texts(claims.get("aud")).iter().any(|audience| audience == self.client_id);
@@ -66,8 +70,13 @@ impl ExpectedClaims<'_> {
     }
 }
 
+/// Google's tokens may name their issuer without the scheme.
+fn is_google(issuer: &str) -> bool {
+    issuer == GOOGLE || Some(issuer) == GOOGLE.strip_prefix("https://")
+}
+
 /// The texts of a claim that is a list or a single text.
-fn texts(claim: Option<&Value>) -> Vec<String> {
+pub(crate) fn texts(claim: Option<&Value>) -> Vec<String> {
     match claim {
         Some(Value::String(one)) => vec![one.clone()],
         Some(Value::Array(all)) => all.iter().filter_map(Value::as_str).map(str::to_owned).collect(),
@@ -87,11 +96,20 @@ pub(crate) struct ClaimNames {
 pub(crate) struct Person {
     pub name: String,
     pub groups: Vec<String>,
+    /// Google: the domain of the organization that manages the account (`hd`), or empty for a private account, which can have
+    /// an address in any domain. None with other providers.
+    pub organization: Option<String>,
 }
 
 impl ClaimNames {
     pub(crate) fn are_in(&self, claims: &Claims) -> bool {
         claims.contains_key(&self.name) && claims.contains_key(&self.groups)
+    }
+
+    /// Whether the provider has replaced the groups by a reference, as Entra ID does beyond 200.
+    pub(crate) fn has_group_overage(&self, claims: &Claims) -> bool {
+        !claims.contains_key(&self.groups)
+            && claims.get("_claim_names").is_some_and(|all| all.get(&self.groups).is_some())
     }
 
     /// The person of these claims; the error is a message for that person.
@@ -126,7 +144,11 @@ impl ClaimNames {
         // Keycloak names groups by their paths.
         let groups = texts(claims.get(&self.groups));
         let groups = groups.iter().map(|group| group.trim_start_matches('/').to_owned()).collect();
-        Ok(Person { name, groups })
+        let text = |claim: &str| claims.get(claim).and_then(Value::as_str);
+        let private = if name.ends_with("@gmail.com") { "gmail.com" } else { "" };
+        let organization =
+            text("hd").or(text("iss").is_some_and(is_google).then_some(private)).map(str::to_owned);
+        Ok(Person { name, groups, organization })
     }
 }
 
@@ -139,14 +161,30 @@ impl Admission {
         Admission(list.split([',', '\n']).map(|entry| entry.trim().to_owned()).collect())
     }
 
+    /// Whether an entry names this group.
+    pub(crate) fn has_group(&self, group: &str) -> bool {
+        self.0
+            .iter()
+            .filter_map(|entry| entry.strip_prefix("group:"))
+            .any(|one| one.trim().trim_start_matches('/') == group)
+    }
+
+    fn has_domain(&self, domain: &str) -> bool {
+        self.0.iter().filter_map(|entry| entry.strip_prefix('@')).any(|one| one.eq_ignore_ascii_case(domain))
+    }
+
     pub(crate) fn admits(&self, person: &Person) -> bool {
-        let domain = person.name.rfind('@').map(|at| &person.name[at..]);
-        self.0.iter().any(|entry| match entry.strip_prefix("group:") {
-            Some(group) => person.groups.iter().any(|own| own == group.trim().trim_start_matches('/')),
-            None if entry.starts_with('@') => domain.is_some_and(|domain| domain.eq_ignore_ascii_case(entry)),
-            None if entry.contains('@') => entry.eq_ignore_ascii_case(&person.name),
-            None => entry == "*" || *entry == person.name,
-        })
+        let is_in_domain = person.name.rsplit_once('@').is_some_and(|(_, domain)| self.has_domain(domain))
+            && person
+                .organization
+                .as_ref()
+                .is_none_or(|domain| !domain.is_empty() && self.has_domain(domain));
+        let mut names = self.0.iter().filter(|entry| !entry.starts_with("group:") && !entry.starts_with('@'));
+        let is_named = names.any(|entry| match entry.contains('@') {
+            true => entry.eq_ignore_ascii_case(&person.name),
+            false => entry == "*" || *entry == person.name,
+        });
+        is_in_domain || is_named || person.groups.iter().any(|group| self.has_group(group))
     }
 }
 
@@ -203,13 +241,34 @@ mod tests {
 
     #[test]
     fn people_are_admitted_by_name_domain_or_group() {
-        let anna = Person { name: "anna@shop.example".to_owned(), groups: vec!["Site Ops".to_owned()] };
+        let anna = Person {
+            name: "anna@shop.example".to_owned(),
+            groups: vec!["Site Ops".to_owned()],
+            organization: None,
+        };
         for list in ["*", "bob, Anna@shop.example", "@SHOP.example", "group:Site Ops", "x\r\ngroup:/Site Ops"]
         {
             assert!(Admission::new(list).admits(&anna), "{list}");
         }
         for list in ["", ",", "anna", "@example", "@hop.example", "group:Site", "Site Ops", "group:"] {
             assert!(!Admission::new(list).admits(&anna), "{list}");
+        }
+    }
+
+    #[test]
+    fn a_domain_admits_only_google_accounts_that_it_manages() {
+        let names = ClaimNames { name: "email".to_owned(), groups: "groups".to_owned() };
+        for (email, organization, list, is_admitted) in [
+            ("anna@shop.example", Some("shop.example"), "@shop.example", true),
+            ("anna@shop.example", None, "@shop.example", false),
+            ("anna@shop.example", Some("other.example"), "@shop.example", false),
+            ("anna@shop.example", Some("other.example"), "@shop.example,@other.example", true),
+            ("anna@shop.example", None, "anna@shop.example", true),
+            ("anna@gmail.com", None, "@gmail.com", true),
+        ] {
+            let claims = json!({"iss": "accounts.google.com", "email": email, "hd": organization});
+            let person = names.person(claims.as_object().unwrap()).unwrap();
+            assert_eq!(Admission::new(list).admits(&person), is_admitted, "{claims} {list}");
         }
     }
 }

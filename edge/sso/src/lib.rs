@@ -17,6 +17,8 @@ mod messages;
 mod provider;
 mod routes;
 mod settings;
+#[cfg(test)]
+mod tests;
 
 pub use browser::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 pub use client::{DevicePoll, SignInClient};

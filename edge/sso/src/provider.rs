@@ -14,9 +14,9 @@ use serde::de::DeserializeOwned;
 use tokio::sync::Mutex;
 use wire::query::encode;
 
-use crate::identity::{Claims, Derived};
+use crate::identity::{Claims, Derived, texts};
 use crate::messages::{DeviceCode, Proof};
-use crate::settings::{DISCOVERY_PATH, Settings, protected_url};
+use crate::settings::{DISCOVERY_PATH, OAuthClient, Settings, protected_url};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// How long the provider's description is used before it is fetched again.
@@ -26,11 +26,26 @@ const MAX_RESPONSE: usize = 1 << 20;
 /// Scopes that are requested by default, if the provider has them.
 const USUAL_SCOPES: [&str; 3] = ["email", "profile", "groups"];
 
+/// Begins a device code that carries its PKCE verifier, so that masters keep nothing and commands needn't know about it.
+const PKCE_PREFIX: &str = "tepui-pkce.";
+
+/// Where a request has the client's credentials.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Authentication {
+    /// Only in the header. Okta refuses an id in the form beside it.
+    Basic,
+    /// In the header, and the id also in the form.
+    BasicAndId,
+    Form,
+}
+
 /// Error of a request to the provider.
 #[derive(Debug)]
 pub(crate) enum ProviderError {
     /// The provider has refused the request (RFC 6749, 5.2).
     Refused(Refusal),
+    /// The provider doesn't accept the client with the id and secret of these flags.
+    UnknownClient([&'static str; 2]),
     /// No usable response, and the cause.
     Failed(String),
 }
@@ -51,6 +66,14 @@ pub(crate) struct Description {
     device_authorization_endpoint: Option<String>,
     scopes_supported: Option<Vec<String>>,
     token_endpoint_auth_methods_supported: Option<Vec<String>>,
+}
+
+impl Description {
+    /// Whether the provider names this method of client authentication. OpenID Connect Discovery: the default is Basic.
+    fn accepts(&self, method: &str) -> bool {
+        let methods = self.token_endpoint_auth_methods_supported.as_ref();
+        methods.map_or(method == "client_secret_basic", |all| all.iter().any(|one| one == method))
+    }
 }
 
 #[derive(Deserialize)]
@@ -78,18 +101,9 @@ impl Provider {
         }
         let failed = |why| invalid_flag("oidc_issuer", &settings.issuer, &error_chain(&why));
         let client = builder.build().map_err(failed)?;
-        let provider = Provider { settings, client, description: Mutex::default() };
-        provider.secret()?;
-        Ok(provider)
-    }
-
-    /// The client's secret. Its file is read for each request, so that it can be replaced.
-    fn secret(&self) -> Result<Option<String>, BadFlag> {
-        self.settings
-            .client_secret
-            .as_ref()
-            .map(|path| read_text("oidc_client_secret_file", path))
-            .transpose()
+        read_secret(&settings.client)?;
+        read_secret(&settings.device_client)?;
+        Ok(Provider { settings, client, description: Mutex::default() })
     }
 
     pub(crate) async fn description(&self) -> Result<Arc<Description>, ProviderError> {
@@ -129,7 +143,7 @@ impl Provider {
         let mut url = endpoint(&description.authorization_endpoint)?;
         url.query_pairs_mut().extend_pairs([
             ("response_type", "code"),
-            ("client_id", &self.settings.client_id),
+            ("client_id", &self.settings.client.id),
             ("redirect_uri", redirect_uri),
             ("scope", &self.scope(&description)),
             ("state", &derived.state),
@@ -140,30 +154,70 @@ impl Provider {
         Ok(url)
     }
 
-    pub(crate) async fn device_code(&self) -> Result<DeviceCode, ProviderError> {
+    /// Starts the device flow. The verifier is used if the provider requires PKCE.
+    pub(crate) async fn device_code(&self, verifier: &str) -> Result<DeviceCode, ProviderError> {
         let description = self.description().await?;
         let Some(url) = &description.device_authorization_endpoint else {
             let why = "it has no device authorization grant, which commands need; turn that on there";
             return Err(ProviderError::Failed(why.to_owned()));
         };
-        self.post(&description, url, &[("scope", &self.scope(&description))]).await
+        let scope = self.scope(&description);
+        let challenge = Derived::new(verifier).challenge;
+        let form =
+            [("scope", scope.as_str()), ("code_challenge", &challenge), ("code_challenge_method", "S256")];
+        // RFC 8628 has no PKCE, so it is sent only after a refusal. Keycloak requires it of clients with a PKCE method.
+        match self.post_for_device(&description, url, &form[..1], Authentication::BasicAndId).await {
+            Err(ProviderError::Refused(refusal)) if refusal.error == "invalid_request" => {
+                let code: DeviceCode =
+                    self.post_for_device(&description, url, &form, Authentication::BasicAndId).await?;
+                Ok(DeviceCode {
+                    device_code: format!("{PKCE_PREFIX}{verifier}.{}", code.device_code),
+                    ..code
+                })
+            }
+            other => other,
+        }
     }
 
     pub(crate) async fn redeem(&self, proof: &Proof) -> Result<Tokens, ProviderError> {
-        let form: &[(&str, &str)] = match proof {
-            Proof::Code { code, verifier, redirect_uri } => &[
-                ("grant_type", "authorization_code"),
-                ("code", code),
-                ("code_verifier", verifier),
-                ("redirect_uri", redirect_uri),
-            ],
-            Proof::Device { device_code } => &[
-                ("grant_type", "urn:ietf:params:oauth:grant-type:device_code"),
-                ("device_code", device_code),
-            ],
-        };
         let description = self.description().await?;
-        self.post(&description, &description.token_endpoint, form).await
+        let url = &description.token_endpoint;
+        match proof {
+            Proof::Code { code, verifier, redirect_uri } => {
+                let form = [
+                    ("grant_type", "authorization_code"),
+                    ("code", code),
+                    ("code_verifier", verifier),
+                    ("redirect_uri", redirect_uri),
+                ];
+                let is_basic = description.accepts("client_secret_basic");
+                let method = if is_basic { Authentication::Basic } else { Authentication::Form };
+                self.post(&self.settings.client, method, url, &form).await
+            }
+            Proof::Device { device_code } => {
+                let mut form = vec![("grant_type", "urn:ietf:params:oauth:grant-type:device_code")];
+                match device_code.strip_prefix(PKCE_PREFIX).and_then(|both| both.split_once('.')) {
+                    Some((verifier, code)) => {
+                        form.extend([("device_code", code), ("code_verifier", verifier)]);
+                    }
+                    None => form.push(("device_code", device_code)),
+                }
+                self.post_for_device(&description, url, &form, Authentication::Basic).await
+            }
+        }
+    }
+
+    /// Fetches the groups of a person who has too many for Entra ID's tokens. They come from Microsoft Graph, which also
+    /// serves the user info: the URL in the token is that of a retired API.
+    pub(crate) async fn member_groups(&self, tokens: &Tokens) -> Result<Vec<String>, ProviderError> {
+        let description = self.description().await?;
+        let missing = || ProviderError::Failed("it has no userinfo endpoint".to_owned());
+        let mut url = endpoint(description.userinfo_endpoint.as_ref().ok_or_else(missing)?)?;
+        url.set_path("/v1.0/me/getMemberObjects");
+        let request =
+            self.client.post(url).bearer_auth(&tokens.access_token).header(CONTENT_TYPE, wire::media::JSON);
+        let answer: Claims = send(request.body(r#"{"securityEnabledOnly":false}"#)).await?;
+        Ok(texts(answer.get("value")))
     }
 
     /// Claims that the provider leaves out of ID tokens; none if it has no endpoint for them.
@@ -174,30 +228,62 @@ impl Provider {
         }
     }
 
-    /// Sends a form, with the cluster's id and secret.
-    async fn post<T: DeserializeOwned>(
+    /// Sends a form of the device flow. Dex and Google read the credentials only from the form here; other providers accept only
+    /// the method that the client is registered with.
+    async fn post_for_device<T: DeserializeOwned>(
         &self,
         description: &Description,
         url: &str,
         form: &[(&str, &str)],
+        basic: Authentication,
     ) -> Result<T, ProviderError> {
-        let secret = self.secret().map_err(|why| ProviderError::Failed(why.to_string()))?;
-        let id = self.settings.client_id.as_str();
-        let (mut request, mut form) = (self.client.post(endpoint(url)?), form.to_vec());
-        form.push(("client_id", id));
-        let methods = description.token_endpoint_auth_methods_supported.as_ref();
-        match &secret {
-            // RFC 6749, 2.3.1: id and secret are encoded as in a form first.
-            Some(secret) if methods.is_none_or(|all| all.iter().any(|one| one == "client_secret_basic")) => {
-                request = request.basic_auth(encode(id), Some(encode(secret)));
+        let client = &self.settings.device_client;
+        let has_basic = client.secret_file.is_some() && description.accepts("client_secret_basic");
+        if !has_basic || description.accepts("client_secret_post") {
+            match self.post(client, Authentication::Form, url, form).await {
+                Err(ProviderError::UnknownClient(_)) if has_basic => {}
+                other => return other,
             }
-            Some(secret) => form.push(("client_secret", secret)),
+        }
+        self.post(client, basic, url, form).await
+    }
+
+    /// Sends a form, with the client's id and secret.
+    async fn post<T: DeserializeOwned>(
+        &self,
+        client: &OAuthClient,
+        method: Authentication,
+        url: &str,
+        form: &[(&str, &str)],
+    ) -> Result<T, ProviderError> {
+        let secret = read_secret(client).map_err(|why| ProviderError::Failed(why.to_string()))?;
+        let mut request = self.client.post(endpoint(url)?);
+        let mut form = form.to_vec();
+        if secret.is_none() || method != Authentication::Basic {
+            form.push(("client_id", &client.id));
+        }
+        match &secret {
+            Some(secret) if method == Authentication::Form => form.push(("client_secret", secret)),
+            // RFC 6749, 2.3.1: id and secret are encoded as in a form first.
+            Some(secret) => request = request.basic_auth(encode(&client.id), Some(encode(secret))),
             None => {}
         }
         let pairs: Vec<String> =
             form.iter().map(|(name, value)| format!("{name}={}", encode(value))).collect();
-        send(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(pairs.join("&"))).await
+        match send(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(pairs.join("&")))
+            .await
+        {
+            Err(ProviderError::Refused(refusal)) if refusal.error == "invalid_client" => {
+                Err(ProviderError::UnknownClient([client.id_flag, client.secret_flag]))
+            }
+            other => other,
+        }
     }
+}
+
+/// A client's secret. Its file is read for each request, so that it can be replaced.
+fn read_secret(client: &OAuthClient) -> Result<Option<String>, BadFlag> {
+    client.secret_file.as_ref().map(|path| read_text(client.secret_flag, path)).transpose()
 }
 
 fn endpoint(url: &str) -> Result<Url, ProviderError> {

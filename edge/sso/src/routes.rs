@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use axum::extract::{DefaultBodyLimit, State};
+use axum::extract::{DefaultBodyLimit, Extension, State};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use base64::Engine as _;
@@ -13,7 +13,7 @@ use http::StatusCode;
 use http::header::CACHE_CONTROL;
 use model::error_chain;
 use model::flags::BadFlag;
-use security::access::TokenScope;
+use security::access::{Grants, TokenScope, Who};
 use security::jwt::Key;
 use serde::de::DeserializeOwned;
 use serving::responses::bad_request;
@@ -43,7 +43,8 @@ struct SignOn {
     calls: Semaphore,
 }
 
-/// The calls, to be merged with the pages of the console. Fails if a file of the settings can't be used.
+/// The calls, to be merged with the pages of the console. Requests have the master's `Arc<Grants>` in their extensions. Fails
+/// if a file of the settings can't be used.
 pub fn routes(settings: Settings) -> Result<Pages, BadFlag> {
     let provider = Provider::new(settings.clone())?;
     let state = Arc::new(SignOn { settings, provider, calls: Semaphore::new(MAX_CALLS) });
@@ -68,21 +69,26 @@ async fn start(
     body: Bytes,
 ) -> Result<Json<Authorization>, ErrorResponse> {
     let (request, _call): (StartRequest, _) = (read(&body)?, sign_on.begin_call()?);
-    let mut random = [0; 32];
-    getrandom::fill(&mut random).map_err(|why| internal_error(&why.to_string()))?;
-    let verifier = URL_SAFE_NO_PAD.encode(random);
+    let verifier = new_verifier()?;
     let page = sign_on.provider.sign_in_page(&request.redirect_uri, &Derived::new(&verifier)).await;
     Ok(Json(Authorization { url: page.map_err(|why| sign_on.explain(why))?.into(), verifier }))
 }
 
+fn new_verifier() -> Result<String, ErrorResponse> {
+    let mut random = [0; 32];
+    getrandom::fill(&mut random).map_err(|why| internal_error(&why.to_string()))?;
+    Ok(URL_SAFE_NO_PAD.encode(random))
+}
+
 async fn device_code(State(sign_on): State<Arc<SignOn>>) -> Result<Json<DeviceCode>, ErrorResponse> {
     let _call = sign_on.begin_call()?;
-    sign_on.provider.device_code().await.map(Json).map_err(|why| sign_on.explain(why))
+    sign_on.provider.device_code(&new_verifier()?).await.map(Json).map_err(|why| sign_on.explain(why))
 }
 
 async fn token(
     State(sign_on): State<Arc<SignOn>>,
     client: ConnectionHandle,
+    Extension(grants): Extension<Arc<Grants>>,
     body: Bytes,
 ) -> Result<Response, ErrorResponse> {
     let (proof, _call) = (read(&body)?, sign_on.begin_call()?);
@@ -99,12 +105,12 @@ async fn token(
     let person = sign_on.identify(&proof, &tokens).await?;
     let from = client.peer().ip();
     if !sign_on.settings.admission.admits(&person) {
-        tracing::warn!(name = person.name, groups = ?person.groups, %from, "refused a sign-in: see --oidc_allow");
+        tracing::warn!(name = person.name, groups = ?person.groups, organization = person.organization, %from, "refused a sign-in: see --oidc_allow");
         let why = format!("{} may not sign in to this cluster; see --oidc_allow of the master", person.name);
         return Err(forbidden(&why));
     }
     tracing::info!(name = person.name, groups = ?person.groups, %from, "signed in");
-    Ok(([(CACHE_CONTROL, "no-store")], Json(sign_on.issue(person)?)).into_response())
+    Ok(([(CACHE_CONTROL, "no-store")], Json(sign_on.issue(person, &grants)?)).into_response())
 }
 
 impl SignOn {
@@ -116,11 +122,11 @@ impl SignOn {
     /// The person for whom the provider has issued these tokens.
     async fn identify(&self, proof: &Proof, tokens: &Tokens) -> Result<Person, ErrorResponse> {
         let description = self.provider.description().await.map_err(|why| self.explain(why))?;
-        let nonce = match proof {
-            Proof::Code { verifier, .. } => Some(Derived::new(verifier).nonce),
-            Proof::Device { .. } => None,
+        let (client, nonce) = match proof {
+            Proof::Code { verifier, .. } => (&self.settings.client, Some(Derived::new(verifier).nonce)),
+            Proof::Device { .. } => (&self.settings.device_client, None),
         };
-        let (issuer, client_id) = (&description.issuer, &self.settings.client_id);
+        let (issuer, client_id) = (&description.issuer, &client.id);
         let expected =
             ExpectedClaims { issuer, client_id, nonce: nonce.as_deref(), now: now().as_secs_f64() };
         let checked = expected.check(&tokens.id_token);
@@ -137,19 +143,51 @@ impl SignOn {
                 Ok(_) => {}
             }
         }
-        self.settings.claims.person(&claims).map_err(|why| forbidden(&why))
+        let mut person = self.settings.claims.person(&claims).map_err(|why| forbidden(&why))?;
+        if self.settings.claims.has_group_overage(&claims) {
+            match self.provider.member_groups(tokens).await {
+                Ok(groups) => person.groups = groups,
+                Err(why) if self.settings.admission.admits(&person) => {
+                    tracing::warn!(
+                        ?why,
+                        name = person.name,
+                        "failed to fetch the groups that don't fit into the ID token"
+                    );
+                }
+                Err(why) => {
+                    tracing::warn!(?why, name = person.name, "refused a sign-in: failed to fetch the groups");
+                    return Err(forbidden(&format!(
+                        "{} has too many groups for the provider's token, and fetching them failed; give the client the \
+                         permission User.Read, or let the provider send only the groups that are assigned to it",
+                        person.name
+                    )));
+                }
+            }
+        }
+        Ok(person)
     }
 
     /// Makes a token of the cluster. The key's file is read each time, as it may be replaced.
-    fn issue(&self, person: Person) -> Result<SignedIn, ErrorResponse> {
+    fn issue(&self, person: Person, grants: &Grants) -> Result<SignedIn, ErrorResponse> {
         let key = Key::read("jwt_secret_key", &self.settings.key)
             .map_err(|why| internal_error(&error_chain(&why)))?;
-        let (Person { name, groups }, lifetime) = (person, self.settings.lifetime);
+        let Person { name, mut groups, .. } = person;
+        let lifetime = self.settings.lifetime;
         let end = now().saturating_add(lifetime).as_secs();
-        let token = key.issue(&name, &TokenScope { groups: groups.clone(), limits: None }, end);
+        let sign =
+            |groups: &[String]| key.issue(&name, &TokenScope { groups: groups.to_vec(), limits: None }, end);
+        let mut token = sign(&groups);
+        // If all groups fit they are kept, so that later grants apply without a new sign-in.
+        if token.len() > MAX_TOKEN_LENGTH {
+            let has_grant = |group: &String| {
+                grants.rows.iter().any(|row| matches!(&row.who, Who::Team(team) if team == group))
+            };
+            groups.retain(|group| has_grant(group) || self.settings.admission.has_group(group));
+            token = sign(&groups);
+        }
         if token.len() > MAX_TOKEN_LENGTH {
             return Err(forbidden(&format!(
-                "{name} has {} groups, which don't fit into a token; let the provider send only those for this cluster",
+                "{name} has {} groups that grants or --oidc_allow name, which don't fit into a token; use fewer groups there",
                 groups.len()
             )));
         }
@@ -159,9 +197,8 @@ impl SignOn {
     /// The response for a failed request to the provider.
     fn explain(&self, error: ProviderError) -> ErrorResponse {
         let why = match error {
-            ProviderError::Refused(refusal) if refusal.error == "invalid_client" => {
-                "it doesn't accept this cluster; see --oidc_client_id and --oidc_client_secret_file"
-                    .to_owned()
+            ProviderError::UnknownClient([id, secret]) => {
+                format!("it doesn't accept this cluster; see --{id} and --{secret}")
             }
             ProviderError::Refused(Refusal { error, error_description }) => {
                 let why = error_description.unwrap_or(error);

@@ -19,6 +19,16 @@ pub const FLAGS: &[Flag] = &[
         "File with this cluster's secret at the provider, if it has one.",
     ),
     option(
+        "oidc_device_client_id",
+        Text,
+        "Id of a separate client for `tepui login`, as Entra ID, Google and Okta need it. Default: --oidc_client_id.",
+    ),
+    option(
+        "oidc_device_client_secret_file",
+        Path,
+        "File with the secret of --oidc_device_client_id, if it has one.",
+    ),
+    option(
         "oidc_allow",
         Text,
         "People who may sign in, separated by commas: names, @domain, group:NAME, or * for all that the provider knows.",
@@ -51,8 +61,10 @@ pub(crate) const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 pub struct Settings {
     /// Without a slash at its end.
     pub(crate) issuer: String,
-    pub(crate) client_id: String,
-    pub(crate) client_secret: Option<PathBuf>,
+    /// The client for browsers.
+    pub(crate) client: OAuthClient,
+    /// The client for the device flow.
+    pub(crate) device_client: OAuthClient,
     pub(crate) scopes: Option<Vec<String>>,
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) claims: ClaimNames,
@@ -60,6 +72,16 @@ pub struct Settings {
     /// File with the key of the cluster's tokens.
     pub(crate) key: PathBuf,
     pub(crate) lifetime: Duration,
+}
+
+/// A registration of the cluster at the provider.
+#[derive(Clone, Debug)]
+pub(crate) struct OAuthClient {
+    pub(crate) id: String,
+    pub(crate) secret_file: Option<PathBuf>,
+    /// The flags that these come from, for messages.
+    pub(crate) id_flag: &'static str,
+    pub(crate) secret_flag: &'static str,
 }
 
 impl Settings {
@@ -82,11 +104,29 @@ impl Settings {
         let key = required("jwt_secret_key", "a file with the key of the cluster's tokens")?;
         let allowed =
             required("oidc_allow", "the people who may sign in, such as @example.com or group:ops")?;
+        let read_client = |id: &str, id_flag, secret_flag| OAuthClient {
+            id: id.to_owned(),
+            secret_file: text(secret_flag).map(PathBuf::from),
+            id_flag,
+            secret_flag,
+        };
+        let client = read_client(client_id, "oidc_client_id", "oidc_client_secret_file");
+        let device_client = match (text("oidc_device_client_id"), text("oidc_device_client_secret_file")) {
+            (Some(id), _) => read_client(id, "oidc_device_client_id", "oidc_device_client_secret_file"),
+            (None, Some(file)) => {
+                return Err(invalid_flag(
+                    "oidc_device_client_secret_file",
+                    file,
+                    "this needs --oidc_device_client_id",
+                ));
+            }
+            (None, None) => client.clone(),
+        };
         let words = |list: &str| list.replace(',', " ").split_whitespace().map(str::to_owned).collect();
         Ok(Some(Settings {
             issuer: issuer.to_owned(),
-            client_id: client_id.to_owned(),
-            client_secret: text("oidc_client_secret_file").map(PathBuf::from),
+            client,
+            device_client,
             scopes: text("oidc_scopes").map(words),
             ca_file: text("oidc_ca_file").map(PathBuf::from),
             claims: ClaimNames {
