@@ -42,7 +42,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             why = gateway.ended() => return Err(failed(why)),
             () = stop.received() => tracing::info!("shutting down"),
         }
-        gateway.stop().await;
+        tokio::select! {
+            () = gateway.stop() => {}
+            () = stop.received() => tracing::warn!("second signal; closing the remaining connections"),
+        }
         Ok(ExitCode::SUCCESS)
     })
 }

@@ -12,6 +12,7 @@ use security::{AuthHeader, BadFile, GuardSettings, TlsSettings};
 use serving::Pages;
 use serving::address::{hostname_flag, ip_flag};
 
+use crate::proxy::{MAX_RESPONSE_TIMEOUT, TrustedProxies};
 use crate::visitors::VisitorsSettings;
 
 /// Configuration of a [`Gateway`](crate::Gateway).
@@ -35,6 +36,8 @@ pub struct Config {
     /// File with the key of login tokens.
     pub token_key: Option<PathBuf>,
     pub token_lifetime: Duration,
+    /// File that keeps the routes across restarts.
+    pub state_file: Option<PathBuf>,
     /// Name of the cluster, if the master doesn't know one.
     pub cluster: String,
     pub marathon: Option<ServerAddress>,
@@ -45,6 +48,9 @@ pub struct Config {
     pub ensemble: Option<ServerAddress>,
     /// The web console, which serves all paths below `/ui/`.
     pub console: Option<Pages>,
+    pub(crate) trusted_proxies: TrustedProxies,
+    /// Timeout for apps to begin a response.
+    pub(crate) response_timeout: Duration,
     pub(crate) visitors: Option<VisitorsSettings>,
 }
 
@@ -76,6 +82,7 @@ impl Config {
             needs_login: guard.has_logins() || !is_open,
             guard,
             token_key: values.non_empty("token_key").map(PathBuf::from),
+            state_file: values.non_empty("state_file").map(PathBuf::from),
             token_lifetime: values.duration_or("token_lifetime", 5 * 86_400)?,
             cluster: values.non_empty("cluster").unwrap_or("tepui").to_owned(),
             marathon: server("marathon", tls.is_some())?,
@@ -83,6 +90,8 @@ impl Config {
             dns: server("dns", false)?,
             ensemble: server("ensemble", false)?,
             console: None,
+            trusted_proxies: trusted_proxies(values)?,
+            response_timeout: response_timeout(values)?,
             visitors: VisitorsSettings::from_flags(values)?,
             tls,
         })
@@ -94,6 +103,20 @@ impl Config {
         self.console = Some(console);
         self
     }
+}
+
+fn trusted_proxies(values: &FlagValues) -> Result<TrustedProxies, BadFlag> {
+    let list = values.text("trusted_proxies").unwrap_or_default();
+    TrustedProxies::parse(list).map_err(|why| invalid_flag("trusted_proxies", list, &why))
+}
+
+fn response_timeout(values: &FlagValues) -> Result<Duration, BadFlag> {
+    let timeout = values.duration_or("response_timeout", 60)?;
+    if timeout.is_zero() || timeout > MAX_RESPONSE_TIMEOUT {
+        let text = values.text("response_timeout").unwrap_or_default();
+        return Err(invalid_flag("response_timeout", text, "expected more than 0secs, and at most 24days"));
+    }
+    Ok(timeout)
 }
 
 fn master(values: &FlagValues) -> Result<MasterLocator, BadFlag> {
@@ -200,6 +223,8 @@ mod tests {
             ("http_port", "70000"),
             ("token_lifetime", "long"),
             ("hostname", "a b"),
+            ("trusted_proxies", "10.0.0.0/33"),
+            ("response_timeout", "0secs"),
             ("credential", "/nowhere"),
         ] {
             let error = with(&[(flag, value)]).unwrap_err();

@@ -23,6 +23,7 @@ const OPERATORS: &[Flag] = &[
     option("dns", Text, "HTTP API of the name server behind /mesos_dns/, such as 127.0.0.1:8123."),
     option("ensemble", Text, "HTTP API of a ZooKeeper server behind /exhibitor/, as host:port."),
     CLUSTER,
+    model::shared_flags::STATE_FILE,
     IP,
     Flag::new("http_port", Number, Some("8000"), "Port for operators; 0 takes any free port."),
     option(
@@ -43,6 +44,18 @@ const OPERATORS: &[Flag] = &[
          Without it tokens end with this process.",
     ),
     Flag::new("token_lifetime", Duration, Some("5days"), "Time after which users must log in again."),
+    option(
+        "trusted_proxies",
+        Text,
+        "Networks of the load balancers in front of this gateway, such as 10.0.0.0/24,10.0.1.7. Their X-Forwarded-* and \
+         Forwarded headers are accepted; those of other clients are removed. [default: none]",
+    ),
+    Flag::new(
+        "response_timeout",
+        Duration,
+        Some("60secs"),
+        "Timeout for an app to begin its response, up to 24days. An app's label TEPUI_RESPONSE_TIMEOUT replaces it.",
+    ),
     switch(
         "insecure",
         "Accept connections from other hosts without a login: anyone who can connect can run programs on the agents.",

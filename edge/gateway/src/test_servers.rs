@@ -12,7 +12,12 @@ use crate::proxy::Upstream;
 use crate::visitors::UpstreamLoad;
 
 pub(crate) fn upstream(address: SocketAddr) -> Upstream {
-    Upstream { address, tls: None, load: Some(std::sync::Arc::new(UpstreamLoad::default())) }
+    Upstream {
+        address,
+        tls: None,
+        load: Some(std::sync::Arc::new(UpstreamLoad::default())),
+        options: Default::default(),
+    }
 }
 
 /// Starts an HTTP server, which runs until the end of the test.

@@ -64,6 +64,7 @@ impl Route {
             Route::Secrets => {
                 by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))
             }
+            Route::AcmeChallenges => Check::Gate(&[Action::ShareChallenges]),
             Route::VirtualAddresses => TASKS,
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Maintenance(page) => call_check(match page {

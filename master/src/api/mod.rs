@@ -2,12 +2,14 @@
 //! handler.
 
 mod access;
+mod acme;
 mod agent_proxy;
 mod audit;
 mod cached;
 mod calls;
 mod checks;
 mod drivers;
+pub mod endpoint_stream;
 mod event_filter;
 mod events;
 mod index;
@@ -97,6 +99,7 @@ pub struct Api {
     limits: ClientLimits,
     standby_grants: StandbyGrants,
     tunnels: Tunnels,
+    challenges: watch::Sender<acme::Challenges>,
 }
 
 impl Api {
@@ -128,6 +131,7 @@ impl Api {
             guard,
             standby_grants: StandbyGrants::default(),
             tunnels,
+            challenges: watch::Sender::default(),
         })
     }
 
@@ -202,6 +206,7 @@ impl Api {
             Ok(Route::Quota) => quota::quota(self, request, caller).await,
             Ok(Route::Weights) => quota::weights(self, request, caller).await,
             Ok(Route::Offers) => overview::explain(self, request.uri(), caller).await,
+            Ok(Route::AcmeChallenges) => Box::pin(acme::handle(self, request, &connection)).await,
             Ok(Route::Secrets) => secrets::handle(self, request, caller).await,
             Ok(Route::Networks) => networks::handle(self, request, caller).await,
             Ok(Route::VirtualAddresses) => virtual_addresses::handle(self, request, caller).await,
@@ -219,6 +224,9 @@ impl Api {
             }
             Ok(Route::Console) => match &self.about.config.console {
                 Some(pages) => {
+                    // Single sign-on needs to know which groups have a grant.
+                    let mut request = request;
+                    request.extensions_mut().insert(self.policy().grants);
                     Ok(Box::pin(serving::answer_by(pages, &self.guard, request, &connection)).await)
                 }
                 None => Err(NoRoute::Unknown.into()),

@@ -48,6 +48,8 @@ pub enum Route {
     Networks,
     /// `/secrets` and `/secrets/{path}`
     Secrets,
+    /// `/acme/challenges`
+    AcmeChallenges,
     /// `/virtual_addresses`
     VirtualAddresses,
     /// `/access`
@@ -98,6 +100,7 @@ impl Route {
             Route::Agent { may_write: false } => Some(READONLY),
             // Mesos: also for reading.
             Route::Quota | Route::Weights => Some(READWRITE),
+            Route::AcmeChallenges => Some(READWRITE),
             Route::Offers => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
             Route::Legacy(_)
@@ -119,6 +122,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("access", Route::Access(AccessPage::Grants)),
     ("access/may", Route::Access(AccessPage::May)),
     ("access/tokens", Route::Access(AccessPage::Tokens)),
+    ("acme/challenges", Route::AcmeChallenges),
     ("api/v1", Route::Operator),
     ("api/v1/scheduler", Route::Scheduler),
     ("audit", Route::Audit),

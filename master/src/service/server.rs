@@ -49,6 +49,7 @@ pub fn limits() -> ServerLimits {
         connections: MAX_CONNECTIONS,
         first_request: FIRST_REQUEST_TIMEOUT,
         last_requests: SHUTDOWN_TIMEOUT,
+        ..ServerLimits::default()
     }
 }
 

@@ -124,6 +124,7 @@ actions! {
     UseService "use_services" "" Own AtPath(Edit);
     ViewServers "view_servers" "" Own InCluster(View);
     ManageServers "manage_servers" "" Own InCluster(Admin);
+    ShareChallenges "share_acme_challenges" "" Own InCluster(Edit);
     ChangeNetworks "change_networks" "" Own InCluster(Edit);
     ViewGrants "view_grants" "" Own AtPath(View);
     ChangeGrants "change_grants" "" Own AtPath(Admin);

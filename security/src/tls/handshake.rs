@@ -166,6 +166,15 @@ impl ClientTls {
         Ok(ClientTls { hot_reload: HotReload::fixed(config).into(), master_names: Arc::default() })
     }
 
+    /// A client with the present certificates that offers only HTTP/2 (ALPN).
+    #[must_use]
+    pub fn for_http2(&self) -> ClientTls {
+        let mut config = ClientConfig::clone(&self.hot_reload.now());
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let hot_reload = HotReload::fixed(Arc::new(config)).into();
+        ClientTls { hot_reload, master_names: self.master_names.clone() }
+    }
+
     /// Reloads changed files; never returns.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
         self.hot_reload.clone().watch_files()

@@ -26,6 +26,7 @@ use tokio::sync::Notify;
 use super::one_way::ClientSocket;
 use super::request_body::{RequestBody, UnreadBody, track};
 use super::table::{OpenConnection, Shared};
+use super::{Clients, ServerLimits};
 
 /// Largest head of a request in bytes.
 const MAX_HEAD: usize = 64 << 10;
@@ -41,6 +42,23 @@ const WINDOW_SIZE: u32 = 64 << 10;
 /// Flow-control window of a connection. It has room for the windows of all streams, so that streams whose data isn't
 /// read don't block the others.
 const CONNECTION_WINDOW_SIZE: u32 = MAX_STREAMS * WINDOW_SIZE;
+/// Flow-control window of a browser's stream: 40 MB/s with a round trip of 50 ms.
+const BROWSER_WINDOW_SIZE: u32 = 2 << 20;
+/// Interval at which a connection that may be half-closed is checked for a reset.
+const RESET_CHECK_INTERVAL: Duration = Duration::from_secs(15);
+
+/// The part of a server's limits that each connection keeps.
+#[derive(Clone, Copy)]
+pub(super) struct ConnectionSettings {
+    first_request: Duration,
+    clients: Clients,
+}
+
+impl From<ServerLimits> for ConnectionSettings {
+    fn from(limits: ServerLimits) -> ConnectionSettings {
+        ConnectionSettings { first_request: limits.first_request, clients: limits.clients }
+    }
+}
 
 /// Handle of a connection, with the client's identity and a way to close it. Clones are the same connection.
 #[derive(Clone, Debug)]
@@ -61,6 +79,7 @@ struct ConnectionInner {
     is_one_way: AtomicBool,
     /// Reader of a one-way connection, which waits for the end of a request.
     reader: AtomicWaker,
+    is_reset_check_due: AtomicBool,
     has_ended: AtomicBool,
     shared: Arc<Shared>,
 }
@@ -78,6 +97,7 @@ impl ConnectionHandle {
             is_kept: AtomicBool::default(),
             is_one_way: AtomicBool::default(),
             reader: AtomicWaker::new(),
+            is_reset_check_due: AtomicBool::default(),
             has_ended: AtomicBool::default(),
             shared,
         }))
@@ -121,6 +141,12 @@ impl ConnectionHandle {
 
     pub(super) fn is_one_way(&self) -> bool {
         self.0.is_one_way.load(Ordering::Relaxed)
+    }
+
+    /// Whether the socket should be checked for a reset now.
+    pub(super) fn take_reset_check(&self) -> bool {
+        let is_due = &self.0.is_reset_check_due;
+        is_due.load(Ordering::Relaxed) && is_due.swap(false, Ordering::Relaxed)
     }
 
     /// Ready while no request is running.
@@ -232,7 +258,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
     open: OpenConnection,
     handler: Arc<H>,
     end: Watcher,
-    first_request: Duration,
+    settings: ConnectionSettings,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     H: Fn(Request<RequestBody>, ConnectionHandle) -> F + Send + Sync + 'static,
@@ -249,7 +275,8 @@ pub(super) async fn serve_connection<S, H, F, B>(
         answered.then(|response| after(unread, own, Ok::<_, Infallible>(answer(response))))
     });
     let stream = ClientSocket { stream, connection: open.handle.clone() };
-    let serving = builder().serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
+    let serving =
+        builder(settings.clients).serve_connection_with_upgrades(TokioIo::new(stream), service).into_owned();
     let mut serving = Box::pin(end.watch(serving));
     let connection = &*open.handle.0;
     let mut closed = pin!(connection.close.notified());
@@ -257,7 +284,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
         done = &mut serving => Some(done),
         () = &mut closed => return,
         // Boxed, so that its memory is freed after that time: the connection may stay open for years.
-        () = Box::pin(tokio::time::sleep(first_request)) => None,
+        () = Box::pin(tokio::time::sleep(settings.first_request)) => None,
     };
     let done = match done {
         Some(done) => done,
@@ -267,6 +294,7 @@ pub(super) async fn serve_connection<S, H, F, B>(
         None => tokio::select! {
             done = serving => done,
             () = closed => return,
+            never = schedule_reset_checks(connection, settings.clients) => match never {},
         },
     };
     if let Err(error) = done {
@@ -274,7 +302,19 @@ pub(super) async fn serve_connection<S, H, F, B>(
     }
 }
 
-fn builder() -> Builder<TokioExecutor> {
+/// With half-close allowed, hyper doesn't read during a response. Without these checks, a silent stream would outlive its
+/// client for ever.
+async fn schedule_reset_checks(connection: &ConnectionInner, clients: Clients) -> Infallible {
+    if clients != Clients::Public {
+        return std::future::pending().await;
+    }
+    loop {
+        Box::pin(tokio::time::sleep(RESET_CHECK_INTERVAL)).await;
+        connection.is_reset_check_due.store(true, Ordering::Relaxed);
+    }
+}
+
+fn builder(clients: Clients) -> Builder<TokioExecutor> {
     let mut builder = Builder::new(TokioExecutor::new());
     builder
         .http1()
@@ -283,6 +323,7 @@ fn builder() -> Builder<TokioExecutor> {
         .header_read_timeout(None)
         // `Content-Type`, as Mesos writes it: some clients compare header names case-sensitively.
         .title_case_headers(true)
+        .half_close(clients == Clients::Public)
         .max_buf_size(MAX_HEAD);
     builder
         .http2()
@@ -294,6 +335,14 @@ fn builder() -> Builder<TokioExecutor> {
         .max_send_buf_size(WINDOW_SIZE as usize)
         .keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    if clients != Clients::Cluster {
+        builder
+            .http2()
+            .initial_stream_window_size(BROWSER_WINDOW_SIZE)
+            .max_header_list_size(u32::try_from(MAX_HEAD).unwrap_or(u32::MAX))
+            // On a slow line a ping waits too long behind a download. TCP keepalive finds lost clients.
+            .keep_alive_interval(None);
+    }
     builder
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use super::proxy_protocol::ProxyProtocol;
 use super::table::ConnectionTable;
 
 /// Most clients that wait in the kernel's queue.
@@ -24,8 +25,30 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Pause after `accept` has failed for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// A listening socket, and the load balancers in front of it.
+#[derive(Debug)]
+pub struct Listener {
+    pub socket: TcpListener,
+    pub proxy_protocol: ProxyProtocol,
+}
+
+impl From<TcpListener> for Listener {
+    fn from(socket: TcpListener) -> Listener {
+        Listener { socket, proxy_protocol: ProxyProtocol::default() }
+    }
+}
+
 /// Binds an address; port 0 means any free one.
 pub fn listen(ip: IpAddr, port: u16) -> io::Result<TcpListener> {
+    bind(ip, port, Some(SEND_BUFFER))
+}
+
+/// As [`listen`], for distant clients: the kernel sizes the send buffers, since a fixed one limits the data per round trip.
+pub fn listen_for_browsers(ip: IpAddr, port: u16) -> io::Result<TcpListener> {
+    bind(ip, port, None)
+}
+
+fn bind(ip: IpAddr, port: u16, send_buffer: Option<u32>) -> io::Result<TcpListener> {
     let socket = match ip {
         IpAddr::V4(_) => TcpSocket::new_v4()?,
         IpAddr::V6(_) => TcpSocket::new_v6()?,
@@ -33,7 +56,9 @@ pub fn listen(ip: IpAddr, port: u16) -> io::Result<TcpListener> {
     // A restarted server must not wait for the connections of the former process.
     socket.set_reuseaddr(true)?;
     // Accepted connections inherit these options.
-    socket.set_send_buffer_size(SEND_BUFFER)?;
+    if let Some(size) = send_buffer {
+        socket.set_send_buffer_size(size)?;
+    }
     socket.set_keepalive(true)?;
     sockopt::set_tcp_keepidle(&socket, KEEP_ALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(&socket, KEEP_ALIVE_INTERVAL)?;

@@ -3,6 +3,7 @@
 mod connection;
 mod listener;
 mod one_way;
+mod proxy_protocol;
 mod request_body;
 mod table;
 mod workers;
@@ -24,12 +25,13 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
 use crate::body;
-use connection::serve_connection;
+use connection::{ConnectionSettings, serve_connection};
 use table::ConnectionTable;
 use workers::{Accepted, spawn};
 
 pub use connection::ConnectionHandle;
-pub use listener::{listen, notice_lost_peer};
+pub use listener::{Listener, listen, listen_for_browsers, notice_lost_peer};
+pub use proxy_protocol::ProxyProtocol;
 pub use request_body::RequestBody;
 pub use workers::Workers;
 
@@ -44,6 +46,19 @@ pub struct ServerLimits {
     pub first_request: Duration,
     /// Timeout for running requests after the shutdown has begun.
     pub last_requests: Duration,
+    pub clients: Clients,
+}
+
+/// The clients for which the HTTP settings of a server are tuned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clients {
+    /// Agents, schedulers and commands: many connections with short round trips.
+    Cluster,
+    /// Browsers, with long round trips and large cookies.
+    Browsers,
+    /// Any client of an app. Unlike the others it gets its response after it has closed its sending side, so a running
+    /// HTTP/1.1 request isn't cancelled at once when the client leaves.
+    Public,
 }
 
 impl Default for ServerLimits {
@@ -52,6 +67,7 @@ impl Default for ServerLimits {
             connections: 4096,
             first_request: Duration::from_secs(15),
             last_requests: Duration::from_secs(2),
+            clients: Clients::Cluster,
         }
     }
 }
@@ -99,7 +115,7 @@ fn serve_boxed(
 /// TLS handshakes run in the caller's runtime.
 pub async fn serve_on<H, F, B>(
     workers: Workers,
-    listener: TcpListener,
+    listener: impl Into<Listener>,
     tls: Option<ServerTls>,
     limits: ServerLimits,
     handler: H,
@@ -110,6 +126,7 @@ pub async fn serve_on<H, F, B>(
     B: Body<Data = Bytes> + Send + Unpin + 'static,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
+    let Listener { socket: listener, proxy_protocol } = listener.into();
     let (table, handler) = (ConnectionTable::new(limits.connections), Arc::new(handler));
     let graceful = GracefulShutdown::new();
     let mut connections = JoinSet::new();
@@ -128,22 +145,25 @@ pub async fn serve_on<H, F, B>(
         let (runtime, place) = workers.least_busy().unzip();
         let Ok(accepted) = Accepted::new(stream, runtime.is_some()) else { continue };
         let (table, handler, watcher) = (table.clone(), handler.clone(), graceful.watcher());
-        let first_request = limits.first_request;
+        let settings = ConnectionSettings::from(limits);
+        let proxy_protocol = proxy_protocol.clone();
         let handshakes = runtime.map(|_| Handle::current());
         // Plain and TLS connections have separate futures, so that plain ones take as little memory as possible.
         match tls.clone() {
             None => spawn(&mut connections, runtime, async move {
                 let _place = place;
-                let Ok(stream) = accepted.attach() else { return };
+                let Ok(mut stream) = accepted.attach() else { return };
+                let Some(peer) = proxy_protocol.read_client(&mut stream, peer).await else { return };
                 let connection = table.open(permit, peer, TlsPeer::Unknown);
-                serve_connection(Stream::Plain(stream), connection, handler, watcher, first_request).await;
+                serve_connection(Stream::Plain(stream), connection, handler, watcher, settings).await;
             }),
             Some(tls) => spawn(&mut connections, runtime, async move {
                 let _place = place;
-                let Ok(stream) = accepted.attach() else { return };
+                let Ok(mut stream) = accepted.attach() else { return };
+                let Some(peer) = proxy_protocol.read_client(&mut stream, peer).await else { return };
                 if let Some((stream, tls_peer)) = accept_tls(tls, stream, peer, handshakes).await {
                     let connection = table.open(permit, peer, tls_peer);
-                    serve_connection(stream, connection, handler, watcher, first_request).await;
+                    serve_connection(stream, connection, handler, watcher, settings).await;
                 }
             }),
         }
@@ -188,7 +208,7 @@ where
     let connection = table.open(table.permit().await, peer, TlsPeer::Unknown);
     // It is never triggered, but dropping it would end the connection.
     let graceful = GracefulShutdown::new();
-    let first_request = ServerLimits::default().first_request;
-    serve_connection(stream, connection, Arc::new(handler), graceful.watcher(), first_request).await;
+    let settings = ServerLimits::default().into();
+    serve_connection(stream, connection, Arc::new(handler), graceful.watcher(), settings).await;
     drop(graceful);
 }

@@ -1,10 +1,12 @@
 //! Connections of clients that don't wait for responses. Programs on libmesos send their requests and may close the
 //! connection at once. The HTTP library would then drop the running request, and all that follow it in the buffer.
 
+use std::any::Any;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
+use security::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::connection::ConnectionHandle;
@@ -19,6 +21,15 @@ impl<S> ClientSocket<S> {
     /// Replaces the failure of a write to a one-way connection with success.
     fn written<T>(&self, result: io::Result<T>, all: impl FnOnce() -> T) -> Poll<io::Result<T>> {
         Poll::Ready(if result.is_err() && self.connection.is_one_way() { Ok(all()) } else { result })
+    }
+}
+
+/// Whether the client has reset the connection, as it also does in response to a keepalive probe after it has left.
+fn is_reset(stream: &dyn Any) -> bool {
+    match stream.downcast_ref() {
+        Some(Stream::Plain(socket)) => socket.peer_addr().is_err(),
+        Some(Stream::Tls(tls)) => tls.get_ref().0.peer_addr().is_err(),
+        None => false,
     }
 }
 
@@ -37,7 +48,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ClientSocket<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for ClientSocket<S> {
+impl<S: AsyncWrite + Unpin + 'static> AsyncWrite for ClientSocket<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let result = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes));
         self.written(result, || bytes.len())
@@ -57,6 +68,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ClientSocket<S> {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // hyper flushes whenever its task is woken.
+        if self.connection.take_reset_check() && is_reset(&self.stream) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         let result = ready!(Pin::new(&mut self.stream).poll_flush(cx));
         self.written(result, || ())
     }

@@ -77,6 +77,7 @@ pub fn start_gateway(flags: &Flags, work: &Path, servers: &Servers<'_>) -> Resul
         set("chronos", &servers.chronos);
         set("http_port", &own);
         set("visitors_http_port", &visitors);
+        set("visitors_drain_timeout", &"2secs");
         set("visitors_address", &Ipv4Addr::LOCALHOST);
         // Port 0 means that any port was wanted, and the name server doesn't say which it has.
         let others = [("dns", Some(servers.dns)), ("ensemble", servers.ensemble)];

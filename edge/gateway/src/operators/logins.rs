@@ -7,13 +7,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use http::header::{AUTHORIZATION, COOKIE, HeaderValue};
+use http::header::{AUTHORIZATION, HeaderValue};
 use http::{HeaderMap, StatusCode};
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
 use security::access::Subject;
 use security::credentials::{Credential, SecretError};
-use security::{AuthHeader, RequestGuard, TokenKey, TokenLogin};
+use security::{AuthHeader, RequestGuard, TokenKey, TokenLogin, cookies};
 use serving::ErrorResponse;
 use serving::responses::bad_request;
 use sso::{SignInClient, SignedIn};
@@ -70,7 +70,7 @@ impl User {
         if self.has_used_header {
             headers.remove(AUTHORIZATION);
         }
-        remove_cookies(headers);
+        cookies::remove(headers, &COOKIES);
     }
 }
 
@@ -92,7 +92,7 @@ impl Logins {
         let header = given.map(|header| header.to_str().unwrap_or_default().trim());
         let token = match header {
             Some(header) => token_in(header),
-            None => cookies(headers).find_map(|cookie| cookie.strip_prefix(COOKIES[0])?.strip_prefix('=')),
+            None => cookies::values(headers, COOKIES[0]).next(),
         };
         let login = token.and_then(|token| self.tokens.open(token, client, now()).ok());
         let has_used_header = header.is_some();
@@ -215,25 +215,6 @@ fn token_in(header: &str) -> Option<&str> {
     scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
 }
 
-/// All cookies of a request as `name=value`.
-fn cookies(headers: &HeaderMap) -> impl Iterator<Item = &str> {
-    let values = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-    values.flat_map(|value| value.split(';')).map(str::trim)
-}
-
-/// Removes the gateway's cookies.
-fn remove_cookies(headers: &mut HeaderMap) {
-    let is_own = |cookie: &&str| COOKIES.contains(&cookie.split('=').next().unwrap_or_default());
-    if !cookies(headers).any(|cookie| is_own(&cookie)) {
-        return;
-    }
-    let others: Vec<&str> = cookies(headers).filter(|cookie| !is_own(cookie)).collect();
-    match HeaderValue::try_from(others.join("; ")) {
-        Ok(others) if !others.is_empty() => headers.insert(COOKIE, others),
-        _ => headers.remove(COOKIE),
-    };
-}
-
 /// Time since 1970.
 fn now() -> Duration {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
@@ -241,6 +222,8 @@ fn now() -> Duration {
 
 #[cfg(test)]
 mod tests {
+    use http::header::COOKIE;
+
     use super::*;
 
     fn headers(pairs: &[(&'static str, &str)]) -> HeaderMap {

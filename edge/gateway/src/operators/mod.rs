@@ -36,7 +36,7 @@ use wire::media::JSON;
 
 use crate::config::Config;
 use crate::metrics::Metrics;
-use crate::proxy::{ClientInfo, FailureCause, ReverseProxy, Upstream};
+use crate::proxy::{FailureCause, ReverseProxy, Upstream};
 use location::Prefix;
 use logins::{Logins, User};
 use routes::{Route, ServerName, ServerRoute};
@@ -218,7 +218,8 @@ impl Operators {
             request.headers_mut().remove(ACCEPT_ENCODING);
         }
         *request.uri_mut() = with_path(uri, &format!("{root}{path}"))?;
-        let response = self.server_proxy.forward(request, &upstreams, &ClientInfo::from(connection)).await;
+        let client = self.server_proxy.client(connection, request.headers());
+        let response = self.server_proxy.forward(request, &upstreams, &client).await;
         let mut response = without_failure(response)?;
         if response.status() == StatusCode::UNAUTHORIZED && is_signed {
             if self.logins.has_file() {
@@ -265,7 +266,8 @@ impl Operators {
         // HTTP/2 has it in the address.
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = host.or(uri.authority().map(Authority::as_str)).map(str::to_owned);
-        let response = self.service_proxy.forward(request, &upstreams, &ClientInfo::from(connection)).await;
+        let client = self.service_proxy.client(connection, request.headers());
+        let response = self.service_proxy.forward(request, &upstreams, &client).await;
         let mut response = without_failure(response)?;
         if response.headers().contains_key(LOCATION) {
             let hosts: Vec<String> =

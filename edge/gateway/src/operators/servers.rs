@@ -50,7 +50,7 @@ impl Master {
         let address = leader.ok_or_else(missing)?;
         let name = self.name.as_ref().filter(|name| name.port == address.port());
         let tls = || name.map_or_else(|| address.ip().to_string(), |name| name.host.clone());
-        Ok(Upstream { address, tls: self.is_encrypted.then(tls), load: None })
+        Ok(Upstream { address, tls: self.is_encrypted.then(tls), load: None, options: Default::default() })
     }
 
     /// The leader's address for other clients.
@@ -117,7 +117,12 @@ impl Server {
 
 fn upstreams(name: &ServerAddress, addresses: impl IntoIterator<Item = SocketAddr>) -> Arc<[Upstream]> {
     let tls = name.is_encrypted.then(|| name.address.host.clone());
-    let upstream = |address| Upstream { address, tls: tls.clone(), load: Some(Arc::default()) };
+    let upstream = |address| Upstream {
+        address,
+        tls: tls.clone(),
+        load: Some(Arc::default()),
+        options: Default::default(),
+    };
     addresses.into_iter().map(upstream).collect()
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use coordination::HostPort;
 use discovery::{Directory, Framework, Task};
 use http::{StatusCode, Uri};
+use model::endpoints::{EndpointStatus, serving_status};
 use security::access::{PATH_LABEL, Path};
 use serving::ErrorResponse;
 use tokio::sync::watch;
@@ -40,6 +41,8 @@ pub(super) struct Services {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Service {
     tasks: Vec<Upstream>,
+    /// The status of these tasks, the best among all of the service.
+    status: Option<EndpointStatus>,
     /// Web page of a framework.
     page: Option<Arc<Server>>,
     /// Path of that page.
@@ -71,12 +74,14 @@ impl Services {
     }
 
     fn add_task(&mut self, name: &str, task: &Task, directory: &Directory, former: &Services) {
-        if !task.is_running || task.is_ending || task.is_healthy == Some(false) {
+        let status = directory.endpoint(task).status;
+        let known = self.by_name.get(name).and_then(|service| service.status);
+        if serving_status(known.into_iter().chain([status])) != Some(status) {
             return;
         }
         let label = |name: &str| task.labels.get(name).map(|text| text.trim());
         let index = label("DCOS_SERVICE_PORT_INDEX").and_then(|index| index.parse().ok()).unwrap_or_default();
-        let Some(address) = directory.agent(&task.agent).and_then(|agent| task.endpoint(agent, index)) else {
+        let Some(address) = directory.address(task, index) else {
             return;
         };
         let load = self
@@ -85,8 +90,11 @@ impl Services {
             .or_insert_with(|| former.loads.get(&address).cloned().unwrap_or_default());
         let is_encrypted = label("DCOS_SERVICE_SCHEME") == Some("https");
         let tls = is_encrypted.then(|| address.ip().to_string());
-        let upstream = Upstream { address, tls, load: Some(load.clone()) };
+        let upstream = Upstream { address, tls, load: Some(load.clone()), options: Default::default() };
         let service = self.by_name.entry(name.to_owned()).or_default();
+        if service.status != Some(status) {
+            *service = Service { status: Some(status), ..Service::default() };
+        }
         service.keeps_prefix = label("DCOS_SERVICE_REWRITE_REQUEST_URLS") == Some("false");
         service.paths.insert(Path::of(task.labels.get(PATH_LABEL).map_or("/", String::as_str)));
         service.tasks.push(upstream);
@@ -192,6 +200,7 @@ mod tests {
         Task {
             name: name.to_owned(),
             agent: "A".into(),
+            published: None,
             is_running: true,
             is_ending: false,
             is_healthy: None,

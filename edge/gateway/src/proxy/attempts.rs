@@ -1,5 +1,7 @@
 //! Finds an upstream server that answers a request.
 
+use std::io::ErrorKind;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +15,7 @@ use serving::body::Body;
 use super::body::{OutgoingBody, UpstreamBody};
 use super::connection::{Connection, SendError};
 use super::error::{ProxyError, UpstreamError};
-use super::{ReverseProxy, Upstream};
+use super::{ReverseProxy, Upstream, lost_host};
 use crate::visitors::OpenRequest;
 
 /// After this time no further upstream server is tried.
@@ -80,9 +82,9 @@ struct Repeatable {
 }
 
 impl Repeatable {
-    /// Only requests that change nothing and have no body are repeated: the server may have handled the first one.
+    /// Only idempotent requests without a body are repeated: the server may have handled the first one.
     fn new(request: &Request<OutgoingBody>) -> Option<Repeatable> {
-        let is_repeatable = request.method().is_safe() && request.body().is_empty();
+        let is_repeatable = request.method().is_idempotent() && request.body().is_empty();
         is_repeatable.then(|| Repeatable {
             method: request.method().clone(),
             uri: request.uri().clone(),
@@ -114,7 +116,10 @@ impl ReverseProxy {
         let all = || upstreams.iter().enumerate();
         let first = all().find(|(_, upstream)| !has_failed(upstream)).or_else(|| all().next());
         let (first, upstream) = first.ok_or(ProxyError::NoUpstream)?;
-        let mut failure = match self.send((first, upstream), request, repeatable.as_ref()).await {
+        let spare = repeatable.as_ref().filter(|_| upstreams.len() > 1);
+        let sending = self.send((first, upstream), request, repeatable.as_ref());
+        let sent = self.unless_host_is_lost(pin!(sending), upstream, spare).await;
+        let mut failure = match sent {
             Ok(answer) => return Ok(answer),
             Err(failure) => failure,
         };
@@ -122,12 +127,32 @@ impl ReverseProxy {
         others.sort_by_key(|(_, upstream)| has_failed(upstream));
         for other in others {
             let Some(request) = failure.request.filter(|_| started.elapsed() < MAX_SEARCH) else { break };
-            failure = match self.send(other, *request, repeatable.as_ref()).await {
+            let sending = pin!(self.send(other, *request, repeatable.as_ref()));
+            failure = match self.unless_host_is_lost(sending, other.1, spare).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
         }
         Err(failure.error)
+    }
+
+    /// Waits for a response. With a `spare` copy of the request, it gives up when the upstream's host is gone.
+    async fn unless_host_is_lost(
+        &self,
+        sending: impl Future<Output = Result<Answer, Failure>>,
+        upstream: &Upstream,
+        spare: Option<&Repeatable>,
+    ) -> Result<Answer, Failure> {
+        let Some(spare) = spare else { return sending.await };
+        tokio::select! {
+            biased;
+            sent = sending => sent,
+            () = lost_host::detect(upstream, self.settings.connect_timeout) => {
+                let error = UpstreamError::Unreachable(ErrorKind::HostUnreachable.into());
+                let request = Some(spare.request().into());
+                Err(Failure { error: ProxyError::Upstream(upstream.address, error), request })
+            }
+        }
     }
 
     /// Sends a request to one upstream server, first over idle connections.
@@ -138,7 +163,7 @@ impl ReverseProxy {
         repeatable: Option<&Repeatable>,
     ) -> Result<Answer, Failure> {
         let open = upstream.load.as_ref().map(|load| load.begin());
-        let (shard, timeout) = (self.pool.own_shard(), self.settings.response_timeout);
+        let (shard, timeout) = (self.pool.own_shard(), self.response_timeout(upstream));
         let answer = |(response, connection)| Answer { response, connection, upstream: index, open };
         let failed = |error| ProxyError::Upstream(upstream.address, error);
         // The server may close an idle connection at any time.

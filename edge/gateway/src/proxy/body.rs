@@ -3,15 +3,21 @@
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
+use http::{Request, StatusCode};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 use serving::server::RequestBody;
+use tokio::time::{Sleep, sleep};
 
 use super::connection::Connection;
 use crate::visitors::OpenRequest;
+
+/// How long a body waits for `100 Continue`. Some servers never send it, and most clients wait no longer either.
+const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether a part of a request's body was sent since the last check.
 pub(super) type Progress = Arc<AtomicBool>;
@@ -22,12 +28,32 @@ pub(super) struct OutgoingBody {
     body: RequestBody,
     /// None for empty bodies.
     progress: Option<Progress>,
+    held: Option<Box<HeldBody>>,
+}
+
+/// A body that waits for the upstream server's `100 Continue`.
+#[derive(Debug)]
+struct HeldBody {
+    is_accepted: Arc<AtomicBool>,
+    /// Starts when the head of the request has been sent.
+    timer: Option<Pin<Box<Sleep>>>,
+}
+
+/// Lets the upstream server decide about `Expect: 100-continue` (RFC 9110, 10.1.1). The client gets `100 Continue` when its
+/// body is first read.
+pub(super) fn hold_until_continue(request: &mut Request<OutgoingBody>) {
+    let is_accepted = Arc::<AtomicBool>::default();
+    request.body_mut().held = Some(Box::new(HeldBody { is_accepted: is_accepted.clone(), timer: None }));
+    // No waker is needed: the connection polls the body after each read.
+    hyper::ext::on_informational(request, move |response| {
+        is_accepted.fetch_or(response.status() == StatusCode::CONTINUE, Ordering::Relaxed);
+    });
 }
 
 impl OutgoingBody {
     pub(super) fn new(body: RequestBody) -> OutgoingBody {
         let progress = (!body.is_end_stream()).then(Progress::default);
-        OutgoingBody { body, progress }
+        OutgoingBody { body, progress, held: None }
     }
 
     /// Whether there is no body at all.
@@ -48,6 +74,12 @@ impl Body for OutgoingBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
+        if let Some(held) = &mut self.held {
+            if !held.is_accepted.load(Ordering::Relaxed) {
+                ready!(held.timer.get_or_insert_with(|| Box::pin(sleep(CONTINUE_TIMEOUT))).as_mut().poll(cx));
+            }
+            self.held = None;
+        }
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         if let Some(progress) = self.progress.as_ref().filter(|_| frame.is_ready()) {
             progress.store(true, Ordering::Relaxed);

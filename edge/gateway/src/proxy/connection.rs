@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures_util::task::AtomicWaker;
 use http::{Request, Response};
 use hyper::body::Incoming;
+use hyper::client::conn::TrySendError;
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use security::Stream;
@@ -84,6 +85,33 @@ impl From<SendError> for UpstreamError {
     }
 }
 
+impl From<TrySendError<Request<OutgoingBody>>> for SendError {
+    fn from(mut error: TrySendError<Request<OutgoingBody>>) -> SendError {
+        match error.take_message() {
+            Some(request) => SendError::Unsent(request.into(), error.into_error()),
+            None => SendError::Broken(error.into_error()),
+        }
+    }
+}
+
+/// Opens a TCP connection, with TLS if the server expects that.
+pub(super) async fn connect(upstream: &Upstream, settings: &ProxySettings) -> Result<Stream, UpstreamError> {
+    let connecting = async {
+        let stream = TcpStream::connect(upstream.address).await?;
+        stream.set_nodelay(true)?;
+        notice_lost_peer(&stream);
+        match (&upstream.tls, &settings.tls) {
+            (None, _) => Ok(Stream::Plain(stream)),
+            (Some(name), Some(tls)) => tls.connect(name, stream).await,
+            (Some(_), None) => {
+                Err(io::Error::other("it is encrypted, and this gateway has no --ssl_ca_file"))
+            }
+        }
+    };
+    let connected = timeout(settings.connect_timeout, connecting).await;
+    connected.unwrap_or_else(|late| Err(late.into())).map_err(UpstreamError::Unreachable)
+}
+
 impl Connection {
     /// Opens a connection, which becomes idle in `home` after each request.
     pub(super) async fn open(
@@ -91,20 +119,7 @@ impl Connection {
         settings: &ProxySettings,
         home: Weak<Shard>,
     ) -> Result<Box<Connection>, UpstreamError> {
-        let connecting = async {
-            let stream = TcpStream::connect(upstream.address).await?;
-            stream.set_nodelay(true)?;
-            notice_lost_peer(&stream);
-            match (&upstream.tls, &settings.tls) {
-                (None, _) => Ok(Stream::Plain(stream)),
-                (Some(name), Some(tls)) => tls.connect(name, stream).await,
-                (Some(_), None) => {
-                    Err(io::Error::other("it is encrypted, and this gateway has no --ssl_ca_file"))
-                }
-            }
-        };
-        let connected = timeout(settings.connect_timeout, connecting).await;
-        let stream = connected.unwrap_or_else(|late| Err(late.into())).map_err(UpstreamError::Unreachable)?;
+        let stream = connect(upstream, settings).await?;
         let builder = http1::Builder::new().max_buf_size(MAX_BUFFER).clone();
         let (sender, driver) =
             builder.handshake(TokioIo::new(stream)).await.map_err(UpstreamError::Broken)?;
@@ -149,10 +164,7 @@ impl Connection {
         });
         match answered.await {
             Some(Ok(response)) => Ok((response, self)),
-            Some(Err(mut error)) => Err(match error.take_message() {
-                Some(request) => SendError::Unsent(request.into(), error.into_error()),
-                None => SendError::Broken(error.into_error()),
-            }),
+            Some(Err(error)) => Err(error.into()),
             None => Err(SendError::Late(limit)),
         }
     }

@@ -14,6 +14,8 @@ use serving::responses::text;
 pub(super) enum ProxyError {
     #[error("CONNECT is for proxies that a client has chosen")]
     Connect,
+    #[error("the host name is not valid in HTTP/2")]
+    InvalidHost,
     #[error("there is no upstream server")]
     NoUpstream,
     #[error("too many WebSockets are open")]
@@ -42,6 +44,7 @@ impl ProxyError {
     pub(super) fn into_response(self) -> Response<Body> {
         let (status, message) = match &self {
             ProxyError::Connect => (StatusCode::METHOD_NOT_ALLOWED, "CONNECT is not possible here"),
+            ProxyError::InvalidHost => (StatusCode::BAD_REQUEST, "The header Host is not valid"),
             ProxyError::NoUpstream => {
                 (StatusCode::SERVICE_UNAVAILABLE, "Nothing runs behind this address at the moment")
             }

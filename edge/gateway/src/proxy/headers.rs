@@ -22,10 +22,30 @@ static PER_CONNECTION: [HeaderName; 6] = [
     TRANSFER_ENCODING,
     UPGRADE,
 ];
-const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
+pub(super) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
-const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
+/// Headers by which proxies describe a client, besides those that begin with `X-Forwarded`.
+const CLIENT_HEADERS: [&str; 7] = [
+    "forwarded",
+    "x-real-ip",
+    "x-client-ip",
+    "true-client-ip",
+    "x-cluster-client-ip",
+    "x-url-scheme",
+    "front-end-https",
+];
+
+/// Removes `Expect`, and returns whether the client waits for `100 Continue` before it sends a body.
+pub(super) fn take_expect(head: &mut Parts, body: &impl Body) -> bool {
+    let expects = head
+        .headers
+        .remove(EXPECT)
+        .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"100-continue"));
+    expects && head.version == Version::HTTP_11 && !body.is_end_stream()
+}
 
 /// Adapts the head of a client's request: path without host, HTTP/1.1, and the client's address in headers.
 pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &ClientInfo) {
@@ -41,8 +61,6 @@ pub(super) fn prepare_request(head: &mut Parts, body: &impl Body, client: &Clien
     head.version = Version::HTTP_11;
     let headers = &mut head.headers;
     remove_per_connection(headers);
-    // The server has answered this already.
-    headers.remove(EXPECT);
     if body.is_end_stream() {
         if matches!(head.method, Method::POST | Method::PUT | Method::PATCH) {
             headers.entry(CONTENT_LENGTH).or_insert(HeaderValue::from_static("0"));
@@ -90,18 +108,36 @@ fn remove_named(headers: &mut HeaderMap) {
     }
 }
 
-/// Adds the client's address, protocol, host and port. Other proxies before this one have added their clients to the first.
+/// Whether a header describes the client. CGI makes no difference between `-` and `_`.
+fn describes_client(name: &HeaderName) -> bool {
+    let name = name.as_str().as_bytes();
+    let starts_with = |known: &str| {
+        let is_same = |(own, known): (&u8, u8)| *own == known || (*own, known) == (b'_', b'-');
+        name.len() >= known.len() && name.iter().zip(known.bytes()).all(is_same)
+    };
+    starts_with("x-forwarded")
+        || CLIENT_HEADERS.iter().any(|known| known.len() == name.len() && starts_with(known))
+}
+
+/// Adds the client's address, protocol, host and port. What the request says about them is kept only from a trusted proxy.
 fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
+    if client.proxy.is_some() {
+        // Many load balancers pass on the client's own value.
+        headers.insert(REAL_IP, address_value(client.address));
+    } else {
+        while let Some(name) = headers.keys().find(|name| describes_client(name)).cloned() {
+            headers.remove(name);
+        }
+    }
     let (scheme, usual_port) = if client.is_encrypted { ("https", "443") } else { ("http", "80") };
     headers.insert(FORWARDED_PROTO, HeaderValue::from_static(scheme));
     let host = headers.get(HOST).cloned();
     let port = host.as_ref().and_then(port_of).unwrap_or_else(|| HeaderValue::from_static(usual_port));
-    headers.insert(FORWARDED_PORT, port);
-    match host {
-        Some(host) => headers.insert(FORWARDED_HOST, host),
-        None => headers.remove(FORWARDED_HOST),
-    };
-    let address = address_value(client.address);
+    headers.entry(FORWARDED_PORT).or_insert(port);
+    if let Some(host) = host {
+        headers.entry(FORWARDED_HOST).or_insert(host);
+    }
+    let address = address_value(client.proxy.unwrap_or(client.address));
     match headers.entry(FORWARDED_FOR) {
         Entry::Vacant(entry) => {
             entry.insert(address);
@@ -179,8 +215,11 @@ mod tests {
         }
     }
 
-    const CLIENT: ClientInfo =
-        ClientInfo { address: IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7)), is_encrypted: true };
+    const CLIENT: ClientInfo = ClientInfo {
+        address: IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 7)),
+        is_encrypted: true,
+        proxy: None,
+    };
 
     fn prepared(request: http::request::Builder, body: &impl Body) -> Parts {
         let (mut head, ()) = request.body(()).unwrap().into_parts();
@@ -202,7 +241,6 @@ mod tests {
             .header("te", "trailers")
             .header("transfer-encoding", "chunked")
             .header("upgrade", "h2c")
-            .header("expect", "100-continue")
             .header("accept", "*/*");
         let head = prepared(request, &Empty::<Bytes>::new());
         let mut names: Vec<&str> = head.headers.keys().map(HeaderName::as_str).collect();
@@ -226,9 +264,32 @@ mod tests {
         assert_eq!((head.uri.to_string().as_str(), head.version), ("/x", Version::HTTP_11));
         assert_eq!(text(&head, "host"), "shop.example:8443");
         assert_eq!(text(&head, "cookie"), "a=1; b=2");
-        assert_eq!(text(&head, "x-forwarded-for"), "198.51.100.1, 198.51.100.2, 192.0.2.7");
+        assert_eq!(text(&head, "x-forwarded-for"), "192.0.2.7");
         assert_eq!(head.headers.get_all("x-forwarded-for").iter().count(), 1);
         assert_eq!((text(&head, "x-forwarded-proto"), text(&head, "x-forwarded-port")), ("https", "8443"));
+    }
+
+    #[test]
+    fn only_trusted_proxies_describe_the_client() {
+        let request = || {
+            let names = [
+                "forwarded",
+                "x-real-ip",
+                "x_real_ip",
+                "x-forwarded-ssl",
+                "x-forwarded-host",
+                "x-forwarded-for",
+            ];
+            names.into_iter().fold(Request::get("/").header("host", "a"), |all, name| all.header(name, "b"))
+        };
+        let head = prepared(request(), &Empty::<Bytes>::new());
+        assert!(head.headers.values().all(|value| value != "b"), "{head:?}");
+        let (mut head, ()) = request().body(()).unwrap().into_parts();
+        let client = ClientInfo { proxy: Some([10, 0, 0, 1].into()), ..CLIENT };
+        prepare_request(&mut head, &Empty::<Bytes>::new(), &client);
+        let found =
+            ["forwarded", "x-real-ip", "x-forwarded-host", "x-forwarded-for"].map(|name| text(&head, name));
+        assert_eq!(found, ["b", "192.0.2.7", "b", "b, 10.0.0.1"]);
     }
 
     #[test]
@@ -252,8 +313,12 @@ mod tests {
     #[test]
     fn servers_get_their_own_address() {
         let of = |address: &str, tls: Option<&str>| {
-            let upstream =
-                Upstream { address: address.parse().unwrap(), tls: tls.map(str::to_owned), load: None };
+            let upstream = Upstream {
+                address: address.parse().unwrap(),
+                tls: tls.map(str::to_owned),
+                load: None,
+                options: Default::default(),
+            };
             let mut headers = HeaderMap::new();
             set_host(&mut headers, &upstream);
             headers[HOST].to_str().unwrap().to_owned()

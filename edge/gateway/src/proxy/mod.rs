@@ -1,4 +1,4 @@
-//! Reverse proxy: sends requests to upstream servers over HTTP/1.1, and streams requests and responses in both directions.
+//! Reverse proxy: sends requests to upstream servers over HTTP/1.1 (or `http2`), and streams requests and responses in both directions.
 //!
 //! `connection` is a connection to an upstream server, `pool` keeps the idle ones, `headers` adapts the headers of both
 //! directions, and `upgrade` passes WebSockets through. A request costs no task switch: the task that serves the client also
@@ -6,20 +6,24 @@
 
 mod attempts;
 mod body;
+mod client;
 mod connection;
 mod error;
 mod headers;
+mod http2;
+mod lost_host;
 mod pool;
 #[cfg(test)]
 mod tests;
 mod upgrade;
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::{Method, Request, Response};
-use security::{ClientTls, TlsPeer};
+use http::header::{EXPECT, HOST, HeaderValue};
+use http::{HeaderMap, Method, Request, Response};
+use security::ClientTls;
 use serving::body::Body;
 use serving::server::{ConnectionHandle, RequestBody, Workers};
 
@@ -28,8 +32,12 @@ use body::OutgoingBody;
 use error::ProxyError;
 use pool::Pool;
 
+pub(crate) use client::{ClientInfo, TrustedProxies};
 pub(crate) use error::FailureCause;
 pub(crate) use pool::Statistics;
+
+/// Longest timeout for a response, as in HAProxy.
+pub(crate) const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 86_400);
 
 /// An address to which requests are sent.
 #[derive(Clone, Debug)]
@@ -39,26 +47,21 @@ pub(crate) struct Upstream {
     pub tls: Option<String>,
     /// Counts open requests and failed connections.
     pub load: Option<Arc<UpstreamLoad>>,
+    pub options: UpstreamOptions,
+}
+
+/// What an app's labels say about its upstream servers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UpstreamOptions {
+    /// Replaces [`ProxySettings::response_timeout`].
+    pub response_timeout: Option<Duration>,
+    /// Whether requests are sent over HTTP/2, except those for WebSockets.
+    pub is_http2: bool,
 }
 
 /// In a response's extensions: the index of the upstream server that has sent it, if there were several.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct UsedUpstream(pub usize);
-
-/// The client of a request, for the headers `X-Forwarded-…`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ClientInfo {
-    pub address: IpAddr,
-    /// Whether the client uses HTTPS.
-    pub is_encrypted: bool,
-}
-
-impl From<&ConnectionHandle> for ClientInfo {
-    fn from(connection: &ConnectionHandle) -> ClientInfo {
-        let is_encrypted = *connection.tls_peer() != TlsPeer::Unknown;
-        ClientInfo { address: connection.peer().ip(), is_encrypted }
-    }
-}
 
 /// Settings of a [`ReverseProxy`].
 #[derive(Clone, Debug)]
@@ -74,6 +77,7 @@ pub(crate) struct ProxySettings {
     /// Time-out for the head of a response, from the moment at which the last part of the request was sent. Bodies and
     /// WebSockets have none.
     pub response_timeout: Duration,
+    pub trusted_proxies: TrustedProxies,
 }
 
 impl Default for ProxySettings {
@@ -84,6 +88,7 @@ impl Default for ProxySettings {
             keeps_host: true,
             connect_timeout: Duration::from_secs(3),
             response_timeout: Duration::from_secs(60),
+            trusted_proxies: TrustedProxies::default(),
         }
     }
 }
@@ -106,6 +111,19 @@ impl ReverseProxy {
     /// Threads on which requests should be served: each keeps its own connections to upstream servers.
     pub fn workers(&self) -> &Workers {
         &self.settings.workers
+    }
+
+    pub fn trusted_proxies(&self) -> &TrustedProxies {
+        &self.settings.trusted_proxies
+    }
+
+    /// The client of a request with these headers.
+    pub fn client(&self, connection: &ConnectionHandle, headers: &HeaderMap) -> ClientInfo {
+        self.settings.trusted_proxies.identify(connection.into(), headers)
+    }
+
+    fn response_timeout(&self, upstream: &Upstream) -> Duration {
+        upstream.options.response_timeout.unwrap_or(self.settings.response_timeout)
     }
 
     /// Counters since the start.
@@ -148,14 +166,24 @@ impl ReverseProxy {
         let first = upstreams.first().ok_or(ProxyError::NoUpstream)?;
         let upgrade = upgrade::take(&mut request);
         let (mut head, body) = request.into_parts();
+        let is_http2 = first.options.is_http2 && upgrade.is_none();
+        let expects_continue = headers::take_expect(&mut head, &body) && !is_http2;
         headers::prepare_request(&mut head, &body, client);
-        if !self.settings.keeps_host {
+        // HTTP/1.0 needs no host.
+        if !self.settings.keeps_host || !head.headers.contains_key(HOST) {
             headers::set_host(&mut head.headers, first);
         }
         let upgrade = upgrade.map(|upgrade| upgrade.announce(&mut head.headers));
         let mut request = Request::new(OutgoingBody::new(body));
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
             (head.method, head.uri, head.headers);
+        if is_http2 {
+            return Box::pin(self.exchange_http2(request, upstreams)).await;
+        }
+        if expects_continue {
+            request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
+            body::hold_until_continue(&mut request);
+        }
         let mut answer = self.send_to_any(request, upstreams).await?;
         headers::prepare_response(&mut answer.response);
         if upstreams.len() > 1 {

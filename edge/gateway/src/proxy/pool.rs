@@ -11,6 +11,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use super::Upstream;
 use super::connection::Connection;
+use super::http2::Http2Pool;
 
 /// Threads beyond this number share connections.
 const MAX_SHARDS: usize = 32;
@@ -41,6 +42,7 @@ type IdleConnections = HashMap<SocketAddr, Vec<Box<Connection>>>;
 pub(super) struct Pool {
     shards: Vec<Arc<Shard>>,
     upgrades: Arc<Semaphore>,
+    pub(super) http2: Http2Pool,
 }
 
 /// Connections and counters of one thread. The alignment keeps those of two threads out of the same cache line.
@@ -82,7 +84,7 @@ impl Counters {
 impl Default for Pool {
     fn default() -> Self {
         let shards = (0..MAX_SHARDS).map(|_| Arc::default()).collect();
-        Pool { shards, upgrades: Arc::new(Semaphore::new(MAX_UPGRADES)) }
+        Pool { shards, upgrades: Arc::new(Semaphore::new(MAX_UPGRADES)), http2: Http2Pool::default() }
     }
 }
 
@@ -113,6 +115,7 @@ impl Pool {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(pool) = pool.upgrade() else { return };
             pool.shards.iter().for_each(|shard| shard.close_idle());
+            pool.http2.close_idle();
         }
     }
 }

@@ -48,7 +48,7 @@ async fn servers_see_who_asks() {
     let (_, body) = response.split_once("\n\n").unwrap();
     assert_eq!(
         body,
-        "GET /a%20b?c\nhost: gw.test\nx-forwarded-for: 192.0.2.1, 127.0.0.1\nx-forwarded-host: gw.test\n\
+        "GET /a%20b?c\nhost: gw.test\nx-forwarded-for: 127.0.0.1\nx-forwarded-host: gw.test\n\
          x-forwarded-port: 80\nx-forwarded-proto: http\n"
     );
     let own = ReverseProxy::new(ProxySettings { keeps_host: false, ..ProxySettings::default() });
@@ -175,6 +175,18 @@ async fn only_harmless_requests_are_repeated() {
 }
 
 #[tokio::test]
+async fn requests_move_on_when_the_host_stops_answering() {
+    // The request's connection fills the accept queue, so the kernel drops further handshakes, like a host that is gone.
+    let (socket, silent) = refusing_address();
+    let _listener = socket.listen(0).unwrap();
+    let connect_timeout = testkit::timeout_secs(1);
+    let proxy = ReverseProxy::new(ProxySettings { connect_timeout, ..ProxySettings::default() });
+    let front = start_proxy(&proxy, vec![upstream(silent), upstream(start_mirror())]);
+    let response = send(front, &["DELETE /item HTTP/1.1"], "").await;
+    assert!(response.contains("\nused: 1\n"), "{response}");
+}
+
+#[tokio::test]
 async fn connections_are_used_again_until_the_server_closes_them() {
     // Each connection answers two requests.
     let server = start_raw_server(|number, mut stream| async move {
@@ -238,4 +250,77 @@ async fn the_time_out_begins_after_the_request() {
     read_until(&mut client, "204 No Content").await;
     let response = send(front, &["GET / HTTP/1.1"], "").await;
     assert!(response.starts_with("HTTP/1.1 504 "), "{response}");
+}
+
+#[tokio::test]
+async fn servers_decide_whether_a_body_is_sent() {
+    let server = start_raw_server(|number, mut stream| async move {
+        let head = read_until(&mut stream, "\r\n\r\n").await;
+        assert!(head.contains("\r\nexpect: 100-continue\r\n"), "{head}");
+        // The last connection is that of a server that ignores the header.
+        if number == 1 {
+            stream.write_all(b"HTTP/1.1 100 Continue\r\n\r\n").await.unwrap();
+        }
+        if number > 0 {
+            read_until(&mut stream, "body").await;
+        }
+        let status = if number == 0 { 401 } else { 200 };
+        let response = format!("HTTP/1.1 {status} X\r\nContent-Length: 0\r\nConnection: close\r\n\r\n");
+        stream.write_all(response.as_bytes()).await.unwrap();
+    });
+    let front = start_proxy(&proxy(), vec![upstream(server.await)]);
+    for first in ["HTTP/1.1 401 ", "HTTP/1.1 100 ", "HTTP/1.1 100 "] {
+        let mut client = TcpStream::connect(front).await.unwrap();
+        let head = "PUT / HTTP/1.1\r\nHost: a\r\nExpect: 100-Continue\r\nContent-Length: 4\r\n\r\n";
+        client.write_all(head.as_bytes()).await.unwrap();
+        let response = read_until(&mut client, "\r\n\r\n").await;
+        assert!(response.starts_with(first), "{response}");
+        if first.contains("100") {
+            client.write_all(b"body").await.unwrap();
+            read_until(&mut client, "HTTP/1.1 200 ").await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn grpc_passes_through_with_its_trailers() {
+    use http_body_util::{BodyExt as _, Full};
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+
+    let server = start_server(|request, connection| async move {
+        assert_eq!(request.version(), http::Version::HTTP_2);
+        assert_eq!(request.uri(), "http://shop.example/Cart/Add");
+        assert_eq!(request.headers()["te"], "trailers");
+        let trailers = HeaderMap::from_iter([("port".parse().unwrap(), connection.peer().port().into())]);
+        Response::new(Body::new(request.into_body().with_trailers(async { Some(Ok(trailers)) })))
+    });
+    let (_socket, refusing) = refusing_address();
+    let options = UpstreamOptions { is_http2: true, ..UpstreamOptions::default() };
+    let upstreams = [refusing, server].map(|address| Upstream { options, ..upstream(address) });
+    let stream = TcpStream::connect(start_proxy(&proxy(), upstreams.to_vec())).await.unwrap();
+    let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
+    let (mut client, driver) = handshake.await.unwrap();
+    tokio::spawn(driver);
+    let mut ports = Vec::new();
+    for _ in 0..2 {
+        let request = Request::post("http://shop.example/Cart/Add").body(Full::new(Bytes::from("one")));
+        let response = client.send_request(request.unwrap()).await.unwrap();
+        let body = response.into_body().collect().await.unwrap();
+        ports.push(body.trailers().unwrap()["port"].clone());
+        assert_eq!(body.to_bytes(), "one");
+    }
+    assert_eq!(ports[0], ports[1], "the connection is used again");
+}
+
+#[tokio::test]
+async fn an_upstream_has_its_own_timeout() {
+    let silent = start_server(|_, _| std::future::pending());
+    let response_timeout = Duration::from_secs(86_400);
+    let proxy = ReverseProxy::new(ProxySettings { response_timeout, ..ProxySettings::default() });
+    for is_http2 in [false, true] {
+        let options = UpstreamOptions { response_timeout: Some(Duration::from_millis(10)), is_http2 };
+        let front = start_proxy(&proxy, vec![Upstream { options, ..upstream(silent) }]);
+        let response = send(front, &["POST / HTTP/1.1"], "").await;
+        assert!(response.starts_with("HTTP/1.1 504 "), "{response}");
+    }
 }

@@ -13,7 +13,9 @@ use security::credentials::SecretError;
 use security::{AuthHeader, ClientTls, RequestGuard, ServerTls, TlsSettings, TokenKey, await_optional};
 use serving::ServerError;
 use serving::address::advertised_ip;
-use serving::server::{ConnectionHandle, RequestBody, ServerLimits, Workers, listen, serve_on};
+use serving::server::{
+    Clients, ConnectionHandle, RequestBody, ServerLimits, Workers, listen_for_browsers, serve_on,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -21,7 +23,7 @@ use crate::config::Config;
 use crate::metrics::{Metrics, VisitorsRequest};
 use crate::operators::{Operators, Parts};
 use crate::proxy::{ProxySettings, ReverseProxy};
-use crate::visitors::{Visitors, VisitorsError};
+use crate::visitors::{ChallengeRelay, Visitors, VisitorsError};
 
 /// Interval at which the master is asked for virtual addresses.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -75,36 +77,31 @@ impl Gateway {
             None => TokenKey::random()?,
         };
         let refused = |source| ServerError::Listen { address: (config.ip, config.port).into(), source };
-        let listener = listen(config.ip, config.port).map_err(refused)?;
+        let listener = listen_for_browsers(config.ip, config.port).map_err(refused)?;
         let address = listener.local_addr().map_err(refused)?;
 
         let client_tls = config.tls.clone().map(ClientTls::load).transpose().map_err(ServerError::from)?;
         let mut watched_files = watch_files(&config, &guard, tls.as_ref(), client_tls.as_ref());
         let masters = Masters::detected(&config.master);
         let grants = GrantsCopy::default();
+        let mut relay = None;
         if let Masters::Detected { leader, .. } = &masters {
+            relay = Some(ChallengeRelay { client: config.client.clone(), leader: leader.clone() });
             let following = grants.clone().follow(config.client.clone(), leader.clone());
             watched_files.spawn(async { match following.await {} });
         }
-        let directory = Arc::new(DirectoryWatch::start(masters, config.client.clone(), REFRESH_INTERVAL));
-        let servers = ReverseProxy::new(ProxySettings {
-            workers: workers.clone(),
-            tls: client_tls,
-            keeps_host: false,
-            response_timeout: CALL_TIMEOUT,
-            ..ProxySettings::default()
-        });
-        // Apps may have any certificate. They get no logins of the cluster.
-        let any_tls = ClientTls::unverified().map_err(ServerError::from)?;
-        let [services, apps] = [(); 2].map(|()| {
-            let (workers, tls) = (workers.clone(), Some(any_tls.clone()));
-            ReverseProxy::new(ProxySettings { workers, tls, ..ProxySettings::default() })
-        });
+        let directory = Arc::new(DirectoryWatch::start(
+            masters,
+            config.client.clone(),
+            REFRESH_INTERVAL,
+            config.state_file.take(),
+        ));
+        let [servers, services, apps] = start_proxies(&config, &workers, client_tls)?;
         let mut proxies = vec![("servers", servers.clone()), ("services", services.clone())];
         let mut visitors = VisitorsPorts::default();
         if let Some(settings) = config.visitors.take() {
             proxies.push(("apps", apps.clone()));
-            visitors = VisitorsPorts::new(Visitors::start(settings, apps, directory.directory())?);
+            visitors = VisitorsPorts::new(Visitors::start(settings, apps, relay, directory.directory())?);
         }
         let metrics = Metrics {
             started: Instant::now(),
@@ -128,7 +125,11 @@ impl Gateway {
             let operators = operators.clone();
             Box::pin(async move { operators.handle(request, &connection).await })
         };
-        let limits = ServerLimits { connections: MAX_CONNECTIONS, ..ServerLimits::default() };
+        let limits = ServerLimits {
+            connections: MAX_CONNECTIONS,
+            clients: Clients::Browsers,
+            ..ServerLimits::default()
+        };
         let (end, ended) = oneshot::channel::<()>();
         let ended = async {
             // It ends when its sender is dropped.
@@ -161,7 +162,7 @@ impl Gateway {
         }
     }
 
-    /// Stops it. Running requests have some seconds to finish.
+    /// Stops it. Running requests of visitors have `--visitors_drain_timeout` to finish.
     pub async fn stop(mut self) {
         drop((self.end, self.visitors.end));
         while self.server.join_next().await.is_some() {}
@@ -188,6 +189,24 @@ impl VisitorsPorts {
         running.spawn(run_visitors(visitors, requests, ended));
         VisitorsPorts { addresses, end: Some(end), metrics: Some(metrics), running }
     }
+}
+
+/// Creates the proxies for masters and schedulers, for services, and for the apps of visitors.
+fn start_proxies(
+    config: &Config,
+    workers: &Workers,
+    tls: Option<ClientTls>,
+) -> Result<[ReverseProxy; 3], ServerError> {
+    let apps = ProxySettings {
+        workers: workers.clone(),
+        // Apps may have any certificate. They get no logins of the cluster.
+        tls: Some(ClientTls::unverified()?),
+        response_timeout: config.response_timeout,
+        trusted_proxies: config.trusted_proxies.clone(),
+        ..ProxySettings::default()
+    };
+    let servers = ProxySettings { tls, keeps_host: false, response_timeout: CALL_TIMEOUT, ..apps.clone() };
+    Ok([servers, apps.clone(), apps].map(ReverseProxy::new))
 }
 
 /// Reloads certificates and logins when their files change.

@@ -1,7 +1,7 @@
 //! Flags about visitors.
 
-use model::flags::FlagType::{Number, Path, Text};
-use model::flags::{Flag, option};
+use model::flags::FlagType::{Duration, Number, Path, Text};
+use model::flags::{Flag, option, switch};
 
 /// Flags of `tepui gateway` about visitors.
 pub(crate) const FLAGS: &[Flag] = &[
@@ -22,8 +22,18 @@ pub(crate) const FLAGS: &[Flag] = &[
     option(
         "visitors_tcp_ports",
         Text,
-        "Ports that apps may open for other protocols than HTTP by their label HAPROXY_0_PORT, such as 6379,10000-10100. \
+        "Ports that apps may open as their service port or by their label HAPROXY_0_PORT, such as 6379,10000-10100. \
          [default: none]",
+    ),
+    switch(
+        "visitors_proxy_protocol",
+        "Connections from --trusted_proxies to the ingress ports begin with a PROXY protocol header, version 1 or 2.",
+    ),
+    Flag::new(
+        "visitors_drain_timeout",
+        Duration,
+        Some("30secs"),
+        "Time in which running requests and connections on the ingress ports may finish after SIGTERM.",
     ),
     option(
         "certificates",
@@ -38,11 +48,17 @@ pub(crate) const FLAGS: &[Flag] = &[
          with a * need --certificates. Let's Encrypt: https://acme-v02.api.letsencrypt.org/directory.",
     ),
     option("acme_email", Text, "Mail address to which the ACME server may send warnings."),
+    option(
+        "acme_eab_key_id",
+        Text,
+        "Key id for external account binding (EAB), if the ACME server requires that.",
+    ),
+    option("acme_eab_key_file", Path, "File with the HMAC key of --acme_eab_key_id, in base64url."),
     Flag::new(
         "acme_dir",
         Path,
         Some("/var/lib/tepui/acme"),
-        "Folder for account and certificates of the ACME server.",
+        "Folder for account and certificates of the ACME server. Gateways that share it share their certificates.",
     ),
     option(
         "acme_ca_file",

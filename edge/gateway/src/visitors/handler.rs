@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::header::{HOST, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode, Version};
 use serving::body::Body;
 use serving::responses::{empty, text};
 use serving::server::{ConnectionHandle, RequestBody};
@@ -39,16 +39,18 @@ pub(super) struct Handler {
 }
 
 impl Handler {
+    /// Answers a request. `own_port` is the port of its connection if that belongs to one app.
     pub(super) async fn answer(
         &self,
         mut request: Request<RequestBody>,
         connection: &ConnectionHandle,
+        own_port: Option<u16>,
     ) -> Response<Body> {
-        let client = ClientInfo::from(connection);
+        let client = self.proxy.client(connection, request.headers());
         if let Some(response) = self.challenges.response(request.uri().path()) {
             return text(StatusCode::OK, &response);
         }
-        let route = match self.find_route(&request, &client) {
+        let route = match self.find_route(&request, &client, own_port) {
             Ok(route) => route,
             Err(refusal) => return *refusal,
         };
@@ -58,8 +60,16 @@ impl Handler {
         {
             return text(StatusCode::FORBIDDEN, "Your network may not use this address");
         }
-        // Without this port, another proxy in front of the gateway decrypts the requests.
-        if let Some(port) = self.https_port.filter(|_| options.redirects_to_https && !client.is_encrypted) {
+        // Without an HTTPS port, a proxy in front of the gateway decrypts the requests. Only a trusted one can say which.
+        let https_port =
+            || match client.proxy.is_some() && request.headers().contains_key("x-forwarded-proto") {
+                true => Some(443),
+                false => self.https_port,
+            };
+        if options.redirects_to_https
+            && !client.is_encrypted
+            && let Some(port) = https_port()
+        {
             return redirect(request.method(), &https_location(&request, port));
         }
         if let Some(login) = &options.login
@@ -80,13 +90,22 @@ impl Handler {
         &self,
         request: &Request<B>,
         client: &ClientInfo,
+        own_port: Option<u16>,
     ) -> Result<Arc<Route>, Box<Response<Body>>> {
         let Some(host) = host(request) else {
             return Err(text(StatusCode::BAD_REQUEST, "The request needs one header Host").into());
         };
-        let path = paths::normalized(request.uri().path());
+        // `OPTIONS *` is about the whole host.
+        let path = paths::normalized(if request.uri().path() == "*" { "/" } else { request.uri().path() });
         let table = self.routes.borrow();
-        if let Some(route) = table.find(client.is_encrypted, host, &path) {
+        let found = match own_port {
+            Some(port) => table.tcp.get(&port).filter(|route| !route.options.is_tcp),
+            None => table.find(client.is_encrypted, host, &path).or_else(|| {
+                // Behind a proxy that terminates TLS, routes may exist only for the HTTP port.
+                client.proxy.and_then(|_| table.find(false, host, &path))
+            }),
+        };
+        if let Some(route) = found {
             return Ok(route.clone());
         }
         if !table.is_known {
@@ -114,6 +133,7 @@ impl Handler {
             address: instance.address,
             tls: route.options.is_app_encrypted.then(|| instance.address.ip().to_string()),
             load: Some(instance.load.clone()),
+            options: route.options.upstream,
         });
         let upstreams: Vec<Upstream> = upstreams.collect();
         let mut response = self.proxy.forward(request, &upstreams, client).await;
@@ -133,9 +153,15 @@ fn host<B>(request: &Request<B>) -> Option<&str> {
     let mut headers = request.headers().get_all(HOST).iter();
     let header = headers.next().map(HeaderValue::to_str).transpose().ok()?;
     let authority = request.uri().authority().map(|authority| authority.as_str());
-    let is_clear =
-        header.zip(authority).is_none_or(|(header, authority)| header.eq_ignore_ascii_case(authority));
-    header.or(authority).filter(|_| is_clear && headers.next().is_none())
+    let usual_port = if request.uri().scheme_str() == Some("https") { ":443" } else { ":80" };
+    let is_clear = header.zip(authority).is_none_or(|(header, authority)| {
+        let [header, authority] =
+            [header, authority].map(|host| host.strip_suffix(usual_port).unwrap_or(host));
+        header.eq_ignore_ascii_case(authority)
+    });
+    // HTTP/1.0 needs no host. Only routes for all hosts match then.
+    let unnamed = (request.version() == Version::HTTP_10).then_some("");
+    header.or(authority).or(unnamed).filter(|_| is_clear && headers.next().is_none())
 }
 
 /// The same address with HTTPS.
@@ -191,6 +217,8 @@ mod tests {
         assert_eq!(host("http://shop.example/x", &["admin.example"]), None);
         assert_eq!(host("/x", &["shop.example", "admin.example"]), None);
         assert_eq!(host("/x", &[]), None);
+        assert_eq!(host("http://shop.example:80/x", &["shop.example"]).as_deref(), Some("shop.example"));
+        assert_eq!(super::host(&Request::builder().version(Version::HTTP_10).body(()).unwrap()), Some(""));
     }
 
     #[test]

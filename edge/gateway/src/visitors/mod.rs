@@ -21,6 +21,7 @@ mod load;
 mod login;
 mod paths;
 mod routes;
+mod servers;
 mod settings;
 mod sticky;
 mod tcp;
@@ -35,11 +36,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use discovery::Directory;
-use http::Request;
 use instant_acme::ChallengeType;
 use security::ServerTls;
 use serving::metrics::{Descriptions, Snapshot};
-use serving::server::{ConnectionHandle, RequestBody, ServerLimits, listen, serve_on};
+use serving::server::{ProxyProtocol, listen_for_browsers};
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
@@ -50,9 +50,12 @@ use certificates::{CertificateStore, FolderError, server_config};
 use handler::{Counters, Handler};
 use login::LoginChecker;
 use routes::{RoutingTable, TableBuilder};
+use servers::Servers;
 use tcp::TcpPorts;
 
+pub(crate) use acme::ChallengeRelay;
 pub(crate) use flags::FLAGS;
+pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
 pub use settings::VisitorsSettings;
 
@@ -63,8 +66,8 @@ pub(crate) const METRICS: &Descriptions = &[
     ("gateway/visitors/unavailable", "Requests of visitors whose app had no healthy instance."),
 ];
 
-/// Most connections of a port.
-const MAX_CONNECTIONS: usize = 16_384;
+/// Interval at which a drain checks for open WebSockets.
+const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Interval at which the routing table is made anew without a change, since apps that are gone lose their routes.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(60);
 /// Making tables may take one part in this many of a processor's time.
@@ -102,6 +105,8 @@ pub(crate) struct Visitors {
     ends: Vec<oneshot::Sender<()>>,
     servers: JoinSet<()>,
     parts: JoinSet<()>,
+    proxy: ReverseProxy,
+    drain_timeout: Duration,
 }
 
 /// What TLS needs: certificates, and answers to the challenges of an ACME server.
@@ -115,6 +120,7 @@ impl Visitors {
     pub(crate) fn start(
         settings: VisitorsSettings,
         proxy: ReverseProxy,
+        relay: Option<ChallengeRelay>,
         directory: watch::Receiver<Directory>,
     ) -> Result<Visitors, VisitorsError> {
         let http =
@@ -123,43 +129,38 @@ impl Visitors {
             settings.https_port.map(|port| open("visitors_https_port", settings.ip, port)).transpose()?;
         let (tables, routes) = watch::channel(Arc::new(RoutingTable::default()));
         let mut parts = JoinSet::new();
-        let tls = https.is_some().then(|| start_tls(&settings, &routes, &mut parts)).transpose()?;
-        parts.spawn(follow_directory(directory, TableBuilder::new(settings.group), tables));
-        if !settings.tcp_ports.is_empty() {
-            let ports = TcpPorts { ip: settings.ip, allowed: settings.tcp_ports, routes: routes.clone() };
-            parts.spawn(ports.run());
-        }
+        let tls = https.is_some().then(|| start_tls(&settings, relay, &routes, &mut parts)).transpose()?;
+        let mut builder = TableBuilder::new(settings.group);
+        builder.allowed_ports = settings.tcp_ports;
+        parts.spawn(follow_directory(directory, builder, tables));
         let addresses = [&http, &https].map(|port| port.as_ref().map(|(_, address)| *address));
         let counters = Arc::new(Counters::default());
-        let workers = proxy.workers().clone();
         let handler = Arc::new(Handler {
             routes: routes.clone(),
-            proxy,
+            proxy: proxy.clone(),
             challenges: tls.as_ref().map(|tls| tls.challenges.clone()).unwrap_or_default(),
             logins: LoginChecker::new(),
             https_port: addresses[1].map(|address| address.port()),
             counters: counters.clone(),
         });
-        let mut visitors =
-            Visitors { addresses, routes, counters, ends: Vec::new(), servers: JoinSet::new(), parts };
+        let trusted = proxy.trusted_proxies().clone();
+        let proxy_protocol = match settings.has_proxy_protocol {
+            true => ProxyProtocol::required_from(move |peer| trusted.contains(peer)),
+            false => ProxyProtocol::default(),
+        };
+        let drain_timeout = settings.drain_timeout;
+        let shared = Servers { handler, proxy_protocol, drain_timeout };
+        let mut servers = JoinSet::new();
+        let (end, ended) = oneshot::channel();
+        let mut ends = vec![end];
+        servers.spawn(TcpPorts::new(settings.ip, shared.clone()).run(ended));
         let ports = [(http, None), (https, tls.map(|tls| tls.server))];
         for (listener, tls) in ports.into_iter().filter_map(|(port, tls)| Some((port?.0, tls))) {
-            let (end, ended) = oneshot::channel::<()>();
-            let ended = async {
-                // It ends by a message, or when its sender is dropped.
-                let _ = ended.await;
-            };
-            let (handler, limits) =
-                (handler.clone(), ServerLimits { connections: MAX_CONNECTIONS, ..ServerLimits::default() });
-            // Boxed: otherwise idle connections would reserve memory for the future of a request.
-            let answer = move |request: Request<RequestBody>, connection: ConnectionHandle| {
-                let handler = handler.clone();
-                Box::pin(async move { handler.answer(request, &connection).await })
-            };
-            visitors.ends.push(end);
-            visitors.servers.spawn(serve_on(workers.clone(), listener, tls, limits, answer, ended));
+            let (end, ended) = oneshot::channel();
+            ends.push(end);
+            servers.spawn(shared.clone().serve(listener, tls, None, ended));
         }
-        Ok(visitors)
+        Ok(Visitors { addresses, routes, counters, ends, servers, parts, proxy, drain_timeout })
     }
 
     /// The bound addresses for HTTP and HTTPS, with their actual ports.
@@ -184,16 +185,24 @@ impl Visitors {
         VisitorsError::Ended
     }
 
-    /// Closes the ports. Running requests have some seconds to finish.
+    /// Closes the ports. Running requests, WebSockets and TCP connections may finish within the drain timeout.
     pub(crate) async fn stop(mut self) {
         self.ends.clear();
-        while self.servers.join_next().await.is_some() {}
+        let drained = async {
+            while self.servers.join_next().await.is_some() {}
+            while self.proxy.statistics().upgrades > 0 {
+                tokio::time::sleep(DRAIN_CHECK_INTERVAL).await;
+            }
+        };
+        if tokio::time::timeout(self.drain_timeout, drained).await.is_err() {
+            tracing::warn!("closing the connections that did not finish within --visitors_drain_timeout");
+        }
     }
 }
 
 fn open(flag: &'static str, ip: IpAddr, port: u16) -> Result<(TcpListener, SocketAddr), VisitorsError> {
     let refused = |source| VisitorsError::Listen { flag, address: (ip, port).into(), source };
-    let listener = listen(ip, port).map_err(refused)?;
+    let listener = listen_for_browsers(ip, port).map_err(refused)?;
     let address = listener.local_addr().map_err(refused)?;
     tracing::info!(%address, "listening for visitors (--{flag})");
     Ok((listener, address))
@@ -202,12 +211,14 @@ fn open(flag: &'static str, ip: IpAddr, port: u16) -> Result<(TcpListener, Socke
 /// Reads certificates, and starts to watch their files and to order new ones.
 fn start_tls(
     settings: &VisitorsSettings,
+    relay: Option<ChallengeRelay>,
     routes: &watch::Receiver<Arc<RoutingTable>>,
     parts: &mut JoinSet<()>,
 ) -> Result<Tls, VisitorsError> {
     let open = |acme: &AcmeSettings| {
         let folder = acme.folder.clone();
-        AcmeClient::open(acme.clone()).map_err(|source| VisitorsError::AcmeFolder { folder, source })
+        AcmeClient::open(acme.clone(), relay.clone())
+            .map_err(|source| VisitorsError::AcmeFolder { folder, source })
     };
     let acme = settings.acme.as_ref().map(open).transpose()?;
     let own = settings.certificates.iter().map(|folder| ("certificates", folder.clone()));
@@ -217,6 +228,9 @@ fn start_tls(
     let server = ServerTls::with_config(server_config(store.clone(), challenges.clone())?);
     parts.spawn(store.clone().watch_files());
     if let Some(acme) = acme {
+        if let Some(relay) = relay {
+            parts.spawn(relay.follow(challenges.clone()));
+        }
         let http = settings.http_port.map(|_| ChallengeType::Http01);
         let kinds = http.into_iter().chain([ChallengeType::TlsAlpn01]).collect();
         parts.spawn(acme.run(store, routes.clone(), kinds));

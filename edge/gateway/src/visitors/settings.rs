@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use model::flags::{BadFlag, FlagValues, invalid_flag};
 use model::resources::Ranges;
 use serving::address::ip_flag;
 
-use super::acme::AcmeSettings;
+use super::acme::{AcmeSettings, ExternalAccount};
 
 /// Ports for visitors, and their certificates.
 #[derive(Clone, Debug, PartialEq)]
@@ -16,8 +17,11 @@ pub struct VisitorsSettings {
     /// Port for HTTP; 0 for any free one, none for no such port.
     pub(super) http_port: Option<u16>,
     pub(super) https_port: Option<u16>,
-    /// Ports that apps may open for other protocols.
+    /// Ports that apps may open.
     pub(super) tcp_ports: Ranges,
+    /// Whether trusted proxies use the PROXY protocol.
+    pub(super) has_proxy_protocol: bool,
+    pub(super) drain_timeout: Duration,
     /// Apps of this group can be reached.
     pub(super) group: String,
     /// Folder with certificates.
@@ -34,10 +38,16 @@ impl VisitorsSettings {
             http_port: values.number("visitors_http_port")?,
             https_port: values.number("visitors_https_port")?,
             tcp_ports: tcp_ports(values)?,
+            has_proxy_protocol: values.bool("visitors_proxy_protocol")?,
+            drain_timeout: values.duration_or("visitors_drain_timeout", 30)?,
             group: values.non_empty("visitors_group").unwrap_or("external").trim().to_owned(),
             certificates: path("certificates"),
             acme: acme(values)?,
         };
+        if settings.has_proxy_protocol && values.non_empty("trusted_proxies").is_none() {
+            let why = "needs --trusted_proxies, the networks of the load balancers";
+            return Err(invalid_flag("visitors_proxy_protocol", "true", why));
+        }
         if settings.https_port.is_none() {
             for name in ["certificates", "acme_directory"] {
                 if let Some(value) = values.non_empty(name) {
@@ -66,7 +76,7 @@ fn tcp_ports(values: &FlagValues) -> Result<Ranges, BadFlag> {
 
 fn acme(values: &FlagValues) -> Result<Option<AcmeSettings>, BadFlag> {
     let Some(directory) = values.non_empty("acme_directory") else {
-        for name in ["acme_email", "acme_ca_file"] {
+        for name in ["acme_email", "acme_ca_file", "acme_eab_key_id", "acme_eab_key_file"] {
             if let Some(value) = values.non_empty(name) {
                 return Err(invalid_flag(name, value, "needs --acme_directory, too"));
             }
@@ -87,7 +97,23 @@ fn acme(values: &FlagValues) -> Result<Option<AcmeSettings>, BadFlag> {
         email: email.map(str::to_owned),
         folder: path("acme_dir").unwrap_or_else(|| PathBuf::from("/var/lib/tepui/acme")),
         ca_file: path("acme_ca_file"),
+        external_account: external_account(values)?,
     }))
+}
+
+fn external_account(values: &FlagValues) -> Result<Option<ExternalAccount>, BadFlag> {
+    match (values.non_empty("acme_eab_key_id"), values.non_empty("acme_eab_key_file")) {
+        (None, None) => Ok(None),
+        (Some(id), None) => Err(invalid_flag("acme_eab_key_id", id, "needs --acme_eab_key_file, too")),
+        (None, Some(file)) => Err(invalid_flag("acme_eab_key_file", file, "needs --acme_eab_key_id, too")),
+        (Some(id), Some(file)) => {
+            let account = ExternalAccount { key_id: id.trim().to_owned(), key_file: file.into() };
+            account
+                .read_key()
+                .map_err(|error| invalid_flag("acme_eab_key_file", file, &error.to_string()))?;
+            Ok(Some(account))
+        }
+    }
 }
 
 #[cfg(test)]
@@ -127,6 +153,7 @@ mod tests {
             ("visitors_http_port", "http"),
             ("visitors_tcp_ports", "7-6"),
             ("visitors_tcp_ports", "0"),
+            ("visitors_proxy_protocol", "true"),
             ("certificates", "/x"),
             ("acme_directory", "http://shop.example/dir"),
             ("acme_directory", "https://shop.example/dir"),

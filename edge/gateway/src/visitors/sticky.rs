@@ -1,7 +1,7 @@
 //! Cookies by which visitors come back to the same instance of an app.
 
 use http::HeaderMap;
-use http::header::{CACHE_CONTROL, COOKIE, HeaderValue, SET_COOKIE};
+use http::header::{CACHE_CONTROL, HeaderValue, SET_COOKIE};
 
 /// marathon-lb: the name of its cookie. Each app has one of its own, since several may share a host.
 fn name(app: &str) -> String {
@@ -12,11 +12,7 @@ fn name(app: &str) -> String {
 
 /// The values of an app's cookies in a request.
 pub(super) fn instances(app: &str, request: &HeaderMap) -> Vec<String> {
-    let name = name(app);
-    let cookies = request.get_all(COOKIE).iter().filter_map(|header| header.to_str().ok());
-    let pairs =
-        cookies.flat_map(|cookies| cookies.split(';')).filter_map(|cookie| cookie.trim().split_once('='));
-    pairs.filter(|(other, _)| *other == name).map(|(_, value)| value.to_owned()).collect()
+    security::cookies::values(request, &name(app)).map(str::to_owned).collect()
 }
 
 /// Sets the cookie for an instance. HAProxy: such a response must not be kept by caches.
@@ -30,6 +26,8 @@ pub(super) fn remember(app: &str, instance: &str, response: &mut HeaderMap) {
 
 #[cfg(test)]
 mod tests {
+    use http::header::COOKIE;
+
     use super::*;
 
     #[test]
@@ -40,7 +38,7 @@ mod tests {
         let mut request = HeaderMap::new();
         let cookies = response.get_all(SET_COOKIE).iter().map(|cookie| cookie.to_str().unwrap());
         let cookies: Vec<&str> = cookies.map(|cookie| cookie.split(';').next().unwrap()).collect();
-        request.append(COOKIE, format!("a=b; {}", cookies.join("; ")).parse().unwrap());
+        request.append(COOKIE, format!("city=Zürich; {}", cookies.join("; ")).parse().unwrap());
         assert_eq!(instances("web", &request), ["0123"]);
         assert_eq!(instances("api", &request), ["4567"]);
         assert!(instances("other", &request).is_empty());

@@ -1,100 +1,129 @@
-//! Ports that apps open by their labels, for other protocols than HTTP. Each connection is passed on to an instance as it is.
+//! Ports that belong to one app: service ports, and those in labels. In TCP mode each connection is passed on to an instance
+//! as it is.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::resources::Ranges;
-use serving::server::listen;
+use serving::server::{ProxyProtocol, listen_for_browsers};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::routes::{Route, RoutingTable};
+use super::servers::Servers;
 
 /// Most connections at a time, and of those that wait to be served.
 const MAX_CONNECTIONS: usize = 10_000;
 const QUEUE_SIZE: usize = 64;
 /// Timeout for the connection to an instance.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval of further attempts to open a port that another program has.
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Interval of further attempts to open a port that is in use, also by its own former listener.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after `accept` has failed for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Ports that are open for apps.
 pub(super) struct TcpPorts {
-    pub(super) ip: IpAddr,
-    /// Ports that apps may open.
-    pub(super) allowed: Ranges,
-    pub(super) routes: watch::Receiver<Arc<RoutingTable>>,
+    ip: IpAddr,
+    servers: Servers,
+    open: BTreeMap<u16, OpenPort>,
+    /// Ports that can't be opened. Each is logged once.
+    refused: BTreeSet<u16>,
+    listeners: JoinSet<()>,
 }
 
-/// An accepted connection with its port.
-type Accepted = (u16, TcpStream);
+struct OpenPort {
+    is_tcp: bool,
+    /// Dropping it closes the port.
+    _end: oneshot::Sender<()>,
+}
+
+/// An accepted connection with its port and peer.
+type Accepted = (u16, TcpStream, SocketAddr);
 
 impl TcpPorts {
-    /// Opens and closes ports as apps come and go. Connections outlive their port.
-    pub(super) async fn run(mut self) {
-        let (sender, mut accepted) = mpsc::channel::<Accepted>(QUEUE_SIZE);
-        let (mut open, mut refused) = (BTreeMap::<u16, JoinSet<()>>::new(), BTreeSet::new());
-        let mut connections = JoinSet::new();
-        loop {
-            let table = self.routes.borrow_and_update().clone();
-            open.retain(|port, _| table.tcp.contains_key(port));
-            refused.retain(|port| table.tcp.contains_key(port));
-            for (port, route) in
-                table.tcp.iter().filter(|(port, _)| !open.contains_key(*port)).collect::<Vec<_>>()
-            {
-                match self.open(*port) {
-                    Ok(listener) => {
-                        tracing::info!(port, app = route.app, "opened a port for an app");
-                        let mut accepting = JoinSet::new();
-                        accepting.spawn(accept(*port, listener, sender.clone()));
-                        open.insert(*port, accepting);
-                        refused.remove(port);
-                    }
-                    Err(error) if refused.insert(*port) => {
-                        tracing::warn!(port, app = route.app, "can't open a port for an app: {error}");
-                    }
-                    Err(_) => {}
-                }
-            }
-            let changed = loop {
-                tokio::select! {
-                    changed = self.routes.changed() => break changed,
-                    () = sleep(RETRY_INTERVAL), if !refused.is_empty() => break Ok(()),
-                    Some((port, stream)) = accepted.recv() => {
-                        let route = self.routes.borrow().tcp.get(&port).cloned();
-                        if let Some(route) = route.filter(|_| connections.len() < MAX_CONNECTIONS) {
-                            connections.spawn(pass_on(stream, route));
-                        }
-                    }
-                    Some(_) = connections.join_next() => {}
-                }
-            };
-            if changed.is_err() {
-                return;
-            }
-        }
+    pub(super) fn new(ip: IpAddr, servers: Servers) -> TcpPorts {
+        TcpPorts { ip, servers, open: BTreeMap::new(), refused: BTreeSet::new(), listeners: JoinSet::new() }
     }
 
-    fn open(&self, port: u16) -> io::Result<TcpListener> {
-        if !self.allowed.contains(&Ranges::one(port.into(), port.into())) {
-            return Err(io::Error::other("the operator has to allow it by --visitors_tcp_ports"));
+    /// Opens and closes ports as apps come and go, until the sender of `end` is dropped. Connections outlive their port.
+    pub(super) async fn run(mut self, mut end: oneshot::Receiver<()>) {
+        let (sender, mut accepted) = mpsc::channel::<Accepted>(QUEUE_SIZE);
+        let mut routes = self.servers.handler.routes.clone();
+        let mut connections = JoinSet::new();
+        let mut retries = tokio::time::interval(RETRY_INTERVAL);
+        retries.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        routes.mark_changed();
+        loop {
+            tokio::select! {
+                _ = &mut end => break,
+                Ok(()) = routes.changed() => {}
+                _ = retries.tick(), if !self.refused.is_empty() => {}
+                Some((port, stream, peer)) = accepted.recv() => {
+                    // In HTTP mode the route may have restrictions, which a raw connection would bypass.
+                    let route = routes.borrow().tcp.get(&port).filter(|route| route.options.is_tcp).cloned();
+                    if let Some(route) = route.filter(|_| connections.len() < MAX_CONNECTIONS) {
+                        connections.spawn(pass_on(stream, peer, self.servers.proxy_protocol.clone(), route));
+                    }
+                    continue;
+                }
+                Some(_) = connections.join_next() => continue,
+                Some(_) = self.listeners.join_next() => continue,
+            }
+            let table = routes.borrow_and_update().clone();
+            self.update(&table, &sender);
         }
-        listen(self.ip, port)
+        self.open.clear();
+        drop(accepted);
+        while self.listeners.join_next().await.is_some() {}
+        while connections.join_next().await.is_some() {}
+    }
+
+    fn update(&mut self, table: &RoutingTable, accepted: &mpsc::Sender<Accepted>) {
+        self.open.retain(|port, open| {
+            table.tcp.get(port).is_some_and(|route| route.options.is_tcp == open.is_tcp)
+        });
+        self.refused.retain(|port| table.tcp.contains_key(port));
+        for (&port, route) in &table.tcp {
+            let Entry::Vacant(entry) = self.open.entry(port) else { continue };
+            let listener = match listen_for_browsers(self.ip, port) {
+                Ok(listener) => listener,
+                Err(error) => {
+                    if self.refused.insert(port) {
+                        tracing::warn!(port, app = route.app, "can't open a port for an app: {error}");
+                    }
+                    continue;
+                }
+            };
+            tracing::info!(port, app = route.app, "opened a port for an app");
+            self.refused.remove(&port);
+            let (end, ended) = oneshot::channel();
+            entry.insert(OpenPort { is_tcp: route.options.is_tcp, _end: end });
+            if route.options.is_tcp {
+                let accepting = accept(port, listener, accepted.clone());
+                self.listeners.spawn(async {
+                    tokio::select! {
+                        () = accepting => {}
+                        _ = ended => {}
+                    }
+                });
+            } else {
+                self.listeners.spawn(self.servers.clone().serve(listener, None, Some(port), ended));
+            }
+        }
     }
 }
 
 async fn accept(port: u16, listener: TcpListener, accepted: mpsc::Sender<Accepted>) {
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => {
-                if accepted.send((port, stream)).await.is_err() {
+            Ok((stream, peer)) => {
+                if accepted.send((port, stream, peer)).await.is_err() {
                     return;
                 }
             }
@@ -107,7 +136,10 @@ async fn accept(port: u16, listener: TcpListener, accepted: mpsc::Sender<Accepte
 }
 
 /// Connects a visitor with an instance until both have ended.
-async fn pass_on(mut visitor: TcpStream, route: Arc<Route>) {
+async fn pass_on(mut visitor: TcpStream, peer: SocketAddr, proxy_protocol: ProxyProtocol, route: Arc<Route>) {
+    if proxy_protocol.read_client(&mut visitor, peer).await.is_none() {
+        return;
+    }
     for instance in route.instances.choose(std::iter::empty()) {
         let _open = instance.load.begin();
         match connect(instance.address).await {

@@ -10,7 +10,8 @@ use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 use super::*;
-use crate::proxy::ProxySettings;
+use crate::proxy::{ProxySettings, TrustedProxies};
+use crate::test_servers::{read_until, send, start_mirror, start_raw_server};
 
 struct Cluster {
     state: State,
@@ -25,6 +26,11 @@ struct App {
 }
 
 impl App {
+    /// An instance that another server of the test plays.
+    fn at(address: SocketAddr) -> App {
+        App { port: address.port(), server: tokio::spawn(async {}) }
+    }
+
     async fn start(name: &'static str) -> App {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -67,23 +73,37 @@ async fn get(mut stream: impl AsyncRead + AsyncWrite + Unpin, host: &str, path: 
 
 impl Cluster {
     fn start() -> Cluster {
+        Cluster::start_with(|_| {})
+    }
+
+    /// Starts a gateway that trusts proxies on this host.
+    fn start_with(change: impl FnOnce(&mut VisitorsSettings)) -> Cluster {
         let agent = ("A".into(), Agent { address: "127.0.0.1:5051".parse().unwrap() });
         let snapshot = Snapshot { agents: vec![agent], ..Snapshot::default() };
         let mut state = State::default();
         let leader = "127.0.0.1:5050".parse().unwrap();
         state.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
         let (directory, receiver) = watch::channel(state.directory().clone());
-        let settings = VisitorsSettings {
+        let mut settings = VisitorsSettings {
             ip: [127, 0, 0, 1].into(),
             http_port: Some(0),
             https_port: Some(0),
             tcp_ports: Ranges::default(),
+            has_proxy_protocol: false,
+            drain_timeout: testkit::timeout_secs(30),
             group: "external".to_owned(),
             certificates: None,
             acme: None,
         };
-        let visitors =
-            Visitors::start(settings, ReverseProxy::new(ProxySettings::default()), receiver).unwrap();
+        change(&mut settings);
+        let trusted_proxies = TrustedProxies::parse("127.0.0.1").unwrap();
+        let visitors = Visitors::start(
+            settings,
+            ReverseProxy::new(ProxySettings { trusted_proxies, ..ProxySettings::default() }),
+            None,
+            receiver,
+        )
+        .unwrap();
         Cluster { state, directory, visitors }
     }
 
@@ -94,6 +114,7 @@ impl Cluster {
         let task = Task {
             name: "web".to_owned(),
             agent: "A".into(),
+            published: None,
             is_running: true,
             is_ending: false,
             is_healthy: Some(true),
@@ -171,4 +192,78 @@ async fn no_request_fails_when_an_instance_goes() {
     for _ in 0..10 {
         assert_eq!(cluster.get("shop.example", "/").await, "200 new /");
     }
+}
+
+const OFFICE: (&str, &str) = ("HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL", "192.0.2.0/24");
+
+#[tokio::test]
+async fn rules_apply_to_the_client_behind_a_trusted_proxy() {
+    let mut cluster = Cluster::start();
+    let labels = [SHOP, OFFICE, ("HAPROXY_0_REDIRECT_TO_HTTPS", "true")];
+    cluster.add("1", &App::at(start_mirror()), &labels, 1).await;
+    for (client, protocol, expected) in [
+        ("192.0.2.7", "https", "\nx-forwarded-proto: https\nx-real-ip: 192.0.2.7\n"),
+        ("192.0.2.7", "http", "\nlocation: https://shop.example/\n"),
+        ("192.0.2.7, 198.51.100.1", "https", "HTTP/1.1 403 "),
+    ] {
+        let forwarded = format!("X-Forwarded-For: {client}\r\nX-Forwarded-Proto: {protocol}");
+        let head = ["GET / HTTP/1.1", "Host: shop.example", &forwarded];
+        let response = send(cluster.visitors.addresses()[0].unwrap(), &head, "").await;
+        assert!(response.contains(expected), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn the_proxy_protocol_names_the_client_on_all_ports() {
+    // The socket reserves the port, and lets the gateway bind it too.
+    let reserved = tokio::net::TcpSocket::new_v4().unwrap();
+    reserved.set_reuseaddr(true).unwrap();
+    reserved.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let service = reserved.local_addr().unwrap();
+    let mut cluster = Cluster::start_with(|settings| {
+        settings.has_proxy_protocol = true;
+        settings.tcp_ports = Ranges::one(1, 65_535);
+    });
+    let labels = [SHOP, OFFICE, ("TEPUI_SERVICE_PORTS", &service.port().to_string())];
+    cluster.add("1", &App::start("one").await, &labels, 1).await;
+    let [http, https] = cluster.visitors.addresses().map(Option::unwrap);
+    while TcpStream::connect(service).await.is_err() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    for (client, status) in [("192.0.2.7", "200"), ("198.51.100.1", "403")] {
+        let connect = async |address: SocketAddr| {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            stream.write_all(format!("PROXY TCP4 {client} 10.0.0.1 4711 80\r\n").as_bytes()).await.unwrap();
+            stream
+        };
+        assert!(get(connect(http).await, "shop.example", "/").await.starts_with(status));
+        assert!(get(connect(service).await, "any.example", "/").await.starts_with(status));
+        let stream = ClientTls::unverified().unwrap().connect("shop.example", connect(https).await).await;
+        assert!(get(stream.unwrap(), "shop.example", "/").await.starts_with(status));
+    }
+}
+
+#[tokio::test]
+async fn a_half_closed_client_gets_its_response_during_a_drain() {
+    let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
+    let server = start_raw_server(move |_, stream| {
+        sender.send(stream).unwrap();
+        std::future::ready(())
+    })
+    .await;
+    let mut cluster = Cluster::start();
+    cluster.add("1", &App::at(server), &[SHOP], 1).await;
+    let address = cluster.visitors.addresses()[0].unwrap();
+    let mut client = TcpStream::connect(address).await.unwrap();
+    client.write_all(b"OPTIONS * HTTP/1.1\r\nHost: shop.example\r\n\r\n").await.unwrap();
+    client.shutdown().await.unwrap();
+    let mut app = requests.recv().await.unwrap();
+    assert!(read_until(&mut app, "\r\n\r\n").await.starts_with("OPTIONS * "));
+    let stopping = tokio::spawn(cluster.visitors.stop());
+    while TcpStream::connect(address).await.is_ok() {
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    app.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+    read_until(&mut client, "HTTP/1.1 204 ").await;
+    stopping.await.unwrap();
 }

@@ -1,6 +1,7 @@
 //! Converts launches of apps to Mesos' `TaskInfo`.
 
 use model::docker::RunOptions;
+use model::endpoints::READINESS_GATE;
 use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels};
 use wire::v1;
@@ -44,13 +45,34 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         uris: spec.fetch.iter().map(uri).collect(),
         options,
         container: container(launch, &ports),
-        labels: task_labels(&spec.labels, id.app.as_str()),
+        labels: app_labels(launch, &ports),
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),
     };
     let mut task = task.into_task_info(&(&instance.agent.id.0).into(), resources);
     spec.secret_uses(None).iter().for_each(|secret| secret.add_to(&mut task));
     task
+}
+
+/// The labels of an app's task. Gateways see only tasks, so those with marathon-lb's labels get a list of the service ports.
+fn app_labels(launch: &Launch, ports: &[Port<'_>]) -> Vec<(String, String)> {
+    const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
+    let mut labels = task_labels(&launch.spec.labels, launch.id.app.as_str());
+    if labels.iter().any(|(key, _)| key.starts_with("HAPROXY_")) {
+        let numbers = launch.spec.service_ports().zip(ports);
+        let numbers = numbers.map(|(number, port)| if port.protocols.contains(&"tcp") { number } else { 0 });
+        labels.retain(|(key, _)| key != SERVICE_PORTS);
+        labels.push((
+            SERVICE_PORTS.to_owned(),
+            numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(","),
+        ));
+    }
+    // Nothing would ever open a gate that the definition sets.
+    labels.retain(|(key, _)| key != READINESS_GATE);
+    if launch.instance.has_readiness_gate(&launch.spec) {
+        labels.push((READINESS_GATE.to_owned(), "true".to_owned()));
+    }
+    labels
 }
 
 pub(super) fn uri(fetch: &Fetch) -> Uri {
@@ -76,6 +98,10 @@ pub(super) fn limits(limits: Option<ResourceLimits>) -> Vec<(String, f64)> {
 /// Discovery information, by which Mesos-DNS and load balancers find these ports of the instance.
 pub(super) fn discovery(launch: &Launch, ports: &[Port<'_>]) -> v1::DiscoveryInfo {
     let first = launch.spec.networks.iter().find_map(|network| network.name.as_ref());
+    let containers = launch.spec.pod.iter().flat_map(|pod| &pod.containers);
+    let mut keys = launch.spec.labels.keys().chain(containers.flat_map(|container| container.labels.keys()));
+    // Traefik's labels name ports by their number in the container.
+    let names_container_ports = keys.any(|key| key.starts_with("traefik."));
     let port = |port: &Port<'_>, protocol: &str| {
         // Marathon's clients need the network to find the address.
         let network = port.networks.first().or(first);
@@ -84,6 +110,9 @@ pub(super) fn discovery(launch: &Launch, ports: &[Port<'_>]) -> v1::DiscoveryInf
         own.insert("network-scope".to_owned(), scope.to_owned());
         let name = network.filter(|_| !port.on_host);
         own.extend(name.map(|name| ("network-name".to_owned(), name.clone())));
+        if names_container_ports {
+            own.insert("container-port".to_owned(), port.container.to_string());
+        }
         v1::Port {
             number: port.number.into(),
             name: port.name.cloned(),

@@ -152,3 +152,21 @@ fn exposed_ports_have_a_host_port_that_tasks_dont_see() {
     assert_eq!((by_agent, info.health_check.unwrap().http.unwrap().port), ([true, false], 80));
     assert_eq!(launch.spec.port_mappings()[0].host_port, None, "the definition stays as it is");
 }
+
+#[test]
+fn gateways_learn_service_ports_and_container_ports() {
+    let mappings = json!([
+        {"containerPort": 80, "hostPort": 0, "servicePort": 10_001},
+        {"containerPort": 53, "hostPort": 0, "servicePort": 10_002, "protocol": "udp"}
+    ]);
+    let info = task_info(&launch(json!({
+        "labels": {"HAPROXY_GROUP": "external", "traefik.port": "80"}, "networks": [{"mode": "container/bridge"}],
+        "container": {"type": "DOCKER", "docker": {"image": "web"}, "portMappings": mappings}
+    })));
+    let labels = info.labels.unwrap().labels;
+    assert!(
+        labels.iter().any(|label| (label.key.as_str(), label.value()) == ("TEPUI_SERVICE_PORTS", "10001,0"))
+    );
+    let labels = info.discovery.unwrap().ports.unwrap().ports.remove(0).labels.unwrap().labels;
+    assert!(labels.iter().any(|label| (label.key.as_str(), label.value()) == ("container-port", "80")));
+}

@@ -11,6 +11,9 @@ use serde_json::json;
 
 use super::{https_get, start_apps};
 
+/// HMAC key of the external account, in base64url.
+const EXTERNAL_KEY: &str = "a2V5LW9mLXRoZS1leHRlcm5hbC1hY2NvdW50LWluLXRlc3Rz";
+
 /// An ACME server, and a name server that resolves every name to the gateway's host.
 struct Pebble {
     servers: [Daemon; 2],
@@ -29,6 +32,7 @@ impl Pebble {
             "listenAddress": host.socket(14_000).to_string(),
             "managementListenAddress": host.socket(15_000).to_string(),
             "certificate": certificate.cert, "privateKey": certificate.key, "httpPort": 80, "tlsPort": 443,
+            "externalAccountBindingRequired": true, "externalAccountMACKeys": {"shop": EXTERNAL_KEY},
         }});
         let file = dir.join("pebble.json");
         fs::write(&file, settings.to_string()).or_fail(file.display());
@@ -65,23 +69,39 @@ fn certificates_come_from_an_acme_server() {
     let here = network.host(0);
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &[]);
-    let (env, dir) = (TestEnv::new(), cluster.path("acme"));
+    let dir = cluster.path("acme");
     let pebble = Pebble::start(network.host(1), &here, &dir);
     let root = dir.join("root.pem");
     fs::write(&root, pebble.root().or_fail("pebble's authority")).or_fail(root.display());
 
-    let flags = [
-        format!("--acme_directory=https://{}/dir", pebble.host.socket(14_000)),
-        format!("--acme_ca_file={}", pebble.authority.file().display()),
-        format!("--acme_dir={}", dir.join("gateway").display()),
-        "--acme_email=ops@shop.example".to_owned(),
-    ];
-    let addresses = [env.socket(0), here.socket(80), here.socket(443)];
-    let _gateway = Gateway::start_at(addresses, env, &cluster, &marathon, &flags);
+    let key = dir.join("external-key");
+    fs::write(&key, EXTERNAL_KEY).or_fail(key.display());
+    // The ACME server reaches only the first one.
+    let ports = [(80, 443), (81, 444)];
+    let _gateways = ports.map(|(http, https)| {
+        let flags = [
+            format!("--acme_directory=https://{}/dir", pebble.host.socket(14_000)),
+            format!("--acme_ca_file={}", pebble.authority.file().display()),
+            format!("--acme_dir={}", dir.join(format!("gateway-{http}")).display()),
+            "--acme_email=ops@shop.example".to_owned(),
+            "--acme_eab_key_id=shop".to_owned(),
+            format!("--acme_eab_key_file={}", key.display()),
+        ];
+        let env = TestEnv::new();
+        Gateway::start_at(
+            [env.socket(0), here.socket(http), here.socket(https)],
+            env,
+            &cluster,
+            &marathon,
+            &flags,
+        )
+    });
     let labels = json!({"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": "shop.example"});
     start_apps(&marathon, &[("shop", labels)]);
-    let seen = eventually("a certificate for the app's host name", || {
-        https_get(&root, "shop.example", here.socket(443), "/").ok()
-    });
-    assert!(seen.contains(r#""task": "shop""#), "{seen}");
+    for (_, port) in ports {
+        let seen = eventually("a certificate for the app's host name", || {
+            https_get(&root, "shop.example", here.socket(port), "/").ok()
+        });
+        assert!(seen.contains(r#""task": "shop""#), "{seen}");
+    }
 }

@@ -1,11 +1,12 @@
 //! Answers to the challenges by which an ACME server checks that a host name leads here.
 
-use std::collections::HashMap;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 use rcgen::{CertificateParams, CustomExtension, KeyPair};
+use ring::digest::{SHA256, digest};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
+use security::acme::Challenge;
 
 /// Protocol of TLS connections that only ask for [`Challenges::certificate`]. RFC 8737.
 pub(in crate::visitors) const ALPN_CHALLENGE: &[u8] = b"acme-tls/1";
@@ -18,62 +19,63 @@ pub(in crate::visitors) struct Challenges(Arc<RwLock<Answers>>);
 
 #[derive(Debug, Default)]
 struct Answers {
-    /// Responses by their token in the path.
-    responses: HashMap<String, String>,
-    /// Certificates by host name.
-    certificates: HashMap<String, Arc<CertifiedKey>>,
+    own: Vec<Challenge>,
+    /// Those of all gateways, oldest first.
+    relayed: Vec<Challenge>,
 }
 
 /// Keeps an answer until it is dropped.
 #[derive(Debug)]
 pub(super) struct PublishedAnswer {
     challenges: Challenges,
-    key: String,
+    challenge: Challenge,
 }
 
 impl Drop for PublishedAnswer {
     fn drop(&mut self) {
-        // No code can panic while it is locked.
-        let mut answers = self.challenges.0.write().unwrap_or_else(PoisonError::into_inner);
-        answers.responses.remove(&self.key);
-        answers.certificates.remove(&self.key);
+        self.challenges.write().own.retain(|other| *other != self.challenge);
     }
 }
 
 impl Challenges {
+    /// No code can panic while it is locked.
+    fn write(&self) -> RwLockWriteGuard<'_, Answers> {
+        self.0.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn find(&self, is_wanted: impl Fn(&Challenge) -> bool) -> Option<String> {
+        let answers = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let mut all = answers.own.iter().chain(answers.relayed.iter().rev());
+        all.find(|challenge| is_wanted(challenge)).map(|challenge| challenge.response.clone())
+    }
+
     /// The response to a request of the ACME server (http-01); none for other paths.
     pub(in crate::visitors) fn response(&self, path: &str) -> Option<String> {
         let token = path.strip_prefix(PATH)?;
-        self.0.read().unwrap_or_else(PoisonError::into_inner).responses.get(token).cloned()
+        self.find(|challenge| !challenge.is_alpn && challenge.token() == token)
     }
 
     /// The certificate for a connection of the ACME server (tls-alpn-01).
     pub(in crate::visitors) fn certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).certificates.get(name).cloned()
-    }
-
-    pub(super) fn publish_response(&self, token: &str, response: &str) -> PublishedAnswer {
-        let mut answers = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        answers.responses.insert(token.to_owned(), response.to_owned());
-        PublishedAnswer { challenges: self.clone(), key: token.to_owned() }
-    }
-
-    /// `digest` is the SHA-256 hash of the response that http-01 would have.
-    pub(super) fn publish_certificate(
-        &self,
-        name: &str,
-        digest: &[u8],
-    ) -> Result<PublishedAnswer, Box<dyn std::error::Error + Send + Sync>> {
-        let (mut params, key) = (CertificateParams::new([name.to_owned()])?, KeyPair::generate()?);
-        params.custom_extensions.push(CustomExtension::new_acme_identifier(digest));
-        let certificate = params.self_signed(&key)?.der().clone();
+        let response = self.find(|challenge| challenge.is_alpn && challenge.name == name)?;
+        let mut params = CertificateParams::new([name.to_owned()]).ok()?;
+        params
+            .custom_extensions
+            .push(CustomExtension::new_acme_identifier(digest(&SHA256, response.as_bytes()).as_ref()));
+        let key = KeyPair::generate().ok()?;
+        let certificate = params.self_signed(&key).ok()?.der().clone();
         let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-        let provider = rustls::crypto::ring::default_provider();
-        let key =
-            Arc::new(CertifiedKey::new(vec![certificate], provider.key_provider.load_private_key(key)?));
-        let mut answers = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        answers.certificates.insert(name.to_owned(), key);
-        Ok(PublishedAnswer { challenges: self.clone(), key: name.to_owned() })
+        let key = rustls::crypto::ring::default_provider().key_provider.load_private_key(key).ok()?;
+        Some(Arc::new(CertifiedKey::new(vec![certificate], key)))
+    }
+
+    pub(super) fn publish(&self, challenge: Challenge) -> PublishedAnswer {
+        self.write().own.push(challenge.clone());
+        PublishedAnswer { challenges: self.clone(), challenge }
+    }
+
+    pub(super) fn set_relayed(&self, all: Vec<Challenge>) {
+        self.write().relayed = all;
     }
 }
 
@@ -84,8 +86,10 @@ mod tests {
     #[test]
     fn answers_last_as_long_as_their_order() {
         let challenges = Challenges::default();
-        let response = challenges.publish_response("token", "token.thumbprint");
-        let certificate = challenges.publish_certificate("shop.example", &[7; 32]).unwrap();
+        let both = [("token.thumbprint", false), ("other.thumbprint", true)].map(|(response, is_alpn)| {
+            Challenge { name: "shop.example".to_owned(), response: response.to_owned(), is_alpn }
+        });
+        let published = both.clone().map(|challenge| challenges.publish(challenge));
         let path = "/.well-known/acme-challenge/token";
         assert_eq!(challenges.response(path).as_deref(), Some("token.thumbprint"));
         assert_eq!(challenges.response("/token"), None);
@@ -93,7 +97,9 @@ mod tests {
         assert!(
             challenges.certificate("shop.example").is_some() && challenges.certificate("token").is_none()
         );
-        drop((response, certificate));
+        drop(published);
         assert!(challenges.response(path).is_none() && challenges.certificate("shop.example").is_none());
+        challenges.set_relayed(both.to_vec());
+        assert!(challenges.response(path).is_some() && challenges.certificate("shop.example").is_some());
     }
 }

@@ -1,33 +1,46 @@
 //! Certificates from an ACME server, such as Let's Encrypt, for the host names of apps. One is ordered when a name appears
-//! that has no certificate, and again when a third of its time is left.
+//! that has no certificate, and again when a third of its time is left, or earlier if the server suggests that (ARI).
 //!
 //! `schedule` decides which name is next, `order` talks to the server, and `storage` keeps account and certificates. These
 //! are then read like all other certificates. Nothing is sent without `--acme_directory`.
 
 mod challenges;
 mod order;
+mod relay;
 mod schedule;
 mod storage;
+mod transport;
 
 use std::io;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use instant_acme::{Account, AccountCredentials, ChallengeType, NewAccount};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use instant_acme::{
+    Account, AccountCredentials, CertificateIdentifier, ChallengeType, ExternalAccountKey, NewAccount,
+};
+use security::tls::Validity;
 use tokio::sync::watch;
 
 use super::certificates::{CertificateStore, now};
 use super::routes::RoutingTable;
-use order::{OrderError, order_certificate};
+use order::{OrderError, Wanted, order_certificate};
 use schedule::{HostName, Schedule, Step};
 use storage::Storage;
+use transport::{AcmeHttp, certificate_id};
 
 pub(super) use challenges::{ALPN_CHALLENGE, Challenges};
+pub(crate) use relay::ChallengeRelay;
 
 /// Timeout of a whole order.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(300);
+/// Interval of attempts to lock a directory that gateways share.
+const LOCK_INTERVAL: Duration = Duration::from_secs(1);
+/// A certificate that is younger than this may not have been loaded yet.
+const LOAD_TIME: Duration = Duration::from_secs(20);
 
 /// Where certificates are ordered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,12 +53,34 @@ pub(super) struct AcmeSettings {
     pub(super) folder: PathBuf,
     /// Authority of the server's own certificate, if the host doesn't trust it.
     pub(super) ca_file: Option<PathBuf>,
+    pub(super) external_account: Option<ExternalAccount>,
+}
+
+/// An account at the CA to which the ACME account is bound (EAB, RFC 8555, 7.3.4).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct ExternalAccount {
+    pub(super) key_id: String,
+    /// Has the HMAC key in base64url.
+    pub(super) key_file: PathBuf,
+}
+
+impl ExternalAccount {
+    pub(super) fn read_key(&self) -> io::Result<ExternalAccountKey> {
+        let text = std::fs::read_to_string(&self.key_file)?;
+        // Some CAs show the key in standard base64.
+        let text = text.trim().trim_end_matches('=').replace('+', "-").replace('/', "_");
+        let key = URL_SAFE_NO_PAD.decode(text).ok().filter(|key| !key.is_empty());
+        let key = key.ok_or_else(|| io::Error::other("expected the HMAC key in base64url"))?;
+        Ok(ExternalAccountKey::new(self.key_id.clone(), &key))
+    }
 }
 
 /// Orders certificates, one after the other.
 pub(super) struct AcmeClient {
     settings: AcmeSettings,
     storage: Storage,
+    http: Option<AcmeHttp>,
+    relay: Option<ChallengeRelay>,
     account: Option<Account>,
     schedule: Schedule,
     pub(super) challenges: Challenges,
@@ -53,10 +88,10 @@ pub(super) struct AcmeClient {
 
 impl AcmeClient {
     /// Opens the folder with account and certificates.
-    pub(super) fn open(settings: AcmeSettings) -> io::Result<AcmeClient> {
+    pub(super) fn open(settings: AcmeSettings, relay: Option<ChallengeRelay>) -> io::Result<AcmeClient> {
         let storage = Storage::open(&settings.folder, &settings.directory)?;
         let (schedule, challenges) = (Schedule::default(), Challenges::default());
-        Ok(AcmeClient { settings, storage, account: None, schedule, challenges })
+        Ok(AcmeClient { settings, storage, http: None, relay, account: None, schedule, challenges })
     }
 
     /// The folder in which new certificates appear.
@@ -86,12 +121,14 @@ impl AcmeClient {
                 });
                 self.schedule.next(now(), names)
             };
+            let id_of = |name: &str| certificate_id(store.now().of_name(name)?.key.cert.first()?);
             match step {
+                Step::FetchWindow(name, validity) => self.fetch_window(&name, validity, id_of(&name)).await,
                 Step::Order(name, failures) => {
                     let count = u32::try_from(kinds.len()).unwrap_or(1).max(1);
                     let kind =
                         kinds.get((failures % count) as usize).cloned().unwrap_or(ChallengeType::Http01);
-                    self.obtain(&name, &kind).await;
+                    self.obtain(&Wanted { name: &name, kind: &kind, replaces: id_of(&name) }).await;
                 }
                 Step::Wait(pause) => tokio::select! {
                     () = tokio::time::sleep(pause) => {}
@@ -105,13 +142,40 @@ impl AcmeClient {
         }
     }
 
+    /// The HTTP client. It is created on first use, so that a missing `--acme_ca_file` is tried again.
+    fn http(&mut self) -> Result<AcmeHttp, OrderError> {
+        let http = self.http.take().map_or_else(|| AcmeHttp::new(self.settings.ca_file.as_deref()), Ok);
+        let http = http.map_err(|error| OrderError::Server(model::error_chain(&*error)))?;
+        Ok(self.http.insert(http).clone())
+    }
+
+    async fn fetch_window(
+        &mut self,
+        name: &str,
+        validity: Validity,
+        id: Option<CertificateIdentifier<'static>>,
+    ) {
+        let mut window = None;
+        if let (Ok(http), Some(id)) = (self.http(), id) {
+            match http.renewal_window(&self.settings.directory, &id).await {
+                Ok(fetched) => window = fetched,
+                Err(error) => {
+                    tracing::info!(name, %error, "failed to fetch the renewal window of a certificate");
+                }
+            }
+        }
+        self.schedule.set_window(now(), name, validity, window);
+    }
+
     /// Orders a certificate, stores it, and records the result.
-    async fn obtain(&mut self, name: &str, kind: &ChallengeType) {
+    async fn obtain(&mut self, wanted: &Wanted<'_>) {
+        let Wanted { name, kind, .. } = *wanted;
         tracing::info!(name, ?kind, "ordering a certificate from {}", self.settings.directory);
         // Boxed, because it is large and rare.
-        let ordering = Box::pin(tokio::time::timeout(ORDER_TIMEOUT, self.order(name, kind)));
+        let ordering = Box::pin(tokio::time::timeout(ORDER_TIMEOUT, self.order(wanted)));
         let result =
             ordering.await.unwrap_or_else(|_| Err(OrderError::Server("it took too long".to_owned())));
+        let retry_at = self.http.as_ref().map_or(0, AcmeHttp::take_retry_time);
         let Err(error) = result else {
             tracing::info!(name, "there is a new certificate");
             return self.schedule.succeeded(now(), name);
@@ -121,6 +185,8 @@ impl AcmeClient {
             OrderError::Limited(_) => self.schedule.name_failed(now(), name, true),
             OrderError::UnknownAccount | OrderError::Server(_) => self.schedule.server_failed(now()),
         };
+        let limited = matches!(error, OrderError::Refused(_) | OrderError::Limited(_)).then_some(name);
+        let pause = if retry_at > 0 { self.schedule.retry_at(now(), limited, retry_at) } else { pause };
         tracing::warn!(
             name,
             "no certificate from {}: {error}; next try in {} s",
@@ -136,23 +202,31 @@ impl AcmeClient {
         }
     }
 
-    async fn order(&mut self, name: &str, kind: &ChallengeType) -> Result<(), OrderError> {
+    async fn order(&mut self, wanted: &Wanted<'_>) -> Result<(), OrderError> {
+        let loaded_until = SystemTime::now() - LOAD_TIME;
+        let _lock = loop {
+            match self.storage.try_lock().map_err(|error| self.unwritable(&error))? {
+                Some(lock) => break lock,
+                None => tokio::time::sleep(LOCK_INTERVAL).await,
+            }
+        };
+        // Another gateway with the same directory was faster.
+        if self.storage.is_newer(wanted.name, loaded_until) {
+            return Ok(());
+        }
         let account = match self.account.clone() {
             Some(account) => account,
             None => self.open_account().await?,
         };
         self.account = Some(account.clone());
-        let pem = order_certificate(&account, name, kind, &self.challenges).await?;
-        let name = name.to_owned();
+        let pem = order_certificate(&account, wanted, &self.challenges, self.relay.as_ref()).await?;
+        let name = wanted.name.to_owned();
         self.write(move |storage| storage.put_certificate(&name, pem.as_bytes())).await
     }
 
     /// Opens the stored account, or creates one.
-    async fn open_account(&self) -> Result<Account, OrderError> {
-        let builder = match &self.settings.ca_file {
-            Some(file) => Account::builder_with_root(file),
-            None => Account::builder(),
-        }?;
+    async fn open_account(&mut self) -> Result<Account, OrderError> {
+        let builder = Account::builder_with_http(Box::new(self.http()?));
         if let Some(stored) = self.storage.account().map_err(|error| self.unwritable(&error))? {
             let credentials: AccountCredentials =
                 serde_json::from_slice(&stored).map_err(instant_acme::Error::from)?;
@@ -162,7 +236,10 @@ impl AcmeClient {
         let contact: Vec<&str> = contact.as_deref().into_iter().collect();
         let wanted =
             NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
-        let (account, credentials) = builder.create(&wanted, self.settings.directory.clone(), None).await?;
+        let key = self.settings.external_account.as_ref().map(ExternalAccount::read_key).transpose();
+        let key = key.map_err(|error| OrderError::Server(format!("--acme_eab_key_file: {error}")))?;
+        let (account, credentials) =
+            builder.create(&wanted, self.settings.directory.clone(), key.as_ref()).await?;
         let credentials = serde_json::to_vec(&credentials).map_err(instant_acme::Error::from)?;
         self.write(move |storage| storage.put_account(&credentials)).await?;
         Ok(account)

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use instant_acme::{
-    Account, AuthorizationStatus, ChallengeType, Error, Identifier, NewOrder, Order, OrderStatus, Problem,
-    RetryPolicy,
+    Account, AuthorizationStatus, CertificateIdentifier, ChallengeType, Error, Identifier, NewOrder, Order,
+    OrderStatus, Problem, RetryPolicy,
 };
+use security::acme::Challenge;
 
 use super::challenges::{Challenges, PublishedAnswer};
+use super::relay::ChallengeRelay;
 
 /// How long the server may take to check the challenge, and then to make the certificate.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(90);
@@ -40,9 +42,10 @@ impl From<Error> for OrderError {
         match kind {
             "rateLimited" => OrderError::Limited(text),
             "accountDoesNotExist" => OrderError::UnknownAccount,
-            "serverInternal" | "badNonce" | "externalAccountRequired" | "userActionRequired" => {
-                OrderError::Server(text)
+            "externalAccountRequired" => {
+                OrderError::Server(format!("{text}; give --acme_eab_key_id and --acme_eab_key_file"))
             }
+            "serverInternal" | "badNonce" | "userActionRequired" => OrderError::Server(text),
             _ => OrderError::Refused(text),
         }
     }
@@ -55,17 +58,36 @@ fn describe(problem: &Problem) -> String {
     if parts.is_empty() { problem.to_string() } else { parts.join("; ") }
 }
 
+/// The certificate to order, and how the host name is checked.
+pub(super) struct Wanted<'a> {
+    pub(super) name: &'a str,
+    pub(super) kind: &'a ChallengeType,
+    /// The certificate that it replaces. Such renewals are exempt from rate limits.
+    pub(super) replaces: Option<CertificateIdentifier<'static>>,
+}
+
 /// Orders a certificate. Returns its key, the certificate and the intermediate ones in PEM.
 pub(super) async fn order_certificate(
     account: &Account,
-    name: &str,
-    kind: &ChallengeType,
+    wanted: &Wanted<'_>,
     challenges: &Challenges,
+    relay: Option<&ChallengeRelay>,
 ) -> Result<String, OrderError> {
-    let identifiers = [Identifier::Dns(name.to_owned())];
-    let mut order = account.new_order(&NewOrder::new(&identifiers)).await?;
+    let identifiers = [Identifier::Dns(wanted.name.to_owned())];
+    let renewal = match wanted.replaces.clone() {
+        Some(old) => Some(
+            account.new_order(&NewOrder::new(&identifiers).replaces(old)).await.map_err(OrderError::from),
+        ),
+        None => None,
+    };
+    let mut order = match renewal {
+        Some(Ok(order)) => order,
+        Some(Err(limited @ OrderError::Limited(_))) => return Err(limited),
+        // The server may have no ARI, or the old certificate may be of another account or already replaced.
+        _ => account.new_order(&NewOrder::new(&identifiers)).await?,
+    };
     // The answers stay until the server has checked them.
-    let answers = answer_challenges(&mut order, name, kind, challenges).await?;
+    let answers = answer_challenges(&mut order, wanted, challenges, relay).await?;
     let retries = RetryPolicy::default().timeout(SERVER_TIMEOUT);
     let status = order.poll_ready(&retries).await?;
     drop(answers);
@@ -79,10 +101,11 @@ pub(super) async fn order_certificate(
 
 async fn answer_challenges(
     order: &mut Order,
-    name: &str,
-    kind: &ChallengeType,
+    wanted: &Wanted<'_>,
     challenges: &Challenges,
+    relay: Option<&ChallengeRelay>,
 ) -> Result<Vec<PublishedAnswer>, OrderError> {
+    let kind = wanted.kind;
     let mut answers = Vec::new();
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
@@ -95,13 +118,15 @@ async fn answer_challenges(
         let missing =
             || OrderError::Refused(format!("it has no challenge of the type {kind:?} for this name"));
         let mut challenge = authorization.challenge(kind.clone()).ok_or_else(missing)?;
-        let response = challenge.key_authorization();
-        answers.push(match kind {
-            ChallengeType::TlsAlpn01 => challenges
-                .publish_certificate(name, response.digest().as_ref())
-                .map_err(|error| OrderError::Server(error.to_string()))?,
-            _ => challenges.publish_response(&challenge.token, response.as_str()),
-        });
+        let answer = Challenge {
+            name: wanted.name.to_owned(),
+            response: challenge.key_authorization().as_str().to_owned(),
+            is_alpn: *kind == ChallengeType::TlsAlpn01,
+        };
+        if let Some(relay) = relay {
+            relay.share(&answer).await;
+        }
+        answers.push(challenges.publish(answer));
         challenge.set_ready().await?;
     }
     Ok(answers)

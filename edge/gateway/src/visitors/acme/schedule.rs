@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use security::tls::Validity;
 
+use super::transport::RenewalWindow;
+
 /// A certificate is renewed when less than this fraction of its time (a third) is left.
 const RENEWAL_FRACTION: u64 = 3;
 /// Most orders within a time. Let's Encrypt: 300 within three hours.
@@ -23,6 +25,11 @@ const MAX_SERVER_PAUSE: u64 = 3600;
 const LOAD_TIME: u64 = 30;
 /// Longest wait. Certificates may change meanwhile.
 const MAX_WAIT: u64 = 600;
+/// Usual and shortest interval at which the renewal window of a certificate is fetched.
+const WINDOW_INTERVAL: u64 = 6 * 3600;
+const MIN_WINDOW_INTERVAL: u64 = 60;
+/// Longest `Retry-After` that is obeyed. Let's Encrypt: limits span a week.
+const MAX_RETRY_AFTER: u64 = 7 * 86_400;
 
 /// A host name, and the certificate that it has.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +55,18 @@ impl HostName<'_> {
 pub(super) enum Step {
     /// Order a certificate for this name. The number counts its failed orders.
     Order(String, u32),
+    /// Fetch the renewal window of this name's certificate.
+    FetchWindow(String, Validity),
     Wait(Duration),
+}
+
+/// What the server has said about the renewal of a certificate.
+#[derive(Clone, Copy, Debug)]
+struct Advice {
+    /// Identifies the certificate.
+    validity: Validity,
+    renew_at: Option<u64>,
+    fetch_at: u64,
 }
 
 /// Pause with the number of failures that led to it.
@@ -71,6 +89,7 @@ impl Pause {
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     pauses: BTreeMap<String, Pause>,
+    advice: BTreeMap<String, Advice>,
     server_pause: Pause,
     /// Times of the last orders.
     orders: VecDeque<u64>,
@@ -84,7 +103,18 @@ impl Schedule {
         }
         let oldest = self.orders.front().filter(|_| self.orders.len() >= MAX_ORDERS);
         let allowed = self.server_pause.until.max(oldest.map_or(0, |time| time + ORDERS_TIME));
-        let due = names.filter(|name| name.is_due(now));
+        let names: Vec<HostName<'a>> = names.collect();
+        let advice = |name: &HostName<'_>| {
+            self.advice.get(name.name).filter(|one| Some(one.validity) == name.validity)
+        };
+        let is_advised =
+            |name: &HostName<'_>| advice(name).and_then(|one| one.renew_at).is_some_and(|time| time <= now);
+        let due = names.iter().filter(|name| name.is_due(now) || is_advised(name));
+        let outdated =
+            names.iter().filter(|name| name.is_own && advice(name).is_none_or(|one| one.fetch_at <= now));
+        let fetch =
+            outdated.filter_map(|name| Some(Step::FetchWindow(name.name.to_owned(), name.validity?))).next();
+        let fetch = fetch.filter(|_| self.server_pause.until <= now);
         let times = due.map(|name| {
             let pause = self.pauses.get(name.name).copied().unwrap_or_default();
             (pause.until.max(allowed), pause.failures, name.name)
@@ -94,9 +124,38 @@ impl Schedule {
                 self.orders.push_back(now);
                 Step::Order(name.to_owned(), failures)
             }
-            Some((time, ..)) => Step::Wait(Duration::from_secs((time - now).min(MAX_WAIT))),
-            None => Step::Wait(Duration::from_secs(MAX_WAIT)),
+            next => {
+                let pause = next.map_or(MAX_WAIT, |(time, ..)| (time - now).min(MAX_WAIT));
+                fetch.unwrap_or(Step::Wait(Duration::from_secs(pause)))
+            }
         }
+    }
+
+    /// Records the renewal window of a certificate, or that the server has sent none.
+    pub(super) fn set_window(
+        &mut self,
+        now: u64,
+        name: &str,
+        validity: Validity,
+        window: Option<RenewalWindow>,
+    ) {
+        self.advice.retain(|_, advice| advice.validity.until > now || advice.fetch_at > now);
+        // The second of the expiry spreads renewals over the window, and stays the same across restarts.
+        let renew_at = window.map(|window| window.start + validity.until % (window.end - window.start));
+        let known = self.advice.get(name).filter(|old| old.validity == validity).and_then(|old| old.renew_at);
+        let fetch_at = window.and_then(|window| window.retry_at).unwrap_or(now + WINDOW_INTERVAL);
+        let fetch_at = fetch_at.clamp(now + MIN_WINDOW_INTERVAL, now + MAX_PAUSE);
+        self.advice.insert(name.to_owned(), Advice { validity, renew_at: renew_at.or(known), fetch_at });
+    }
+
+    /// Replaces the pause of a name, or else of all orders, by the time in the server's `Retry-After`. Returns the pause.
+    pub(super) fn retry_at(&mut self, now: u64, name: Option<&str>, time: u64) -> Duration {
+        let pause = match name {
+            Some(name) => self.pauses.entry(name.to_owned()).or_default(),
+            None => &mut self.server_pause,
+        };
+        pause.until = time.clamp(now + FIRST_SERVER_PAUSE, now + MAX_RETRY_AFTER);
+        Duration::from_secs(pause.until - now)
     }
 
     pub(super) fn succeeded(&mut self, now: u64, name: &str) {
@@ -189,5 +248,24 @@ mod tests {
         let last = || names.iter().map(|name| without_certificate(name));
         assert_eq!(schedule.next(NOW + LOAD_TIME, last()), wait(600));
         assert!(matches!(schedule.next(NOW + ORDERS_TIME, last()), Step::Order(..)));
+    }
+
+    #[test]
+    fn the_server_says_when_to_renew_and_to_retry() {
+        let mut schedule = Schedule::default();
+        let validity = Validity { from: NOW, until: NOW + 90 * DAY };
+        let a = || [HostName { name: "a", validity: Some(validity), is_own: true }].into_iter();
+        let fetch = Step::FetchWindow("a".to_owned(), validity);
+        assert_eq!(schedule.next(NOW, a()), fetch);
+        schedule.set_window(NOW, "a", validity, None);
+        assert_eq!(schedule.next(NOW, a()), wait(600));
+        let now = NOW + WINDOW_INTERVAL;
+        assert_eq!(schedule.next(now, a()), fetch);
+        // As before a revocation.
+        schedule.set_window(now, "a", validity, Some(RenewalWindow { start: NOW, end: now, retry_at: None }));
+        assert_eq!(schedule.next(now, a()), Step::Order("a".to_owned(), 0));
+        schedule.name_failed(now, "a", true);
+        assert_eq!(schedule.retry_at(now, Some("a"), now + 7200).as_secs(), 7200);
+        assert_eq!(schedule.next(now + 7199, a()), wait(1));
     }
 }

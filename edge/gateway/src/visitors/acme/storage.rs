@@ -1,10 +1,11 @@
 //! Account and certificates on disk, readable by their owner only. Each ACME server has a folder of its own, so that
 //! certificates of a test server are never used in earnest.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
+use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 const ACCOUNT: &str = "account.json";
 
@@ -38,6 +39,23 @@ impl Storage {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
+    }
+
+    /// Locks the directory for an order until the file is dropped; none while another gateway that shares it has the lock.
+    pub(super) fn try_lock(&self) -> io::Result<Option<File>> {
+        let file = OpenOptions::new().append(true).create(true).mode(0o600).open(self.0.join(".lock"))?;
+        match file.try_lock() {
+            Err(TryLockError::WouldBlock) => Ok(None),
+            // On a file system without locks, each gateway may order a certificate.
+            Ok(()) | Err(TryLockError::Error(_)) => Ok(Some(file)),
+        }
+    }
+
+    /// Whether the certificate for a host name was written after this time.
+    pub(super) fn is_newer(&self, name: &str, time: SystemTime) -> bool {
+        let written =
+            fs::metadata(self.certificates().join(format!("{name}.pem"))).and_then(|file| file.modified());
+        written.is_ok_and(|written| written > time)
     }
 
     pub(super) fn put_account(&self, account: &[u8]) -> io::Result<()> {
@@ -83,6 +101,12 @@ mod tests {
         assert_eq!(fs::read_dir(storage.certificates()).unwrap().count(), 1);
         let again = Storage::open(root.path(), "https://127.0.0.1:14000/dir").unwrap();
         assert_eq!(again.account().unwrap().as_deref(), Some(&b"two"[..]));
+        let lock = storage.try_lock().unwrap();
+        assert!(lock.is_some() && again.try_lock().unwrap().is_none());
+        assert!(
+            again.is_newer("shop.example", SystemTime::UNIX_EPOCH)
+                && !again.is_newer("a.b", SystemTime::UNIX_EPOCH)
+        );
         again.remove_account().unwrap();
         assert_eq!(again.account().unwrap(), None);
         assert_eq!(Storage::open(root.path(), "https://other/dir").unwrap().account().unwrap(), None);

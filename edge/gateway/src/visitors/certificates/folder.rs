@@ -30,6 +30,12 @@ pub(in crate::visitors) struct Certificate {
     pub(in crate::visitors) key: Arc<CertifiedKey>,
 }
 
+impl Certificate {
+    pub(super) fn is_valid(&self, now: u64) -> bool {
+        (self.validity.from..=self.validity.until).contains(&now)
+    }
+}
+
 /// Certificates and keys in one file.
 #[derive(Default)]
 struct PemFile {

@@ -12,7 +12,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::sign::CertifiedKey;
 use security::HotReload;
-use security::tls::Validity;
 
 pub(super) use folder::Certificate;
 pub(super) use resolver::server_config;
@@ -33,37 +32,37 @@ pub struct FolderError {
 #[derive(Debug, Default)]
 pub(super) struct CertificateTable {
     /// Names with a `*` are here without it: `.example.com`.
-    by_name: HashMap<String, Arc<Certificate>>,
+    by_name: HashMap<String, Vec<Arc<Certificate>>>,
     /// For clients that name no host, or an unknown one.
     first: Option<Arc<Certificate>>,
 }
 
 impl CertificateTable {
-    /// Of several certificates for a name, the one that is valid for longest wins.
-    fn new(certificates: Vec<Certificate>, now: u64) -> CertificateTable {
+    fn new(certificates: Vec<Certificate>) -> CertificateTable {
         let mut table = CertificateTable::default();
-        let rank = |certificate: &Certificate| {
-            let Validity { from, until } = certificate.validity;
-            ((from..=until).contains(&now), until)
-        };
         for certificate in certificates.into_iter().map(Arc::new) {
             for name in &certificate.names {
                 let name = name.strip_prefix('*').unwrap_or(name);
-                let known = table.by_name.get(name);
-                if known.is_none_or(|known| rank(known) < rank(&certificate)) {
-                    table.by_name.insert(name.to_owned(), certificate.clone());
-                }
+                table.by_name.entry(name.to_owned()).or_default().push(certificate.clone());
             }
             table.first.get_or_insert(certificate);
         }
         table
     }
 
-    /// The certificate for a host name in lower case.
+    /// The certificate for a host name in lower case. One that is valid now wins, then one for the name itself, and then the
+    /// one that expires last.
     pub(super) fn of_name(&self, name: &str) -> Option<&Arc<Certificate>> {
+        let now = now();
         // A `*` stands for one label.
-        let domain = || name.find('.').and_then(|dot| self.by_name.get(name.get(dot..)?));
-        self.by_name.get(name).or_else(domain)
+        let domain = name.find('.').and_then(|dot| name.get(dot..));
+        let best = |name: &str| {
+            self.by_name.get(name)?.iter().rev().max_by_key(|one| (one.is_valid(now), one.validity.until))
+        };
+        match (best(name), domain.and_then(best)) {
+            (Some(exact), Some(wildcard)) if !exact.is_valid(now) && wildcard.is_valid(now) => Some(wildcard),
+            (exact, wildcard) => exact.or(wildcard),
+        }
     }
 
     fn key(&self, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
@@ -88,7 +87,7 @@ impl CertificateStore {
             for &(flag, ref folder) in &folders {
                 all.extend(read_folder(flag, folder)?);
             }
-            Ok(Arc::new(CertificateTable::new(all, now())))
+            Ok(Arc::new(CertificateTable::new(all)))
         };
         Ok(CertificateStore(Arc::new(HotReload::load("certificates for visitors", files, read)?)))
     }
@@ -106,7 +105,11 @@ impl CertificateStore {
         loop {
             tokio::time::sleep(WARNING_INTERVAL).await;
             let table = self.now();
-            let by_file = table.by_name.values().map(|certificate| (certificate.file.as_path(), certificate));
+            let by_file = table
+                .by_name
+                .keys()
+                .filter_map(|name| table.of_name(name))
+                .map(|certificate| (certificate.file.as_path(), certificate));
             by_file.collect::<HashMap<_, _>>().values().for_each(|certificate| warn_of_expiry(certificate));
         }
     }

@@ -35,7 +35,7 @@ impl Folder {
     fn chosen<const N: usize>(&self, hosts: [&str; N]) -> [String; N] {
         let (certificates, problems) = self.read();
         assert!(problems.is_empty(), "{problems:?}");
-        let table = CertificateTable::new(certificates, now());
+        let table = CertificateTable::new(certificates);
         hosts.map(|host| match table.of_name(host) {
             Some(found) => found.file.strip_prefix(self.0.path()).unwrap().display().to_string(),
             None => "-".to_owned(),
@@ -115,4 +115,18 @@ fn a_missing_folder_is_an_error() {
     assert!(error.to_string().starts_with("--certificates=/"));
     let store = CertificateStore::load(vec![("certificates", folder.0.path().to_owned())]).unwrap();
     assert!(store.now().key(Some("shop.example")).is_none());
+}
+
+#[test]
+fn a_valid_wildcard_wins_over_an_expired_certificate() {
+    let folder = Folder::new();
+    for (file, name, until) in [
+        ("all.pem", "*.shop.example", 2090),
+        ("old.pem", "www.shop.example", 2021),
+        ("api.pem", "api.shop.example", 2080),
+    ] {
+        let (certificate, key) = make(&[name], until);
+        folder.write(file, &[&certificate, &key]);
+    }
+    assert_eq!(folder.chosen(["www.shop.example", "api.shop.example"]), ["all.pem", "api.pem"]);
 }

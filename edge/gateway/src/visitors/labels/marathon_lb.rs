@@ -1,13 +1,18 @@
 //! Labels of marathon-lb: `HAPROXY_0_VHOST` and others with the index of a port.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::{
     AllowedNetwork, EntryPoints, Exposure, Exposures, HostPattern, Login, PathPattern, PortChoice,
-    RouteOptions, TcpExposure, is_true, parts, with_prefix,
+    RouteOptions, TcpExposure, is_true, parse_timeout, parts, with_prefix,
 };
+use crate::proxy::UpstreamOptions;
 
 pub(super) const PREFIX: &str = "HAPROXY_";
+
+/// Label in which Marathon lists the service ports of a task's app; 0 for a port without TCP.
+const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
 
 /// Most rounds of a password's hash. More would take too long for each new visitor.
 const MAX_ROUNDS: u32 = 100_000;
@@ -16,6 +21,7 @@ const MAX_ROUNDS: u32 = 100_000;
 struct PortLabels<'a> {
     labels: &'a BTreeMap<String, String>,
     index: usize,
+    service_port: Option<u16>,
 }
 
 impl<'a> PortLabels<'a> {
@@ -39,9 +45,13 @@ fn non_empty<'a>(labels: &'a BTreeMap<String, String>, key: &str) -> Option<&'a 
 
 pub(super) fn read(labels: &BTreeMap<String, String>, group: &str, found: &mut Exposures) {
     let index = |(key, _): (&str, &str)| key.strip_prefix(PREFIX)?.split('_').next()?.parse::<usize>().ok();
-    let indexes: BTreeSet<usize> = with_prefix(labels, PREFIX).filter_map(index).collect();
+    let service_ports = parts(non_empty(labels, SERVICE_PORTS).unwrap_or_default());
+    let service_ports: Vec<u16> = service_ports.map(|port| port.parse().unwrap_or(0)).collect();
+    let indexes: BTreeSet<usize> =
+        with_prefix(labels, PREFIX).filter_map(index).chain(0..service_ports.len()).collect();
     for index in indexes {
-        let port = PortLabels { labels, index };
+        let service_port = service_ports.get(index).copied().filter(|port| *port > 0);
+        let port = PortLabels { labels, index, service_port };
         let groups = port.get("GROUP").or_else(|| non_empty(labels, "HAPROXY_GROUP"));
         let is_off = port.get("ENABLED").is_some_and(|value| !is_true(value));
         if is_off || !is_in_group(groups, group) {
@@ -64,16 +74,33 @@ fn read_port(port: &PortLabels<'_>, found: &mut Exposures) -> Result<(), String>
     if !is_tcp && !mode.is_empty() && !mode.eq_ignore_ascii_case("http") {
         return Err(port.problem("MODE", format!("'{}' is neither http nor tcp", mode.escape_default())));
     }
-    if let Some(hosts) = port.get("VHOST").filter(|_| !is_tcp) {
+    let hosts = port.get("VHOST").filter(|_| !is_tcp);
+    if let Some(hosts) = hosts {
         found.http.push(exposure(port, hosts)?);
-    } else if let Some(listen) = port.get("PORT").filter(|_| is_tcp || mode.is_empty()) {
-        let refused = || port.problem("PORT", format!("'{}' is no port", listen.escape_default()));
-        let listen = listen.parse::<u16>().ok().filter(|listen| *listen > 0).ok_or_else(refused)?;
-        if ["AUTH", "BACKEND_NETWORK_ALLOWED_ACL"].iter().any(|name| port.get(name).is_some()) {
-            return Err(port.problem("PORT", "connections in TCP mode can't be restricted"));
-        }
-        found.tcp.push(TcpExposure { listen, port: PortChoice::Index(port.index) });
     }
+    let named = port.get("PORT").map(|text| {
+        let refused = || port.problem("PORT", format!("'{}' is not a valid port", text.escape_default()));
+        text.parse::<u16>().ok().filter(|listen| *listen > 0).ok_or_else(refused)
+    });
+    let named = named.transpose()?;
+    let Some(listen) = named.or(port.service_port) else { return Ok(()) };
+    // marathon-lb: the default mode is http with a host name, and tcp without.
+    let options = if is_tcp || (mode.is_empty() && hosts.is_none()) {
+        if let Some(name) =
+            ["AUTH", "BACKEND_NETWORK_ALLOWED_ACL"].iter().find(|name| port.get(name).is_some())
+        {
+            return Err(port.problem(name, "connections in TCP mode can't be restricted"));
+        }
+        RouteOptions { is_tcp: true, ..RouteOptions::default() }
+    } else {
+        options(port)?
+    };
+    found.tcp.push(TcpExposure {
+        listen,
+        port: PortChoice::Index(port.index),
+        is_named: named.is_some(),
+        options,
+    });
     Ok(())
 }
 
@@ -81,27 +108,48 @@ fn exposure(port: &PortLabels<'_>, hosts: &str) -> Result<Exposure, String> {
     let hosts: Result<Vec<HostPattern>, String> = parts(hosts).map(HostPattern::parse).collect();
     let paths = port.get("PATH").map_or_else(|| Ok(vec![PathPattern::any()]), paths);
     let weight = port.get("BACKEND_WEIGHT").or_else(|| port.get("WEIGHT")).map_or(Ok(0), str::parse::<i64>);
-    let networks = port.get("BACKEND_NETWORK_ALLOWED_ACL").unwrap_or_default();
-    let allowed: Result<Vec<AllowedNetwork>, String> = networks.split_whitespace().map(str::parse).collect();
-    let redirect = port.get("HTTP_BACKEND_REDIR").map(redirect_target).transpose();
-    // HAProxy: `server … ssl verify none`.
-    let server = port.get("BACKEND_SERVER_OPTIONS").unwrap_or_default();
     Ok(Exposure {
         hosts: hosts.map_err(|why| port.problem("VHOST", why))?,
         paths: paths.map_err(|why| port.problem("PATH", why))?,
         port: PortChoice::Index(port.index),
         entry_points: EntryPoints::All,
         weight: weight.map_err(|_| port.problem("BACKEND_WEIGHT", "this is no number"))?,
-        options: RouteOptions {
-            redirects_to_https: port.is_on("REDIRECT_TO_HTTPS"),
-            is_sticky: port.is_on("STICKY"),
-            login: port.get("AUTH").map(login).transpose().map_err(|why| port.problem("AUTH", why))?,
-            allowed: allowed.map_err(|why| port.problem("BACKEND_NETWORK_ALLOWED_ACL", why))?,
-            stripped: port.get("HTTP_BACKEND_PROXYPASS_PATH").map(str::to_owned).into_iter().collect(),
-            root_redirect: redirect.map_err(|why| port.problem("HTTP_BACKEND_REDIR", why))?,
-            is_app_encrypted: server.split_whitespace().any(|word| word == "ssl"),
-        },
+        options: options(port)?,
     })
+}
+
+fn options(port: &PortLabels<'_>) -> Result<RouteOptions, String> {
+    let networks = port.get("BACKEND_NETWORK_ALLOWED_ACL").unwrap_or_default();
+    let allowed: Result<Vec<AllowedNetwork>, String> = networks.split_whitespace().map(str::parse).collect();
+    let redirect = port.get("HTTP_BACKEND_REDIR").map(redirect_target).transpose();
+    // HAProxy: `server … ssl verify none alpn h2`, or `server … proto h2`.
+    let server: Vec<&str> =
+        port.get("BACKEND_SERVER_OPTIONS").unwrap_or_default().split_whitespace().collect();
+    let is_http2 = server.windows(2).any(|words| matches!(words, ["proto" | "alpn", "h2"]));
+    Ok(RouteOptions {
+        redirects_to_https: port.is_on("REDIRECT_TO_HTTPS"),
+        is_sticky: port.is_on("STICKY"),
+        login: port.get("AUTH").map(login).transpose().map_err(|why| port.problem("AUTH", why))?,
+        allowed: allowed.map_err(|why| port.problem("BACKEND_NETWORK_ALLOWED_ACL", why))?,
+        stripped: port.get("HTTP_BACKEND_PROXYPASS_PATH").map(str::to_owned).into_iter().collect(),
+        root_redirect: redirect.map_err(|why| port.problem("HTTP_BACKEND_REDIR", why))?,
+        is_app_encrypted: server.contains(&"ssl"),
+        upstream: UpstreamOptions { response_timeout: server_timeout(port)?, is_http2 },
+        is_tcp: false,
+    })
+}
+
+/// Finds `timeout server 30m` in the templates of the backend. HAProxy: the last one counts.
+fn server_timeout(port: &PortLabels<'_>) -> Result<Option<Duration>, String> {
+    let mut timeout = None;
+    for name in ["BACKEND_HEAD", "BACKEND_HTTP_OPTIONS", "BACKEND_SERVER_OPTIONS"] {
+        for line in port.get(name).unwrap_or_default().lines() {
+            if let ["timeout", "server", time, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
+                timeout = Some(parse_timeout(time, "ms").map_err(|why| port.problem(name, why))?);
+            }
+        }
+    }
+    Ok(timeout)
 }
 
 /// HAProxy: several paths are separated by spaces, and `-i` in front of them ignores the letter case.

@@ -12,9 +12,15 @@ mod traefik_rule;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use std::time::Duration;
 
-pub(super) use allowed_network::AllowedNetwork;
+use crate::proxy::{MAX_RESPONSE_TIMEOUT, UpstreamOptions};
+
+pub(crate) use allowed_network::AllowedNetwork;
 pub(super) use patterns::{HostPattern, PathPattern, PortChoice};
+
+/// Label with the response timeout of all routes of an app.
+const RESPONSE_TIMEOUT: &str = "TEPUI_RESPONSE_TIMEOUT";
 
 /// Everything that the labels of a task ask for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -62,6 +68,9 @@ pub(super) struct RouteOptions {
     pub(super) root_redirect: Option<String>,
     /// Whether the app itself expects HTTPS. Its certificate isn't verified.
     pub(super) is_app_encrypted: bool,
+    pub(super) upstream: UpstreamOptions,
+    /// Whether connections to the route's own port are passed on without reading them as HTTP.
+    pub(super) is_tcp: bool,
 }
 
 /// The only login of a route.
@@ -84,6 +93,9 @@ impl std::fmt::Debug for Login {
 pub(super) struct TcpExposure {
     pub(super) listen: u16,
     pub(super) port: PortChoice,
+    /// Whether a label names the port. Such an app wins over one that has it as its service port.
+    pub(super) is_named: bool,
+    pub(super) options: RouteOptions,
 }
 
 /// Whether any label may be about load balancing. It is fast, since most tasks have none.
@@ -98,7 +110,28 @@ pub(super) fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures 
     let mut found = Exposures::default();
     marathon_lb::read(labels, group, &mut found);
     traefik::read(labels, &mut found);
+    match labels.get(RESPONSE_TIMEOUT).map(|text| parse_timeout(text, "secs")) {
+        Some(Ok(timeout)) => {
+            let http = found.http.iter_mut().map(|exposure| &mut exposure.options);
+            for options in http.chain(found.tcp.iter_mut().map(|exposure| &mut exposure.options)) {
+                options.upstream.response_timeout.get_or_insert(timeout);
+            }
+        }
+        Some(Err(why)) if found != Exposures::default() => {
+            found.http.clear();
+            found.tcp.clear();
+            found.problems.push(format!("{RESPONSE_TIMEOUT}: {why}"));
+        }
+        _ => {}
+    }
     found
+}
+
+/// Reads a duration; a plain number has the given unit. HAProxy: 0 means no limit.
+fn parse_timeout(text: &str, unit: &str) -> Result<Duration, String> {
+    let unit = if text.trim().parse::<f64>().is_ok() { unit } else { "" };
+    let timeout = model::time::parse_duration(&format!("{}{unit}", text.trim().escape_default()))?;
+    Ok(if timeout.is_zero() { MAX_RESPONSE_TIMEOUT } else { timeout.min(MAX_RESPONSE_TIMEOUT) })
 }
 
 fn with_prefix<'a>(

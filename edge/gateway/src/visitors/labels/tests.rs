@@ -79,6 +79,7 @@ fn labels_of_marathon_lb_are_read() {
             stripped: vec!["/api".to_owned()],
             root_redirect: Some("/start".to_owned()),
             is_app_encrypted: true,
+            ..RouteOptions::default()
         },
     };
     assert_eq!(exposure, expected);
@@ -96,6 +97,7 @@ fn a_bad_label_refuses_only_its_own_port() {
         ("AUTH", "a\"b:user:$6$salt$hash"),
         ("BACKEND_NETWORK_ALLOWED_ACL", "10.1.40.0/99"),
         ("BACKEND_WEIGHT", "heavy"),
+        ("BACKEND_HEAD", "timeout server long"),
         ("HTTP_BACKEND_REDIR", "/a b"),
     ] {
         let key = format!("HAPROXY_1_{name}");
@@ -117,14 +119,21 @@ fn a_bad_label_refuses_only_its_own_port() {
 #[test]
 fn tcp_ports_are_read() {
     let group = ("HAPROXY_GROUP", "external");
-    let found = read_all(&[group, ("HAPROXY_0_MODE", "tcp"), ("HAPROXY_0_PORT", "6379")]);
-    assert_eq!(found.tcp, [TcpExposure { listen: 6379, port: PortChoice::Index(0) }]);
-    assert_eq!(read_all(&[group, ("HAPROXY_0_PORT", "6379")]).tcp.len(), 1);
-    // In HTTP mode the app is reached by its name only.
+    let ports = |labels: &[(&str, &str)]| {
+        let found = read_all(&[labels, &[group, ("TEPUI_SERVICE_PORTS", "10001,0,10003")]].concat());
+        found.tcp.iter().map(|one| (one.listen, one.options.is_tcp)).collect::<Vec<_>>()
+    };
+    assert_eq!(ports(&[]), [(10_001, true), (10_003, true)]);
     assert_eq!(
-        read_all(&[group, ("HAPROXY_0_MODE", "http"), ("HAPROXY_0_PORT", "80")]),
-        Exposures::default()
+        ports(&[("HAPROXY_0_PORT", "6379"), ("HAPROXY_2_MODE", "http")]),
+        [(6379, true), (10_003, false)]
     );
+    assert_eq!(ports(&[("HAPROXY_0_VHOST", "a.b"), ("HAPROXY_2_GROUP", "internal")]), [(10_001, false)]);
+    assert_eq!(
+        ports(&[("HAPROXY_0_ENABLED", "false"), ("HAPROXY_2_BACKEND_NETWORK_ALLOWED_ACL", "10.0.0.1")]),
+        []
+    );
+    assert_eq!(read_all(&[("TEPUI_SERVICE_PORTS", "10001")]), Exposures::default());
     assert_eq!(read_all(&[group, ("HAPROXY_0_PORT", "0")]).problems.len(), 1);
     let secret = ("HAPROXY_0_AUTH", "realm:user:$6$salt$hash");
     assert_eq!(read_all(&[group, ("HAPROXY_0_PORT", "6379"), secret]).problems.len(), 1);
@@ -160,7 +169,8 @@ fn routers_of_traefik_are_read() {
     assert_eq!(one(&[rule, ("traefik.http.routers.web.tls", "true")]).entry_points, EntryPoints::Https);
     let scheme = |scheme| [rule, ("traefik.http.services.any.loadbalancer.server.scheme", scheme)];
     assert!(one(&scheme("https")).options.is_app_encrypted && !one(&scheme("http")).options.is_app_encrypted);
-    assert_eq!(read_all(&scheme("h2c")).problems.len(), 1);
+    assert!(one(&scheme("h2c")).options.upstream.is_http2);
+    assert_eq!(read_all(&scheme("ftp")).problems.len(), 1);
     let plain_only = ("traefik.http.routers.web.entrypoints", "web");
     assert_eq!(one(&[rule, plain_only]).entry_points, EntryPoints::Http);
     // As a chart or a manual has it: one router for each port, and a redirect in the first.
@@ -203,4 +213,23 @@ fn most_tasks_have_no_such_labels() {
         |key: &str| BTreeMap::from([(key.to_owned(), "x".to_owned()), ("zone".to_owned(), String::new())]);
     assert!(!has_any(&labels("HAPROX")) && !has_any(&labels("team")) && !has_any(&BTreeMap::new()));
     assert!(has_any(&labels("HAPROXY_GROUP")) && has_any(&labels("traefik.enable")));
+}
+
+#[test]
+fn timeouts_and_http2_are_read() {
+    let with =
+        |label| one(&[("HAPROXY_GROUP", "external"), ("HAPROXY_0_VHOST", "a.b"), label]).options.upstream;
+    for (label, seconds) in [
+        (("HAPROXY_0_BACKEND_HEAD", "backend {backend}\n  timeout connect 5s\n  timeout server 30m\n"), 1800),
+        (("HAPROXY_0_BACKEND_HTTP_OPTIONS", "timeout server 90000 # slow"), 90),
+        (("HAPROXY_0_BACKEND_HEAD", "timeout server 0"), 24 * 86_400),
+        (("TEPUI_RESPONSE_TIMEOUT", "5mins"), 300),
+        (("TEPUI_RESPONSE_TIMEOUT", "90"), 90),
+    ] {
+        assert_eq!(with(label).response_timeout, Some(Duration::from_secs(seconds)), "{label:?}");
+    }
+    assert!(
+        with(("HAPROXY_0_BACKEND_SERVER_OPTIONS", "server {serverName} {host}:{port} proto h2")).is_http2
+    );
+    assert_eq!(with(("HAPROXY_0_BACKEND_HEAD", "# timeout server 1s")), UpstreamOptions::default());
 }

@@ -102,8 +102,7 @@ fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Exposure, String> {
         redirects_to_https: get("frontend.redirect.entrypoint")
             .is_some_and(|name| entry_point(name) == EntryPoints::Https),
         is_sticky: sticky.into_iter().filter_map(get).any(is_true),
-        is_app_encrypted: is_encrypted(get("protocol"))?,
-        ..RouteOptions::default()
+        ..protocol_options(get("protocol"))?
     };
     Ok(exposure(rule, port, entry_points(get("frontend.entrypoints")), &options))
 }
@@ -112,16 +111,15 @@ fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Exposure, String> {
 fn router(labels: &Labels<'_>, name: &str) -> Result<Vec<Exposure>, String> {
     let get = |field: &str| labels.get(&format!("http.routers.{name}.{field}"));
     let rule = get("rule").ok_or("a router needs a rule, such as Host(`shop.example`)")?;
-    let mut options = RouteOptions::default();
-    for middleware in parts(get("middlewares").unwrap_or_default()) {
-        add_middleware(labels, middleware, &mut options)
-            .map_err(|why| format!("middleware {}: {why}", middleware.escape_default()))?;
-    }
     let services = labels.names("http.services.");
     let only = services.first().copied().filter(|_| services.len() == 1);
     let service = get("service").map(own_name).or(only).unwrap_or(name).to_ascii_lowercase();
     let server = format!("http.services.{service}.loadbalancer.");
-    options.is_app_encrypted = is_encrypted(labels.get(&format!("{server}server.scheme")))?;
+    let mut options = protocol_options(labels.get(&format!("{server}server.scheme")))?;
+    for middleware in parts(get("middlewares").unwrap_or_default()) {
+        add_middleware(labels, middleware, &mut options)
+            .map_err(|why| format!("middleware {}: {why}", middleware.escape_default()))?;
+    }
     let port =
         labels.get(&format!("{server}server.port")).map_or(Ok(PortChoice::Index(0)), PortChoice::parse)?;
     options.is_sticky =
@@ -135,13 +133,18 @@ fn router(labels: &Labels<'_>, name: &str) -> Result<Vec<Exposure>, String> {
     Ok(alternatives.map(|rule| exposure(rule, port.clone(), entry_points, &options)).collect())
 }
 
-/// Whether an app expects HTTPS, by the protocol in its labels.
-fn is_encrypted(protocol: Option<&str>) -> Result<bool, String> {
+/// The options for the protocol that an app expects.
+fn protocol_options(protocol: Option<&str>) -> Result<RouteOptions, String> {
+    let mut options = RouteOptions::default();
     match protocol.map(str::to_ascii_lowercase).as_deref() {
-        None | Some("http") => Ok(false),
-        Some("https") => Ok(true),
-        Some(other) => Err(format!("the protocol '{}' is neither http nor https", other.escape_default())),
+        None | Some("http") => {}
+        Some("https") => options.is_app_encrypted = true,
+        Some("h2c") => options.upstream.is_http2 = true,
+        Some(other) => {
+            return Err(format!("the protocol '{}' is not http, https or h2c", other.escape_default()));
+        }
     }
+    Ok(options)
 }
 
 /// The name without `@marathon` or another provider.

@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use discovery::{Directory, DiscoveryPort, Task, TaskKey};
 use model::FrameworkId;
+use model::endpoints::{EndpointStatus, serving_status};
+use model::resources::Ranges;
 
 use super::RoutingTable;
 use super::claims::{AppClaims, Claim, Claims, Place};
@@ -44,6 +46,8 @@ type Tasks<'a> = Vec<(&'a TaskKey, &'a Task)>;
 pub(in crate::visitors) struct TableBuilder {
     /// Apps of this group get routes.
     group: String,
+    /// Ports that apps may open.
+    pub(in crate::visitors) allowed_ports: Ranges,
     apps: BTreeMap<AppId, App>,
     next_number: u64,
     instances: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
@@ -57,6 +61,7 @@ impl TableBuilder {
     pub(in crate::visitors) fn new(group: String) -> TableBuilder {
         TableBuilder {
             group,
+            allowed_ports: Ranges::default(),
             apps: BTreeMap::new(),
             next_number: 0,
             instances: BTreeMap::new(),
@@ -106,7 +111,8 @@ impl TableBuilder {
             if app.versions.iter().any(|version| version.labels == task.labels) {
                 continue;
             }
-            let exposures = labels::read(&task.labels, &self.group);
+            let mut exposures = labels::read(&task.labels, &self.group);
+            remove_forbidden_ports(&mut exposures, &self.allowed_ports, &id.1);
             for problem in &exposures.problems {
                 tracing::warn!(app = id.1, "a label has no effect, and its route is closed: {problem}");
             }
@@ -115,13 +121,30 @@ impl TableBuilder {
     }
 }
 
+/// Removes the ports that the operator hasn't allowed. That is usual for a port with a host name, and logged for others.
+fn remove_forbidden_ports(exposures: &mut Exposures, allowed: &Ranges, app: &str) {
+    exposures.tcp.retain(|exposure| {
+        let port = exposure.listen;
+        let is_allowed = allowed.contains(&Ranges::one(port.into(), port.into()));
+        if !is_allowed && !exposures.http.iter().any(|http| http.port == exposure.port) {
+            tracing::warn!(port, app, "can't open a port for an app: it is not in --visitors_tcp_ports");
+        }
+        is_allowed
+    });
+}
+
 /// The tasks with labels about load balancing, by app, and a hash of everything that matters for their routes.
 fn exposed_tasks(directory: &Directory) -> (BTreeMap<AppId, Tasks<'_>>, u64) {
     let (mut apps, mut hasher) = (BTreeMap::<AppId, Tasks<'_>>::new(), DefaultHasher::new());
     for (key, task) in directory.tasks().filter(|(_, task)| labels::has_any(&task.labels)) {
-        let address = directory.agent(&task.agent).map(|agent| agent.address);
-        (key, address, task.addresses.first(), is_available(task)).hash(&mut hasher);
+        (key, directory.endpoint(task), task.addresses.first()).hash(&mut hasher);
         apps.entry((key.0.clone(), app_name(task))).or_default().push((key, task));
+    }
+    // Tasks on unreachable agents may be replaced long ago. Their labels count only while they are the fallback.
+    for tasks in apps.values_mut() {
+        if serving(tasks, directory) != Some(EndpointStatus::Unreachable) {
+            tasks.retain(|(_, task)| directory.endpoint(task).status != EndpointStatus::Unreachable);
+        }
     }
     (apps, hasher.finish())
 }
@@ -139,9 +162,9 @@ fn app_name(task: &Task) -> String {
     }
 }
 
-/// Whether a task gets new requests.
-fn is_available(task: &Task) -> bool {
-    task.is_running && !task.is_ending && task.is_healthy != Some(false)
+/// The status of those tasks of an app that get new requests.
+fn serving(tasks: &[(&TaskKey, &Task)], directory: &Directory) -> Option<EndpointStatus> {
+    serving_status(tasks.iter().map(|(_, task)| directory.endpoint(task).status))
 }
 
 /// The instances of the former table, and of the new one.
@@ -168,13 +191,15 @@ impl App {
         instances: &mut InstanceTable,
     ) -> AppClaims {
         let mut claims = AppClaims::default();
+        let serving = serving(tasks, directory);
         for (number, version) in self.versions.iter().enumerate() {
             let own: Tasks<'_> =
                 tasks.iter().filter(|(_, task)| task.labels == version.labels).copied().collect();
             let mut instances_of = |port: &PortChoice| -> Vec<Arc<Instance>> {
-                let available = own.iter().filter(|(_, task)| is_available(task));
+                let available =
+                    own.iter().filter(|(_, task)| Some(directory.endpoint(task).status) == serving);
                 let instance = |(key, task): &(&TaskKey, &Task)| {
-                    let address = task.endpoint(directory.agent(&task.agent)?, port_index(task, port)?)?;
+                    let address = directory.address(task, port_index(task, port)?)?;
                     Some(instances.get(key, address))
                 };
                 available.filter_map(instance).collect()
@@ -191,7 +216,7 @@ impl App {
                 add_paths(&mut claims, number, exposure, claim);
             }
             for exposure in &version.exposures.tcp {
-                let claim = claim(&RouteOptions::default(), 0, instances_of(&exposure.port));
+                let claim = claim(&exposure.options, exposure.is_named.into(), instances_of(&exposure.port));
                 claims.add(Place::Port(exposure.listen), number, &claim);
             }
         }
@@ -234,10 +259,16 @@ fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
     match port {
         PortChoice::Index(index) => first.get(*index).copied(),
         PortChoice::Name(name) => ports.iter().position(|other| other.name == *name),
-        // The number may be the container's, which isn't known here. If there is only one port, it must be that.
+        // Only Marathon names the container's ports. For other tasks the only port must be the one.
         PortChoice::Number(number) => {
             let only = first.first().copied().filter(|_| first.len() == 1);
-            ports.iter().position(|other| other.number == *number).or(only)
+            let is_mapped =
+                |other: &DiscoveryPort| other.labels.get("container-port") == Some(&number.to_string());
+            ports
+                .iter()
+                .position(is_mapped)
+                .or_else(|| ports.iter().position(|other| other.number == *number))
+                .or(only)
         }
     }
 }

@@ -20,7 +20,7 @@ pub(super) struct RoutingTable {
     pub(super) is_known: bool,
     http: HostTable,
     https: HostTable,
-    /// Apps by the ports on which they get whole connections.
+    /// Apps by the ports that they have for themselves.
     pub(super) tcp: BTreeMap<u16, Arc<Route>>,
 }
 

@@ -24,6 +24,7 @@ fn task(name: &str, port: u16, labels: &[(&str, &str)]) -> Task {
     Task {
         name: name.to_owned(),
         agent: "A".into(),
+        published: None,
         is_running: true,
         is_ending: false,
         is_healthy: None,
@@ -119,6 +120,27 @@ fn the_most_specific_route_wins() {
     }
     assert_eq!(cluster.table.host_names().collect::<Vec<_>>(), ["shop.example"]);
     assert_eq!(cluster.table.len(), 6);
+}
+
+#[test]
+fn last_known_instances_serve_when_no_others_are_left() {
+    use model::endpoints::Endpoint;
+    use model::endpoints::EndpointStatus::{NotReady, Ready, Silent, Unreachable};
+    let mut cluster = Cluster::new();
+    cluster.step(Event::AgentRemoved("A".into()));
+    for (statuses, expected) in [
+        ([Ready, Silent], "web 1000"),
+        ([Silent, Silent], "web 1000,2000"),
+        ([Unreachable, Unreachable], "web 1000,2000"),
+        ([Unreachable, Ready], "web 2000"),
+        ([NotReady, NotReady], "web "),
+    ] {
+        for (status, port) in statuses.into_iter().zip([1000, 2000]) {
+            let published = Some(Endpoint { status, host: [10, 0, 0, 1].into() });
+            cluster.add(&port.to_string(), Task { published, ..task("web", port, &[SHOP]) });
+        }
+        assert_eq!(cluster.found("shop.example/"), expected, "{statuses:?}");
+    }
 }
 
 #[test]
@@ -220,7 +242,8 @@ fn ports_are_chosen_by_index_number_or_name() {
         ..DiscoveryPort::default()
     };
     let mut web = task("web", 1000, &[]);
-    let ports = vec![port(53, "dns", "tcp"), port(53, "dns", "udp"), port(80, "http", "tcp")];
+    let mut ports = vec![port(53, "dns", "tcp"), port(53, "dns", "udp"), port(80, "http", "tcp")];
+    ports[2].labels.insert("container-port".to_owned(), "8080".to_owned());
     web.discovery = Some(Discovery { name: "web".to_owned(), ports });
     let mut found = |choice: &str| {
         let mut cluster = Cluster::new();
@@ -235,6 +258,7 @@ fn ports_are_chosen_by_index_number_or_name() {
     assert_eq!(found("index:1"), "web 80");
     assert_eq!(found("name:http"), "web 80");
     assert_eq!(found("80"), "web 80");
+    assert_eq!(found("8080"), "web 80");
     // No other port of the host can be reached.
     assert_eq!(found("5051"), "web ");
 }
@@ -248,4 +272,17 @@ fn an_unchanged_cluster_needs_no_new_table() {
     other.labels.clear();
     cluster.step(Event::TaskAdded(key("2"), other));
     assert!(cluster.builder.build(cluster.state.directory(), cluster.now).is_none());
+}
+
+#[test]
+fn service_ports_open_if_allowed_and_yield_to_named_ports() {
+    let mut cluster = Cluster::new();
+    cluster.builder.allowed_ports = Ranges::one(10_000, 10_001);
+    let owners = |cluster: &Cluster| -> Vec<String> {
+        cluster.table.tcp.iter().map(|(port, route)| format!("{port} {}", route.app)).collect()
+    };
+    cluster.add("1", task("db", 1000, &[("TEPUI_SERVICE_PORTS", "10001,10002")]));
+    assert_eq!(owners(&cluster), ["10001 db"]);
+    cluster.add("2", task("cache", 2000, &[("HAPROXY_0_PORT", "10001")]));
+    assert_eq!(owners(&cluster), ["10001 cache"]);
 }

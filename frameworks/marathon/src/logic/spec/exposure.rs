@@ -10,13 +10,17 @@ use model::virtual_addresses;
 use super::{HealthCheck, Spec};
 
 impl Spec {
+    /// Whether a VIP or the gateway leads to a port of the app.
+    pub(crate) fn is_exposed(&self) -> bool {
+        let definitions = self.port_definitions.iter().flatten().map(|definition| &definition.labels);
+        let ports = definitions.chain(self.port_mappings().iter().map(|mapping| &mapping.labels));
+        ports.enumerate().any(|(index, port)| exposes(&self.labels, port, index))
+    }
+
     /// The health check that the agent makes although Marathon could, by its index. Mesos: an agent makes one health
     /// check of a task.
     pub(crate) fn delegated_check(&self) -> Option<usize> {
-        let definitions = self.port_definitions.iter().flatten().map(|definition| &definition.labels);
-        let ports = definitions.chain(self.port_mappings().iter().map(|mapping| &mapping.labels));
-        let is_exposed = ports.enumerate().any(|(index, port)| exposes(&self.labels, port, index));
-        if !is_exposed || self.health_checks.iter().any(|check| self.is_checked_by_agent(check)) {
+        if !self.is_exposed() || self.health_checks.iter().any(|check| self.is_checked_by_agent(check)) {
             return None;
         }
         // Behind a bridge, `port` is one of the host, which has another number in the container.
@@ -34,6 +38,17 @@ pub(crate) fn exposes(
     port.keys().any(|key| virtual_addresses::is_label(key))
         || task.keys().any(|key| names_port(key, index))
         || service_port(task) == Some(index)
+        || is_in_gateway_group(task, index)
+}
+
+/// marathon-lb: a group is enough to reach a port by its service port. An app that names some of its ports doesn't expose the
+/// others on the host by that.
+fn is_in_gateway_group(task: &BTreeMap<String, String>, index: usize) -> bool {
+    let has_own = |name: &str| task.contains_key(&format!("HAPROXY_{index}_{name}"));
+    let names_some =
+        |key: &String| key.starts_with("HAPROXY_") && (key.ends_with("_VHOST") || key.ends_with("_PORT"));
+    has_own("GROUP")
+        || task.contains_key("HAPROXY_GROUP") && (has_own("MODE") || !task.keys().any(names_some))
 }
 
 /// DC/OS: the port behind `/service/NAME/` at the gateway, by its index.
@@ -69,13 +84,13 @@ mod tests {
     fn labels_expose_ports() {
         for (task, port, expected) in [
             (&["team"][..], &["web"][..], [false, false]),
-            (
-                &["HAPROXY_GROUP", "HAPROXY_0_MODE", "traefik.enable", "vip", "ünïcödé"],
-                &["web"],
-                [false, false],
-            ),
+            (&["HAPROXY_0_MODE", "traefik.enable", "vip", "ünïcödé"], &["web"], [false, false]),
             (&["HAPROXY_1_VHOST"], &[], [false, true]),
             (&["HAPROXY_0_PORT"], &[], [true, false]),
+            (&["HAPROXY_GROUP"], &[], [true, true]),
+            (&["HAPROXY_1_GROUP"], &[], [false, true]),
+            (&["HAPROXY_GROUP", "HAPROXY_0_VHOST"], &[], [true, false]),
+            (&["HAPROXY_GROUP", "HAPROXY_0_VHOST", "HAPROXY_1_MODE"], &[], [true, true]),
             (&["vip_PORT0"], &[], [true, false]),
             (&["traefik.frontend.rule"], &[], [true, true]),
             (&["traefik.http.routers.shop.rule"], &[], [true, true]),

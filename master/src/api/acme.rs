@@ -1,0 +1,106 @@
+//! `/acme/challenges`: passes pending ACME challenges between gateways, so that any of them can answer.
+//!
+//! They matter for seconds, so they are kept only in the leader's memory.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use http::{Method, Request, Response, StatusCode};
+use security::acme::Challenge;
+use serde_json::json;
+use serving::server::{ConnectionHandle, RequestBody};
+use tokio::sync::watch;
+
+use super::networks::{is_read, not_allowed};
+use super::{Api, Body, ErrorResponse, bad_request, empty, query_of, with_type};
+
+/// Each gateway has one order at a time.
+const MAX_CHALLENGES: usize = 256;
+const LIFETIME: Duration = Duration::from_secs(120);
+/// A host name has only one answer to tls-alpn-01. Another gateway may replace it after this time.
+const ALPN_TURN: Duration = Duration::from_secs(15);
+/// Longest wait for a new challenge.
+const POLL_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Recent challenges with their arrival, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct Challenges(VecDeque<(Instant, Challenge)>);
+
+impl Challenges {
+    /// Adds a challenge, unless another one has its host name for now.
+    fn add(&mut self, now: Instant, new: Challenge) -> bool {
+        let is_taken =
+            |(at, old): &(Instant, Challenge)| old.is_alpn && old.name == new.name && now < *at + ALPN_TURN;
+        if new.is_alpn && self.0.iter().any(is_taken) {
+            return false;
+        }
+        if self.0.len() >= MAX_CHALLENGES {
+            self.0.pop_front();
+        }
+        self.0.push_back((now, new));
+        true
+    }
+
+    fn recent(&self, now: Instant) -> Vec<&Challenge> {
+        self.0.iter().filter(|(at, _)| now < *at + LIFETIME).map(|(_, challenge)| challenge).collect()
+    }
+}
+
+pub async fn handle(
+    api: &Api,
+    request: Request<RequestBody>,
+    connection: &ConnectionHandle,
+) -> Result<Response<Body>, ErrorResponse> {
+    if is_read(request.method()) {
+        if let Some(after) = query_of(request.uri()).get("after") {
+            tokio::select! {
+                () = wait_for_other(api.challenges.subscribe(), after) => {}
+                () = tokio::time::sleep(POLL_TIMEOUT) => {}
+                () = connection.server_ends() => {}
+            }
+        }
+        let all = json!(api.challenges.borrow().recent(Instant::now())).to_string();
+        return Ok(with_type(StatusCode::OK, wire::media::JSON, all.into()));
+    }
+    if request.method() != Method::POST {
+        return Err(not_allowed(request.method(), "GET, POST"));
+    }
+    let challenge = serde_json::from_slice(&api.bodies.read(request).await?).ok().filter(Challenge::is_valid);
+    let challenge =
+        challenge.ok_or_else(|| bad_request("expected a challenge with name, response and is_alpn"))?;
+    match api.challenges.send_if_modified(|all| all.add(Instant::now(), challenge)) {
+        true => Ok(empty(StatusCode::OK)),
+        false => Err(ErrorResponse::new(
+            StatusCode::CONFLICT,
+            "Another gateway has a pending challenge for this name",
+        )),
+    }
+}
+
+/// Waits until the newest challenge has another token than this one.
+async fn wait_for_other(mut challenges: watch::Receiver<Challenges>, token: &str) {
+    let is_other =
+        |all: &Challenges| all.recent(Instant::now()).last().map_or("", |newest| newest.token()) != token;
+    // This can't fail: the sender belongs to the API.
+    let _ = challenges.wait_for(is_other).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn challenges_expire_and_take_turns_with_a_host_name() {
+        let challenge = |is_alpn| Challenge { name: "a.b".to_owned(), response: "t.k".to_owned(), is_alpn };
+        let mut all = Challenges::default();
+        let start = Instant::now();
+        assert_eq!(
+            [false, true, false, true].map(|is_alpn| all.add(start, challenge(is_alpn))),
+            [true, true, true, false]
+        );
+        assert!(all.add(start + ALPN_TURN, challenge(true)));
+        assert_eq!(all.recent(start + LIFETIME).len(), 1);
+        (0..MAX_CHALLENGES).for_each(|_| _ = all.add(start, challenge(false)));
+        assert_eq!(all.recent(start).len(), MAX_CHALLENGES);
+    }
+}
