@@ -284,6 +284,7 @@ impl State {
         (container.pid, container.has_started) = (Some(pid), true);
         if let Owner::Executor(run) = container.owner.clone() {
             self.executor_started(&run);
+            self.report_changed_address(&run);
         }
         let Some(key) = self.task_in(id) else { return };
         let Some(task) = self.task_mut(&key).filter(|task| task.stage != Stage::Ended) else { return };

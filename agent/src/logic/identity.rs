@@ -1,8 +1,13 @@
-//! Decides as which agent a restarted one goes on.
+//! Decides as which agent a restarted one goes on, and tells schedulers if its address has changed.
 
+use core::net::IpAddr;
+
+use model::TaskState;
 use wire::v1;
 
+use super::effect::RunId;
 use super::state::State;
+use super::status::StatusDraft;
 
 /// Identity of a restarted agent.
 pub(super) enum Identity {
@@ -18,17 +23,25 @@ impl State {
     /// Continues as the agent `before`, if the configuration allows it.
     ///
     /// Mesos: an agent with changes that are not allowed does not start, unless the host was rebooted: then none of its
-    /// tasks runs, and it registers as a new agent.
+    /// tasks runs, and it registers as a new agent. Here an agent without containers keeps its id with another hostname,
+    /// if the old one was only its address, or if it has volumes after a reboot: DHCP may change both address and name.
     pub(super) fn take_identity(
         &mut self,
         before: Option<v1::AgentInfo>,
         rebooted: bool,
+        has_running_containers: bool,
     ) -> Result<Identity, String> {
         let Some(before) = before else { return Ok(Identity::Same) };
         let Some(id) = before.id.as_ref() else { return Ok(Identity::Same) };
         let mut now = self.settings.info.clone();
         now.id = Some(id.clone());
-        match self.settings.reconfiguration.allow(&before, &now) {
+        let has_volumes = self.operations.total.volumes().next().is_some();
+        let may_rename = before.hostname.parse::<IpAddr>().is_ok() || rebooted && has_volumes;
+        let mut expected = before.clone();
+        if may_rename && !has_running_containers {
+            expected.hostname.clone_from(&now.hostname);
+        }
+        match self.settings.reconfiguration.allow(&expected, &now) {
             Ok(()) => {
                 self.agent = Some(id.into());
                 Ok(if before == now { Identity::Same } else { Identity::Changed(Box::new(now)) })
@@ -43,6 +56,30 @@ impl State {
                  with SIGUSR1, or remove meta/slaves/latest from its work folder",
                 id.value
             )),
+        }
+    }
+
+    /// Reports the host's new address for running tasks that use the host's network. Custom executors report their
+    /// tasks themselves.
+    pub(super) fn report_changed_address(&mut self, run: &RunId) {
+        let uses_host = self.containers.get(&run.container).is_some_and(|outer| outer.networks.is_empty());
+        if !uses_host || self.executor(run).is_none_or(|executor| executor.kind.is_custom()) {
+            return;
+        }
+        for key in self.live_tasks(run) {
+            let task = self.task(&key).filter(|task| task.state == TaskState::Running);
+            let Some(last) = task.and_then(|task| task.statuses.last()) else { continue };
+            let networks = last.container_status.iter().flat_map(|status| &status.network_infos);
+            let mut addresses = networks.flat_map(|network| &network.ip_addresses);
+            if addresses.any(|address| address.ip_address() != self.settings.host_ip) {
+                let draft = StatusDraft {
+                    healthy: last.healthy,
+                    check_status: last.check_status,
+                    message: last.message.clone(),
+                    ..StatusDraft::executor(TaskState::Running)
+                };
+                self.report_status(&key, draft);
+            }
         }
     }
 }

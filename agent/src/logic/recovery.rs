@@ -34,8 +34,9 @@ impl State {
             return self.exit(false, why);
         }
         let mut containers = found.containers;
+        let has_running_containers = containers.values().any(|state| *state == ContainerState::Running);
         let identity = match found.id_without_info {
-            None => self.take_identity(found.agent, found.rebooted),
+            None => self.take_identity(found.agent, found.rebooted, has_running_containers),
             // Its earlier info is lost, so changes can't be checked. Recovering the tasks is more important.
             Some(id) => {
                 let info = v1::AgentInfo { id: Some((&id).into()), ..self.settings.info.clone() };

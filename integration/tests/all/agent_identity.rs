@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt as _;
 
 use integration::certificates::{Authority, Certificate};
 use integration::client::get;
-use integration::{Cluster, Options, OrFail, eventually, needs};
+use integration::{Cluster, Network, Options, OrFail, eventually, needs};
 
 fn secret(cluster: &Cluster, name: &str, content: &str) -> String {
     let path = cluster.path(name);
@@ -111,6 +111,32 @@ fn an_agent_id_belongs_to_the_names_in_its_certificate() {
     expect_same_id(&mut cluster, flags(&issue("renewed", ",DNS:c.example,DNS:A.example")), &id);
     expect_same_id(&mut cluster, flags(&issue("moved", ",DNS:c.example")), &id);
     expect_refusal(&mut cluster, flags(&issue("late", ",DNS:a.example")), "this link has one for a.example");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn an_agent_with_another_address_needs_a_certificate_that_has_the_old_one() {
+    needs!("openssl", "ip", "nft", "nsenter", "unshare");
+    let network = Network::with_hosts(1);
+    let mut host = network.host(0);
+    host.shell("ip address add 10.213.0.9/24 dev eth0");
+    let old = host.ip;
+    let mut cluster = Cluster::empty(Options { host: Some(host.clone()), ..Options::default() });
+    let authority = Authority::new(&cluster.path("tls"), "authority");
+    let flags = |name: &str, addresses: String| {
+        let more = ["--ssl_support_downgrade", "--hostname=a1", "--insecure"].map(str::to_owned);
+        [authority.issue(name, &addresses).flags(&authority), more.into()].concat()
+    };
+    cluster.options().master = flags("master", format!("IP:{}", cluster.master().ip()));
+    cluster.options().agent = flags("old", format!("IP:{old}"));
+    cluster.start_master();
+    cluster.launch_agent();
+    let id = registered_id(&cluster);
+    cluster.kill_agent();
+    host.ip = [10, 213, 0, 9].into();
+    cluster.options().host = Some(host.clone());
+    expect_refusal(&mut cluster, flags("new", format!("IP:{}", host.ip)), "Its tasks keep running");
+    expect_same_id(&mut cluster, flags("both", format!("IP:{old},IP:{}", host.ip)), &id);
 }
 
 #[test]

@@ -16,9 +16,7 @@ use super::state::{Agent, AgentFacts, Settings, State};
 use super::watch::OperatorEvent;
 use super::{agent_removal, maintenance, offers, pings, problems, reregistration, virtual_addresses};
 
-/// Consequence of an agent id that is no longer valid, and what the operator can do.
-const RESTART_HINT: &str = "it kills its tasks and exits. Start it again to register it as a new agent";
-/// The same for an agent that was marked gone.
+/// Consequence of being marked gone, and what the operator can do.
 pub(super) const GONE_HINT: &str = "it kills its tasks and exits. To register it as a new agent, remove meta/slaves/latest from \
                          its --work_dir";
 /// Why an agent on a machine that is down is shut down.
@@ -95,8 +93,8 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     }
     if let Some(why) = identity_conflict(state, &agent, &report.registration) {
         let why = format!(
-            "agent id '{agent}' belongs to another login or certificate: {why}. Use the old one, or mark the \
-             agent gone"
+            "agent id '{agent}' belongs to another login or certificate: {why}. Its tasks keep running. Use \
+             the old credentials, or a certificate that also has one of the old names or addresses"
         );
         return refuse(state, link, why);
     }
@@ -117,10 +115,13 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     }
     let info = registered_info(&report.registration, &agent);
     let written = match state.agents.get(&agent) {
-        Some(known) if has_moved(known, &report.registration) => {
-            let message =
-                format!("Agent '{agent}' came back with another IP address or hostname: {RESTART_HINT}");
-            return shut_down(state, link, link::Shutdown { message, keeps_id: false });
+        Some(known) if is_duplicate(known, &report.registration) => {
+            let why = format!(
+                "agent '{agent}' is still connected from {}. If this host has a copy of that agent's --work_dir, \
+                 remove meta/slaves/latest from the copy",
+                known.facts.address
+            );
+            return refuse(state, link, why);
         }
         Some(known) => known.facts.info == info,
         None => state.recovered.get(&agent).is_some_and(|recovered| **recovered == info),
@@ -150,8 +151,8 @@ fn address_conflict(
     let other = state.addresses.get(&registration.address).filter(|other| agent != Some(*other))?;
     let why = identity_conflict(state, other, registration)?;
     Some(format!(
-        "this address belongs to agent '{other}': {why}. Use the old login or certificate of this host, or mark \
-         that agent gone"
+        "this address belongs to agent '{other}': {why}. Use the old login or certificate of this host, or another \
+         address. Mark that agent gone only if its tasks and volumes are lost for good"
     ))
 }
 
@@ -256,6 +257,7 @@ pub(super) fn add_registered_agent(
         disconnected: None,
         pings_missed: 0,
         silent_since: None,
+        is_cut_off: false,
         reported_problem: None,
         incarnation: registration.incarnation.clone(),
     });
@@ -288,7 +290,8 @@ pub(super) fn refresh(state: &mut State, agent: &AgentId, registration: &AgentRe
     row.incarnation.clone_from(&registration.incarnation);
     if *row.facts != facts {
         row.facts = facts.into();
-        state.update_virtual_ports_on(agent);
+        state.touch_endpoints_on(agent);
+        state.publish(|state| state.agents.get(agent).cloned().map(OperatorEvent::AgentChanged));
     }
     problems::report(state, agent, registration.problem.clone());
 }
@@ -346,10 +349,18 @@ fn is_semver(version: &str) -> bool {
     parts.len() == 3 && parts.iter().all(|part| !part.is_empty() && part.bytes().all(|b| b.is_ascii_digit()))
 }
 
-/// Whether an agent came back with another IP address or hostname. Mesos refuses that; another port is allowed.
+/// Whether a process on another host uses the id of an agent that still responds, such as a clone of its machine.
 ///
-/// Also allowed: an address in place of a loopback address, an address that the master determined from the connection,
-/// and a hostname in place of an address.
+/// Mesos shuts down every agent that comes back with another IP address or hostname. Here it keeps its id, since its
+/// tasks and volumes would be lost otherwise.
+fn is_duplicate(known: &Agent, registration: &AgentRegistration) -> bool {
+    let responds = known.link.is_some() && known.silent_since.is_none();
+    responds && known.incarnation != registration.incarnation && has_moved(known, registration)
+}
+
+/// Whether an agent came back with another IP address or hostname. These don't count: another port, an address in place
+/// of a loopback address, an address that the master determined from the connection, and a hostname in place of an
+/// address.
 fn has_moved(known: &Agent, registration: &AgentRegistration) -> bool {
     let ip = |address: &str| {
         address.rsplit_once(':').map_or(address, |(ip, _)| ip).trim_matches(['[', ']']).to_owned()

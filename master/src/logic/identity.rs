@@ -1,6 +1,8 @@
 //! Identity of agents. An agent id belongs to the login and certificate that registered it: others can neither use the
 //! id nor take the agent's address while it is known there (threats M5).
 
+use security::Certificate;
+
 /// Login and certificate names of the agent that registered, as far as they were verified.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Identity {
@@ -21,9 +23,19 @@ pub struct PeerAuthentication {
     pub by_login: bool,
     /// Whether this master accepts certificates.
     pub by_certificate: bool,
+    /// The peer's certificate. Of its addresses `identity` has only the one that the agent uses now.
+    pub certificate: Option<Certificate>,
 }
 
 impl PeerAuthentication {
+    /// The addresses under which an agent was known, as far as this peer's certificate is valid for them.
+    fn earlier_addresses<'a>(&'a self, known: &'a Identity) -> impl Iterator<Item = &'a String> {
+        known.names.iter().filter(|name| {
+            let mut certificate = self.certificate.iter();
+            name.parse().is_ok_and(|address| certificate.any(|certificate| certificate.is_for(address)))
+        })
+    }
+
     /// Explains why this peer is not the one that registered an agent; none if it is. A renewed certificate may have
     /// other names than the old one: one common name is enough.
     pub(super) fn contradicts(&self, known: &Identity) -> Option<String> {
@@ -34,7 +46,8 @@ impl PeerAuthentication {
             let other = own.principal.as_ref().map_or("has no login".to_owned(), |own| format!("is '{own}'"));
             return Some(format!("it was registered by principal '{principal}', this link {other}"));
         }
-        let shared = own.names.iter().any(|name| known.names.contains(name));
+        let shared =
+            own.names.iter().chain(self.earlier_addresses(known)).any(|name| known.names.contains(name));
         if self.by_certificate && !known.names.is_empty() && !shared {
             let names = known.names.join(", ");
             let other = match &own.names[..] {
@@ -54,6 +67,9 @@ impl PeerAuthentication {
         }
         if !self.identity.names.is_empty() {
             new.names.clone_from(&self.identity.names);
+            new.names.extend(known.into_iter().flat_map(|known| self.earlier_addresses(known)).cloned());
+            new.names.sort_unstable();
+            new.names.dedup();
         }
         (new != known.cloned().unwrap_or_default()).then_some(new)
     }
@@ -69,7 +85,12 @@ mod tests {
     }
 
     fn proof(principal: Option<&str>, names: &[&str]) -> PeerAuthentication {
-        PeerAuthentication { identity: who(principal, names), by_login: true, by_certificate: true }
+        PeerAuthentication {
+            identity: who(principal, names),
+            by_login: true,
+            by_certificate: true,
+            certificate: None,
+        }
     }
 
     #[test]

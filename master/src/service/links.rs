@@ -109,6 +109,7 @@ impl AgentAuthenticator {
             identity: Identity { principal, names: Vec::new() },
             by_login: self.authenticator().has_logins(),
             by_certificate: self.accepts_certificates,
+            certificate: None,
         })
     }
 
@@ -203,6 +204,7 @@ impl AgentLink for AgentLinkService {
             if let TlsPeer::Certified(certificate) = connection.tls_peer() {
                 proof.identity.names =
                     registration::certificate_names(certificate, peer.ip(), &registration.address)?;
+                proof.certificate = Some(certificate.clone());
             }
             registration.proof = proof;
             Ok(message)

@@ -340,3 +340,57 @@ fn a_later_acknowledgement_answers_for_one_that_could_not_be_written() {
     "#]]
     .assert_eq(&world.take_log());
 }
+
+#[test]
+fn an_agent_without_containers_keeps_its_id_when_dhcp_renames_it() {
+    let mut volume = model::resources::parse("disk:1", &model::Role::star()).unwrap().to_wire();
+    let mut reservation = v1::resource::ReservationInfo { role: Some("db".to_owned()), ..Default::default() };
+    reservation.set_type(v1::resource::reservation_info::Type::Dynamic);
+    volume[0].reservations = vec![reservation];
+    let persistence = v1::resource::disk_info::Persistence { id: "v".to_owned(), ..Default::default() };
+    let mut mount = v1::Volume { container_path: "data".to_owned(), ..Default::default() };
+    mount.set_mode(v1::volume::Mode::Rw);
+    let disk = v1::resource::DiskInfo { persistence: Some(persistence), volume: Some(mount), source: None };
+    volume[0].disk = Some(Box::new(disk));
+    let volume = model::Resources::from_wire(&volume).unwrap();
+    let mut with_disk = settings();
+    with_disk.total.add(&model::resources::parse("disk:10", &model::Role::star()).unwrap());
+    let running = [("c-t", ContainerState::Running)];
+    for (hostname, containers, has_volume, keeps_id) in [
+        ("10.0.0.9", &[][..], false, true),
+        ("10.0.0.9", &running[..], false, false),
+        ("dhcp-9", &[][..], true, true),
+    ] {
+        let mut found = recovered(Vec::new(), containers);
+        found.agent.as_mut().unwrap().hostname = hostname.to_owned();
+        found.rebooted = has_volume;
+        if has_volume {
+            found.resources.checkpointed = volume.clone();
+        }
+        let log = World::with(with_disk.clone(), found).take_log();
+        let expected = if keeps_id { "write agent A-S0" } else { "exit clean=false" };
+        assert!(log.starts_with(expected), "{hostname}: {log}");
+    }
+}
+
+#[test]
+fn running_tasks_report_the_new_address_of_their_host() {
+    for (before, is_reported) in [("10.0.0.9", true), ("10.0.0.1", false)] {
+        let address =
+            v1::network_info::IpAddress { ip_address: Some(before.to_owned()), ..Default::default() };
+        let network_infos = vec![v1::NetworkInfo { ip_addresses: vec![address], ..Default::default() }];
+        let mut run = recovered_run("t", &[TaskStarting, TaskRunning], 2);
+        let last = Arc::make_mut(&mut run.tasks[0].updates[1].status);
+        last.container_status = Some(v1::ContainerStatus { network_infos, ..Default::default() });
+        last.healthy = Some(true);
+        let mut world = World::recovered(recovered(vec![run], &[("c-t", ContainerState::Running)]));
+        world.join();
+        world.step(Event::ContainerStarted { container: "c-t".into(), pid: 7 });
+        assert_eq!(world.sent.len(), usize::from(is_reported), "{before}");
+        for status in world.sent.iter().filter_map(|update| update.status.as_ref()) {
+            assert_eq!((status.state(), status.healthy), (TaskRunning, Some(true)));
+            let networks = &status.container_status.as_ref().unwrap().network_infos;
+            assert_eq!(networks[0].ip_addresses[0].ip_address(), "10.0.0.1");
+        }
+    }
+}
