@@ -120,7 +120,8 @@ pub struct ContainerSpec {
     /// Gives the existing content of the sandbox to the command's user as well.
     #[serde(default)]
     pub owns_sandbox_content: bool,
-    /// Folders among the volumes of the host that are given to the command's user, without their content.
+    /// Directories among the host's volumes in which the command's user may create files. The first user other than root
+    /// becomes their owner.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owned_volumes: Vec<PathBuf>,
     /// Without an image: a folder of the host that appears empty but for the sandbox, if that is in it, and that every

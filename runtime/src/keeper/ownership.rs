@@ -1,22 +1,100 @@
-//! Changes the owner of everything in a folder, without following links or entering other mounts.
+//! Gives the user of a command access to its sandbox and its persistent volumes.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
+use std::time::Duration;
 
-use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags};
+use rustix::fs::{
+    AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, ResolveFlags, XattrFlags, fgetxattr, flock,
+    fsetxattr, fstat, openat,
+};
 use rustix::io::Errno;
 
 use crate::kernel::{chown, openat2};
+use crate::liveness::wait_until;
 use crate::plan::ExecUser;
 
 const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 const INSIDE: ResolveFlags =
     ResolveFlags::BENEATH.union(ResolveFlags::NO_SYMLINKS).union(ResolveFlags::NO_XDEV);
 
-/// Gives the folder's content to the user, but not the folder itself. Only one folder at a time is open, at any depth.
+/// How long to wait for another keeper that changes the same volume. A task may hold the lock for good.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The extended attribute with a POSIX ACL: a version, then entries of tag, permissions and id, in little endian.
+const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
+const ACL_VERSION: u32 = 2;
+const MAX_ACL_SIZE: usize = 1 << 16;
+const ACL_USER_OBJ: u16 = 0x01;
+const ACL_USER: u16 = 0x02;
+const ACL_GROUP_OBJ: u16 = 0x04;
+const ACL_MASK: u16 = 0x10;
+const ACL_OTHER: u16 = 0x20;
+const ACL_UNDEFINED_ID: u32 = u32::MAX;
+const ACL_RWX: u16 = 0o7;
+
+/// Lets a user write to the directory of a volume without locking out its other users: the first user other than root
+/// becomes the owner, and later ones get an ACL entry.
+///
+/// A directory that its owner has closed to others stays as it is. An ACL shows in the group bits of the mode, and
+/// databases refuse to start if those allow writing.
+pub(super) fn grant_volume(volume: &OwnedFd, user: &ExecUser) -> io::Result<()> {
+    let directory = openat(volume, ".", FOLDER, Mode::empty())?;
+    if user.uid != 0 && fstat(&directory)?.st_uid == user.uid {
+        return Ok(());
+    }
+    // The containers of a pod start at the same time.
+    let _ = wait_until(LOCK_TIMEOUT, || {
+        (flock(&directory, FlockOperation::NonBlockingLockExclusive) != Err(Errno::WOULDBLOCK)).then_some(())
+    });
+    let found = fstat(&directory)?;
+    if user.uid != 0 && [0, user.uid].contains(&found.st_uid) {
+        return chown(&directory, "", (user.uid, user.gid));
+    }
+    if !Mode::from_raw_mode(found.st_mode).contains(Mode::XOTH) {
+        return Ok(());
+    }
+    match add_acl_entry(&directory, found.st_mode, user.uid) {
+        // Without ACLs only one user can write. Mesos: it is that of the latest task.
+        Err(Errno::OPNOTSUPP) => chown(&directory, "", (user.uid, user.gid)),
+        added => Ok(added?),
+    }
+}
+
+/// Gives a user all permissions on a directory, unless its ACL has an entry for that user.
+fn add_acl_entry(directory: &OwnedFd, mode: u32, uid: u32) -> Result<(), Errno> {
+    let mut stored = vec![0; MAX_ACL_SIZE];
+    let length = match fgetxattr(directory, ACL_ATTRIBUTE, &mut stored[..]) {
+        Err(Errno::NODATA) => 0,
+        length => length?,
+    };
+    // Permissions by tag and id, in the order that the kernel requires.
+    let mut entries = BTreeMap::new();
+    for (tag, shift) in [(ACL_USER_OBJ, 6), (ACL_GROUP_OBJ, 3), (ACL_OTHER, 0)] {
+        entries.insert((tag, ACL_UNDEFINED_ID), (mode >> shift) as u16 & ACL_RWX);
+    }
+    for entry in stored.get(4..length).unwrap_or_default().chunks_exact(8) {
+        let id = u32::from_le_bytes([entry[4], entry[5], entry[6], entry[7]]);
+        entries
+            .insert((u16::from_le_bytes([entry[0], entry[1]]), id), u16::from_le_bytes([entry[2], entry[3]]));
+    }
+    if entries.insert((ACL_USER, uid), ACL_RWX).is_some() {
+        return Ok(());
+    }
+    entries.insert((ACL_MASK, ACL_UNDEFINED_ID), ACL_RWX);
+    let mut acl = ACL_VERSION.to_le_bytes().to_vec();
+    for ((tag, id), permissions) in entries {
+        acl.extend([&tag.to_le_bytes()[..], &permissions.to_le_bytes(), &id.to_le_bytes()].concat());
+    }
+    fsetxattr(directory, ACL_ATTRIBUTE, &acl, XattrFlags::empty())
+}
+
+/// Gives the folder's content to the user, but not the folder itself, without following links or entering other mounts.
+/// Only one folder at a time is open, at any depth.
 pub(super) fn give_content(folder: &OwnedFd, user: &ExecUser) -> io::Result<()> {
     let mut waiting = vec![PathBuf::from(".")];
     while let Some(path) = waiting.pop() {

@@ -15,9 +15,9 @@ use rustix::io::Errno;
 
 use super::devices::DeviceNode;
 use super::folders::{self, Top};
-use super::output;
 use super::rootfs::CGROUPS;
 use super::userns::UserNamespace;
+use super::{output, ownership};
 use crate::isolators::filesystem::{DEVICES, LINKS, is_in_dev};
 use crate::isolators::lies_in;
 use crate::kernel::{
@@ -26,7 +26,7 @@ use crate::kernel::{
 };
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::ExecUser;
-use crate::spec::{ContainerSpec, MemoryFolder, Volume, VolumeSource};
+use crate::spec::{Capability, ContainerSpec, MemoryFolder, Volume, VolumeSource};
 
 /// Name of a volume in messages.
 const VOLUME: &str = "the volume";
@@ -140,8 +140,8 @@ impl VolumeMounter<'_> {
             }
         };
         if let VolumeSource::Host(path) | VolumeSource::Sandbox(path) = &volume.source {
-            if self.spec.owned_volumes.contains(path) {
-                chown(&mount, "", (self.identity.uid, self.identity.gid)).map_err(failed)?;
+            if self.spec.owned_volumes.contains(path) && !volume.read_only && !self.ignores_permissions() {
+                ownership::grant_volume(&mount, self.identity).map_err(failed)?;
             }
             if !self.spec.exposes_host {
                 self.mounts.restrict(mount.as_fd(), NO_DEVICES | NO_SETUID).map_err(failed)?;
@@ -162,6 +162,13 @@ impl VolumeMounter<'_> {
             mount_point(Top::folder(sandbox.as_fd()), inside, is_folder, None)?;
         }
         Ok(ReadyVolume { target, is_folder, mount })
+    }
+
+    /// Whether the command can write to directories of all users.
+    fn ignores_permissions(&self) -> bool {
+        let held = self.spec.effective.as_ref().unwrap_or(&self.spec.capabilities);
+        self.identity.uid == 0
+            && (!self.spec.isolation.capabilities || held.contains(&Capability::DAC_OVERRIDE))
     }
 
     fn of_sandbox(&self, path: &Path) -> Result<OwnedFd, Failure> {

@@ -11,6 +11,8 @@ use serde::{Deserialize, Serialize};
 pub struct Capability(caps::Capability);
 
 impl Capability {
+    pub(crate) const DAC_OVERRIDE: Self = Self(caps::Capability::CAP_DAC_OVERRIDE);
+
     /// Docker's fourteen except `NET_RAW` (packet spoofing) and `MKNOD` (device nodes).
     #[must_use]
     pub fn defaults() -> BTreeSet<Self> {

@@ -231,3 +231,28 @@ fn volumes_keep_their_owners_in_a_user_namespace() {
         assert_eq!(fs::metadata(folder.join("made")).unwrap().uid(), 0);
     }
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_volume_keeps_its_first_owner_and_all_its_users_can_write() {
+    let world = world();
+    let folder = folder(&world);
+    fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
+    let run = |id: &str, user: &str, script: &str| {
+        let mut spec = world.script(id, script);
+        spec.user = Some(user.to_owned());
+        spec.volumes = vec![volume("/data", host(&folder), id == "reader")];
+        spec.owned_volumes = vec![folder.clone()];
+        output(&world, &spec);
+        let found = fs::metadata(&folder).unwrap();
+        (found.uid(), found.mode() & 0o777)
+    };
+    assert_eq!(run("reader", "500:500", "ls /data"), (0, 0o755));
+    assert_eq!(run("server", "1000:1000", "touch /data/server"), (1000, 0o755));
+    assert_eq!(run("root", "0:0", "touch /data/root"), (1000, 0o755));
+    for (id, user) in [("first", "3000:3000"), ("second", "2000:2000"), ("first-again", "3000:3000")] {
+        assert_eq!(run(id, user, &format!("touch /data/{id}")).0, 1000);
+    }
+    assert_eq!(run("database", "1000:1000", "chmod 700 /data"), (1000, 0o700));
+    assert_eq!(run("late", "4000:4000", "true"), (1000, 0o700));
+}
