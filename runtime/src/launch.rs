@@ -36,7 +36,7 @@ pub(crate) const KEEPER_START_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Runtime {
     pub(crate) config: RuntimeConfig,
     pub(crate) host: Host,
-    executable: OwnedFd,
+    pub(crate) executable: OwnedFd,
     /// The process that forks the keepers, from the first launch on.
     zygote: Mutex<Option<Zygote>>,
     /// Held during a request to the keeper of a running container.

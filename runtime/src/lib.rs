@@ -43,6 +43,7 @@
 //!     keeper.sock   the keeper's socket (0600); peers are checked by uid and pid namespace
 //!     keeper.log    the keeper's warnings; locked while it runs
 //!     exit.json     the exit record, written by rename before the exit is reported
+//! <runtime_dir>/dns_forwarder.log     errors of the DNS forwarder, while one runs
 //! <cgroups_root>/<id>                 the container's cgroup, in each hierarchy that is used
 //! <cgroups_root>/keepers              the keepers' cgroup
 //! ```
@@ -88,9 +89,9 @@ pub use launch::{KeeperHandle, LaunchError, Runtime, Started};
 #[doc(hidden)]
 pub use liveness::mark_starting as announce_start;
 pub use network::{
-    HostAddresses, HostNetwork, HostState, Ipv4Range, NamedNetwork, NetworkError, NetworkInterface,
-    NetworkNamespace, NetworkSwitch, VirtualAddressChanges, VirtualAddressTable, VirtualInstances,
-    VirtualService, firewall_advice,
+    DnsForwarder, HostAddresses, HostNetwork, HostState, Ipv4Range, NamedNetwork, NetworkError,
+    NetworkInterface, NetworkNamespace, NetworkSwitch, VirtualAddressChanges, VirtualAddressTable,
+    VirtualInstances, VirtualService, firewall_advice, interface_mtu, remove_stale_tables,
 };
 pub use outcome::{ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, KillReason, Shortage, Stage};
 pub use recover::{CleanupError, ContainerState, RecoveredContainer};

@@ -57,11 +57,7 @@ impl Zygote {
         for side in [Timeout::Recv, Timeout::Send] {
             set_socket_timeout(&ours, side, Some(timeout))?;
         }
-        let process = Command::new(format!("/proc/self/fd/{}", executable.as_raw_fd()))
-            .arg0("tepui")
-            .args(arguments)
-            .env_clear()
-            .current_dir("/")
+        let process = command(executable, arguments)
             .stdin(Stdio::from(theirs))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -104,6 +100,13 @@ impl Drop for Zygote {
     fn drop(&mut self) {
         let _ = self.kill();
     }
+}
+
+/// The command that runs an open executable with an empty environment.
+pub(crate) fn command(executable: &OwnedFd, arguments: &[String]) -> Command {
+    let mut command = Command::new(format!("/proc/self/fd/{}", executable.as_raw_fd()));
+    command.arg0("tepui").args(arguments).env_clear().current_dir("/");
+    command
 }
 
 /// Forks keepers until the runtime exits. Returns in each keeper, with its descriptors.

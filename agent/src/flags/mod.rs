@@ -126,7 +126,7 @@ pub const FLAGS: &[Flag] = &[
         "container_network_mtu",
         Number,
         "Longest packet of these containers in bytes. Default: that of the interface with the host's default \
-         route.",
+         route; for overlay networks, that of the interface with the agent's address.",
     ),
     option(
         "dns",
@@ -385,6 +385,13 @@ pub const FLAGS: &[Flag] = &[
         Text,
         Some("0.1"),
         "Fraction of the disk to keep free by deleting sandboxes of finished tasks before --gc_delay.",
+    ),
+    Flag::new(
+        "volume_trash_retention",
+        Duration,
+        Some("1days"),
+        "Keep the data of destroyed persistent volumes for this long, for `tepui volume restore`. The oldest is \
+         deleted sooner when its disk gets close to --min_free_disk.",
     ),
     Flag::new(
         "min_free_disk",

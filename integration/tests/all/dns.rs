@@ -290,7 +290,7 @@ fn containers_send_queries_to_their_gateway() {
     });
     assert_eq!(text, format!("{ip}\n{ip}\nnameserver 10.215.0.1\nend\n"));
 
-    // The agent forwards queries. So does a restarted agent, which recovers the container.
+    // Queries are forwarded without an agent, and after the next one has replaced the forwarder.
     let output = start("often", "while sleep 0.1; do dig +short +time=1 +tries=1 leader.mesos; done");
     let answers = || {
         let text = std::fs::read_to_string(&output).unwrap_or_default();
@@ -299,6 +299,8 @@ fn containers_send_queries_to_their_gateway() {
     eventually("an answer", || (answers() > 0).then_some(()));
     cluster.kill_agent();
     let before = answers();
+    eventually("an answer without an agent", || (answers() > before + 1).then_some(()));
     cluster.start_agent();
+    let before = answers();
     eventually("an answer through the next agent", || (answers() > before + 1).then_some(()));
 }

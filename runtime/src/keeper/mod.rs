@@ -21,6 +21,7 @@ use crate::isolators::devices::Policy;
 use crate::isolators::seccomp::Filter;
 use crate::kernel::{linux, open_folder};
 use crate::liveness;
+use crate::network::dns_forwarder;
 use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage, chain};
 use crate::protocol::Report;
 use crate::spec::Capability;
@@ -69,10 +70,15 @@ use ports::HostPorts;
 /// How long the keeper waits for slow callers before it exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs the zygote, which forks keepers, and the keepers themselves; never returns. Call it first thing in `main`,
-/// before any thread exists, when the program was started by [`crate::Runtime::launch`].
+/// Runs the zygote, which forks keepers, and the keepers themselves, or else the DNS forwarder; never returns. Call it
+/// first thing in `main`, before any thread exists, when the program was started by a [`crate::Runtime`].
 pub fn supervise_main() -> ! {
     linux::limit_allocator();
+    if let Ok(settings) = std::env::var(dns_forwarder::SETTINGS_VARIABLE) {
+        let ended =
+            dns_forwarder::run(&settings).inspect_err(|error| eprintln!("the DNS forwarder failed: {error}"));
+        linux::exit_immediately(ended.is_err().into());
+    }
     linux::clear_environment();
     let served = linux::reset_signals().and_then(|()| launch_request::take_socket()).and_then(|socket| {
         // Leaves the caller's session, so that signals to that don't reach this process.

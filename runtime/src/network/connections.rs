@@ -39,16 +39,24 @@ pub(super) fn forget_udp(filter: &Netlink, ports: &[u16]) -> Result<(), Errno> {
     forget(filter, stale)
 }
 
-/// Removes tracked IPv4 connections that were redirected (DNAT), by the receiver that their client addressed and the one
-/// that they have. The next packet begins a new connection. A TCP connection is reset then.
-pub(super) fn forget_redirected(filter: &Netlink, is_stale: impl Fn(End, End) -> bool) -> Result<(), Errno> {
+/// Removes tracked IPv4 connections, by the receiver that their client addressed and the one that they have. The next
+/// packet begins a new connection. A TCP connection is reset then. `only_redirected` saves reading those without DNAT.
+pub(super) fn forget_stale(
+    filter: &Netlink,
+    only_redirected: bool,
+    is_stale: impl Fn(End, End) -> bool,
+) -> Result<(), Errno> {
     /// `IPS_DST_NAT`
     const REDIRECTED: u32 = 0x20;
     let stale = filter.dump(
         GET,
         &[IPV4, 0, 0, 0],
         // Status and mask. Older kernels ignore them and list all connections.
-        |to| _ = to.big(3, REDIRECTED).big(26, REDIRECTED),
+        |to| {
+            if only_redirected {
+                to.big(3, REDIRECTED).big(26, REDIRECTED);
+            }
+        },
         |message| {
             let attributes = message.get(4..)?;
             let (original, reply) = (find(attributes, 1)?, find(attributes, 2)?);

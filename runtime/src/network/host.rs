@@ -27,6 +27,8 @@ const DEFAULT_MTU: u32 = 1500;
 pub struct HostNetwork {
     range: Ipv4Range,
     mtu: u32,
+    /// Handle of the table that this agent has created. Any other one of its name is from a saved ruleset.
+    handle: Mutex<Option<u64>>,
     /// The forwarding for which the table's rules were last written.
     separated: Mutex<Option<Forwarding>>,
     /// The agents that may send VXLAN packets, if that is restricted.
@@ -49,7 +51,7 @@ pub struct HostState {
 
 impl HostNetwork {
     fn new(range: Ipv4Range, mtu: u32) -> Self {
-        Self { range, mtu, separated: Mutex::new(None), access: Mutex::new(None) }
+        Self { range, mtu, handle: Mutex::new(None), separated: Mutex::new(None), access: Mutex::new(None) }
     }
 
     /// Reserves a free part of these ranges. `mtu` is the maximum packet size; by default that of the external
@@ -79,7 +81,10 @@ impl HostNetwork {
     pub fn resume(range: Ipv4Range, mtu: Option<u32>) -> Self {
         let found = Netlink::route().ok().and_then(|socket| Some((routes::all(&socket).ok()?, socket)));
         let found = found.map(|(routes, socket)| mtu_of(mtu, &socket, &routes));
-        Self::new(range, found.or(mtu).unwrap_or(DEFAULT_MTU))
+        let network = Self::new(range, found.or(mtu).unwrap_or(DEFAULT_MTU));
+        let handle =
+            Netlink::netfilter().and_then(|filter| nftables::table_handle(&filter, INET, &network.table()));
+        Self { handle: Mutex::new(handle.ok().flatten()), ..network }
     }
 
     #[must_use]
@@ -117,10 +122,13 @@ impl HostNetwork {
         }
         let filter = Netlink::netfilter().map_err(NetworkError::of_nftables)?;
         let name = self.table();
-        let has_table = nftables::has_table(&filter, INET, &name).map_err(NetworkError::of_nftables)?;
+        let present = || nftables::table_handle(&filter, INET, &name).map_err(NetworkError::of_nftables);
+        let mut handle = self.handle.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_table = handle.is_some() && *handle == present()?;
         let mut mapped: Result<(), Errno> = Ok(());
         if !has_table {
             table::create(&filter, &name).map_err(NetworkError::of_nftables)?;
+            *handle = present()?;
             let containers = containers.into_iter().map(VethNetwork::published);
             let all = containers.chain(published.into_iter().map(PublishedPorts::published));
             // An error of one container must not prevent the others: this only runs when the table is new.
@@ -246,6 +254,14 @@ impl HostNetwork {
 
 fn withdraw(published: &Published<'_>) -> Result<(), NetworkError> {
     super::withdraw(published).map_err(NetworkError::of("take back the ports of a container"))
+}
+
+/// The MTU of the interface that has this address; none for the loopback interface.
+#[must_use]
+pub fn interface_mtu(address: Ipv4Addr) -> Option<u32> {
+    let socket = Netlink::route().ok()?;
+    let index = links::interface_of(&socket, address).ok()?.filter(|index| *index != links::LOOPBACK)?;
+    routes::mtu(&socket, index)
 }
 
 fn mtu_of(configured: Option<u32>, socket: &Netlink, routes: &[routes::Route]) -> u32 {
@@ -381,6 +397,19 @@ mod tests {
                 assert_eq!(server.accept().unwrap().1.ip(), network.gateway);
                 links::remove(&Netlink::route().unwrap(), &network.device()).unwrap();
             }
+        });
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn an_address_has_the_mtu_of_its_interface() {
+        on_another_host(|| {
+            for arguments in ["link add lan mtu 1400 type veth", "address add 192.0.2.1/24 dev lan"] {
+                let done = std::process::Command::new("ip").args(arguments.split(' ')).status().unwrap();
+                assert!(done.success(), "{arguments}");
+            }
+            let found = [[192, 0, 2, 1], [192, 0, 2, 2], [127, 0, 0, 1]].map(|ip| interface_mtu(ip.into()));
+            assert_eq!(found, [Some(1400), None, None]);
         });
     }
 }

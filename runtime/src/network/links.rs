@@ -242,6 +242,15 @@ pub(super) fn addresses(socket: &Netlink) -> Result<Vec<Ipv4Addr>, Errno> {
     )
 }
 
+/// The index of the interface that has an address.
+pub(super) fn interface_of(socket: &Netlink, address: Ipv4Addr) -> Result<Option<u32>, Errno> {
+    let index = |message: &[u8]| {
+        let has_address = find(message.get(8..)?, 2)? == address.octets();
+        native(&message[4..]).filter(|_| has_address)
+    };
+    Ok(socket.dump(GET_ADDRESS, &address_header([IPV4, 0, 0, 0], 0), |_| (), index)?.first().copied())
+}
+
 /// The IPv4 addresses of an interface, with their prefix lengths.
 pub(super) fn subnet_addresses(socket: &Netlink, index: u32) -> Result<Vec<(Ipv4Addr, u8)>, Errno> {
     socket.dump(

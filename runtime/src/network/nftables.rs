@@ -96,11 +96,17 @@ impl Verdict<'_> {
 
 /// Whether a table exists.
 pub(super) fn has_table(filter: &Netlink, family: u8, table: &str) -> Result<bool, Errno> {
+    Ok(table_handle(filter, family, table)?.is_some())
+}
+
+/// The kernel's number of a table, if it exists. It changes when the table is replaced, as by loading a saved ruleset.
+pub(super) fn table_handle(filter: &Netlink, family: u8, table: &str) -> Result<Option<u64>, Errno> {
     let mut batch = Batch::default();
     batch.add(SUBSYSTEM | GET_TABLE, 0, &[family, 0, 0, 0], |to| _ = to.text(1, table));
+    let handle = |message: &[u8]| find(message.get(4..)?, 4)?.first_chunk().copied().map(u64::from_be_bytes);
     match filter.request(batch) {
-        Ok(_) => Ok(true),
-        Err(Errno::NOENT) => Ok(false),
+        Ok(message) => Ok(Some(handle(&message).unwrap_or_default())),
+        Err(Errno::NOENT) => Ok(None),
         Err(errno) => Err(errno),
     }
 }

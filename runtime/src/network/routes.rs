@@ -39,8 +39,13 @@ pub(super) struct Route {
 
 impl Route {
     /// Whether it leads to virtual addresses.
-    fn is_virtual(&self) -> bool {
+    pub(super) fn is_virtual(&self) -> bool {
         self.protocol == PROTOCOL && self.device == Some(LOOPBACK)
+    }
+
+    /// Whether it reserves the range that begins at this address for the containers of an agent.
+    pub(super) fn reserves(&self, first: Ipv4Addr) -> bool {
+        self.protocol == PROTOCOL && self.to.address(0) == first
     }
 }
 
@@ -82,7 +87,11 @@ pub(super) fn is_used(range: Ipv4Range, part: Ipv4Range, routes: &[Route]) -> bo
 /// The MTU of the external interface in bytes, if there is one.
 pub(super) fn outside_mtu(socket: &Netlink, routes: &[Route]) -> Option<u32> {
     let defaults = routes.iter().filter(|route| route.to.prefix() == 0 && route.device.is_some());
-    let device = defaults.min_by_key(|route| route.priority)?.device?;
+    mtu(socket, defaults.min_by_key(|route| route.priority)?.device?)
+}
+
+/// The MTU of the interface with this index.
+pub(super) fn mtu(socket: &Netlink, device: u32) -> Option<u32> {
     let mut header = [0; 16];
     header[4..8].copy_from_slice(&device.to_ne_bytes());
     let mut batch = Batch::default();

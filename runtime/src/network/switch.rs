@@ -110,7 +110,7 @@ impl NetworkSwitch {
     }
 
     /// Creates missing parts, at first or after another program has removed them, and updates the addresses of other
-    /// agents. `mtu` is that of the built-in network. Interfaces of containers that are gone can't be restored here
+    /// agents. `mtu` is that of the path to them. Interfaces of containers that are gone can't be restored here
     /// ([`NetworkSwitch::is_connected`]).
     ///
     /// # Errors
@@ -190,7 +190,7 @@ fn open() -> Result<Netlink, NetworkError> {
     Netlink::route().map_err(NetworkError::of("open a netlink socket"))
 }
 
-/// Longest packet in a named network, where other agents can be reached through this built-in network.
+/// Longest packet in a named network, where the path to other agents has this MTU.
 fn inner_mtu(mtu: u32) -> u32 {
     mtu.saturating_sub(vxlan::OVERHEAD)
 }

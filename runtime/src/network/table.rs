@@ -73,6 +73,7 @@ fn map_ports(all: &mut Transaction<'_>) {
 /// Masquerades senders to which responses would not find their way back.
 fn masquerade(all: &mut Transaction<'_>) {
     all.base_chain("leaving", "nat", Hook::Postrouting, 100);
+    all.flush("leaving");
     all.rule("leaving", |rule| rule.sent_by_container().sent_to_others().masquerade());
     all.rule("leaving", |rule| rule.sent_to_container().sent_by_loopback().masquerade());
     all.rule("leaving", |rule| rule.between(IPV4, "selves4").masquerade());
@@ -92,6 +93,8 @@ fn forward(all: &mut Transaction<'_>) {
 /// containers. Tables of earlier versions lack these chains.
 pub(super) fn separate(filter: &Netlink, name: &str, outside: &Forwarding) -> Result<(), Errno> {
     let mut all = Transaction::new(INET, name);
+    // Replaces the rules of earlier versions, which `nft -f` rejects.
+    masquerade(&mut all);
     all.base_chain("outside", "filter", Hook::Forward, 0);
     all.flush("outside");
     for (family, chain, devices) in [(IPV4, "onward4", &outside.ipv4), (IPV6, "onward6", &outside.ipv6)] {

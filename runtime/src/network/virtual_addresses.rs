@@ -24,10 +24,10 @@ use crate::spec::{Protocol, PublishedPorts};
 use host_ports::HostPorts;
 
 mod host_ports;
-mod rules;
+pub(super) mod rules;
 
 /// Name prefix of the tables of all agents.
-const TABLES: &str = "tepui-virtual-";
+pub(super) const TABLES: &str = "tepui-virtual-";
 
 /// A port of a virtual address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,13 +76,13 @@ type Services = BTreeMap<VirtualService, VirtualInstances>;
 #[derive(Debug)]
 pub struct VirtualAddressTable {
     /// Name of the nftables table.
-    name: String,
+    pub(super) name: String,
     /// The address at which other hosts reach instances on this one.
     own: Option<Ipv4Addr>,
     /// Services as others name their instances; none before the first changes.
     wanted: Option<(Option<Ipv4Range>, Services)>,
     written: Written,
-    /// Services with instances that have ended, but may still have connections.
+    /// Services whose connections may lead to no instance: theirs has ended, or they began before there was one.
     ended: BTreeSet<VirtualService>,
     /// Whether this process has made the route.
     is_routed: bool,
@@ -96,7 +96,7 @@ enum Written {
     /// There is no table.
     Nothing,
     /// The services with their instances as this host reaches them.
-    Table { range: Ipv4Range, services: Services },
+    Table { range: Ipv4Range, services: Services, handle: Option<u64> },
 }
 
 impl VirtualAddressTable {
@@ -153,30 +153,40 @@ impl VirtualAddressTable {
         let services: Services =
             services.map(|(service, all)| (*service, ports.locate_all(service.protocol, all))).collect();
         self.write(&filter, range, services).map_err(NetworkError::of_nftables)?;
+        let containers = published.iter().map(|ports| ports.address).collect();
+        rules::set_cni_containers(&filter, &self.name, &containers).map_err(NetworkError::of_nftables)?;
         self.forget_ended(&filter).map_err(NetworkError::of("end connections to former instances"))?;
         let source = self.own.filter(|own| ports.is_of_interface(*own));
         self.restore_route(&socket, range, source)
     }
 
     fn write(&mut self, filter: &Netlink, range: Ipv4Range, services: Services) -> Result<(), Errno> {
-        let has_table = nftables::has_table(filter, IPV4, &self.name)?;
+        let present = nftables::table_handle(filter, IPV4, &self.name)?;
         // Stays unknown after an error.
-        match std::mem::replace(&mut self.written, Written::Unknown) {
-            Written::Table { services: before, .. } => {
+        let mut current = match std::mem::replace(&mut self.written, Written::Unknown) {
+            Written::Table { services: before, handle, .. } => {
                 let lost = before.iter().filter(|(service, all)| all.has_more_than(services.get(*service)));
                 self.ended.extend(lost.map(|(service, _)| *service));
-                let is_updated = has_table && rules::update(filter, &self.name, &before, &services).is_ok();
-                if !is_updated {
-                    rules::create(filter, &self.name, range, &services)?;
-                }
+                (handle == present).then_some(before)
             }
-            Written::Unknown | Written::Nothing => {
-                // Instances may have ended while there was no agent.
-                self.ended.extend(rules::services(filter, &self.name)?);
-                rules::create(filter, &self.name, range, &services)?;
-            }
+            Written::Unknown | Written::Nothing => None,
+        };
+        current.take_if(|before| rules::update(filter, &self.name, before, &services).is_err());
+        if current.is_none() {
+            // Instances may have ended while there was no agent.
+            self.ended.extend(rules::services(filter, &self.name)?);
+            rules::create(filter, &self.name, range, &services)?;
         }
-        self.written = Written::Table { range, services };
+        // A UDP flow that began without a rule would bypass the new one for as long as its client keeps sending.
+        let before = current.unwrap_or_default();
+        let is_served = |all: &Services, service: &VirtualService| {
+            all.get(service).is_some_and(|all| !all.backends.is_empty())
+        };
+        let udp = services.keys().filter(|service| service.protocol == Protocol::Udp);
+        self.ended
+            .extend(udp.filter(|service| is_served(&services, service) && !is_served(&before, service)));
+        let handle = nftables::table_handle(filter, IPV4, &self.name)?;
+        self.written = Written::Table { range, services, handle };
         Ok(())
     }
 
@@ -190,13 +200,18 @@ impl VirtualAddressTable {
             Written::Table { services, .. } => Some(services),
             _ => None,
         };
-        connections::forget_redirected(filter, |receiver, instance| {
+        let only_redirected = self.ended.iter().all(|service| service.protocol == Protocol::Tcp);
+        connections::forget_stale(filter, only_redirected, |receiver, instance| {
             let (IpAddr::V4(address), IpAddr::V4(instance_ip)) = (receiver.address, instance.address) else {
                 return false;
             };
             let End { protocol, port, .. } = receiver;
             let service = VirtualService { address, protocol, port };
             let instance = SocketAddrV4::new(instance_ip, instance.port);
+            if protocol == Protocol::Tcp && instance == SocketAddrV4::new(address, port) {
+                // It wasn't redirected, and leads to a server that has this address.
+                return false;
+            }
             let present = services.and_then(|services| services.get(&service));
             self.ended.contains(&service) && present.is_none_or(|all| !all.contains(&instance))
         })?;

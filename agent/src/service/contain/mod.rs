@@ -253,6 +253,7 @@ impl Containerizer for RuntimeContainerizer {
                 let found = launch::find(&shared.runtime);
                 steps::undo_unfinished(&shared, |container| found.contains_key(container));
                 shared.named.recover(&shared);
+                shared.virtual_addresses.remove_stale_tables();
                 shared.maintain_networks();
                 found
             });
@@ -407,6 +408,7 @@ impl Containerizer for RuntimeContainerizer {
             // If it fails, the next start of the agent removes them.
             let leave = |shared: &Shared| {
                 shared.named.leave_unused(shared);
+                shared.network.leave_unused();
                 shared.virtual_addresses.leave_unused(shared);
             };
             let _ = self.blocking(leave).await;

@@ -10,7 +10,6 @@ mod named;
 mod ports;
 mod prepared;
 mod records;
-mod relay;
 mod virtual_addresses;
 
 use std::net::{IpAddr, Ipv4Addr};
@@ -162,7 +161,7 @@ async fn connect(start: &mut Start) -> Result<VethNetwork, LaunchFailure> {
     let connected = start.containerizer.blocking(move |shared| {
         let wanted = task.container.as_ref();
         let ports = wanted_ports(wanted, &resources)?;
-        shared.network.connect(&container, ports, is_docker(wanted), is_named).map_err(|why| {
+        shared.network.connect(&shared.runtime, &container, ports, is_docker(wanted), is_named).map_err(|why| {
             format!("This agent can't give the task a network of its own (docker.network BRIDGE, port mappings): {why}")
         })
     });
@@ -311,10 +310,20 @@ impl RuntimeContainerizer {
     /// Repairs the host's networks for containers until the agent ends: a firewall removes rules of other programs when
     /// it is restarted. Also applies changes of named networks and virtual addresses.
     pub(crate) async fn maintain_network(self) {
-        // Virtual addresses don't wait for repairs of networks, which may take long.
+        // None of them waits for another one, which may take long.
         tokio::select! {
             () = self.repair_networks() => {}
             () = self.maintain_virtual_addresses() => {}
+            () = self.clean_up_cni(), if self.0.cni.is_some() => {}
+        }
+    }
+
+    async fn clean_up_cni(&self) {
+        loop {
+            tokio::time::sleep(REPAIR_INTERVAL).await;
+            if self.blocking(|shared| shared.cni.iter().for_each(CniNetworks::clean_up)).await.is_err() {
+                return;
+            }
         }
     }
 

@@ -96,14 +96,35 @@ impl Expressions<'_, '_> {
 
     /// Matches packets whose sender and receiver are an element of a set.
     pub(in crate::network) fn between(&mut self, family: u8, set: &str) -> &mut Self {
-        let (offset, length) = if family == IPV4 { (12, 8) } else { (8, 32) };
-        self.family(family).payload(1, offset, length, 1);
+        let (offset, length, second_register) = if family == IPV4 { (12, 4, 9) } else { (8, 16, 2) };
+        // `nft` lists a single load of both addresses in a form that it can't read again.
+        self.family(family).payload(1, offset, length, 1).payload(
+            1,
+            offset + length,
+            length,
+            second_register,
+        );
         self.push("lookup", |to| _ = to.text(1, set).big(2, 1))
     }
 
     /// Matches packets whose receiver is in a set of IPv4 addresses.
     pub(in crate::network) fn sent_to_any(&mut self, set: &str) -> &mut Self {
         self.family(IPV4).payload(1, 16, 4, 1);
+        self.push("lookup", |to| _ = to.text(1, set).big(2, 1))
+    }
+
+    /// Matches packets whose sender and receiver are both in a set of addresses. Only in tables of IPv4.
+    pub(in crate::network) fn within(&mut self, set: &str) -> &mut Self {
+        for offset in [12, 16] {
+            self.payload(1, offset, 4, 1).push("lookup", |to| _ = to.text(1, set).big(2, 1));
+        }
+        self
+    }
+
+    /// Matches connections whose client has addressed an element of a set, before any DNAT. Only in tables of IPv4.
+    pub(in crate::network) fn addressed_to_any(&mut self, set: &str) -> &mut Self {
+        // `ct original ip daddr`
+        self.push("ct", |to| _ = to.big(1, 1).big(2, 20).bytes(3, &[0]));
         self.push("lookup", |to| _ = to.text(1, set).big(2, 1))
     }
 
@@ -165,6 +186,11 @@ impl Expressions<'_, '_> {
     /// Replaces the sender by an address of the host.
     pub(in crate::network) fn masquerade(&mut self) {
         self.push("masq", |_| ());
+    }
+
+    /// Replaces the sender's address by that of the receiver (SNAT). Only in tables of IPv4.
+    pub(in crate::network) fn send_from_receiver(&mut self) {
+        self.payload(1, 16, 4, 1).push("nat", |to| _ = to.big(1, 0).big(2, IPV4.into()).big(3, 1));
     }
 
     /// Matches packets of connections that were accepted before.

@@ -13,6 +13,10 @@ use crate::spec::Protocol;
 /// The map from services to their chains, and the set of services without instances.
 const SERVICES: &str = "services";
 const IDLE: &str = "idle";
+/// The set of the addresses of all services.
+const ADDRESSES: &str = "addresses";
+/// The set of this host's containers in CNI networks.
+const CNI_CONTAINERS: &str = "cni";
 
 /// Creates the table, replacing an existing one.
 pub(super) fn create(
@@ -28,6 +32,8 @@ pub(super) fn create(
     all.set(IDLE, &key, &[]);
     redirect(&mut all);
     refuse(&mut all, range);
+    translate_senders(&mut all);
+    addresses(services).iter().for_each(|address| all.add_element(ADDRESSES, &address.octets(), &[]));
     for (service, instances) in services {
         add(&mut all, *service, &instances.backends);
     }
@@ -42,6 +48,53 @@ fn redirect(all: &mut Transaction<'_>) {
         all.rule(chain, |rule| rule.sent_to_host().end(Verdict::Return));
         all.rule(chain, |rule| rule.verdict_by_service(SERVICES));
     }
+}
+
+/// Replaces the sender of redirected connections whose responses would not be translated back otherwise.
+fn translate_senders(all: &mut Transaction<'_>) {
+    all.set(ADDRESSES, &[Part::Ipv4Address], &[]);
+    all.set(CNI_CONTAINERS, &[Part::Ipv4Address], &[]);
+    all.base_chain("leaving", "nat", Hook::Postrouting, 95);
+    all.base_chain("received", "nat", Hook::Input, 95);
+    // Responses of a CNI container to itself or to a neighbour would bypass the host. Plugins masquerade only what their
+    // own rules redirect.
+    all.rule("leaving", |rule| {
+        rule.translated().addressed_to_any(ADDRESSES).within(CNI_CONTAINERS).masquerade();
+    });
+    // A UDP server that listens on all addresses of this host responds from the one that is closest to its client, which
+    // has to be the one that it was reached at.
+    all.rule("leaving", |rule| {
+        rule.sent_by("lo").uses(Protocol::Udp).translated().addressed_to_any(ADDRESSES).send_from_receiver();
+    });
+    all.rule("received", |rule| {
+        rule.sent_by_container()
+            .uses(Protocol::Udp)
+            .translated()
+            .addressed_to_any(ADDRESSES)
+            .send_from_receiver();
+    });
+}
+
+fn addresses(services: &Services) -> BTreeSet<Ipv4Addr> {
+    services.keys().map(|service| service.address).collect()
+}
+
+/// Writes the addresses of this host's containers in CNI networks, if they have changed.
+pub(super) fn set_cni_containers(
+    filter: &Netlink,
+    table: &str,
+    containers: &BTreeSet<Ipv4Addr>,
+) -> Result<(), Errno> {
+    let present = nftables::elements_of(filter, IPV4, table, CNI_CONTAINERS)?;
+    let present: BTreeSet<Vec<u8>> = present.into_iter().map(|(address, _)| address).collect();
+    let wanted: BTreeSet<Vec<u8>> = containers.iter().map(|address| address.octets().to_vec()).collect();
+    if present == wanted {
+        return Ok(());
+    }
+    let mut all = Transaction::new(IPV4, table);
+    present.difference(&wanted).for_each(|address| all.delete_element(CNI_CONTAINERS, address));
+    wanted.difference(&present).for_each(|address| all.add_element(CNI_CONTAINERS, address, &[]));
+    all.commit(filter)
 }
 
 /// Refuses connections that were not redirected. Those of instances that get no new ones go on: here they already have
@@ -77,6 +130,9 @@ pub(super) fn update(
         return Ok(());
     }
     let mut all = Transaction::new(IPV4, table);
+    let [old, new] = [before, after].map(addresses);
+    old.difference(&new).for_each(|address| all.delete_element(ADDRESSES, &address.octets()));
+    new.difference(&old).for_each(|address| all.add_element(ADDRESSES, &address.octets(), &[]));
     for (service, before, after) in changes {
         match (before, after) {
             (Some(before), Some(after)) if !before.is_empty() && !after.is_empty() => {
@@ -141,7 +197,7 @@ fn read_key(key: &[u8]) -> Option<VirtualService> {
 }
 
 /// Removes the table, if it exists.
-pub(super) fn delete(filter: &Netlink, table: &str) -> Result<(), Errno> {
+pub(in crate::network) fn delete(filter: &Netlink, table: &str) -> Result<(), Errno> {
     let mut all = Transaction::new(IPV4, table);
     all.delete_table();
     match all.commit(filter) {

@@ -279,3 +279,58 @@ fn instances_on_this_host_are_reached_by_their_containers() {
         assert!(exchange(&socket(0), VIRTUAL.into(), &first.server).is_some());
     });
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_udp_client_that_sent_before_the_first_address_reaches_an_instance() {
+    on_another_host(|| {
+        // Connections are only tracked if a rule needs it.
+        crate::network::table::create(&Netlink::netfilter().unwrap(), "tepui-test").unwrap();
+        assert!(
+            Command::new("ip").args(["route", "add", "default", "dev", "lo"]).status().unwrap().success()
+        );
+        let client = UdpSocket::bind("127.0.0.1:0").unwrap();
+        client.send_to(b"x", VIRTUAL).unwrap();
+        let instances = [Instance::new(2)];
+        set(&mut new_table("a"), &instances.each_ref(), &[]);
+        assert_eq!(send(&client, &instances), 0);
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_container_of_a_plugin_reaches_its_own_address() {
+    on_another_host(|| {
+        // No table of the agent has rules for its interface.
+        let host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
+        let container = Container::new(&host, None);
+        std::fs::write("/proc/sys/net/ipv4/ip_forward", "1").unwrap();
+        let mut table = new_table("a");
+        let backends = [SocketAddrV4::new(Ipv4Addr::LOCALHOST, 31_000)].into();
+        table.apply(changes(Protocol::Udp, Some(VirtualInstances { backends, ..Default::default() })));
+        let VethNetwork { address, ports, gateway, .. } = container.network.clone();
+        table.maintain(&[PublishedPorts { table: String::new(), address, ports }]).unwrap();
+        let client = container.namespace.run(|| socket(0)).unwrap();
+        assert_eq!(exchange(&client, VIRTUAL.into(), &container.server), Some(gateway.into()));
+    });
+}
+
+#[test]
+#[ignore = "needs root"]
+fn connected_udp_clients_get_responses_of_a_server_on_all_addresses_of_their_host() {
+    on_another_host(|| {
+        let host = HostNetwork::claim(&["10.215.0.0/16".parse().unwrap()], None).unwrap();
+        host.maintain([], []).unwrap();
+        let container = Container::new(&host, None);
+        let _address = crate::network::HostAddresses::hold([1]).unwrap();
+        let server = socket(8000);
+        let backends = [SocketAddrV4::new(crate::network::HostAddresses::address(1), 8000)].into();
+        let mut table = new_table("a");
+        table.apply(changes(Protocol::Udp, Some(VirtualInstances { backends, ..Default::default() })));
+        table.maintain(&[]).unwrap();
+        for client in [socket(0), container.namespace.run(|| socket(0)).unwrap()] {
+            client.connect(VIRTUAL).unwrap();
+            assert!(exchange(&client, VIRTUAL.into(), &server).is_some());
+        }
+    });
+}

@@ -11,12 +11,11 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use model::{ContainerId, error_chain};
-use runtime::{HostNetwork, NetworkError, PortMapping, PublishedPorts, Runtime, VethNetwork};
+use runtime::{DnsForwarder, HostNetwork, NetworkError, PortMapping, PublishedPorts, Runtime, VethNetwork};
 use serde_json::Value;
 use tokio::sync::{Mutex, watch};
 
 use super::records::RecordFolder;
-use super::relay::DnsRelay;
 use super::{devices, dns};
 use crate::config::{ContainerNetworks, Dns};
 use crate::service::isolate::warn_once;
@@ -53,14 +52,13 @@ struct State {
     connected: BTreeSet<ContainerId>,
     /// Ports of containers in other networks.
     published: BTreeMap<ContainerId, PublishedPorts>,
-    relay: Option<DnsRelay>,
+    relay: Option<DnsForwarder>,
     /// The address assigned last.
     last: Option<Ipv4Addr>,
 }
 
 impl BuiltInNetwork {
-    /// Restores the state of an earlier agent process, with the ports of containers in other networks. Must be called
-    /// within a Tokio runtime if the DNS relay is used.
+    /// Restores the state of an earlier agent process, with the ports of containers in other networks.
     pub(crate) fn new(
         settings: ContainerNetworks,
         runtime_dir: &Path,
@@ -78,10 +76,6 @@ impl BuiltInNetwork {
         }
         state.connected = state.containers.keys().cloned().collect();
         state.last = state.containers.values().map(|member| member.network.address).max();
-        if let Some(gateway) = state.gateway() {
-            // If it fails, the next repair logs the reason.
-            let _ = state.relay(gateway, &settings.dns);
-        }
         let gateway = watch::Sender::new(state.gateway());
         BuiltInNetwork { settings, records, state: Mutex::new(state), gateway }
     }
@@ -117,13 +111,14 @@ impl BuiltInNetwork {
     /// Assigns an address to a container, and returns what its keeper needs to map ports. Blocks.
     pub(super) fn connect(
         &self,
+        runtime: &Runtime,
         container: &ContainerId,
         ports: Vec<PortMapping>,
         docker: bool,
         is_named: bool,
     ) -> Result<VethNetwork, String> {
         let mut state = self.state.blocking_lock();
-        let connected = self.add(&mut state, container, ports, docker, is_named);
+        let connected = self.add(runtime, &mut state, container, ports, docker, is_named);
         self.release_unused(&mut state);
         self.publish_gateway(&state);
         connected
@@ -143,6 +138,7 @@ impl BuiltInNetwork {
 
     fn add(
         &self,
+        runtime: &Runtime,
         state: &mut State,
         container: &ContainerId,
         ports: Vec<PortMapping>,
@@ -158,7 +154,7 @@ impl BuiltInNetwork {
         let mut network = network.ok_or_else(|| format!("all addresses of {} are in use", host.range()))?;
         network.ipv6 = ipv6;
         let dns = if docker { &self.settings.dns_of_docker } else { &self.settings.dns_of_mesos };
-        network.resolv_conf = self.resolv_conf(dns.as_ref(), Some(network.gateway), state);
+        network.resolv_conf = self.resolv_conf(runtime, dns.as_ref(), Some(network.gateway), state);
         let member = Member { network: network.clone(), is_named };
         self.records.write(container.as_str(), &member.record()?)?;
         state.last = Some(network.address);
@@ -168,12 +164,18 @@ impl BuiltInNetwork {
 
     /// Content of `/etc/resolv.conf`, by the operator's settings for a network, if there are any. `gateway` is that of
     /// containers that reach it.
-    fn resolv_conf(&self, dns: Option<&Dns>, gateway: Option<Ipv4Addr>, state: &mut State) -> String {
+    fn resolv_conf(
+        &self,
+        runtime: &Runtime,
+        dns: Option<&Dns>,
+        gateway: Option<Ipv4Addr>,
+        state: &mut State,
+    ) -> String {
         if let Some(dns) = dns {
             return dns::of_operator(dns);
         }
         if let Some(gateway) = gateway.filter(|_| !self.settings.dns.is_empty()) {
-            let is_relayed = state.relay(gateway, &self.settings.dns).is_ok();
+            let is_relayed = state.relay(runtime, gateway, &self.settings.dns).is_ok();
             return dns::of_gateway(gateway, is_relayed);
         }
         let (text, has_server) = dns::of_host();
@@ -187,10 +189,16 @@ impl BuiltInNetwork {
     }
 
     /// Content of `/etc/resolv.conf` in a named network, whose containers may reach the gateway of this one. Blocks.
-    pub(super) fn resolv_conf_in(&self, network: &str, docker: bool, reaches_gateway: bool) -> String {
+    pub(super) fn resolv_conf_in(
+        &self,
+        runtime: &Runtime,
+        network: &str,
+        docker: bool,
+        reaches_gateway: bool,
+    ) -> String {
         let mut state = self.state.blocking_lock();
         let gateway = state.gateway().filter(|_| reaches_gateway);
-        self.resolv_conf(self.settings.dns_of(docker, network), gateway, &mut state)
+        self.resolv_conf(runtime, self.settings.dns_of(docker, network), gateway, &mut state)
     }
 
     /// Prepares the mapping of ports to an address in another network, for the keeper of a container there. Blocks.
@@ -249,13 +257,11 @@ impl BuiltInNetwork {
     /// Restores settings of the host's network that other programs removed, while there are containers. Blocks.
     pub(in crate::service::contain) fn maintain(&self, runtime: &Runtime) {
         let mut state = self.state.blocking_lock();
-        if state.containers.is_empty() {
-            state.relay = None;
-        }
+        state.stop_unused_relay();
         if state.is_unused() {
             return self.release_unused(&mut state);
         }
-        let relayed = state.gateway().map(|gateway| state.relay(gateway, &self.settings.dns));
+        let relayed = state.gateway().map(|gateway| state.relay(runtime, gateway, &self.settings.dns));
         if let Some(Err(why)) = relayed {
             warn_once(&why);
         }
@@ -263,6 +269,11 @@ impl BuiltInNetwork {
             warn_once(&format!("the ports of containers may not be reached: {}", error_chain(&error)));
         }
         state.repair_interfaces(runtime);
+    }
+
+    /// Stops the DNS forwarder if no container needs it, because the agent exits. Blocks.
+    pub(in crate::service::contain) fn leave_unused(&self) {
+        self.state.blocking_lock().stop_unused_relay();
     }
 
     /// Removes everything from the host's network if there are no containers.
@@ -304,19 +315,26 @@ impl State {
         self.containers.values().next().map(|member| member.network.gateway)
     }
 
-    /// Starts the DNS relay at the gateway, if there are servers to forward to.
-    fn relay(&mut self, gateway: Ipv4Addr, servers: &[SocketAddr]) -> Result<(), String> {
+    fn stop_unused_relay(&mut self) {
+        if let Some(relay) = self.relay.take_if(|_| self.containers.is_empty()) {
+            relay.stop();
+        }
+    }
+
+    /// Starts the DNS forwarder at the gateway, unless it runs there or there are no servers to forward to.
+    fn relay(&mut self, runtime: &Runtime, gateway: Ipv4Addr, servers: &[SocketAddr]) -> Result<(), String> {
         let Some(host) = self.host.as_ref().filter(|_| !servers.is_empty()) else { return Ok(()) };
-        if self.relay.as_ref().is_some_and(|relay| relay.gateway == gateway) {
+        if self.relay.as_mut().is_some_and(|relay| relay.is_serving(gateway)) {
             return Ok(());
         }
-        let started = DnsRelay::start(gateway, host.range(), servers);
+        self.relay.take().into_iter().for_each(DnsForwarder::stop);
+        let started = runtime.start_dns_forwarder(gateway, host.range(), servers);
         self.relay = Some(started.map_err(|error| match error.kind() {
             io::ErrorKind::AddrInUse => format!(
                 "another program listens on port 53 of {gateway}, probably since it takes all addresses of this host, so \
                  that it answers containers instead of those in --dns; `ss -anp` shows which one"
             ),
-            _ => format!("containers can't resolve names: can't listen on port 53 of {gateway}: {error}"),
+            _ => format!("containers can't resolve names: can't start the DNS forwarder on port 53 of {gateway}: {error}"),
         })?);
         Ok(())
     }

@@ -206,7 +206,10 @@ impl Devices {
                 // Before there is a device that receives packets.
                 shared.named.restrict_vxlan(shared)?;
                 let switch = NetworkSwitch::new(namespace);
-                OpenNetwork { switch, mtu: veth.mtu, address: veth.address }
+                // VXLAN packets leave through the interface with the agent's address.
+                let mtu =
+                    shared.config.networks.mtu.or_else(|| runtime::interface_mtu(*network.endpoint.ip()));
+                OpenNetwork { switch, mtu: mtu.unwrap_or(veth.mtu), address: veth.address }
             }
         };
         let interfaces: Vec<NetworkInterface> = self.interfaces.values().cloned().collect();
@@ -226,7 +229,7 @@ fn start(shared: &Shared, vni: u32) -> Result<runtime::VethNetwork, String> {
     launch::remove(&shared.runtime, &id)?;
     let veth = match shared.network.find(&container) {
         Some(veth) => veth,
-        None => shared.network.connect(&container, Vec::new(), false, false)?,
+        None => shared.network.connect(&shared.runtime, &container, Vec::new(), false, false)?,
     };
     let mut spec = ContainerSpec::new(id.clone(), Vec::new());
     spec.kind = ContainerKind::Shared;

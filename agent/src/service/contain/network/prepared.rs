@@ -90,6 +90,10 @@ impl NamedNetworks {
         self.save_assignments()?;
         self.records.add(&container, &connection)?;
         self.containers().insert(container.clone(), connection.clone());
+        if connection.interfaces.iter().any(|interface| interface.vni.is_none()) {
+            // The table of VIPs has the addresses of containers in CNI networks.
+            shared.virtual_addresses.request_repair();
+        }
         let network = PreparedNetwork {
             namespace: namespace.path(),
             addresses: connection.addresses(),
@@ -148,13 +152,16 @@ impl NamedNetworks {
         for vni in interfaces.filter_map(|interface| interface.vni) {
             self.devices.disconnect(vni, container);
         }
-        let disconnected = shared.cni.as_ref().map_or(Ok(()), |cni| cni.disconnect(container));
+        // The rest of the container's cleanup doesn't wait for a plugin that is down.
+        if let Some(Err(why)) = shared.cni.as_ref().map(|cni| cni.disconnect(container)) {
+            tracing::warn!(%container, "CNI DEL failed and will be retried: {why}");
+        }
         if connection.is_some() {
             self.records.remove(container)?;
             self.containers().remove(container);
         }
         self.release(container);
-        disconnected
+        Ok(())
     }
 
     /// Lets the agent serve an executor at a socket, until the returned value is dropped.
@@ -188,7 +195,7 @@ fn resolv_conf(shared: &Shared, connection: &Connection, is_docker: bool) -> Str
     let network = first.map_or("", |first| first.about.network.as_str());
     // Through a named network containers reach the gateway of the built-in one.
     let reaches_gateway = first.is_some_and(|first| first.vni.is_some());
-    shared.network.resolv_conf_in(network, is_docker, reaches_gateway)
+    shared.network.resolv_conf_in(&shared.runtime, network, is_docker, reaches_gateway)
 }
 
 fn connect_cni(

@@ -63,6 +63,13 @@ impl VirtualAddresses {
         self.changes.notify_one();
     }
 
+    /// Removes the tables of an earlier boot that the host has loaded with a saved ruleset. Blocks.
+    pub(in crate::service::contain) fn remove_stale_tables(&self) {
+        if let Err(error) = runtime::remove_stale_tables(&lock(&self.table)) {
+            tracing::warn!("ports and VIPs may lead to former containers: {}", error_chain(&error));
+        }
+    }
+
     /// Blocks.
     fn maintain(&self, shared: &Shared) {
         let mut table = lock(&self.table);

@@ -22,8 +22,10 @@ const MESOS_PORT_MAPPER: &str = "mesos-cni-port-mapper";
 pub(super) struct NetworkConfig {
     pub(super) name: String,
     pub(super) file: PathBuf,
-    /// `cniVersion`; Mesos' users often leave it out.
-    pub(super) version: Option<String>,
+    /// `cniVersion` and `cniVersions`; Mesos' users often leave them out.
+    pub(super) versions: Vec<String>,
+    /// `disableGC`
+    pub(super) is_gc_disabled: bool,
     /// The objects of all plugins, in the order in which they connect a container.
     pub(super) plugins: Vec<Value>,
 }
@@ -104,6 +106,9 @@ fn parse(path: &Path, content: &[u8]) -> Result<NetworkConfig, String> {
         return Err("it has no `name`".to_owned());
     }
     let version = network["cniVersion"].as_str().map(str::to_owned);
+    let listed = network["cniVersions"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    let mut versions: Vec<String> = listed.map(str::to_owned).collect();
+    let is_gc_disabled = network["disableGC"] == true || network["disableGC"] == "true";
     let plugins = match network.get_mut("plugins").map(Value::take) {
         None => vec![network],
         Some(Value::Array(plugins)) if !plugins.is_empty() => plugins,
@@ -115,8 +120,8 @@ fn parse(path: &Path, content: &[u8]) -> Result<NetworkConfig, String> {
     }
     // Users of the port mapper have the version in the object of the plugin that it runs.
     let version = version.or_else(|| plugins.first()?["cniVersion"].as_str().map(str::to_owned));
-    let version = version.filter(|version| !version.is_empty());
-    Ok(NetworkConfig { name, file: path.to_owned(), version, plugins })
+    versions.extend(version.filter(|version| !version.is_empty()));
+    Ok(NetworkConfig { name, file: path.to_owned(), versions, is_gc_disabled, plugins })
 }
 
 /// Replaces Mesos' port mapper by the plugin that it runs. The agent maps the ports in its own firewall table, so
@@ -157,12 +162,12 @@ mod tests {
     #[test]
     fn a_plugin_or_a_list_of_them() {
         let one = parsed("\u{feff}{\r\n  \"name\": \"web\",\r\n  \"type\": \"bridge\"\r\n}\r\n").unwrap();
-        assert_eq!((one.name.as_str(), one.version), ("web", None));
+        assert_eq!((one.name.as_str(), one.versions.len()), ("web", 0));
         assert_eq!(one.plugins, [json!({"name": "web", "type": "bridge"})]);
         let list =
             r#"{"cniVersion": "0.4.0", "name": "web", "plugins": [{"type": "bridge"}, {"type": "portmap"}]}"#;
         let list = parsed(list).unwrap();
-        assert_eq!(list.version.as_deref(), Some("0.4.0"));
+        assert_eq!(list.versions, ["0.4.0"]);
         assert_eq!(list.plugins, [json!({"type": "bridge"}), json!({"type": "portmap"})]);
     }
 
@@ -171,7 +176,7 @@ mod tests {
         let text = r#"{"name": "web", "type": "mesos-cni-port-mapper", "chain": "MESOS", "excludeDevices": ["b0"],
             "args": {"a": 1}, "delegate": {"cniVersion": "0.3.1", "type": "bridge", "bridge": "b0"}}"#;
         let found = parsed(text).unwrap();
-        assert_eq!((found.name.as_str(), found.version.as_deref()), ("web", Some("0.3.1")));
+        assert_eq!((found.name.as_str(), found.versions), ("web", vec!["0.3.1".to_owned()]));
         let bridge = json!({"cniVersion": "0.3.1", "type": "bridge", "bridge": "b0", "args": {"a": 1}});
         assert_eq!(found.plugins, [bridge]);
     }

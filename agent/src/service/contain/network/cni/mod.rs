@@ -11,6 +11,7 @@
 //! **Network namespaces** stay open until DEL, even if the container has ended: without its namespace `bridge` releases
 //! the address, but leaves its rules of iptables.
 
+mod cleanup;
 mod config;
 mod plugin;
 mod process;
@@ -26,7 +27,7 @@ use std::io;
 use std::net::IpAddr;
 use std::os::fd::AsRawFd as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use model::ContainerId;
@@ -42,6 +43,8 @@ use records::{Attachment, Records};
 
 /// Time limit for all plugins that connect or disconnect an interface.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Most network namespaces that stay open for the retry of a failed DEL.
+const MAX_FAILED_NAMESPACES: usize = 256;
 /// Number of ignored files that an error message names.
 const MAX_WARNINGS: usize = 3;
 
@@ -67,6 +70,14 @@ pub(crate) struct CniNetworks {
     records: Records,
     /// Network namespaces of connected containers.
     namespaces: Mutex<BTreeMap<ContainerId, File>>,
+    /// Containers for which DEL has failed, with the time of the last attempt.
+    failed: Mutex<BTreeMap<ContainerId, Instant>>,
+    /// Locked while DEL is retried.
+    retrying: Mutex<()>,
+    /// ADD and DEL share this lock. GC must not overlap with them, and locks it exclusively.
+    commands: RwLock<()>,
+    /// When GC last ran.
+    collected: Mutex<Option<Instant>>,
     /// The present problems of the configuration, which were logged.
     warnings: Mutex<BTreeSet<String>>,
 }
@@ -83,6 +94,10 @@ impl CniNetworks {
             plugins: Plugins::new(settings.plugins.clone()),
             records: Records::new(if settings.persists { &folders[1..] } else { &folders[..] }),
             namespaces: Mutex::default(),
+            failed: Mutex::default(),
+            retrying: Mutex::default(),
+            commands: RwLock::default(),
+            collected: Mutex::default(),
             warnings: Mutex::default(),
         };
         let loaded = networks.load();
@@ -129,6 +144,12 @@ impl CniNetworks {
         info: &v1::NetworkInfo,
         ports: &[PortMapping],
     ) -> Result<CniConnection, String> {
+        // A retry for an earlier container with this id would disconnect the new one.
+        if self.has_failed(container) {
+            self.disconnect(container)
+                .map_err(|why| format!("an earlier container had its id, and {why}"))?;
+        }
+        let _shared = self.commands.read().unwrap_or_else(PoisonError::into_inner);
         let deadline = Instant::now() + TIMEOUT;
         let network = self.find(info.name())?;
         self.plugins.check(&network)?;
@@ -170,13 +191,35 @@ impl CniNetworks {
     /// none.
     ///
     /// # Errors
-    /// A plugin fails. The interface stays in the container's record for the next attempt.
+    /// A plugin fails. The interface stays in the container's record, and [`CniNetworks::clean_up`] retries.
     pub(crate) fn disconnect(&self, container: &ContainerId) -> Result<(), String> {
+        let _retrying = self.has_failed(container).then(|| lock(&self.retrying));
+        self.release(container)
+    }
+
+    fn has_failed(&self, container: &ContainerId) -> bool {
+        lock(&self.failed).contains_key(container)
+    }
+
+    /// Runs DEL for a container, and notes whether it must be retried.
+    fn release(&self, container: &ContainerId) -> Result<(), String> {
         let namespace = self.namespaces().remove(container);
-        let path = namespace.as_ref().map(path_of).unwrap_or_default();
+        let released = self.delete_all(container, &namespace.as_ref().map(path_of).unwrap_or_default());
+        let mut failed = lock(&self.failed);
+        failed.remove(container);
+        if released.is_err() {
+            let namespace = namespace.filter(|_| failed.len() < MAX_FAILED_NAMESPACES);
+            self.namespaces().extend(namespace.map(|file| (container.clone(), file)));
+            failed.insert(container.clone(), Instant::now());
+        }
+        released
+    }
+
+    fn delete_all(&self, container: &ContainerId, path: &str) -> Result<(), String> {
+        let _shared = self.commands.read().unwrap_or_else(PoisonError::into_inner);
         let (mut left, mut problems) = (Vec::new(), Vec::new());
         for attachment in self.records.read(container).into_iter().rev() {
-            if let Err(why) = self.delete(container, &path, &attachment) {
+            if let Err(why) = self.delete(container, path, &attachment) {
                 let network = &attachment.connection.network;
                 problems.push(format!("its address in the network '{network}' may stay in use: {why}"));
                 left.insert(0, attachment);
@@ -227,7 +270,7 @@ impl CniNetworks {
     }
 
     fn warn(&self, present: BTreeSet<String>) {
-        let mut logged = self.warnings.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = lock(&self.warnings);
         present.difference(&logged).for_each(|warning| tracing::warn!("{warning}"));
         *logged = present;
     }
@@ -252,8 +295,13 @@ impl CniNetworks {
     }
 
     fn namespaces(&self) -> MutexGuard<'_, BTreeMap<ContainerId, File>> {
-        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.namespaces)
     }
+}
+
+/// Each change of the data is complete, so it is valid even if a thread panicked with the lock.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The path at which other processes can open a file of this one.

@@ -19,6 +19,8 @@ use super::process::{self, Finished};
 const VERSIONS: [&str; 7] = ["0.1.0", "0.2.0", "0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"];
 /// The first version in which DEL gets the result of ADD.
 const DEL_WITH_RESULT: &str = "0.4.0";
+/// The version that has the command GC.
+pub(super) const GC_VERSION: &str = "1.1.0";
 
 /// Where plugins find `iptables` and other programs, if the agent has no `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
@@ -77,14 +79,14 @@ impl Plugins {
         })
     }
 
-    /// Chooses the version for all plugins of a network: the configured one if they support it, else the newest one
-    /// that they and this agent support. Most files for Mesos have no version and one plugin, which then uses 0.1.0.
+    /// Chooses the version for all plugins of a network: the newest configured one that they and this agent support,
+    /// else the newest of all that they do. Most files for Mesos have no version and one plugin, which then uses 0.1.0.
     pub(super) fn choose_version(
         &self,
         network: &NetworkConfig,
         deadline: Instant,
     ) -> Result<Option<String>, String> {
-        if network.version.is_none() && network.plugins.len() == 1 {
+        if network.versions.is_empty() && network.plugins.len() == 1 {
             return Ok(None);
         }
         let mut common = VERSIONS.to_vec();
@@ -92,8 +94,8 @@ impl Plugins {
             let supported = self.versions(name_of(plugin), deadline)?;
             common.retain(|version| supported.is_empty() || supported.iter().any(|other| other == version));
         }
-        let configured = network.version.as_deref().filter(|configured| common.contains(configured));
-        let chosen = configured.or(common.last().copied()).map(str::to_owned);
+        let configured = common.iter().rfind(|version| network.versions.iter().any(|own| own == *version));
+        let chosen = configured.or(common.last()).copied().map(str::to_owned);
         let why = "its CNI plugins support no common version of the CNI specification; install plugins of one release";
         chosen.map(Some).ok_or_else(|| why.to_owned())
     }

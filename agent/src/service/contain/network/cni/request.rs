@@ -26,11 +26,7 @@ pub(super) fn requests(
     });
     let arguments = [(PORT_MAPPINGS, mappings.collect()), (IPS, json!(addresses))];
     let request = |plugin: &Value| {
-        let mut request = plugin.clone();
-        request["name"] = json!(network.name);
-        if let Some(version) = version {
-            request["cniVersion"] = json!(version);
-        }
+        let mut request = base(network, version, plugin);
         let wanted = |(name, value): &&(&str, Value)| *value != json!([]) && has_capability(plugin, name);
         let wanted = arguments.iter().filter(wanted).map(|(name, value)| ((*name).to_owned(), value.clone()));
         let wanted: Map<String, Value> = wanted.collect();
@@ -46,6 +42,20 @@ pub(super) fn requests(
         request
     };
     network.plugins.iter().map(request).collect()
+}
+
+/// The part of a plugin's configuration that all commands have.
+pub(super) fn base(network: &NetworkConfig, version: Option<&str>, plugin: &Value) -> Value {
+    let mut request = plugin.clone();
+    request["name"] = json!(network.name);
+    if let Some(version) = version {
+        request["cniVersion"] = json!(version);
+    }
+    if let Some(keys) = request.as_object_mut() {
+        // They are meant for the runtime.
+        keys.remove("capabilities");
+    }
+    request
 }
 
 /// Whether the plugins map ports themselves.
@@ -86,7 +96,13 @@ mod tests {
 
     fn network(plugins: Value) -> NetworkConfig {
         let Value::Array(plugins) = plugins else { panic!("{plugins}") };
-        NetworkConfig { name: "web".to_owned(), file: PathBuf::new(), version: None, plugins }
+        NetworkConfig {
+            name: "web".to_owned(),
+            file: PathBuf::new(),
+            versions: Vec::new(),
+            is_gc_disabled: false,
+            plugins,
+        }
     }
 
     fn info(address: Option<&str>) -> v1::NetworkInfo {
@@ -115,6 +131,7 @@ mod tests {
                 (&json!("web"), &json!("10.0.0.7"))
             );
             assert_eq!(request["args"]["cni"], Value::Null);
+            assert_eq!(request.get("capabilities"), None);
         }
         assert_eq!(found[0]["runtimeConfig"], json!({"ips": ["10.0.0.7"]}));
         let ports = json!({"portMappings": [{"hostPort": 31_000, "containerPort": 53, "protocol": "udp"}]});

@@ -176,6 +176,8 @@ fn a_version_is_chosen_that_all_plugins_support() {
         (r#""cniVersion": "0.3.0","#, "0.3.0"),
         (r#""cniVersion": "0.4.0","#, "0.3.1"),
         (r#""cniVersion": "2.0.0","#, "0.3.1"),
+        (r#""cniVersions": ["0.3.0", "1.0.0"],"#, "0.3.0"),
+        (r#""cniVersion": "0.3.0", "cniVersions": ["0.3.1", "0.4.0"],"#, "0.3.1"),
         ("", "0.3.1"),
     ] {
         configure(configured);
@@ -252,10 +254,50 @@ fn a_failed_del_is_repeated_later() {
     assert_eq!(host.call_names(), expected);
     let left: Vec<String> = networks.interfaces(&c1()).into_iter().map(|one| one.interface).collect();
     assert_eq!(left, ["eth0"]);
+    networks.clean_up();
+    assert_eq!(host.call_names(), ["DEL portmap c1 eth0 open"]);
+    let why = host.connect(&networks, "eth0").unwrap_err();
+    assert!(why.contains("an earlier container had its id"), "{why}");
+    host.calls();
     host.plugin("portmap", "");
-    host.networks().disconnect(&c1()).unwrap();
-    assert_eq!(host.call_names(), ["DEL portmap c1 eth0 gone", "DEL bridge c1 eth0 gone"]);
+    for expected in [&["DEL portmap c1 eth0 open", "DEL bridge c1 eth0 open"][..], &[]] {
+        networks.clean_up();
+        assert_eq!(host.call_names(), expected);
+    }
     assert!(networks.containers().is_empty());
+}
+
+#[test]
+fn gc_names_the_attachments_that_are_in_use() {
+    let host = Host::new();
+    let versions = VERSIONS.replace(r#""0.4.0""#, r#""1.1.0""#);
+    host.plugin("one", &format!("{versions}[ $CNI_COMMAND = GC ] && exit 1\n{RESULT}"));
+    host.plugin("other", &format!("{versions}{RESULT}"));
+    let configure = |settings: &str| {
+        host.config(&format!(
+            r#"{{{settings}, "name": "web", "plugins": [{{"type": "one"}}, {{"type": "other"}}]}}"#
+        ));
+    };
+    let collect = |networks: &CniNetworks| {
+        networks.clean_up();
+        let calls = host.calls().into_iter().filter(|(call, _)| call.starts_with("GC"));
+        calls.map(|(_, request)| request).collect::<Vec<_>>()
+    };
+    for settings in [r#""cniVersion": "1.0.0""#, r#""cniVersion": "1.1.0", "disableGC": true"#] {
+        configure(settings);
+        assert!(collect(&host.networks()).is_empty(), "{settings}");
+    }
+    configure(r#""cniVersions": ["1.0.0", "1.1.0"]"#);
+    let networks = host.networks();
+    host.connect(&networks, "eth0").unwrap();
+    let expected = ["one", "other"].map(|plugin| {
+        json!({"cniVersion": "1.1.0", "name": "web", "type": plugin,
+            "cni.dev/valid-attachments": [{"containerID": "c1", "ifname": "eth0"}]})
+    });
+    assert_eq!(collect(&networks), expected);
+    assert!(collect(&networks).is_empty(), "it isn't due yet");
+    fs::create_dir(host.path("run/cni/unreadable")).unwrap();
+    assert!(collect(&host.networks()).is_empty());
 }
 
 #[test]
