@@ -32,6 +32,8 @@ use model::MasterId;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
+#[doc(hidden)]
+pub use api::endpoint_stream;
 pub use config::Config;
 pub use flags::FLAGS;
 pub use service::registry_store::RegistryError;

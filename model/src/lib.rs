@@ -11,6 +11,7 @@ mod client_name;
 pub mod cow_map;
 pub mod docker;
 pub mod domain;
+pub mod endpoints;
 mod error_chain;
 pub mod flags;
 pub mod ids;

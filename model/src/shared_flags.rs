@@ -105,3 +105,13 @@ pub const REGISTRY_TOKEN_SERVICES: Flag = option(
     Text,
     "Token servers that are on another host than their registry; they receive its login: registry=host,...",
 );
+
+// Gateway and name server.
+
+/// File with the last known endpoints.
+pub const STATE_FILE: Flag = option(
+    "state_file",
+    Path,
+    "File in which the last known tasks and agents are saved, so that they are served after a restart while no master \
+     leads. [default: none]",
+);

@@ -170,6 +170,9 @@ pub fn operator_event_text(event: &OperatorEvent) -> String {
             format!("TASK_UPDATED of {framework} to {}: {}", state.name(), status_text(status))
         }
         OperatorEvent::AgentAdded(agent) => format!("AGENT_ADDED {}", agent.facts.id),
+        OperatorEvent::AgentChanged(_)
+        | OperatorEvent::EndpointChanged(..)
+        | OperatorEvent::EndpointRemoved(..) => "endpoints changed".to_owned(),
         OperatorEvent::AgentRemoved(agent) => format!("AGENT_REMOVED {agent}"),
         OperatorEvent::AgentLost(agent) => format!("AGENT_REMOVED {agent}, if they ask for lost agents"),
         OperatorEvent::FrameworkAdded(row) => format!("FRAMEWORK_ADDED {}", framework_text(row)),

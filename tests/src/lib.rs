@@ -33,6 +33,7 @@
 //! - No address of a named network belongs to containers on two hosts, also after failovers, and while an agent is
 //!   lost: `named_networks`.
 //! - Without faults, all agents have exactly the running tasks behind virtual addresses: `virtual_addresses`.
+//! - The view of DNS and the gateway, built from events, equals one built from a fresh snapshot: `endpoint_checker`.
 //! - An operation on reservations or volumes is on disk exactly once if it is confirmed, and never if it is denied. A
 //!   container has only resources that are on disk, and shares only shared volumes: `ledger`, in worlds with `operations`.
 //! - Deactivated agents get no offers, drains kill only when the registry has them, and each one ends: `maintenance`.
@@ -63,6 +64,8 @@ mod detectors;
 mod effect_text;
 #[cfg(test)]
 mod election;
+#[cfg(test)]
+mod endpoint_checker;
 #[cfg(test)]
 mod executor_scheduler;
 #[cfg(test)]

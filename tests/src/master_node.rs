@@ -12,6 +12,7 @@ use model::{AgentId, CowMap, MasterId, Timestamp};
 use wire::link::{from_agent, from_master};
 
 use crate::election::Batch;
+use crate::endpoint_checker::EndpointChecker;
 use crate::faults::Fault;
 use crate::framework;
 use crate::messages::event_of;
@@ -20,6 +21,10 @@ use crate::registry_checker::RegistryChecker;
 use crate::scheduler::Call;
 use crate::subscriber_checker::SubscriberChecker;
 use crate::world::{SimEvent, World};
+
+/// Snapshots are slow, so endpoints are compared in one of this many worlds, after one of this many steps.
+const ENDPOINT_WORLDS: u64 = 4;
+const ENDPOINT_STEPS: u64 = 32;
 
 /// A running master.
 pub struct MasterNode {
@@ -37,6 +42,7 @@ pub struct MasterNode {
     pub registry_checker: RegistryChecker,
     /// Checks the events for a subscribed operator.
     pub subscriber_checker: SubscriberChecker,
+    endpoint_checker: EndpointChecker,
     /// Calls without an answer yet.
     pub calls: BTreeMap<CallId, Call>,
     /// Agents that operators want to mark as gone.
@@ -75,6 +81,7 @@ impl MasterNode {
             writes: Batch::new(),
             registry_checker: RegistryChecker::new(contents),
             subscriber_checker: SubscriberChecker::default(),
+            endpoint_checker: EndpointChecker::default(),
             calls: BTreeMap::new(),
             gone_calls: BTreeMap::new(),
             streams: BTreeMap::new(),
@@ -191,6 +198,9 @@ impl World {
 
     fn check_operator_event(&mut self, instance: u64, event: OperatorEvent) {
         let Some(master) = self.masters.get_mut(&instance) else { return };
+        if self.seed.is_multiple_of(ENDPOINT_WORLDS) {
+            master.endpoint_checker.apply(&event, &master.state);
+        }
         if let Err(why) = master.subscriber_checker.apply(&event, &master.state) {
             self.report_violation(format!("an operator receives {event:?}: {why}"));
         }
@@ -241,6 +251,12 @@ impl World {
             && let Err(why) = master.subscriber_checker.check_state(&master.state)
         {
             self.report_violation(format!("the events for an operator differ from the state: {why}"));
+        }
+        if let Some(master) = self.masters.get(&instance)
+            && self.steps.is_multiple_of(ENDPOINT_STEPS)
+            && let Err(why) = master.endpoint_checker.check_state(&master.state)
+        {
+            self.report_violation(format!("endpoints differ: {why}"));
         }
         self.schedule_master_tick(instance);
     }

@@ -195,6 +195,7 @@ impl Scenario {
                 format!("{name}: link closed")
             }
             Effect::ToFramework { stream, event } => return self.show_scheduler_event(stream, event),
+            Effect::ToOperators(event) if event.is_for_endpoints() => return,
             Effect::ToOperators(event) => format!("operators <- {}", operator_event_text(&event)),
             Effect::ToOperator { event: OperatorEvent::Heartbeat, .. } if !self.verbose => return,
             Effect::ToOperator { stream, event } => {

@@ -25,7 +25,10 @@ impl SubscriberChecker {
                 self.read_state(state);
                 Ok(())
             }
-            OperatorEvent::Heartbeat => Ok(()),
+            OperatorEvent::Heartbeat
+            | OperatorEvent::AgentChanged(_)
+            | OperatorEvent::EndpointChanged(..)
+            | OperatorEvent::EndpointRemoved(..) => Ok(()),
             OperatorEvent::TaskAdded(task) => {
                 let key = (task.framework.clone(), task.id.clone());
                 // Ids of ended tasks may be reused, and a lost agent may return after it was forgotten.

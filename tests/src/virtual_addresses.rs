@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use agent::logic::State as AgentState;
-use master::logic::State;
+use master::logic::{State, Task};
 use model::TaskState;
-use model::virtual_addresses::of_task;
+use model::virtual_addresses::{VirtualPort, of_task};
 use wire::link::{VirtualAddress, VirtualAddresses};
 use wire::v1;
 
@@ -62,25 +62,52 @@ fn instance_text(address: &str, port: u32, backend: &str, is_draining: bool) -> 
     format!("{backend} behind {address}:{port}, {state}")
 }
 
+/// The backend of each virtual port of a task, as `instance_text` describes it.
+fn instances_of(state: &State, row: &Task, host: &str, is_draining: bool) -> Vec<String> {
+    let Some(framework) = state.frameworks.get(&row.framework) else { return Vec::new() };
+    let host = host.rsplit_once(':').map_or("", |(host, _)| host);
+    let discovery = row.info.discovery.as_deref();
+    let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
+    let describe = |(port, index): (VirtualPort, usize)| {
+        let number = ports.map_or(0, |ports| ports.ports[index].number);
+        let address = state.virtual_addresses.get(&port.name).map(|kept| kept.address.to_string());
+        instance_text(
+            &address.unwrap_or_default(),
+            port.port.into(),
+            &format!("{host}:{number}"),
+            is_draining,
+        )
+    };
+    of_task(&framework.info.name, discovery, None).into_iter().map(describe).collect()
+}
+
 /// Describes what all agents should have, by the tasks of a master.
 fn expected_instances(state: &State) -> BTreeSet<String> {
     let mut expected = BTreeSet::new();
     for row in state.tasks.values() {
         let is_draining = row.latest_state == TaskState::Killing || row.kill.is_some();
-        let is_live = matches!(row.latest_state, TaskState::Running | TaskState::Killing);
-        let (framework, agent) = (state.frameworks.get(&row.framework), state.agents.get(&row.agent));
-        let (Some(framework), Some(agent), true) = (framework, agent, is_live) else { continue };
-        let host = agent.facts.address.rsplit_once(':').map_or("", |(host, _)| host);
-        let discovery = row.info.discovery.as_deref();
-        let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
-        for (port, index) in of_task(&framework.info.name, discovery, None) {
-            let number = ports.map_or(0, |ports| ports.ports[index].number);
-            let address = state.virtual_addresses.get(&port.name).map(|kept| kept.address.to_string());
-            let (address, backend) = (address.unwrap_or_default(), format!("{host}:{number}"));
-            expected.insert(instance_text(&address, port.port.into(), &backend, is_draining));
+        let has_started = row.statuses.iter().any(|status| status.state() == v1::TaskState::TaskRunning);
+        let is_live = matches!(row.latest_state, TaskState::Running | TaskState::Killing) && has_started;
+        if let Some(agent) = state.agents.get(&row.agent).filter(|_| is_live) {
+            expected.extend(instances_of(state, row, &agent.facts.address, is_draining));
         }
     }
     expected
+}
+
+/// The instances on agents that the master doesn't reach. Whether they get traffic depends on the others.
+fn fallback_instances(state: &State) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    for row in state.tasks.values().chain(state.unreachable_tasks.values()) {
+        let silent =
+            state.agents.get(&row.agent).filter(|agent| agent.is_cut_off).map(|agent| &agent.facts.address);
+        if let Some(host) = silent.or_else(|| state.unreachable.get(&row.agent).map(|lost| &lost.address)) {
+            found.extend(
+                [false, true].into_iter().flat_map(|draining| instances_of(state, row, host, draining)),
+            );
+        }
+    }
+    found
 }
 
 impl World {
@@ -98,11 +125,12 @@ impl World {
     /// Differences between the tasks of the leading master and what registered agents have.
     fn virtual_port_differences(&self) -> BTreeSet<String> {
         let Some(master) = self.leader() else { return BTreeSet::new() };
-        let expected = expected_instances(&master.state);
+        let fallbacks = fallback_instances(&master.state);
+        let expected = &expected_instances(&master.state) - &fallbacks;
         let registered =
             self.agents.iter().filter(|node| node.state.as_ref().is_some_and(AgentState::is_registered));
         let differences = registered.flat_map(|node| {
-            let known = node.virtual_ports.instances();
+            let known = &node.virtual_ports.instances() - &fallbacks;
             let missing =
                 expected.difference(&known).map(|text| format!("agent {} lacks {text}", node.index));
             let surplus = known.difference(&expected).map(|text| format!("agent {} has {text}", node.index));

@@ -7,7 +7,7 @@ use super::state::State;
 impl State {
     /// Logs a problem when it begins and ends, and reports it. Running tasks go on.
     pub(super) fn set_problem(&mut self, problem: Option<String>) {
-        if self.problem == problem {
+        if self.problem == problem || self.shutdown.is_some() {
             return;
         }
         self.warn(match &problem {

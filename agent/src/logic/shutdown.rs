@@ -66,6 +66,11 @@ impl State {
         if self.has_exited
             || ((busy || is_unacknowledged && shutdown.unregister) && self.now < shutdown.deadline)
         {
+            if shutdown.unregister && !self.has_exited {
+                // The master stops its offers, whose launches would be dropped.
+                self.problem.get_or_insert_with(|| "it is leaving the cluster".to_owned());
+                self.report_problem();
+            }
             return;
         }
         let (unregister, keeps_id, why) = (shutdown.unregister, shutdown.keeps_id, shutdown.why.clone());

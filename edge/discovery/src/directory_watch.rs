@@ -1,5 +1,6 @@
 //! Applies the master's events to the tables, and publishes them to any number of readers.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -12,6 +13,7 @@ use tokio::time::{Instant, sleep_until};
 
 use crate::logic::{Directory, Event, State};
 use crate::master_link::{LogMessages, MasterLink, Masters};
+use crate::state_file;
 
 /// Most events that wait to be applied.
 const EVENT_QUEUE_SIZE: usize = 1024;
@@ -32,10 +34,21 @@ pub struct DirectoryWatch {
 impl DirectoryWatch {
     /// Subscribes to the leading master's events. Must be called within a tokio runtime. `refresh` is the interval at which
     /// the virtual addresses are requested. The caller reloads the client's files: see
-    /// [`HttpClient::follow_files`].
-    pub fn start(masters: Masters, client: HttpClient, refresh: Duration) -> DirectoryWatch {
+    /// [`HttpClient::follow_files`]. `file` keeps the tables across restarts.
+    pub fn start(
+        masters: Masters,
+        client: HttpClient,
+        refresh: Duration,
+        file: Option<PathBuf>,
+    ) -> DirectoryWatch {
         let (publisher, directory) = watch::channel(Directory::default());
         let (sender, events) = mpsc::channel(EVENT_QUEUE_SIZE);
+        let mut parts = JoinSet::new();
+        if let Some(file) = file {
+            // The queue is still empty.
+            state_file::load(&file).into_iter().for_each(|event| _ = sender.try_send(event));
+            parts.spawn(state_file::keep_saved(file, directory.clone(), |tables| tables));
+        }
         let is_connected = Arc::new(AtomicBool::default());
         let link = MasterLink {
             masters,
@@ -46,7 +59,6 @@ impl DirectoryWatch {
             leader: Default::default(),
             log_messages: LOG_MESSAGES,
         };
-        let mut parts = JoinSet::new();
         parts.spawn(link.run());
         parts.spawn(publish(events, publisher));
         DirectoryWatch { directory, is_connected, _parts: parts }

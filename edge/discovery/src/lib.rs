@@ -5,6 +5,8 @@
 //!            (messages converts them)   (owns logic::State)
 //! ```
 //!
+//! The master decides which tasks get traffic ([`model::endpoints`]); readers ask [`Directory::endpoint`].
+//!
 //! [`DirectoryWatch`] is all that most users need. The name server has an event loop of its own with a [`logic::State`], since
 //! it keeps records in step with each changed row. Tables stay as they are while no master is connected.
 
@@ -13,7 +15,8 @@
 mod directory_watch;
 pub mod logic;
 mod master_link;
-mod messages;
+pub mod messages;
+pub mod state_file;
 mod virtual_addresses;
 
 pub use directory_watch::DirectoryWatch;

@@ -163,7 +163,7 @@ impl MasterLink {
     async fn connect(&self, master: &HostPort) -> Result<Connection, String> {
         let client = OperatorClient::new(self.client.clone());
         let work = async {
-            let mut events = client.subscribe(master).await?;
+            let mut events = client.subscribe_to_endpoints(master).await?;
             let first = events.next().await?.and_then(|event| event.subscribed);
             let answer = client.call(events.leader(), Type::GetMaster).await?;
             Ok::<_, ClientError>((events, first, answer.get_master))

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
 use http::Uri;
+use model::endpoints::{ENDPOINT_LABEL, Endpoint, host_address};
 use model::resources::Ranges;
 use model::{AgentId, FrameworkId, TaskState};
 use wire::v1;
@@ -33,7 +34,7 @@ fn address_in(pid: &str) -> Option<SocketAddr> {
 }
 
 /// Converts a master's whole state.
-pub(crate) fn snapshot(state: &GetState) -> Snapshot {
+pub fn snapshot(state: &GetState) -> Snapshot {
     let agents = state.get_agents.as_ref();
     let frameworks = state.get_frameworks.iter().flat_map(|all| &all.frameworks);
     // Unreachable tasks are included: the master doesn't describe them again when they come back.
@@ -52,7 +53,7 @@ pub(crate) fn recovered(agents: &GetAgents) -> BTreeSet<AgentId> {
 }
 
 /// Converts an event; none if it can't change any row.
-pub(crate) fn event(message: &v1::master::Event) -> Option<Event> {
+pub fn event(message: &v1::master::Event) -> Option<Event> {
     use v1::master::event::Type;
     Some(match message.r#type() {
         Type::TaskAdded => {
@@ -88,10 +89,7 @@ fn added(info: &v1::FrameworkInfo) -> Option<Event> {
 
 fn agent(row: &get_agents::Agent) -> Option<(AgentId, Agent)> {
     let mut address = address_in(row.pid())?;
-    // Agents of `tepui dev` listen on loopback addresses, but containers reach tasks at the address in the host name.
-    if let (true, Ok(ip)) = (address.ip().is_loopback(), row.agent_info.hostname.parse()) {
-        address.set_ip(ip);
-    }
+    address.set_ip(host_address(address, &row.agent_info.hostname));
     Some((row.agent_info.id.as_ref()?.into(), Agent { address }))
 }
 
@@ -115,7 +113,10 @@ fn task(task: &v1::Task) -> (TaskKey, Task) {
     let ports = task.resources.iter().filter(|resource| resource.name == "ports");
     let ports = ports.flat_map(|resource| &resource.ranges).flat_map(|ranges| &ranges.range);
     let state = TaskState::from(task.state());
+    let mut labels = labels(task.labels.as_ref());
+    let published = labels.remove(ENDPOINT_LABEL).as_deref().and_then(Endpoint::from_label);
     let row = Task {
+        published,
         name: task.name.clone(),
         agent: (&task.agent_id).into(),
         is_running: state == TaskState::Running,
@@ -125,7 +126,7 @@ fn task(task: &v1::Task) -> (TaskKey, Task) {
         host_ports: Ranges::from_pairs(ports.map(|range| (range.begin, range.end)).collect()),
         discovery: task.discovery.as_deref().and_then(discovery),
         addresses: newest.map(addresses).unwrap_or_default(),
-        labels: labels(task.labels.as_ref()),
+        labels,
     };
     (((&task.framework_id).into(), (&task.task_id).into()), row)
 }
@@ -215,6 +216,7 @@ mod tests {
         let expected = Task {
             name: "web".to_owned(),
             agent: "A".into(),
+            published: None,
             is_running: true,
             is_ending: false,
             is_healthy: Some(false),

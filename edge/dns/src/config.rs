@@ -43,6 +43,8 @@ pub struct Config {
     pub resolvers: Resolvers,
     /// Interval at which host names are looked up again.
     pub refresh: Duration,
+    /// File that keeps the tables across restarts.
+    pub state_file: Option<std::path::PathBuf>,
     /// The configuration as the HTTP API shows it, without secrets.
     pub shown: Value,
 }
@@ -90,6 +92,7 @@ impl Config {
             masters,
             resolvers: resolvers(values, is_on("external_on")?)?,
             refresh: Duration::from_secs(refresh),
+            state_file: values.non_empty("state_file").map(Into::into),
             shown: Value::Null,
         };
         Ok(Config { shown: shown(&config, values), ..config })

@@ -24,6 +24,7 @@ pub const FLAGS: &[Flag] = &[
         "All masters as host:port, separated by commas, for the names master0, master1 and so on. Without --master the \
          leading one is looked for among them.",
     ),
+    model::shared_flags::STATE_FILE,
     option("listener", Text, "IP address to listen on. [default: 127.0.0.1]"),
     option("port", Number, "Port to listen on, UDP and TCP; 0 takes any. [default: 8053]"),
     option("dns_on", Bool, "Answer DNS queries. [default: true]"),

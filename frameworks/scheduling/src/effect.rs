@@ -54,6 +54,8 @@ pub enum Effect<Launch, Record, Answer, Notice> {
     },
     /// Acknowledge a status update.
     Acknowledge { task: TaskId, agent: AgentId, uuid: Vec<u8> },
+    /// Tell the master whether a task with a readiness gate may get traffic.
+    ReportReadiness { task: TaskId, agent: AgentId, is_ready: bool },
     /// Request the state of these tasks from the master, or of all tasks that it knows if the list is empty.
     Reconcile(Vec<(TaskId, AgentId)>),
     /// Respond to the API request with this number.

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use coordination::RecordChange;
+use model::endpoints::{READINESS_GATE, ReadinessReport};
 use model::{TaskId, Timestamp};
 use sdk::launch;
 use wire::v1::scheduler::{Call, call};
-use wire::v1::{ExecutorInfo, FrameworkInfo, Offer, TaskInfo};
+use wire::v1::{ExecutorId, ExecutorInfo, FrameworkInfo, Offer, TaskInfo};
 
 use crate::reservation::Operation;
 use crate::{Effect, Event};
@@ -111,6 +112,14 @@ pub trait SchedulerLogic: Send + Sized + 'static {
                     uuid: uuid.into(),
                 }),
                 ..launch::call_of_type(call::Type::Acknowledge)
+            },
+            Effect::ReportReadiness { task, agent, is_ready } => Call {
+                message: Some(call::Message {
+                    agent_id: (&agent).into(),
+                    executor_id: ExecutorId { value: READINESS_GATE.to_owned() },
+                    data: ReadinessReport { task_id: task, ready: is_ready }.to_message().into(),
+                }),
+                ..launch::call_of_type(call::Type::Message)
             },
             Effect::Reconcile(tasks) => {
                 let tasks = tasks.iter().map(|(task, agent)| (task.into(), Some(agent.into())));

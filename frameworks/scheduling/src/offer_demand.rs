@@ -7,12 +7,16 @@ use model::Timestamp;
 use crate::Effect;
 
 const MIN_REVIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while a scheduler looks through the agents one by one.
+const MIN_SEARCH_INTERVAL: Duration = Duration::from_millis(40);
 
 /// A scheduler's need for offers during a session with the master.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OfferDemand {
     /// Whether it has increased since the last REVIVE.
     has_increased: bool,
+    /// Whether the next REVIVE is for the offer of another agent.
+    is_searching: bool,
     last_revive: Timestamp,
     is_suppressed: bool,
 }
@@ -21,12 +25,19 @@ impl OfferDemand {
     /// A new session begins. The master then offers everything, as after a REVIVE, but may still receive a SUPPRESS
     /// that was sent before.
     pub fn new(now: Timestamp) -> OfferDemand {
-        OfferDemand { has_increased: true, last_revive: now, is_suppressed: false }
+        OfferDemand { has_increased: true, last_revive: now, ..OfferDemand::default() }
     }
 
     /// Requests offers again, also those that were declined.
     pub fn increase(&mut self) {
         self.has_increased = true;
+    }
+
+    /// Requests the offer of another agent soon. A role with a quota limit may get only one agent at a time, a random one
+    /// after each REVIVE.
+    pub fn search(&mut self) {
+        self.has_increased = true;
+        self.is_searching = true;
     }
 
     /// Whether no offers were requested since the last SUPPRESS.
@@ -52,11 +63,12 @@ impl OfferDemand {
         if !(self.has_increased || self.is_suppressed) {
             return None;
         }
-        let when = self.last_revive + MIN_REVIVE_INTERVAL;
+        let when =
+            self.last_revive + if self.is_searching { MIN_SEARCH_INTERVAL } else { MIN_REVIVE_INTERVAL };
         if now < when {
             return Some(when);
         }
-        *self = OfferDemand { has_increased: false, last_revive: now, is_suppressed: false };
+        *self = OfferDemand { last_revive: now, ..OfferDemand::default() };
         out.push(Effect::Revive);
         None
     }

@@ -35,7 +35,20 @@ impl OperatorClient {
     /// No connection, or the master refused the call.
     pub async fn subscribe(&self, to: &HostPort) -> Result<OperatorEvents, ClientError> {
         // With this parameter tepui's masters also send AGENT_REMOVED for agents that are marked unreachable or gone.
-        let path = format!("{OPERATOR}?lost_agents=true");
+        self.open(to, "lost_agents=true").await
+    }
+
+    /// The same, but each change of a task comes as a TASK_ADDED with the label
+    /// [`ENDPOINT_LABEL`](model::endpoints::ENDPOINT_LABEL). Masters without this extension send their usual events.
+    ///
+    /// # Errors
+    /// No connection, or the master refused the call.
+    pub async fn subscribe_to_endpoints(&self, to: &HostPort) -> Result<OperatorEvents, ClientError> {
+        self.open(to, "lost_agents=true&endpoints=true").await
+    }
+
+    async fn open(&self, to: &HostPort, query: &str) -> Result<OperatorEvents, ClientError> {
+        let path = format!("{OPERATOR}?{query}");
         let subscribe = HttpRequest { path, ..request_for(Type::Subscribe) };
         EventStream::open(&self.http, to, subscribe, MEDIA, MAX_RECORD).await.map(OperatorEvents)
     }

@@ -63,7 +63,18 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     (
         "simulation",
-        &["wire", "model", "coordination", "agent", "master", "marathon", "chronos", "sdk", "scheduling"],
+        &[
+            "wire",
+            "model",
+            "coordination",
+            "agent",
+            "master",
+            "marathon",
+            "chronos",
+            "sdk",
+            "scheduling",
+            "discovery",
+        ],
     ),
     ("integration", &["wire", "model", "testkit"]),
     (
@@ -408,7 +419,7 @@ fn the_sources_have_no_stubs() {
         }
         for (number, line) in text.lines().enumerate() {
             // `make test` runs the tests that are ignored for what they need.
-            let is_disabled = line.contains("#[ignore") && !line.contains("#[ignore = \"needs ");
+            let is_disabled = line.trim_start().starts_with("#[ignore") && !line.contains("#[ignore = \"needs ");
             if is_disabled || ["todo!(", "unimplemented!(", "FIXME"].iter().any(|t| line.contains(t)) {
                 violations.push(format!("{name}:{}: {}", number + 1, line.trim()));
             }

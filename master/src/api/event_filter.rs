@@ -45,10 +45,13 @@ impl EventFilter {
             | OperatorEvent::AgentLost(_) => {
                 vec![whole()]
             }
-            OperatorEvent::AgentAdded(agent) => {
+            OperatorEvent::AgentAdded(agent) | OperatorEvent::AgentChanged(agent) => {
                 vec![message(&OperatorEvent::AgentAdded(visible.agent_row(agent)), None)]
             }
-            OperatorEvent::TaskAdded(task) => {
+            OperatorEvent::EndpointRemoved(framework, task) => {
+                self.shown_tasks.remove(&(framework.clone(), task.clone())).then(whole).into_iter().collect()
+            }
+            OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, _) => {
                 let key = (task.framework.clone(), task.id.clone());
                 let Some(row) = self.frameworks.get(&task.framework).filter(|row| visible.task(row, task))
                 else {

@@ -48,8 +48,27 @@ pub struct OperatorEventStream {
     rights: Arc<Rights>,
     /// None if the client sees everything.
     filter: Option<EventFilter>,
-    /// Whether the subscriber gets AGENT_REMOVED for agents that are marked unreachable or gone.
-    pub has_lost_agents: bool,
+    pub extensions: StreamExtensions,
+}
+
+/// What a subscriber asks for beyond Mesos' events.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct StreamExtensions {
+    /// AGENT_REMOVED for agents that are marked unreachable or gone.
+    pub lost_agents: bool,
+    /// Whole tasks with their endpoints, in place of Mesos' events about tasks.
+    pub endpoints: bool,
+}
+
+impl StreamExtensions {
+    /// Whether the subscriber gets an event.
+    pub fn includes(self, event: &OperatorEvent) -> bool {
+        match event {
+            OperatorEvent::AgentLost(_) => self.lost_agents,
+            OperatorEvent::TaskAdded(_) | OperatorEvent::TaskUpdated { .. } => !self.endpoints,
+            event => self.endpoints || !event.is_for_endpoints(),
+        }
+    }
 }
 
 /// The encoded state, its share of the memory budget, and the filter for the events after it.
@@ -97,7 +116,7 @@ impl OperatorEventStream {
             policy,
             rights,
             filter: None,
-            has_lost_agents: false,
+            extensions: StreamExtensions::default(),
         }
     }
 
@@ -115,6 +134,10 @@ impl OperatorEventStream {
         let (encoders, states, media) = (self.encoders.clone(), self.states.clone(), self.media);
         let (interval, caller) = (self.about.config.settings.heartbeat_interval, self.caller.clone());
         let rights = self.rights.clone();
+        let write_state = match self.extensions.endpoints {
+            true => state_writer::subscribed_to_endpoints,
+            false => state_writer::subscribed,
+        };
         tokio::spawn(async move {
             let room = states.reserve(estimate_size(&view)).await;
             let _permit = encoders.permit().await;
@@ -124,7 +147,7 @@ impl OperatorEventStream {
                     let filter = (!is_complete).then(|| EventFilter::new(rights.clone(), view.whole, view));
                     let mut event = Vec::new();
                     MessageWriter::write(media, &mut event, |out| {
-                        state_writer::subscribed(out, view, interval.as_secs_f64());
+                        write_state(out, view, interval.as_secs_f64());
                     });
                     (recordio::encode(&event), filter)
                 })
@@ -167,10 +190,7 @@ impl Stream for OperatorEventStream {
                     Some(OperatorStreamItem::State(view)) => {
                         this.first = InitialState::Encoding(this.encode(view));
                     }
-                    // Mesos doesn't send this event.
-                    Some(OperatorStreamItem::Event(record))
-                        if matches!(record.event(), OperatorEvent::AgentLost(_)) && !this.has_lost_agents => {
-                    }
+                    Some(OperatorStreamItem::Event(record)) if !this.extensions.includes(record.event()) => {}
                     Some(OperatorStreamItem::Event(record)) => {
                         let Some(filter) = &mut this.filter else {
                             return Poll::Ready(Some(record.encoded(this.media, message)));
@@ -204,7 +224,7 @@ fn of(kind: Type) -> Event {
 }
 
 /// Converts an event into its message. `view` is given if the message contains sums over the tables.
-pub(super) fn message(event: &OperatorEvent, view: Option<&View>) -> Event {
+pub fn message(event: &OperatorEvent, view: Option<&View>) -> Event {
     let framework = |row: &Framework| view.map(|view| messages::framework(row, view, &Index::of(view)));
     match event {
         OperatorEvent::Subscribed | OperatorEvent::Heartbeat => of(Type::Heartbeat),
@@ -219,7 +239,18 @@ pub(super) fn message(event: &OperatorEvent, view: Option<&View>) -> Event {
             };
             Event { task_updated: Some(updated), ..of(Type::TaskUpdated) }
         }
-        OperatorEvent::AgentAdded(agent) => {
+        OperatorEvent::EndpointChanged(row, endpoint) => {
+            let labels = Some(messages::labels_with_endpoint(row, *endpoint));
+            let task = wire::v1::Task { labels, ..messages::task(row) };
+            Event { task_added: Some(TaskAdded { task }), ..of(Type::TaskAdded) }
+        }
+        OperatorEvent::EndpointRemoved(framework, task) => {
+            let state = wire::v1::TaskState::TaskGone.into();
+            let status = wire::v1::TaskStatus { task_id: task.into(), state, ..Default::default() };
+            let updated = TaskUpdated { framework_id: framework.into(), status, state };
+            Event { task_updated: Some(updated), ..of(Type::TaskUpdated) }
+        }
+        OperatorEvent::AgentAdded(agent) | OperatorEvent::AgentChanged(agent) => {
             let agent_added = Some(AgentAdded { agent: messages::agent(agent) });
             Event { agent_added, ..of(Type::AgentAdded) }
         }

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use model::endpoints::{ENDPOINT_LABEL, Endpoint};
 use model::{ExecutorId, Resource, Resources};
 use wire::v1;
 use wire::v1::master::response::{get_agents, get_executors, get_frameworks};
@@ -160,6 +161,13 @@ pub fn executor((_, agent, _): &ExecutorKey, executor: &Executor) -> get_executo
         executor_info: v1::ExecutorInfo { resources, ..(*executor.info).clone() },
         agent_id: agent.into(),
     }
+}
+
+/// The labels of a task, followed by its endpoint. Readers take the last label of a name, so a task can't forge it.
+pub fn labels_with_endpoint(task: &Task, endpoint: Endpoint) -> v1::Labels {
+    let mut labels = task.info.labels.clone().unwrap_or_default();
+    labels.labels.push(v1::Label { key: ENDPOINT_LABEL.to_owned(), value: Some(endpoint.to_label()) });
+    labels
 }
 
 /// Builds a task of TASK_ADDED. Lists of tasks have the same fields: [`super::state_writer::task`].

@@ -13,7 +13,7 @@ use wire::v1::master::call::Type;
 use wire::v1::master::{Call, Response as Message, response};
 
 use super::cached::CachedRequest;
-use super::events::OperatorEventStream;
+use super::events::{OperatorEventStream, StreamExtensions};
 use super::legacy::roles;
 use super::scheduler::read;
 use super::{
@@ -83,7 +83,9 @@ async fn subscribe(
 ) -> Result<Response<Body>, ErrorResponse> {
     let items = api.handle.watch(connection.clone(), caller.clone()).await.map_err(stopped)?;
     let mut stream = OperatorEventStream::new(api, items, media, (caller, connection));
-    stream.has_lost_agents = query.get("lost_agents") == Some("true");
+    let is_set = |name: &str| query.get(name) == Some("true");
+    stream.extensions =
+        StreamExtensions { lost_agents: is_set("lost_agents"), endpoints: is_set("endpoints") };
     let mut response = Response::new(Body::records(stream));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media.content_type()));
     Ok(response)

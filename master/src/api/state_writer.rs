@@ -31,6 +31,28 @@ pub fn subscribed(out: &mut MessageWriter<'_>, view: &View, heartbeat_seconds: f
     });
 }
 
+/// The same for a subscriber that asks for endpoints. It gets no executors and completed tasks.
+pub fn subscribed_to_endpoints(out: &mut MessageWriter<'_>, view: &View, heartbeat_seconds: f64) {
+    let row = |out: &mut MessageWriter<'_>, task: &Task| {
+        let labels = messages::labels_with_endpoint(task, task.endpoint(&view.agents, &view.unreachable));
+        labelled_task(out, task, Some(&labels));
+    };
+    out.enum_value((1, "type"), event::Type::Subscribed);
+    out.nested((2, "subscribed"), |out| {
+        out.nested((1, "get_state"), |out| {
+            out.nested((1, "get_tasks"), |out| {
+                out.list((2, "tasks"), view.tasks.values(), |out, task| row(out, task));
+                out.list((5, "unreachable_tasks"), view.unreachable_tasks.values(), |out, task| {
+                    row(out, task);
+                });
+            });
+            out.message((3, "get_frameworks"), Some(&frameworks(view)));
+            out.message((4, "get_agents"), Some(&agents(view)));
+        });
+        out.double((2, "heartbeat_interval_seconds"), heartbeat_seconds);
+    });
+}
+
 fn state(out: &mut MessageWriter<'_>, view: &View) {
     out.nested((1, "get_tasks"), |out| tasks(out, view));
     out.message((2, "get_executors"), Some(&executors(view)));
@@ -69,6 +91,10 @@ fn tasks(out: &mut MessageWriter<'_>, view: &View) {
 
 /// Writes the fields of a task.
 pub(super) fn task(out: &mut MessageWriter<'_>, task: &Task) {
+    labelled_task(out, task, task.info.labels.as_ref());
+}
+
+fn labelled_task(out: &mut MessageWriter<'_>, task: &Task, labels: Option<&v1::Labels>) {
     // All fields are named, so that a new one in the schema fails the build. The row has those with `_`.
     let v1::Task {
         name,
@@ -81,7 +107,7 @@ pub(super) fn task(out: &mut MessageWriter<'_>, task: &Task) {
         statuses: _,
         status_update_state: _,
         status_update_uuid: _,
-        labels,
+        labels: _,
         discovery,
         container,
         health_check,
@@ -103,7 +129,7 @@ pub(super) fn task(out: &mut MessageWriter<'_>, task: &Task) {
     if let Some(uuid) = &task.unacknowledged {
         out.bytes((10, "status_update_uuid"), &uuid.clone().into());
     }
-    out.message((11, "labels"), labels.as_ref());
+    out.message((11, "labels"), labels);
     out.message((12, "discovery"), discovery.as_ref());
     out.message((13, "container"), container.as_ref());
     out.message((15, "health_check"), health_check.as_ref());
@@ -153,6 +179,7 @@ mod tests {
             is_reported: false,
             is_end_acknowledged: false,
             is_end_logged: false,
+            is_withheld: false,
         }
     }
 

@@ -42,7 +42,7 @@ fn list(view: &View, range: Option<Subnet>) -> VirtualAddresses {
     let mut addresses: Vec<VirtualAddress> = Vec::new();
     for (port, instances) in view.virtual_ports.iter() {
         let Some(kept) = find(&port.name) else { continue };
-        let (backends, draining) = instances.backends(kept);
+        let (backends, draining) = instances.backends(port, kept);
         addresses.push(VirtualAddress {
             name: name_text(&port.name),
             address: kept.address.to_string(),

@@ -120,6 +120,7 @@ impl State {
     pub(super) fn add_task(&mut self, task: Task) {
         let (agent, mut unindexed) = (task.agent.clone(), UnindexedTasks::default());
         self.watch_virtual_ports(&task);
+        self.touch_endpoint(&(task.framework.clone(), task.id.clone()));
         self.tasks.insert(unindexed.add(&task), task);
         self.index_tasks(&agent, &mut unindexed);
     }
@@ -127,6 +128,7 @@ impl State {
     /// Adds a task at a free position of the table. Call [`State::index_tasks`] afterwards.
     pub(super) fn add_task_at(&mut self, vacant: VacantEntry, task: Task, unindexed: &mut UnindexedTasks) {
         self.watch_virtual_ports(&task);
+        self.touch_endpoint(&(task.framework.clone(), task.id.clone()));
         self.tasks.fill(vacant, unindexed.add(&task), task);
     }
 
@@ -150,7 +152,7 @@ impl State {
             let (agent, resources) = (task.agent.clone(), task.resources.clone());
             self.give_back(&agent, &key.0, &resources);
         }
-        self.update_virtual_ports(key);
+        self.touch_endpoint(key);
     }
 
     /// Removes a task and frees what it still used.
@@ -158,7 +160,7 @@ impl State {
         let task = self.tasks.remove(key)?;
         remove_from(&mut self.tasks_of_agent, &task.agent, key);
         self.maintenance_queue.on_task_removed(&task.agent);
-        self.update_virtual_ports(key);
+        self.touch_endpoint(key);
         if !task.latest_state.is_terminal() {
             self.give_back(&task.agent, &key.0, &task.resources);
         }
@@ -185,6 +187,7 @@ impl State {
     pub(super) fn drop_unreachable_task(&mut self, key: &TaskKey) -> Option<Task> {
         let task = self.unreachable_tasks.remove(key)?;
         remove_from(&mut self.unreachable_of_agent, &task.agent, key);
+        self.touch_endpoint(key);
         if let Some(order) = self.unreachable_order.get_mut(&key.0) {
             order.retain(|(id, _)| *id != key.1);
             if order.is_empty() {

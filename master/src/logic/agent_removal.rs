@@ -232,6 +232,7 @@ fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, ho
         }
     };
     task.unreachable_since = since;
+    task.withhold_unless_running();
     state.update_task_state(&mut task, end);
     match since {
         Some(since) => state.add_unreachable_task(task, since),

@@ -1,6 +1,7 @@
 //! Calls of schedulers and operators: checks that the caller may make them, and dispatches each to the code that
 //! executes it.
 
+use model::endpoints::READINESS_GATE;
 use model::{FrameworkId, scheduler_name};
 use security::Caller;
 use wire::v1::scheduler::call::Type;
@@ -133,6 +134,9 @@ fn execute(state: &mut State, (framework, caller): (&FrameworkId, &Caller), acti
             reconcile::implicit(state, framework);
         }
         SchedulerAction::Reconcile { tasks } => reconcile::explicit(state, framework, &tasks),
+        SchedulerAction::Message { executor, data, .. } if executor.as_str() == READINESS_GATE => {
+            super::endpoints::on_readiness_report(state, framework, &data);
+        }
         SchedulerAction::Message { agent, executor, data } => {
             executors::message(state, framework, (&agent, &executor), data);
         }

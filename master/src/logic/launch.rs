@@ -219,6 +219,7 @@ fn new_task(
     };
     // Only the master's copy, for display: the agent gets the original task with its secrets.
     model::secrets::redact_task(&mut message);
+    let is_withheld = super::endpoints::has_readiness_gate(&message);
     let row = Task {
         id: TaskId::from(&info.task_id),
         framework,
@@ -235,6 +236,7 @@ fn new_task(
         is_reported: false,
         is_end_acknowledged: false,
         is_end_logged: false,
+        is_withheld,
     };
     (row, user.is_some())
 }

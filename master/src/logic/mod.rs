@@ -12,6 +12,7 @@ mod call_error;
 mod calls;
 mod counters;
 mod effect;
+mod endpoints;
 mod event;
 mod executors;
 #[cfg(test)]
@@ -163,6 +164,7 @@ impl State {
             maintenance_queue: Default::default(),
             virtual_queue: Default::default(),
             changed_agents: Default::default(),
+            touched_endpoints: Default::default(),
             task_log: Default::default(),
             allocator,
         }
@@ -258,6 +260,7 @@ impl State {
                 Timer::Failover(framework) => frameworks::on_failover_timeout(self, &framework),
                 Timer::Ping(agent, generation) => pings::on_ping_timeout(self, &agent, generation),
                 Timer::Reregister(agent, lost) => pings::on_reregister_timeout(self, &agent, lost),
+                Timer::DisconnectGrace(agent, lost) => endpoints::on_grace_over(self, &agent, lost),
                 Timer::RecoveryOver => recovery::on_recovery_timeout(self),
                 Timer::Missing(after) => recovery::mark_missing(self, Some(after)),
                 Timer::OfferExpires(offer) => offers::rescind(self, &offer),
@@ -286,6 +289,7 @@ impl State {
         let before = self.effects.len();
         maintenance::finish_step(self);
         virtual_addresses::finish_step(self);
+        endpoints::finish_step(self);
         self.update_accounts();
         if self.allocator.is_urgent() {
             offers::run_round(self);

@@ -8,7 +8,7 @@ use super::event::LinkId;
 use super::pending_writes::PendingWrite;
 use super::state::{Pings, State, Task};
 use super::timers::Timer;
-use super::{offers, problems, unreachable_queue};
+use super::{endpoints, offers, problems, unreachable_queue};
 
 /// Starts pinging an agent. Mesos: the first ping goes out at once.
 pub(super) fn start_pings(state: &mut State, agent: &AgentId) {
@@ -104,6 +104,9 @@ pub(super) fn mark_disconnected(state: &mut State, agent: &AgentId) {
     row.silent_since = None;
     row.disconnected = Some(state.now);
     state.timers.set(due, Timer::Reregister(agent.clone(), state.now));
+    state
+        .timers
+        .set(state.now + endpoints::DISCONNECT_GRACE, Timer::DisconnectGrace(agent.clone(), state.now));
     state.changed_agents.insert(agent.clone());
 }
 

@@ -4,8 +4,8 @@ use model::{AgentId, Timestamp};
 use wire::v1;
 
 use super::event::LinkId;
-use super::offers;
 use super::state::{Agent, LostAgent, State};
+use super::{endpoints, offers};
 
 /// Problem of an agent.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,9 +81,10 @@ pub(super) fn on_link_silence(state: &mut State, link: LinkId, since: Option<Tim
     }
 }
 
-/// Marks an agent that doesn't respond. Only operators see that: unanswered pings make the agent unreachable, as in
-/// Mesos.
+/// Marks an agent that doesn't respond, which takes its tasks out of rotation. Schedulers don't see that: unanswered
+/// pings make the agent unreachable, as in Mesos.
 pub(super) fn set_silent_since(state: &mut State, agent: &AgentId, since: Option<Timestamp>) {
+    endpoints::set_cut_off(state, agent, since.is_some());
     let Some(row) = state.agents.get(agent) else { return };
     if row.silent_since.is_some() == since.is_some() {
         return;

@@ -11,6 +11,7 @@ use wire::v1::task_status::Reason;
 use super::accounting::UnindexedTasks;
 use super::counters::CounterName;
 use super::effect::Effect;
+use super::endpoints::has_readiness_gate;
 use super::event::LinkId;
 use super::history::ReportedEnds;
 use super::launch_id::{LaunchId, LaunchKey, launch_field};
@@ -307,6 +308,8 @@ pub(super) fn reported_task(agent: &AgentId, report: ReportedTask, lost: Option<
         unacknowledged,
         uuid,
     } = report;
+    // A new leader doesn't know what the scheduler has reported. It fails open until the report is repeated.
+    let is_withheld = lost.as_ref().is_some_and(|task| task.is_withheld) && has_readiness_gate(&info);
     let (statuses, kill) = lost.map_or((statuses, None), |task| (task.statuses, task.kill));
     Task {
         id,
@@ -324,6 +327,7 @@ pub(super) fn reported_task(agent: &AgentId, report: ReportedTask, lost: Option<
         is_reported: true,
         is_end_acknowledged: false,
         is_end_logged: false,
+        is_withheld,
     }
 }
 

@@ -130,6 +130,8 @@ pub struct Agent {
     pub pings_missed: u32,
     /// Time of the last message while the agent is connected but doesn't respond.
     pub silent_since: Option<Timestamp>,
+    /// Whether the agent is silent or has been disconnected for some seconds. Its tasks are then only a fallback.
+    pub is_cut_off: bool,
     /// The reported reason why the agent can't run new tasks, if any.
     pub reported_problem: Option<AgentProblem>,
     /// Id of the agent process. It stays the same when the process repeats its registration.
@@ -208,6 +210,8 @@ pub struct Task {
     pub is_end_acknowledged: bool,
     /// Whether the end of the task was logged.
     pub is_end_logged: bool,
+    /// Whether the task is kept out of rotation, usually because its scheduler has not reported it as ready.
+    pub is_withheld: bool,
 }
 
 /// A framework's request to kill a task.
@@ -336,6 +340,8 @@ pub struct State {
     pub(super) virtual_queue: VirtualQueue,
     /// Agents whose free resources changed in this step.
     pub(super) changed_agents: BTreeSet<AgentId>,
+    /// Tasks whose endpoints may have changed in this step.
+    pub(super) touched_endpoints: BTreeSet<TaskKey>,
     /// Rate limit of log lines about tasks.
     pub(super) task_log: TaskLog,
     pub(crate) allocator: Allocator,

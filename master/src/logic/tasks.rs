@@ -12,7 +12,7 @@ use super::event::LinkId;
 use super::launch_id::{LaunchId, LaunchKey, launch_field};
 use super::state::{KillRequest, State, Task, TaskKey};
 use super::status::record_status;
-use super::{maintenance, reconcile, reregistration};
+use super::{endpoints, maintenance, reconcile, reregistration};
 
 impl Task {
     /// The role that the task's resources are allocated to.
@@ -97,7 +97,7 @@ fn record_update(
     task.unacknowledged = status.uuid.as_ref().map(|uuid| uuid.to_vec());
     record_status(task, status);
     let over = task.sent_state.is_terminal() && task.unacknowledged.is_none();
-    state.update_virtual_ports(key);
+    state.touch_endpoint(key);
     if over {
         update_latest_state(state, key, status.state().into());
     }
@@ -213,6 +213,7 @@ pub(super) fn kill(
 ) {
     let key = (framework.clone(), task);
     let Some(row) = state.tasks.get(&key) else {
+        endpoints::withhold_unreachable(state, &key);
         // Mesos: responds as to RECONCILE of this task.
         return reconcile::explicit(state, framework, &[(key.1, agent)]);
     };
@@ -231,7 +232,7 @@ pub(super) fn request_kill(state: &mut State, key: &TaskKey, grace: Option<Durat
     let Some(row) = state.tasks.get_mut(key) else { return };
     row.kill = Some(Box::new(KillRequest { grace }));
     let (agent, launch) = (row.agent.clone(), row.launch);
-    state.update_virtual_ports(key);
+    state.touch_endpoint(key);
     state.log_kill(key, &agent);
     send_kill(state, &agent, (key, launch), grace);
 }

@@ -22,6 +22,8 @@ pub enum Timer {
     Ping(AgentId, u64),
     /// The re-registration timeout has ended for an agent that lost its link at this time.
     Reregister(AgentId, Timestamp),
+    /// The tasks of an agent that lost its link at this time leave the rotation.
+    DisconnectGrace(AgentId, Timestamp),
     /// The time has ended that agents of the registry have to come back after an election.
     RecoveryOver,
     /// An offer was not used for `offer_timeout`.

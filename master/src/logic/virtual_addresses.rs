@@ -88,10 +88,10 @@ impl State {
         if self.settings.virtual_addresses.is_none() {
             return Ok(());
         }
-        let labelled = self
-            .tasks
-            .iter()
-            .filter(|(_, task)| may_have_labels(task.info.discovery.as_deref(), task.info.labels.as_ref()));
+        let labelled =
+            self.tasks.iter().chain(self.unreachable_tasks.iter()).filter(|(_, task)| {
+                may_have_labels(task.info.discovery.as_deref(), task.info.labels.as_ref())
+            });
         let mut count = 0;
         for (key, _) in labelled {
             let Some(ports) = self.virtual_queue.watched.get(key) else {

@@ -5,7 +5,8 @@
 
 use std::sync::Arc;
 
-use model::{AgentId, FrameworkId, TaskState};
+use model::endpoints::Endpoint;
+use model::{AgentId, FrameworkId, TaskId, TaskState};
 use security::Caller;
 use wire::v1;
 use wire::v1::task_status::Reason;
@@ -43,6 +44,24 @@ pub enum OperatorEvent {
     FrameworkUpdated(Arc<Framework>),
     /// A framework was removed.
     FrameworkRemoved(Arc<Framework>),
+    /// A registered agent's description changed, such as its address.
+    AgentChanged(Arc<Agent>),
+    /// A task is new, or its row or endpoint may have changed.
+    EndpointChanged(Arc<Task>, Endpoint),
+    /// A task is no longer in the tables.
+    EndpointRemoved(FrameworkId, TaskId),
+}
+
+impl OperatorEvent {
+    /// Whether Mesos lacks this event, and only subscribers that ask for endpoints get it.
+    pub fn is_for_endpoints(&self) -> bool {
+        matches!(
+            self,
+            OperatorEvent::AgentChanged(_)
+                | OperatorEvent::EndpointChanged(..)
+                | OperatorEvent::EndpointRemoved(..)
+        )
+    }
 }
 
 /// Adds a subscriber. Mesos: beyond the limit the oldest stream is closed.

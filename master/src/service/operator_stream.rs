@@ -113,10 +113,13 @@ fn size(event: &OperatorEvent) -> usize {
         OperatorEvent::Subscribed
         | OperatorEvent::Heartbeat
         | OperatorEvent::AgentRemoved(_)
-        | OperatorEvent::AgentLost(_) => 0,
-        OperatorEvent::TaskAdded(task) => task.info.encoded_len(),
+        | OperatorEvent::AgentLost(_)
+        | OperatorEvent::EndpointRemoved(..) => 0,
+        OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, _) => task.info.encoded_len(),
         OperatorEvent::TaskUpdated { status, .. } => status.encoded_len(),
-        OperatorEvent::AgentAdded(agent) => agent.facts.info.encoded_len() * 2,
+        OperatorEvent::AgentAdded(agent) | OperatorEvent::AgentChanged(agent) => {
+            agent.facts.info.encoded_len() * 2
+        }
         OperatorEvent::FrameworkAdded(framework)
         | OperatorEvent::FrameworkUpdated(framework)
         | OperatorEvent::FrameworkRemoved(framework) => framework.info.encoded_len(),

@@ -147,8 +147,9 @@ impl View {
             (id.clone(), Arc::new(info))
         });
         view.recovered = recovered.collect();
-        view.virtual_ports =
-            filtered(&self.virtual_ports, |_, port| port.has_only(|task| view.tasks.contains(task)));
+        view.virtual_ports = filtered(&self.virtual_ports, |_, port| {
+            port.has_only(|task| view.tasks.contains(task) || view.unreachable_tasks.contains(task))
+        });
         let names: BTreeSet<_> = view.virtual_ports.keys().map(|port| port.name.clone()).collect();
         Arc::make_mut(&mut view.virtual_addresses).retain(|name, _| names.contains(name));
         view.refusals.retain(|role, _| visible.role(Action::ViewRole, role.as_str()));

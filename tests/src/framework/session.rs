@@ -220,6 +220,15 @@ pub fn scheduler_action(call: Call) -> SchedulerAction {
                 uuid: acknowledge.uuid.to_vec(),
             }
         }
+        Type::Message => {
+            let message = call.message.unwrap_or_default();
+            let executor = (&message.executor_id).into();
+            SchedulerAction::Message {
+                agent: agent(&message.agent_id),
+                executor,
+                data: message.data.to_vec(),
+            }
+        }
         Type::Reconcile => {
             let tasks = call.reconcile.unwrap_or_default().tasks;
             let one = |task: &v1::scheduler::call::reconcile::Task| {

@@ -175,7 +175,8 @@ fn an_executor_that_ignores_shutdown_is_killed() {
     world.take_log();
     world.step(Event::ShutdownRequested);
     world.pass(1.0);
-    assert_eq!(world.take_log(), "to executor 2: SHUTDOWN\nkill x grace 0ns\n");
+    let leaving = "send pong 0 (it is leaving the cluster)";
+    assert_eq!(world.take_log(), format!("to executor 2: SHUTDOWN\n{leaving}\nkill x grace 0ns\n"));
     world.end("x", signal(9, true));
     world.acknowledge_all();
     assert!(

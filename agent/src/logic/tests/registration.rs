@@ -145,6 +145,7 @@ fn an_agent_that_leaves_ends_its_tasks_first() {
     world.step(Event::ShutdownRequested);
     expect![[r#"
         kill t grace 4s
+        send pong 0 (it is leaving the cluster)
     "#]]
     .assert_eq(&world.take_log());
     world.run(&framework("F", true), task("late"));

@@ -4,7 +4,8 @@ use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{AgentId, CowMap, FrameworkId, TaskId};
+use model::endpoints::{Endpoint, EndpointStatus, Reachability, TaskFacts};
+use model::{AgentId, CowMap, FrameworkId, TaskId, TaskState};
 
 use super::rows::{Agent, Framework, Task, TaskKey};
 
@@ -54,7 +55,30 @@ impl Directory {
         self.frameworks.get(id).map(|framework| &**framework)
     }
 
-    /// Tasks that run or are being killed, by framework and id.
+    /// Whether a task can take traffic, and its host.
+    pub fn endpoint(&self, task: &Task) -> Endpoint {
+        if let Some(published) = task.published {
+            return published;
+        }
+        // An older master leads, whose events have only these facts.
+        let Some(agent) = self.agent(&task.agent).filter(|_| is_alive(task)) else { return Endpoint::DOWN };
+        Endpoint::of(&TaskFacts {
+            state: TaskState::Running,
+            is_being_killed: task.is_ending,
+            is_healthy: task.is_healthy != Some(false),
+            is_ready: true,
+            agent: Reachability::Responding,
+            host: agent.address.ip(),
+        })
+    }
+
+    /// The address of a task's port with this index, as in [`Task::endpoint`]. Its agent may be unreachable.
+    pub fn address(&self, task: &Task, index: usize) -> Option<SocketAddr> {
+        let Endpoint { status, host } = self.endpoint(task);
+        task.endpoint(&Agent { address: (host, 0).into() }, index).filter(|_| status != EndpointStatus::Down)
+    }
+
+    /// Tasks that run or are being killed, as far as is known, by framework and id.
     pub fn tasks(&self) -> impl Iterator<Item = (&TaskKey, &Task)> {
         self.tasks.iter().map(|(key, task)| (key, &**task)).filter(|(_, task)| is_alive(task))
     }
@@ -106,5 +130,6 @@ impl Directory {
 }
 
 fn is_alive(task: &Task) -> bool {
-    task.is_running || task.is_ending
+    task.published
+        .map_or(task.is_running || task.is_ending, |endpoint| endpoint.status != EndpointStatus::Down)
 }

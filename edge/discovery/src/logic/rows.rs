@@ -3,18 +3,20 @@
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;
 
+use model::endpoints::Endpoint;
 use model::resources::Ranges;
 use model::{AgentId, FrameworkId, TaskId};
+use serde::{Deserialize, Serialize};
 
 pub type TaskKey = (FrameworkId, TaskId);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agent {
     /// Address of its HTTP API.
     pub address: SocketAddr,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Framework {
     pub name: String,
     /// Host name or address of its scheduler.
@@ -25,10 +27,12 @@ pub struct Framework {
     pub webui_url: Option<String>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Task {
     pub name: String,
     pub agent: AgentId,
+    /// Its endpoint according to the master. Older masters send none: see [`Directory::endpoint`](super::Directory::endpoint).
+    pub published: Option<Endpoint>,
     /// Whether it is in TASK_RUNNING.
     pub is_running: bool,
     /// Whether it is in TASK_KILLING.
@@ -36,6 +40,7 @@ pub struct Task {
     /// Last result of its health check; none without one.
     pub is_healthy: Option<bool>,
     /// Ports of the agent's host that are allocated to the task.
+    #[serde(with = "pairs")]
     pub host_ports: Ranges,
     pub discovery: Option<Discovery>,
     pub addresses: TaskAddresses,
@@ -43,7 +48,7 @@ pub struct Task {
 }
 
 /// A task's `DiscoveryInfo`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discovery {
     /// Not empty.
     pub name: String,
@@ -51,7 +56,7 @@ pub struct Discovery {
 }
 
 /// A port in a task's `DiscoveryInfo`.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiscoveryPort {
     /// May be empty.
     pub name: String,
@@ -64,7 +69,7 @@ pub struct DiscoveryPort {
 }
 
 /// The addresses in the newest status of a running task, by the field that has them.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskAddresses {
     /// From `container_status.network_infos`: those of the first interface that has any.
     pub netinfo: Vec<IpAddr>,
@@ -103,6 +108,20 @@ impl Task {
     }
 }
 
+/// Ranges as a list of pairs.
+mod pairs {
+    use model::resources::Ranges;
+    use serde::{Deserialize as _, Deserializer, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(ranges: &Ranges, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(ranges.pairs())
+    }
+
+    pub(super) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Ranges, D::Error> {
+        Vec::deserialize(deserializer).map(Ranges::from_pairs)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -113,6 +132,7 @@ mod tests {
         let mut task = Task {
             name: "web".to_owned(),
             agent: "A".into(),
+            published: None,
             is_running: true,
             is_ending: false,
             is_healthy: None,

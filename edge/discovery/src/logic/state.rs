@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use model::endpoints::EndpointStatus;
 use model::{AgentId, FrameworkId, TaskState, Timestamp};
 
 use super::directory::Directory;
@@ -16,9 +17,11 @@ use super::rows::{Agent, Framework, Task, TaskAddresses, TaskKey};
 /// How long tasks of a former leader stay after their agent is back. A master sends the agent first and its tasks right
 /// after.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long tasks of a former leader stay in rotation without their agent. Afterwards they are only a fallback.
+const REREGISTRATION_GRACE: Duration = Duration::from_secs(8);
 
 /// The whole state of a cluster, as a master sends it on subscription.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub struct Snapshot {
     pub agents: Vec<(AgentId, Agent)>,
     /// Active frameworks.
@@ -94,6 +97,8 @@ pub struct State {
     changes: Changes,
     kept: BTreeMap<AgentId, FormerTasks>,
     kept_frameworks: BTreeSet<FrameworkId>,
+    /// End of [`REREGISTRATION_GRACE`], if ready tasks are kept.
+    grace_end: Option<Timestamp>,
 }
 
 impl State {
@@ -109,12 +114,12 @@ impl State {
 
     /// When [`Event::Timer`] is due; none if no timer is needed.
     pub fn next_wakeup(&self) -> Option<Timestamp> {
-        self.kept.values().filter_map(|kept| kept.until).min()
+        self.kept.values().filter_map(|kept| kept.until).chain(self.grace_end).min()
     }
 
     pub fn step(&mut self, now: Timestamp, event: Event) {
         match event {
-            Event::Subscribed { leader, state } => self.subscribed(leader, *state),
+            Event::Subscribed { leader, state } => self.subscribed(now, leader, *state),
             Event::AgentAdded(id, agent) => self.add_agent(now, id, agent),
             Event::AgentRemoved(id) => self.remove_agent(&id, false),
             Event::FrameworkAdded(id, framework) => self.add_framework(id, framework),
@@ -132,7 +137,7 @@ impl State {
         }
     }
 
-    fn subscribed(&mut self, leader: SocketAddr, state: Snapshot) {
+    fn subscribed(&mut self, now: Timestamp, leader: SocketAddr, state: Snapshot) {
         let former = &self.directory;
         let (mut kept, mut kept_frameworks) = (BTreeMap::<AgentId, FormerTasks>::new(), BTreeSet::new());
         let mut next = Directory {
@@ -148,11 +153,13 @@ impl State {
             next.agents.insert_arc(id.clone(), agent.clone());
             kept.insert(id.clone(), FormerTasks::default());
         }
+        let mut grace_end = None;
         for (key, task) in former.tasks.iter() {
             let Some(of_agent) = kept.get_mut(&task.agent).filter(|_| !next.tasks.contains(key)) else {
                 continue;
             };
             of_agent.tasks.insert(key.clone());
+            grace_end = grace_end.or(task.published.map(|_| now + REREGISTRATION_GRACE));
             next.put_task(key.clone(), task.clone());
             let framework = former.frameworks.get(&key.0).filter(|_| !next.frameworks.contains(&key.0));
             if let Some(framework) = framework {
@@ -161,7 +168,7 @@ impl State {
             }
         }
         let changes = Changes { is_everything: true, ..Changes::default() };
-        *self = State { directory: next, changes, kept, kept_frameworks };
+        *self = State { directory: next, changes, kept, kept_frameworks, grace_end };
     }
 
     fn add_agent(&mut self, now: Timestamp, id: AgentId, agent: Agent) {
@@ -264,8 +271,24 @@ impl State {
         }
     }
 
+    /// Treats the agents that have not reregistered as silent.
+    fn demote_unreported_tasks(&mut self) {
+        let missing = self.kept.iter().filter(|(_, kept)| !kept.is_back);
+        let keys: Vec<TaskKey> = missing.flat_map(|(id, kept)| self.unreported_tasks(id, kept)).collect();
+        for key in keys {
+            let published = self.directory.tasks.get_mut(&key).and_then(|task| task.published.as_mut());
+            if let Some(endpoint) = published.filter(|endpoint| endpoint.status == EndpointStatus::Ready) {
+                endpoint.status = EndpointStatus::Silent;
+                self.changes.tasks.insert(key);
+            }
+        }
+    }
+
     /// Removes rows of a former leader that the present one has not reported in time.
     fn remove_expired(&mut self, now: Timestamp) {
+        if self.grace_end.take_if(|end| *end <= now).is_some() {
+            self.demote_unreported_tasks();
+        }
         let is_due = |kept: &FormerTasks| kept.until.is_some_and(|until| until <= now);
         let due = self.kept.iter().filter(|(_, kept)| is_due(kept)).map(|(id, _)| id.clone());
         for id in due.collect::<Vec<_>>() {

@@ -21,6 +21,7 @@ fn directory() -> Directory {
     let task = Task {
         name: "web".to_owned(),
         agent: "M-S0".into(),
+        published: None,
         is_running: true,
         is_ending: false,
         is_healthy: None,

@@ -3,12 +3,18 @@
 use core::net::IpAddr;
 use std::sync::Arc;
 
-use discovery::{Directory as Tables, TaskKey};
+use discovery::{Directory as Tables, Task, TaskKey};
+use model::endpoints::EndpointStatus;
 use model::{AgentId, CowMap, FrameworkId, TaskId};
 
 use super::records;
 use super::rules::Rules;
 use super::zone::{Record, Zone};
+
+/// The tasks that have records, by rank. As [`model::endpoints::serving_status`] has it, a name leads to those with the
+/// best status. Tasks that aren't ready are a last resort, since members of a cluster must find each other to get ready.
+const RANKS: [EndpointStatus; 4] =
+    [EndpointStatus::Ready, EndpointStatus::Silent, EndpointStatus::Unreachable, EndpointStatus::NotReady];
 
 /// Key of a table row that has DNS records.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,6 +64,11 @@ impl Directory {
         self.tables.is_known()
     }
 
+    /// The cluster's tables.
+    pub fn tables(&self) -> &Tables {
+        &self.tables
+    }
+
     pub fn zone(&self) -> &Zone {
         &self.zone
     }
@@ -73,7 +84,7 @@ impl Directory {
     }
 
     fn tasks_of(&self, framework: &FrameworkId) -> impl Iterator<Item = NamedTask<'_>> + use<'_> {
-        let tasks = self.tables.tasks_of(framework).filter(|(_, task)| task.is_running);
+        let tasks = self.tables.tasks_of(framework).filter(|(_, task)| self.rank_of(task).is_some());
         tasks.map(move |(key, task)| NamedTask {
             id: &key.1,
             name: &task.name,
@@ -89,10 +100,26 @@ impl Directory {
         [Row::Masters].into_iter().chain(agents).chain(frameworks).chain(tasks)
     }
 
-    /// The records of all rows, and those of this server.
-    pub(super) fn all_records(&self) -> Vec<Record> {
+    /// A zone with the records of all rows, and those of this server.
+    pub(super) fn whole_zone(&self) -> Zone {
+        let (best, others): (Vec<Row>, Vec<Row>) = self.rows().partition(|row| self.rank(row) == 0);
         let own = records::of_name_server(&self.rules);
-        self.rows().flat_map(|row| self.records(&row)).chain(own).collect()
+        let mut zone = Zone::new(best.iter().flat_map(|row| self.records(row)).chain(own).collect());
+        for row in others {
+            self.records(&row).into_iter().for_each(|record| zone.of_rank(self.rank(&row)).add(record));
+        }
+        zone
+    }
+
+    /// The rank of a row's records: see [`Zone::of_rank`].
+    pub(super) fn rank(&self, row: &Row) -> usize {
+        let Row::Task(key) = row else { return 0 };
+        self.tables.task(key).and_then(|task| self.rank_of(task)).unwrap_or_default()
+    }
+
+    fn rank_of(&self, task: &Task) -> Option<usize> {
+        let status = self.tables.endpoint(task).status;
+        RANKS.iter().position(|ranked| *ranked == status)
     }
 
     /// The records of all named virtual addresses.
@@ -126,10 +153,9 @@ impl Directory {
                 records::of_framework(&self.rules, framework, &self.addresses_of(&framework.host))
             }
             Row::Task(key) => {
-                let task = tables.task(key).filter(|task| task.is_running)?;
-                // Mesos-DNS: tasks of agents that are gone have none.
-                let (framework, agent) = (tables.framework(&key.0)?, tables.agent(&task.agent)?);
-                records::of_task(&self.rules, &key.1, task, &framework.name, agent.address.ip())
+                let task = tables.task(key).filter(|task| self.rank_of(task).is_some())?;
+                let framework = tables.framework(&key.0)?;
+                records::of_task(&self.rules, &key.1, task, &framework.name, tables.endpoint(task).host)
             }
         })
     }

@@ -54,7 +54,7 @@ impl State {
         let has_new_names = changes.is_everything || changes.virtual_addresses;
         if changes.is_everything {
             self.directory.tables = tables;
-            self.directory.zone = Zone::new(self.directory.all_records());
+            self.directory.zone = self.directory.whole_zone();
         } else {
             let rows = affected_rows(changes, &tables);
             self.change(&rows, |directory| directory.tables = tables);
@@ -90,8 +90,8 @@ impl State {
         if before != after {
             // Records are added before old ones are removed: in the other order an unchanged name would disappear for a
             // moment.
-            after.into_iter().for_each(|record| directory.zone.add(record));
-            before.iter().for_each(|record| directory.zone.remove(record));
+            after.into_iter().for_each(|(rank, record)| directory.zone.of_rank(rank).add(record));
+            before.iter().for_each(|(rank, record)| directory.zone.of_rank(*rank).remove(record));
         }
     }
 }
@@ -110,8 +110,9 @@ fn affected_rows(changes: Changes, tables: &Tables) -> BTreeSet<Row> {
     rows
 }
 
-fn records_of(directory: &Directory, rows: &BTreeSet<Row>) -> Vec<Record> {
-    rows.iter().flat_map(|row| directory.records(row)).collect()
+/// The records of some rows, each with its rank.
+fn records_of(directory: &Directory, rows: &BTreeSet<Row>) -> Vec<(usize, Record)> {
+    rows.iter().flat_map(|row| std::iter::repeat(directory.rank(row)).zip(directory.records(row))).collect()
 }
 
 #[cfg(test)]

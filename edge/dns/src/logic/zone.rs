@@ -165,6 +165,8 @@ impl Key {
 #[derive(Clone, Debug, Default)]
 pub struct Zone {
     nodes: CowMap<Key, Node>,
+    /// Records for the names that have none here.
+    fallback: Option<Box<Zone>>,
 }
 
 impl Zone {
@@ -181,13 +183,24 @@ impl Zone {
     /// below it.
     pub fn get(&self, name: &str) -> Option<&Node> {
         let key: &dyn HashedName = &(hash_of(name), name);
-        self.nodes.get(key).map(|node| &**node)
+        let own = self.nodes.get(key).map(|node| &**node);
+        match &self.fallback {
+            Some(fallback) if own.is_none_or(|node| node.records.is_empty()) => fallback.get(name).or(own),
+            _ => own,
+        }
+    }
+
+    /// The zone for records of a rank. A name is answered with its records of the lowest rank.
+    pub(super) fn of_rank(&mut self, rank: usize) -> &mut Zone {
+        (0..rank).fold(self, |zone, _| zone.fallback.get_or_insert_default())
     }
 
     /// All names that have records, in no order.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &Node)> {
-        let nodes = self.nodes.iter().filter(|(_, node)| !node.records.is_empty());
-        nodes.map(|(key, node)| (&*key.name, &**node))
+        let zones = std::iter::successors(Some(self), |zone| zone.fallback.as_deref());
+        let nodes = zones.flat_map(|zone| zone.nodes.iter()).filter(|(_, node)| !node.records.is_empty());
+        let named = nodes.map(|(key, node)| (&*key.name, &**node));
+        named.filter(|(name, node)| self.get(name).is_some_and(|answer| std::ptr::eq(answer, *node)))
     }
 
     /// Adds a record. It stays until it has been removed as often as it was added.

@@ -11,7 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use discovery::{LogMessages, MasterLink, Masters};
+use discovery::{LogMessages, MasterLink, Masters, state_file};
 use sdk::grants::GrantsCopy;
 use serving::{HttpServer, ServerError};
 use tokio::sync::{mpsc, watch};
@@ -19,7 +19,7 @@ use tokio::task::JoinSet;
 
 use crate::api::Api;
 use crate::config::Config;
-use crate::logic::{Responder, State};
+use crate::logic::{Directory, Responder, State};
 use crate::metrics::Counters;
 use event_loop::EventLoop;
 use forwarder::Forwarder;
@@ -85,6 +85,11 @@ impl NameServer {
         }
 
         let mut parts = JoinSet::new();
+        if let Some(file) = config.state_file.clone() {
+            // The queue is still empty.
+            state_file::load(&file).into_iter().for_each(|event| _ = sender.try_send(event));
+            parts.spawn(state_file::keep_saved(file, directory.clone(), Directory::tables));
+        }
         let address = sockets.as_ref().map(|sockets| sockets.address);
         if let Some(sockets) = sockets {
             tracing::info!(address = %sockets.address, domain = config.rules.domain, "answering queries");

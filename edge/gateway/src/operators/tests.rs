@@ -50,6 +50,7 @@ fn directory(leader: SocketAddr, app: SocketAddr) -> Directory {
     let task = Task {
         name: "web".to_owned(),
         agent: "A".into(),
+        published: None,
         is_running: true,
         is_ending: false,
         is_healthy: None,
@@ -80,8 +81,12 @@ async fn start(master: SocketAddr, flags: &[(&str, &str)]) -> SocketAddr {
     values.set("master", master.to_string());
     flags.iter().for_each(|(name, value)| values.set(name, *value));
     let config = Config::from_flags(&values, HttpClient::new()).unwrap();
-    let watch =
-        DirectoryWatch::start(Masters::detected(&config.master), HttpClient::new(), Duration::from_secs(60));
+    let watch = DirectoryWatch::start(
+        Masters::detected(&config.master),
+        HttpClient::new(),
+        Duration::from_secs(60),
+        None,
+    );
     let (sender, receiver) = watch::channel(directory(master, start_mirror()));
     let servers = ReverseProxy::new(ProxySettings { keeps_host: false, ..ProxySettings::default() });
     let metrics = Metrics {

@@ -21,6 +21,9 @@ pub(crate) struct UpstreamLoad {
     open: AtomicUsize,
     /// Time of the last failed connection; 0 if none has failed.
     failed_at: AtomicU64,
+    /// Time of the last probe, and of the last one without an answer of the host.
+    probed_at: AtomicU64,
+    lost_at: AtomicU64,
 }
 
 /// Counts a request as open until it is dropped.
@@ -43,6 +46,25 @@ impl UpstreamLoad {
     /// Records that a connection could not be opened.
     pub(crate) fn connection_failed(&self) {
         self.failed_at.store(seconds(), Ordering::Relaxed);
+    }
+
+    /// Whether the caller should probe the upstream's host. Only one caller in two seconds does.
+    pub(crate) fn claim_probe(&self) -> bool {
+        let now = seconds();
+        let claim = |last: u64| (last == 0 || now >= last + 2).then_some(now);
+        self.probed_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok()
+    }
+
+    /// Records that the upstream's host didn't answer a probe.
+    pub(crate) fn host_lost(&self) {
+        self.lost_at.store(seconds(), Ordering::Relaxed);
+        self.connection_failed();
+    }
+
+    /// Whether the host didn't answer a probe within the last seconds.
+    pub(crate) fn is_host_lost(&self) -> bool {
+        let lost_at = self.lost_at.load(Ordering::Relaxed);
+        lost_at != 0 && seconds() < lost_at + FAILURE_PAUSE
     }
 
     /// Number of open requests.

@@ -7,6 +7,7 @@ use model::Timestamp;
 
 use super::Effect;
 use super::ids::PathId;
+use super::spec::Spec;
 use super::state::{PendingLaunch, State, Timer};
 
 /// Offers are not suppressed for this long after a session has begun, to learn which agents there are, nor during a
@@ -52,9 +53,22 @@ impl State {
         self.pending.insert(app.clone(), launch);
     }
 
+    /// Requests the offers of other agents for an app. Any role but `*` may have a quota limit, also one that is too new
+    /// to be known.
+    pub(super) fn request_other_agents(&mut self, spec: &Spec) {
+        if self.settings.role_of(spec) == "*" {
+            self.offer_demand.requests.increase();
+        } else {
+            self.offer_demand.requests.search();
+        }
+    }
+
     /// Whether launches wait for an offer.
     pub(super) fn awaits_offers(&self) -> bool {
-        !(self.pending.is_empty() && self.reserved_launches.is_empty() && self.moves.awaiting_room.is_empty())
+        !(self.pending.is_empty()
+            && self.reserved_launches.is_empty()
+            && self.creations.is_empty()
+            && self.moves.awaiting_room.is_empty())
     }
 
     /// Requests the offers of all roles for a moment, since only offers show left-over reservations.
@@ -73,7 +87,10 @@ impl State {
         let goals = apps.filter_map(|id| self.apps.get(id)?.record.active.as_ref());
         let mut needed: BTreeSet<&String> = goals.map(|goal| self.settings.role_of(&goal.spec)).collect();
         let reservations = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);
-        let reservations = reservations.chain(&self.released).filter_map(|id| self.reservations.get(id));
+        let reservations = reservations
+            .chain(&self.released)
+            .chain(self.creations.keys())
+            .filter_map(|id| self.reservations.get(id));
         needed.extend(reservations.map(|reservation| &reservation.record.role));
         self.all_roles().cloned().partition(|role| needed.contains(role))
     }

@@ -30,11 +30,15 @@ mod place;
 pub mod plan;
 mod ports;
 mod progress;
+mod quota_spread;
+mod readiness_gate;
 mod reconcile;
 pub mod records;
 mod reservations;
 mod reserved_offers;
 mod resident_changes;
+pub mod resize;
+mod restore;
 mod roles;
 mod rollback;
 mod service_ports;
@@ -66,6 +70,8 @@ pub use ports::PortRequest;
 pub use progress::{Action, ActionKind, DeploymentPlan};
 pub use records::{BadRecord, RecordChange, StoredState};
 pub use reservations::{Reservation, ReservationId, ReservationState, Stage};
+pub use reserved_offers::{FRAMEWORK_LABEL, RESERVATION_LABEL};
+pub use restore::{Adoption, Creation, DiskRoots};
 pub use roles::{QuotaLimit, Quotas, RESIDENT_ROLE};
 pub use spec::{Count, SharedSpec, Spec};
 pub use state::{
@@ -94,6 +100,8 @@ impl State {
             pending: Default::default(),
             reserved_launches: Default::default(),
             released: Default::default(),
+            creations: Default::default(),
+            logged_orphans: Default::default(),
             last_releases: Default::default(),
             moves: Default::default(),
             quotas: Default::default(),
@@ -139,13 +147,17 @@ impl State {
             Event::Status(status) => self.on_status(now, status, out),
             Event::Check(CheckEvent::Health { instance, check, result }) => {
                 self.on_health_check(now, &instance, check, result, out);
+                self.report_readiness(&instance, out);
             }
             Event::Check(CheckEvent::ReadinessResponse(instance, response)) => {
                 if let Some(instance) = self.instances.get_mut(&instance) {
                     instance.last_response = Some(response);
                 }
             }
-            Event::Check(CheckEvent::Readiness(instance, ready)) => self.on_readiness_check(&instance, ready),
+            Event::Check(CheckEvent::Readiness(instance, ready)) => {
+                self.on_readiness_check(&instance, ready);
+                self.report_readiness(&instance, out);
+            }
             Event::Check(CheckEvent::Quotas(quotas)) => self.quotas = quotas,
             Event::Request(id, request) => {
                 let result = self.on_request(now, request, out);
@@ -221,6 +233,8 @@ impl State {
             Request::Change(change) => self.change(now, change, out),
             Request::Kill { instances, scale, force } => self.kill_chosen(now, instances, scale, force, out),
             Request::Wipe(instances) => Ok(self.wipe(now, instances, out)),
+            Request::CreateVolumes(creation) => self.create_volumes(now, *creation, out),
+            Request::AdoptVolumes(adoption) => self.adopt_volumes(now, *adoption, out),
             Request::Cancel(id) => self.cancel(now, id, "It was cancelled", out),
             Request::RollBack(id) => self.roll_back(now, id, out),
             Request::ResetDelay(app) => self.reset_delay(&app),

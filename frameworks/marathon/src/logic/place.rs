@@ -292,9 +292,11 @@ impl State {
         let is_new = app.missing.is_some_and(|(_, since)| now < since + SPREAD_TIME);
         // Don't wait for an agent where launches fail.
         let has_failed = || round.candidates.iter().any(|one| failures(&one.offer.agent) > 0);
-        // A resident instance stays where it is placed, so even a single one waits.
-        let waits = launch.count > 1 || spec.is_resident();
+        // A resident instance stays where it is placed, so even a single one waits. So does the last instance of a role
+        // that may have a quota limit, since its offers come one by one.
+        let waits = launch.count > 1 || spec.is_resident() || self.settings.role_of(spec) != "*";
         let share = if is_new && waits && !has_failed() { round.share(launch) } else { u32::MAX };
+        let search = self.agent_search(now, id, launch).filter(|_| !has_failed());
         let mut spread = Spread::new(&self.instances, &self.reservations, id, &app.record, &goal);
         let (settings, most, avoided) = (self.settings.clone(), max_launches(spec), &round.avoided);
         let matches = |spread: &Spread, candidate: &Candidate| {
@@ -320,9 +322,10 @@ impl State {
             if !matches(&spread, &offers[i]) {
                 continue;
             }
-            if spread.on_agent(&offers[i].offer.agent) >= share {
-                // Requests offers of all agents.
-                self.offer_demand.requests.increase();
+            let agent = &offers[i].offer.agent;
+            if search.as_ref().map_or(spread.on_agent(agent) >= share, |one| one.skips(spec, &spread, agent))
+            {
+                self.request_other_agents(spec);
                 continue;
             }
             // Launches on other agents may have made its rank worse.
@@ -381,7 +384,8 @@ impl State {
             launched: Version::default().next(now),
             started: None,
             healthy: None,
-            awaits_readiness: in_deployment && !spec.readiness_checks.is_empty(),
+            awaits_readiness: in_deployment && !spec.readiness_checks.is_empty()
+                || spec.is_gated_by_readiness() && spec.is_exposed(),
             stopping: None,
             finished: Vec::new(),
             chosen_addresses: addresses,

@@ -23,6 +23,7 @@ use super::moves::Moves;
 use super::orphans::Orphans;
 use super::progress::{DeploymentPlan, Progress};
 use super::reservations::{ReservationId, Reservations, ReservedLaunches};
+use super::restore::DiskRoots;
 use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
 
@@ -279,6 +280,8 @@ pub struct InstanceState {
     pub last_response: Option<Arc<CheckResponse>>,
     /// Whether this process has a result of its readiness check.
     pub(super) readiness_observed: bool,
+    /// The last report to the master about whether it may get traffic.
+    pub(super) reported_readiness: Option<bool>,
     pub(super) last_kill: Option<Timestamp>,
     /// Its agent is being drained, or is in maintenance.
     pub(super) is_leaving: bool,
@@ -401,6 +404,10 @@ pub struct State {
     pub(super) reserved_launches: BTreeMap<PathId, ReservedLaunches>,
     /// The reservations that are to be destroyed.
     pub(super) released: BTreeSet<ReservationId>,
+    /// Reservations for restored volumes that wait for an offer of their agent.
+    pub(super) creations: BTreeMap<ReservationId, DiskRoots>,
+    /// Reservations with volumes but without a record that were logged.
+    pub(super) logged_orphans: BTreeSet<ReservationId>,
     /// The resources that were released recently, and when.
     pub(super) last_releases: BTreeMap<ReservationId, (Timestamp, Resources)>,
     pub(super) moves: Moves,

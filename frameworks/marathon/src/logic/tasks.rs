@@ -82,7 +82,7 @@ impl State {
         }
         for (id, record) in reservations {
             self.released.extend(record.released.map(|_| id.clone()));
-            self.reservations.insert(id, ReservationState { record, since: now });
+            self.reservations.insert(id, ReservationState::new(record, now, true));
         }
         self.join_stored_deployments(now + DEADLINE_GRACE_PERIOD);
         for id in self.deployments.keys().copied().collect::<Vec<_>>() {
@@ -198,6 +198,7 @@ impl State {
                 self.dirty.insert(id.app.clone());
                 self.update_task(now, &id, task, &status, out);
                 self.on_agents_check(now, &id, task, &status, out);
+                self.report_readiness(&id, out);
                 self.kill_if_due(now, &id, out);
             }
         }
@@ -237,6 +238,10 @@ impl State {
         };
         instance.tasks[task] = InstanceTask { state, confirmed_session };
         instance.last_status = now;
+        // The master sends a status of its own when it is new or the agent has returned. It may lack the report then.
+        if status.acknowledge.is_empty() {
+            instance.reported_readiness = None;
+        }
         // A new leader receives the state of all tasks. Only those that differ from their records are published.
         let mut is_news = instance.shown(state) != shown.0;
         let is_changed = instance.shown_state() != shown.1;
@@ -315,6 +320,7 @@ impl InstanceState {
             health_unobserved: unobserved,
             last_response: None,
             readiness_observed: false,
+            reported_readiness: None,
             last_kill: None,
             is_leaving: false,
             unsaved: false,

@@ -1,4 +1,4 @@
-//! Reads the quotas of roles from the master while instances wait, to explain why they do.
+//! Reads the quotas of roles from the master, to spread instances despite a limit and to explain why they wait.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,10 +10,13 @@ use scheduling::{Input, LoopHandle, TermEnd};
 use sdk::http::{HttpClient, HttpRequest};
 use serde_json::Value;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use crate::logic::{CheckEvent, Event, QuotaLimit, Quotas, State, View};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval while no instance waits.
+const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs until the term ends. Without an answer of the master no quotas are known.
@@ -22,12 +25,15 @@ pub(super) async fn run(
     client: HttpClient,
     master: watch::Receiver<Option<Leader>>,
 ) -> TermEnd {
+    let mut next_idle_poll = Instant::now();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if !has_waiting_role(&event_loop.view()) {
+        let is_due = Instant::now() >= next_idle_poll && has_role(&event_loop.view());
+        if !is_due && !has_waiting_role(&event_loop.view()) {
             continue;
         }
         let Some(address) = master.borrow().as_ref().map(|leader| leader.address.clone()) else { continue };
+        next_idle_poll = Instant::now() + IDLE_POLL_INTERVAL;
         let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get("/roles") };
         let response = client.send_request(&address, &request).await.ok();
         let roles = response.and_then(|response| serde_json::from_slice(&response.body).ok());
@@ -40,6 +46,14 @@ pub(super) async fn run(
     }
 }
 
+/// Whether this scheduler uses a role that can have a quota.
+fn has_role(view: &View) -> bool {
+    let mut goals = view.apps.values().filter_map(|app| app.record.active.as_ref());
+    view.settings.role != "*"
+        || view.groups.values().any(|group| group.enforce_role)
+        || goals.any(|goal| view.settings.role_of(&goal.spec) != "*")
+}
+
 /// Whether instances wait whose role can have a quota.
 fn has_waiting_role(view: &View) -> bool {
     let waiting = view.apps.values().filter(|app| app.missing.is_some());
@@ -47,7 +61,7 @@ fn has_waiting_role(view: &View) -> bool {
 }
 
 /// Reads the limits in the master's `/roles`.
-fn read(answer: &Value) -> Quotas {
+pub(crate) fn read(answer: &Value) -> Quotas {
     let amount = |value: &Value| value.as_f64().and_then(Milli::from_f64);
     let role = |role: &Value| {
         let quota = &role["quota"];

@@ -36,6 +36,7 @@ fn row(id: &str) -> Task {
         is_reported: false,
         is_end_acknowledged: false,
         is_end_logged: false,
+        is_withheld: false,
     }
 }
 

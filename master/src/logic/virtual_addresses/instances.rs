@@ -1,30 +1,29 @@
 //! Finds the ports of agents' hosts that lead to a task's virtual ports.
 
-use core::net::{IpAddr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::ExecutorId;
+use model::endpoints::{Endpoint, EndpointStatus};
 use model::virtual_addresses::{self, VirtualPort, may_have_labels};
-use model::{ExecutorId, TaskState};
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
 use super::table::Instance;
-use crate::logic::state::{AgentFacts, State, Task, TaskKey};
+use crate::logic::state::{State, Task, TaskKey};
 
 /// Label of a port that says whether its number is one of the host or of the container. Marathon sets it.
 const SCOPE_LABEL: &str = "network-scope";
 
 /// Returns the virtual ports of a task, each with its instance; none if the task is gone or has no labels for them.
 pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPort, Instance>> {
-    let task = state.tasks.get(key)?;
+    let Some(task) = state.tasks.get(key) else { return of_unreachable_task(state, key) };
     let (discovery, labels) = (task.info.discovery.as_deref(), task.info.labels.as_ref());
     if !may_have_labels(discovery, labels) {
         return None;
     }
-    let is_live = matches!(task.latest_state, TaskState::Running | TaskState::Killing);
-    let framework = state.frameworks.get(&key.0).filter(|_| is_live);
-    let host = state.agents.get(&task.agent).and_then(|agent| host_address(&agent.facts));
-    let (Some(framework), Some(host), Some(network)) = (framework, host, TaskNetwork::of(state, task)) else {
+    let Endpoint { status, host } = task.endpoint(&state.agents, &state.unreachable);
+    let framework = state.frameworks.get(&key.0).filter(|_| status != EndpointStatus::Down);
+    let (Some(framework), Some(network)) = (framework, TaskNetwork::of(state, task)) else {
         return Some(BTreeMap::new());
     };
     let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
@@ -32,31 +31,22 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
     let mut found: BTreeMap<VirtualPort, Instance> = BTreeMap::new();
     for (port, index) in virtual_addresses::of_task(&framework.info.name, discovery, labels) {
         if let Some(number) = ports.get(index).and_then(|own| network.host_port(own, port.is_udp)) {
-            let new = || Instance {
-                host,
-                ports: BTreeSet::new(),
-                role: task.role().cloned(),
-                is_draining: is_draining(task),
-            };
+            let new = || Instance { host, ports: BTreeSet::new(), role: task.role().cloned(), status };
             found.entry(port).or_insert_with(new).ports.insert(number);
         }
     }
     Some(found)
 }
 
-/// Whether a live task gets no new connections. DC/OS: one with a health check gets them only after its first success.
-fn is_draining(task: &Task) -> bool {
-    let health = task.statuses.last().and_then(|status| status.healthy);
-    let is_healthy = health.unwrap_or(task.info.health_check.is_none());
-    task.latest_state == TaskState::Killing || task.kill.is_some() || !is_healthy
-}
-
-/// The address at which others reach ports of an agent's host. Agents of `tepui dev` listen on loopback addresses, and
-/// their host name is the address for containers.
-fn host_address(facts: &AgentFacts) -> Option<IpAddr> {
-    let address = facts.address.parse::<SocketAddr>().ok()?.ip();
-    let named = facts.info.hostname.parse().ok().filter(|_| address.is_loopback());
-    Some(named.unwrap_or(address))
+/// The instances of a task on an unreachable agent. Its executor is forgotten, so its ports stay as they were.
+fn of_unreachable_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPort, Instance>> {
+    let status = state.unreachable_tasks.get(key)?.endpoint(&state.agents, &state.unreachable).status;
+    let ports = state.virtual_queue.watched.get(key)?.iter().filter(|_| status != EndpointStatus::Down);
+    let kept = |port: &VirtualPort| {
+        let known = state.virtual_ports.get(port)?.instances.get(key)?;
+        Some((port.clone(), Instance { status, ..(**known).clone() }))
+    };
+    Some(ports.filter_map(kept).collect())
 }
 
 /// The network in which a task listens.

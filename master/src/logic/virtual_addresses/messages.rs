@@ -135,7 +135,7 @@ fn message<'a>(
 fn entry(state: &State, port: &VirtualPort) -> Option<link::VirtualAddress> {
     let kept = address_in(&state.virtual_addresses, state.settings.virtual_addresses, &port.name)?;
     let row = state.virtual_ports.get(port);
-    let (backends, draining) = row.map(|row| row.backends(kept)).unwrap_or_default();
+    let (backends, draining) = row.map(|row| row.backends(port, kept)).unwrap_or_default();
     Some(link::VirtualAddress {
         address: kept.address.to_string(),
         port: port.port.into(),

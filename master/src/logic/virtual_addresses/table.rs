@@ -3,6 +3,7 @@
 use core::net::{IpAddr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
 
+use model::endpoints::{EndpointStatus, serving_status};
 use model::networks::Subnet;
 use model::virtual_addresses::{VirtualName, VirtualPort};
 use model::{CowMap, FrameworkId, Role, Timestamp};
@@ -101,13 +102,20 @@ impl PortInstances {
     }
 
     /// `ip:port` of the instances behind an address: those that get new connections, and those that only keep theirs.
-    pub fn backends(&self, kept: &KeptAddress) -> (Vec<String>, Vec<String>) {
+    pub fn backends(&self, port: &VirtualPort, kept: &KeptAddress) -> (Vec<String>, Vec<String>) {
         let (mut open, mut draining) = (BTreeSet::new(), BTreeSet::new());
-        for (task, instance) in self.instances.iter() {
-            if kept.refusal(&task.0, instance).is_none() {
-                let list = if instance.is_draining { &mut draining } else { &mut open };
-                list.extend(instance.ports.iter().map(|port| SocketAddr::new(instance.host, *port)));
-            }
+        let admitted = self.instances.iter().filter(|(task, one)| kept.refusal(&task.0, one).is_none());
+        let admitted: Vec<&Instance> = admitted.map(|(_, instance)| &**instance).collect();
+        let serving = serving_status(admitted.iter().map(|instance| instance.status));
+        for instance in admitted {
+            let list = match instance.status {
+                status if Some(status) == serving => &mut open,
+                EndpointStatus::Unreachable => continue,
+                // A UDP flow has no timeout of its own: it would stay with a dead host as long as its client sends.
+                EndpointStatus::Silent if port.is_udp => continue,
+                _ => &mut draining,
+            };
+            list.extend(instance.ports.iter().map(|port| SocketAddr::new(instance.host, *port)));
         }
         // Two tasks may name the same port of their host.
         draining.retain(|address| !open.contains(address));
@@ -125,8 +133,7 @@ pub(super) struct Instance {
     pub(super) ports: BTreeSet<u16>,
     /// Role of the task's resources.
     pub(super) role: Option<Role>,
-    /// Whether the task gets no new connections.
-    pub(super) is_draining: bool,
+    pub(super) status: EndpointStatus,
 }
 
 impl Instance {

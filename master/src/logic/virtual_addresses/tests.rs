@@ -16,6 +16,8 @@ use crate::logic::{
     ReportedTask, SchedulerAction, Settings, StreamId, WriteId,
 };
 
+mod endpoints;
+
 const HOUR: Duration = Duration::from_secs(3600);
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -23,6 +23,7 @@ fn task(id: &str, on: u8) -> (TaskKey, Task) {
     let task = Task {
         name: id.split('.').next().unwrap_or_default().to_owned(),
         agent: agent(on).0,
+        published: None,
         is_running: true,
         is_ending: false,
         is_healthy: None,

@@ -14,6 +14,7 @@ fn task(name: &str, ip: u8, port: DiscoveryPort) -> (TaskKey, Task) {
     let task = Task {
         name: name.to_owned(),
         agent: "M-S0".into(),
+        published: None,
         is_running: true,
         is_ending: false,
         is_healthy: None,

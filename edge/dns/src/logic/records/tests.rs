@@ -43,6 +43,7 @@ fn task(name: &str) -> Task {
     Task {
         name: name.to_owned(),
         agent: "20140803-125133-3041283216-5050-2410-S0".into(),
+        published: None,
         is_running: true,
         is_ending: false,
         is_healthy: None,

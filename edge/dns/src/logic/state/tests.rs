@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use discovery::logic::Snapshot;
 use discovery::{Agent, Discovery, DiscoveryPort, Framework, Task, TaskAddresses, TaskKey};
+use model::endpoints::{Endpoint, EndpointStatus};
 use model::{AgentId, FrameworkId, TaskState};
 use proptest::prelude::*;
 
@@ -46,6 +47,7 @@ fn task(id: &str, on: u8) -> (TaskKey, Task) {
     let task = Task {
         name: id.split('.').next().unwrap_or_default().to_owned(),
         agent: agent(on).0,
+        published: None,
         is_running: true,
         is_ending: false,
         is_healthy: None,
@@ -116,6 +118,43 @@ fn names_follow_tasks() {
     state.step(at(12), Event::FrameworkRemoved("marathon".into()));
     assert!(ips(&state, WEB).is_empty() && ips(&state, "marathon.mesos.").is_empty());
     assert_eq!((state.directory().serial(), state.next_wakeup()), (12, None));
+}
+
+fn published(number: u8, status: EndpointStatus) -> Event {
+    let (key, task) = task(&format!("web.{number}"), number);
+    let published = Some(Endpoint { status, host: [10, 0, 0, number].into() });
+    Event::TaskAdded(key, Task { published, ..task })
+}
+
+#[test]
+fn names_lead_to_the_best_endpoints() {
+    use EndpointStatus::{Down, Draining, NotReady, Ready, Silent, Unreachable};
+    let mut state = new();
+    state.step(at(0), snapshot(&[], &[("web.1", 1)], &[]));
+    for (first, second, expected) in [
+        (Ready, Ready, &[1, 2][..]),
+        (Ready, NotReady, &[1]),
+        (Silent, Ready, &[2]),
+        (Silent, Silent, &[1, 2]),
+        (Unreachable, Unreachable, &[1, 2]),
+        (NotReady, Draining, &[1]),
+        (Down, Draining, &[]),
+    ] {
+        state.apply(at(1), [published(1, first), published(2, second)]);
+        assert_eq!(ips(&state, WEB), expected, "{first:?} {second:?}");
+    }
+}
+
+#[test]
+fn a_host_that_fails_with_the_leader_leaves_the_rotation() {
+    let mut state = new();
+    state.step(at(0), snapshot(&[1, 2], &[("web.1", 1)], &[]));
+    state.apply(at(0), [published(1, EndpointStatus::Ready), published(2, EndpointStatus::Ready)]);
+    state.apply(at(1), [snapshot(&[], &[], &[1, 2]), added(agent(1)), published(1, EndpointStatus::Ready)]);
+    state.step(at(5), Event::Timer);
+    assert_eq!((ips(&state, WEB), state.next_wakeup()), (vec![1, 2], Some(at(9))));
+    state.step(at(9), Event::Timer);
+    assert_eq!(ips(&state, WEB), [1]);
 }
 
 #[test]
@@ -271,6 +310,8 @@ fn event() -> impl Strategy<Value = Event> {
         4 => (ids, states).prop_map(|(id, state)| changed(id, state)),
         1 => prop::collection::btree_set((1..4_u8).prop_map(|number| agent(number).0), 0..3)
             .prop_map(Event::AgentsRecovered),
+        4 => (1..4_u8, prop::sample::select(vec![EndpointStatus::Ready, EndpointStatus::Silent, EndpointStatus::NotReady]))
+            .prop_map(|(number, status)| published(number, status)),
         2 => Just(Event::Timer),
     ]
 }
@@ -285,7 +326,7 @@ proptest! {
         for (second, batch) in (0..).zip(batches) {
             state.apply(at(second), batch);
             let directory = state.directory();
-            let expected = Zone::new(directory.all_records());
+            let expected = directory.whole_zone();
             let names = |zone: &Zone| -> BTreeMap<String, String> {
                 zone.iter().map(|(name, node)| (name.to_owned(), format!("{node:?}"))).collect()
             };

@@ -1,0 +1,129 @@
+//! Saves the tables in a file, so that a process that restarts while no master leads serves the last known endpoints.
+
+use std::collections::BTreeMap;
+use std::fs::{self, OpenOptions};
+use std::io::{self, Write as _};
+use std::net::{IpAddr, SocketAddr};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+
+use crate::logic::{Directory, Event, Snapshot};
+
+/// Shortest time between two writes.
+const MIN_WRITE_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after a write is at least this many times as long as the write.
+const PAUSE_FACTOR: u32 = 20;
+
+#[derive(Serialize, Deserialize)]
+struct Saved {
+    leader: SocketAddr,
+    state: Snapshot,
+    virtual_addresses: BTreeMap<String, IpAddr>,
+}
+
+/// The events that restore the saved tables. The file is only a cache, so a missing or damaged one yields none.
+pub fn load(path: &Path) -> Vec<Event> {
+    match fs::read(path).and_then(|content| Ok(serde_json::from_slice::<Saved>(&content)?)) {
+        Ok(Saved { leader, state, virtual_addresses }) => {
+            tracing::info!(
+                tasks = state.tasks.len(),
+                "serving the tasks in --state_file until a master answers"
+            );
+            vec![
+                Event::Subscribed { leader, state: Box::new(state) },
+                Event::VirtualAddresses(virtual_addresses),
+            ]
+        }
+        Err(error) => {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(path = %path.display(), %error, "failed to read --state_file; waiting for a master");
+            }
+            Vec::new()
+        }
+    }
+}
+
+/// Saves the tables of `source` after each change, until its sender is dropped.
+pub async fn keep_saved<T: Send + Sync>(
+    path: PathBuf,
+    mut source: watch::Receiver<T>,
+    tables: fn(&T) -> &Directory,
+) {
+    let mut has_failed = false;
+    while source.changed().await.is_ok() {
+        let directory = tables(&source.borrow_and_update()).clone();
+        let (started, target) = (Instant::now(), path.clone());
+        let Ok(result) = tokio::task::spawn_blocking(move || save(&target, &directory)).await else { return };
+        if let Err(error) = &result {
+            if !has_failed {
+                tracing::warn!(path = %path.display(), %error, "failed to write --state_file; retrying");
+            }
+            source.mark_changed();
+        }
+        has_failed = result.is_err();
+        tokio::time::sleep(MIN_WRITE_INTERVAL.max(started.elapsed() * PAUSE_FACTOR)).await;
+    }
+}
+
+fn save(path: &Path, directory: &Directory) -> io::Result<()> {
+    let Some(leader) = directory.leader() else { return Ok(()) };
+    let state = Snapshot {
+        agents: directory.agents().map(|(id, agent)| (id.clone(), *agent)).collect(),
+        frameworks: directory.frameworks().map(|(id, framework)| (id.clone(), framework.clone())).collect(),
+        tasks: directory.tasks().map(|(key, task)| (key.clone(), task.clone())).collect(),
+        ..Snapshot::default()
+    };
+    let saved = Saved { leader, state, virtual_addresses: directory.virtual_addresses().clone() };
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    // A crash may have left one. If it can't be removed, the next step says why.
+    let _ = fs::remove_file(&temporary);
+    // Labels may contain password hashes.
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    file.write_all(&serde_json::to_vec(&saved)?)?;
+    file.sync_data()?;
+    fs::rename(&temporary, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use model::Timestamp;
+    use model::endpoints::{Endpoint, EndpointStatus};
+    use model::resources::Ranges;
+
+    use super::*;
+    use crate::logic::{State, Task};
+
+    #[test]
+    fn endpoints_survive_a_restart() {
+        let task = Task {
+            name: "web".to_owned(),
+            agent: "A".into(),
+            published: Some(Endpoint { status: EndpointStatus::Ready, host: [10, 0, 0, 1].into() }),
+            is_running: true,
+            is_ending: false,
+            is_healthy: None,
+            host_ports: Ranges::one(31_000, 31_001),
+            discovery: None,
+            addresses: Default::default(),
+            labels: [("HAPROXY_0_VHOST".to_owned(), "shop.example".to_owned())].into(),
+        };
+        let snapshot = Snapshot { tasks: vec![(("F".into(), "T".into()), task)], ..Snapshot::default() };
+        let mut before = State::default();
+        let leader = ([10, 0, 0, 9], 5050).into();
+        before.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("state.json");
+        assert!(load(&path).is_empty());
+        save(&path, before.directory()).unwrap();
+        let mut after = State::default();
+        load(&path).into_iter().for_each(|event| after.step(Timestamp::ZERO, event));
+        assert!(after.directory().is_known() && after.directory().tasks().eq(before.directory().tasks()));
+        fs::write(&path, "{").unwrap();
+        assert!(load(&path).is_empty());
+    }
+}

@@ -1,0 +1,147 @@
+//! Endpoints of tasks: collects the facts for [`Endpoint::of`], and passes changes on to VIPs and subscribers.
+//!
+//! Mesos' events don't carry all of these facts, so a view built from them drifts from the state. Subscribers that ask
+//! for endpoints get the whole row of each task that a step has touched instead, exactly as a snapshot has it.
+
+use std::mem::take;
+use std::time::Duration;
+
+use model::endpoints::{Endpoint, READINESS_GATE, Reachability, ReadinessReport, TaskFacts, host_address};
+use model::{AgentId, CowMap, FrameworkId, TaskState, Timestamp};
+use wire::v1;
+
+use super::state::{Agent, LostAgent, State, Task, TaskKey};
+use super::watch::OperatorEvent;
+
+/// How long the tasks of a disconnected agent stay in rotation. They keep running while it restarts.
+pub(super) const DISCONNECT_GRACE: Duration = Duration::from_secs(7);
+
+impl Task {
+    /// The task's endpoint, given the registered and the unreachable agents.
+    pub fn endpoint(&self, agents: &CowMap<AgentId, Agent>, lost: &CowMap<AgentId, LostAgent>) -> Endpoint {
+        self.facts(agents, lost).map_or(Endpoint::DOWN, |facts| Endpoint::of(&facts))
+    }
+
+    fn facts(&self, agents: &CowMap<AgentId, Agent>, lost: &CowMap<AgentId, LostAgent>) -> Option<TaskFacts> {
+        let running = self.statuses.iter().rfind(|status| status.state() == v1::TaskState::TaskRunning);
+        // The container's address comes with TASK_RUNNING, which may wait behind an unacknowledged update.
+        if running.is_none() && !self.statuses.is_empty() {
+            return None;
+        }
+        let (state, agent, host) = if self.unreachable_since.is_some() {
+            let row = lost.get(&self.agent)?;
+            // Any other state has withheld the task: see `withhold_unless_running`.
+            (
+                TaskState::Running,
+                Reachability::Unreachable,
+                host_address(row.address.parse().ok()?, &row.hostname),
+            )
+        } else {
+            let row = agents.get(&self.agent)?;
+            let agent = if row.is_cut_off { Reachability::Silent } else { Reachability::Responding };
+            (
+                self.latest_state,
+                agent,
+                host_address(row.facts.address.parse().ok()?, &row.facts.info.hostname),
+            )
+        };
+        // DC/OS: a task with a health check gets traffic only after its first success.
+        let is_healthy =
+            running.and_then(|status| status.healthy).unwrap_or(self.info.health_check.is_none());
+        Some(TaskFacts {
+            state,
+            is_being_killed: self.kill.is_some(),
+            is_healthy,
+            is_ready: !self.is_withheld,
+            agent,
+            host,
+        })
+    }
+
+    /// Keeps a task whose agent was lost from becoming a fallback, unless it was running.
+    pub(super) fn withhold_unless_running(&mut self) {
+        self.is_withheld |= self.latest_state != TaskState::Running;
+    }
+}
+
+/// Whether a task gets traffic only while its scheduler reports it as ready.
+pub(super) fn has_readiness_gate(task: &v1::Task) -> bool {
+    task.labels.iter().flat_map(|labels| &labels.labels).any(|label| label.key == READINESS_GATE)
+}
+
+impl State {
+    /// Has a task's endpoint evaluated again at the end of this step.
+    pub(super) fn touch_endpoint(&mut self, key: &TaskKey) {
+        self.update_virtual_ports(key);
+        if !self.operator_subscribers.is_empty() {
+            self.touched_endpoints.insert(key.clone());
+        }
+    }
+
+    /// The same for all tasks of an agent.
+    pub(super) fn touch_endpoints_on(&mut self, agent: &AgentId) {
+        self.tasks_on(agent).iter().for_each(|key| self.touch_endpoint(key));
+    }
+}
+
+/// Takes an agent's tasks out of rotation, or puts them back.
+pub(super) fn set_cut_off(state: &mut State, agent: &AgentId, is_cut_off: bool) {
+    if state.agents.get(agent).is_some_and(|row| row.is_cut_off != is_cut_off)
+        && let Some(row) = state.agents.get_mut(agent)
+    {
+        row.is_cut_off = is_cut_off;
+        state.touch_endpoints_on(agent);
+    }
+}
+
+/// Handles the end of [`DISCONNECT_GRACE`] for an agent that lost its link at this time.
+pub(super) fn on_grace_over(state: &mut State, agent: &AgentId, lost: Timestamp) {
+    if state.agents.get(agent).is_some_and(|row| row.disconnected == Some(lost)) {
+        set_cut_off(state, agent, true);
+    }
+}
+
+/// Handles a scheduler's report about one of its tasks.
+pub(super) fn on_readiness_report(state: &mut State, framework: &FrameworkId, data: &[u8]) {
+    let Some(report) = ReadinessReport::from_message(data) else {
+        return tracing::warn!(
+            framework_id = %framework,
+            "MESSAGE for {READINESS_GATE} dropped: expected a JSON object with task_id and ready"
+        );
+    };
+    let key = (framework.clone(), report.task_id);
+    if state
+        .tasks
+        .get(&key)
+        .is_some_and(|task| task.is_withheld == report.ready && has_readiness_gate(&task.info))
+        && let Some(task) = state.tasks.get_mut(&key)
+    {
+        task.is_withheld = !report.ready;
+        state.touch_endpoint(&key);
+    }
+}
+
+/// Handles a KILL of an unreachable task. It can't be delivered, but the task is no fallback any more.
+pub(super) fn withhold_unreachable(state: &mut State, key: &TaskKey) {
+    if state.unreachable_tasks.get(key).is_some_and(|task| !task.is_withheld)
+        && let Some(task) = state.unreachable_tasks.get_mut(key)
+    {
+        task.is_withheld = true;
+        state.touch_endpoint(key);
+    }
+}
+
+/// Sends subscribers the tasks that this step has touched.
+pub(super) fn finish_step(state: &mut State) {
+    for key in take(&mut state.touched_endpoints) {
+        state.publish(|state| {
+            Some(match state.tasks.get(&key).or_else(|| state.unreachable_tasks.get(&key)) {
+                Some(task) => OperatorEvent::EndpointChanged(
+                    task.clone(),
+                    task.endpoint(&state.agents, &state.unreachable),
+                ),
+                None => OperatorEvent::EndpointRemoved(key.0.clone(), key.1.clone()),
+            })
+        });
+    }
+}

@@ -1,0 +1,177 @@
+//! The definition of an endpoint: which tasks get traffic, and on which host. VIPs, DNS and the gateway all follow it.
+//!
+//! [`Endpoint::of`] rates one task, and [`serving_status`] chooses among the tasks of a service. The master's link to an
+//! agent is only a hint about the path that clients take. So tasks on agents that it can't reach are a fallback, and a
+//! fault near the masters never empties a service (fail static).
+
+use core::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use serde::{Deserialize, Serialize};
+
+use crate::{TaskId, TaskState};
+
+/// Label with a task's [`Endpoint`], which the master adds for subscribers of `/api/v1?endpoints=true`.
+pub const ENDPOINT_LABEL: &str = "tepui.endpoint";
+/// Label of a task that gets traffic only while its scheduler reports it as ready. It is also the executor id of the
+/// MESSAGE calls with these reports, which the master handles itself.
+pub const READINESS_GATE: &str = "tepui.readiness_gate";
+
+/// How well the master reaches a task's agent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reachability {
+    /// The agent answers, or has only just disconnected, as for a restart.
+    Responding,
+    /// The agent has not answered for some seconds.
+    Silent,
+    /// The agent was marked unreachable.
+    Unreachable,
+}
+
+/// The state of a task and its agent, as far as it matters for traffic.
+#[derive(Clone, Copy, Debug)]
+pub struct TaskFacts {
+    /// The last state that the agent reported.
+    pub state: TaskState,
+    /// Whether a kill was requested.
+    pub is_being_killed: bool,
+    /// False if the agent's health check fails, or has not passed yet.
+    pub is_healthy: bool,
+    /// False while the scheduler keeps the task out of rotation: see [`READINESS_GATE`].
+    pub is_ready: bool,
+    /// Reachability of the agent.
+    pub agent: Reachability,
+    /// Address of the agent's host, from [`host_address`].
+    pub host: IpAddr,
+}
+
+/// Whether a task can take traffic, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EndpointStatus {
+    /// Running, ready and healthy.
+    Ready,
+    /// Ready until its agent fell silent.
+    Silent,
+    /// Ready until its agent was marked unreachable.
+    Unreachable,
+    /// Running, but a health or readiness check has not passed. It keeps its open connections.
+    NotReady,
+    /// Being killed. It keeps its open connections.
+    Draining,
+    /// Not running.
+    Down,
+}
+
+/// A task's place in load balancing and service discovery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// Whether it can take traffic.
+    pub status: EndpointStatus,
+    /// Address of its host ports.
+    pub host: IpAddr,
+}
+
+impl Endpoint {
+    /// The endpoint of a task that doesn't run.
+    pub const DOWN: Endpoint =
+        Endpoint { status: EndpointStatus::Down, host: IpAddr::V4(Ipv4Addr::UNSPECIFIED) };
+
+    /// Rates a task.
+    pub fn of(task: &TaskFacts) -> Endpoint {
+        let own = match task.state {
+            TaskState::Running if task.is_being_killed => EndpointStatus::Draining,
+            TaskState::Running if task.is_healthy && task.is_ready => EndpointStatus::Ready,
+            TaskState::Running => EndpointStatus::NotReady,
+            TaskState::Killing => EndpointStatus::Draining,
+            _ => return Endpoint::DOWN,
+        };
+        let status = match (own, task.agent) {
+            (EndpointStatus::Ready, Reachability::Silent) => EndpointStatus::Silent,
+            (EndpointStatus::Ready, Reachability::Unreachable) => EndpointStatus::Unreachable,
+            (_, Reachability::Unreachable) => return Endpoint::DOWN,
+            (own, _) => own,
+        };
+        Endpoint { status, host: task.host }
+    }
+
+    /// The value of [`ENDPOINT_LABEL`].
+    pub fn to_label(self) -> String {
+        serde_json::json!(self).to_string()
+    }
+
+    /// Parses the value of [`ENDPOINT_LABEL`].
+    pub fn from_label(text: &str) -> Option<Endpoint> {
+        serde_json::from_str(text).ok()
+    }
+}
+
+/// The status of those tasks of a service that get new traffic; none if no task does.
+pub fn serving_status(tasks: impl IntoIterator<Item = EndpointStatus>) -> Option<EndpointStatus> {
+    tasks.into_iter().min().filter(|best| *best <= EndpointStatus::Unreachable)
+}
+
+/// The address at which others reach the ports of an agent's host. Agents of `tepui dev` listen on loopback addresses,
+/// and their hostname is the address for containers.
+pub fn host_address(agent: SocketAddr, hostname: &str) -> IpAddr {
+    hostname.parse().ok().filter(|_| agent.ip().is_loopback()).unwrap_or(agent.ip())
+}
+
+/// A scheduler's report about a task with a [`READINESS_GATE`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadinessReport {
+    /// The task.
+    pub task_id: TaskId,
+    /// Whether it may get traffic.
+    pub ready: bool,
+}
+
+impl ReadinessReport {
+    /// The data of the MESSAGE call.
+    pub fn to_message(&self) -> Vec<u8> {
+        serde_json::json!(self).to_string().into_bytes()
+    }
+
+    /// Parses the data of a MESSAGE call.
+    pub fn from_message(data: &[u8]) -> Option<ReadinessReport> {
+        serde_json::from_slice(data).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::EndpointStatus::{Down, Draining, NotReady, Ready, Silent, Unreachable};
+    use super::*;
+
+    #[test]
+    fn tasks_are_rated_by_their_state_and_their_agent() {
+        let ready = TaskFacts {
+            state: TaskState::Running,
+            is_being_killed: false,
+            is_healthy: true,
+            is_ready: true,
+            agent: Reachability::Responding,
+            host: [10, 0, 0, 1].into(),
+        };
+        for (task, expected) in [
+            (ready, [Ready, Silent, Unreachable]),
+            (TaskFacts { is_healthy: false, ..ready }, [NotReady, NotReady, Down]),
+            (TaskFacts { is_ready: false, ..ready }, [NotReady, NotReady, Down]),
+            (TaskFacts { is_being_killed: true, ..ready }, [Draining, Draining, Down]),
+            (TaskFacts { state: TaskState::Killing, ..ready }, [Draining, Draining, Down]),
+            (TaskFacts { state: TaskState::Starting, ..ready }, [Down; 3]),
+        ] {
+            let agents = [Reachability::Responding, Reachability::Silent, Reachability::Unreachable];
+            let found = agents.map(|agent| Endpoint::of(&TaskFacts { agent, ..task }));
+            assert_eq!(found.map(|endpoint| endpoint.status), expected, "{task:?}");
+            assert_eq!(Endpoint::from_label(&found[0].to_label()), Some(found[0]));
+        }
+    }
+
+    #[test]
+    fn last_known_endpoints_serve_only_when_no_others_are_left() {
+        assert_eq!(serving_status([Silent, Ready, Unreachable]), Some(Ready));
+        assert_eq!(serving_status([Unreachable, Silent, NotReady]), Some(Silent));
+        assert_eq!(serving_status([Unreachable, NotReady]), Some(Unreachable));
+        assert_eq!(serving_status([NotReady, Draining, Down]), None);
+    }
+}

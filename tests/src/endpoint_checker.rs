@@ -1,0 +1,57 @@
+//! Checks that a view built from events, as DNS and the gateway have it, equals one built from a fresh snapshot. It
+//! uses the master's real messages and the real logic of `discovery`.
+
+use discovery::logic::{Event, State as Tables};
+use discovery::{Directory, messages};
+use master::endpoint_stream;
+use master::logic::{OperatorEvent, State};
+use model::Timestamp;
+
+/// The view of a subscriber, once it has subscribed.
+#[derive(Debug, Default)]
+pub struct EndpointChecker(Option<Tables>);
+
+impl EndpointChecker {
+    pub fn apply(&mut self, event: &OperatorEvent, state: &State) {
+        if matches!(event, OperatorEvent::Subscribed) {
+            self.0 = Some(from_snapshot(state));
+        } else if let Some(tables) = &mut self.0
+            && let Some(event) = endpoint_stream::message(event).as_ref().and_then(messages::event)
+        {
+            tables.step(Timestamp::ZERO, event);
+        }
+    }
+
+    /// Compares with a fresh snapshot. The error names the first difference.
+    pub fn check_state(&self, state: &State) -> Result<(), String> {
+        let Some(tables) = &self.0 else { return Ok(()) };
+        let fresh = from_snapshot(state);
+        let views: [&Directory; 2] = [tables.directory(), fresh.directory()];
+        compare(views.map(Directory::agents))?;
+        compare(views.map(Directory::frameworks))?;
+        compare(views.map(Directory::tasks))
+    }
+}
+
+fn from_snapshot(state: &State) -> Tables {
+    let first = endpoint_stream::snapshot(state).and_then(|event| event.subscribed?.get_state);
+    let snapshot = messages::snapshot(&first.expect("a subscription begins with the state"));
+    let mut tables = Tables::default();
+    let leader = ([10, 0, 0, 1], 5050).into();
+    tables.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
+    tables
+}
+
+fn compare<T: PartialEq + std::fmt::Debug>(
+    [mut built, mut fresh]: [impl Iterator<Item = T>; 2],
+) -> Result<(), String> {
+    loop {
+        match (built.next(), fresh.next()) {
+            (None, None) => return Ok(()),
+            (built, fresh) if built != fresh => {
+                return Err(format!("events give {built:?}, a snapshot {fresh:?}"));
+            }
+            _ => {}
+        }
+    }
+}
