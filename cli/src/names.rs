@@ -27,6 +27,7 @@ const LISTED: &[&str] = &[
     "reservations",
     "roles",
     "tasks",
+    "volumes",
 ];
 const HELP: [&str; 4] = ["-h", "--help", "-V", "--version"];
 
@@ -39,6 +40,7 @@ pub fn command(name: &'static str) -> Command {
         "image" => "images",
         "network" => "networks",
         "reservation" => "reservations",
+        "volume" => "volumes",
         "quota" => "quotas",
         "role" => "roles",
         "frameworks" => "framework",

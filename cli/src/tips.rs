@@ -43,7 +43,6 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("update", "`tepui app update APP`, or `tepui job create FILE` for a job that is there"),
     ("version", "`tepui --version`"),
     ("zookeeper", "`tepui ensemble status` shows the servers of ZooKeeper"),
-    ("volume", "`tepui run --volume=HOST:CONTAINER` shows a directory of the host in a task"),
     ("wait", "`tepui run` without --detach waits for its task, `tepui job run JOB` for its run"),
     ("app add", "`tepui app create`"),
     ("app describe", "`tepui app show APP`"),

@@ -35,6 +35,11 @@ pub struct MetricInputs {
 pub fn snapshot(about: &ServerInfo, inputs: &MetricInputs, view: Option<&View>) -> Snapshot {
     let mut snapshot = Snapshot::default();
     process(&mut snapshot, about, inputs);
+    let unreadable = view.map(|view| view.secrets.count_unreadable());
+    snapshot.gauge_count(
+        "tepui/secrets/unreadable",
+        unreadable.unwrap_or(inputs.service_metrics.unreadable_secrets()),
+    );
     let Some(view) = view else { return snapshot };
     for (count, key) in CounterName::ALL {
         snapshot.counter(*key, view.counters.get(*count));

@@ -39,6 +39,8 @@ impl Route {
             Route::Page(Page::State) => STATE,
             Route::Page(Page::Containers | Page::Statistics) => Check::Filter(&[Action::ViewContainer]),
             Route::Prometheus | Route::Page(Page::Containerizer) => Check::Gate(&[Action::GetEndpoint]),
+            Route::Trash => Check::Filter(&[Action::ViewRole]),
+            Route::ChangeTrash => Check::Objects(&[Action::DestroyVolume, Action::CreateVolume]),
             Route::Network { takes_name } => Check::Objects(network_actions(takes_name)),
         }
     }
@@ -262,7 +264,11 @@ impl Api {
         self.permit(caller, vec![(action, Object::cluster())]).map(drop)
     }
 
-    fn permit(&self, caller: &Caller, needs: Vec<(Action, Object)>) -> Result<Permit, ErrorResponse> {
+    pub(super) fn permit(
+        &self,
+        caller: &Caller,
+        needs: Vec<(Action, Object)>,
+    ) -> Result<Permit, ErrorResponse> {
         let mut permit = Permit { policy: self.context.policy.subscribe(), subject: caller.subject(), needs };
         permit.require().map_err(|denied| self.refusal(&denied, READWRITE))?;
         Ok(permit)

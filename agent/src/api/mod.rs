@@ -15,6 +15,7 @@ mod process_io;
 mod routes;
 mod show;
 mod state;
+mod trash;
 mod usage;
 mod validate;
 
@@ -201,6 +202,11 @@ impl Api {
                     need_post(request.method())?;
                 }
                 network::handle(self, &query, takes_name, &caller).await
+            }
+            Route::Trash => trash::list(self, &caller).await,
+            Route::ChangeTrash => {
+                need_post(request.method())?;
+                trash::change(self, &query, &caller).await
             }
             Route::Prometheus if found.rest.is_empty() => self.prometheus(&caller).await,
             Route::Prometheus | Route::Absent => Err(NoRoute::Unknown.into()),

@@ -25,6 +25,10 @@ pub(super) enum Route {
     Page(Page),
     /// `/network`, and `/api/network`, which also connects to a server that the client names.
     Network { takes_name: bool },
+    /// `/trash`
+    Trash,
+    /// `/api/trash`
+    ChangeTrash,
 }
 
 /// The older endpoints that only agents have.
@@ -44,10 +48,10 @@ impl Route {
     /// Whether a request may change something for a person or program. Executors only report about their own tasks.
     pub(super) fn may_change(self, uri: &http::Uri) -> bool {
         match self {
-            Route::Operator | Route::Network { takes_name: true } => true,
+            Route::Operator | Route::ChangeTrash | Route::Network { takes_name: true } => true,
             Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
             Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
-            Route::Page(_) | Route::Network { takes_name: false } => false,
+            Route::Page(_) | Route::Trash | Route::Network { takes_name: false } => false,
         }
     }
 
@@ -62,7 +66,9 @@ impl Route {
             Route::Operator
             | Route::Process(ProcessPage::Logging)
             // The master recognises such requests by `api` in their path.
+            | Route::ChangeTrash
             | Route::Network { takes_name: true } => Some(READWRITE),
+            Route::Trash => Some(READONLY),
             Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) | Route::Network { takes_name: false } => {
                 Some(READONLY)
             }
@@ -76,6 +82,7 @@ pub(super) const PROCESS: &str = "slave(1)";
 pub(super) const ROUTES: &[(&str, Route)] = &[
     ("__processes__", Route::Process(ProcessPage::Processes)),
     ("api/network", Route::Network { takes_name: true }),
+    ("api/trash", Route::ChangeTrash),
     ("api/v1", Route::Operator),
     ("api/v1/executor", Route::Executor),
     ("api/v1/resource_provider", Route::Absent),
@@ -95,6 +102,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("network", Route::Network { takes_name: false }),
     ("state", Route::Page(Page::State)),
     ("system/stats.json", Route::Process(ProcessPage::System)),
+    ("trash", Route::Trash),
     ("version", Route::Process(ProcessPage::Version)),
 ];
 

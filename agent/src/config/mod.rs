@@ -157,6 +157,8 @@ pub struct Config {
     pub strict: bool,
     /// Longest time that the sandbox of a finished task is kept. Mesos: 1 week.
     pub gc_delay: Duration,
+    /// Longest time that the data of a destroyed persistent volume is kept.
+    pub volume_trash_retention: Duration,
     /// Share of the disk kept free. Mesos: 0.1.
     pub gc_disk_headroom: f64,
     /// Time between two checks of the disk. Mesos: 1 min.
@@ -254,6 +256,7 @@ impl Config {
             recover: recover(values)?,
             strict: values.bool("strict")?,
             gc_delay: values.duration_or("gc_delay", 604_800)?,
+            volume_trash_retention: values.duration_or("volume_trash_retention", 86_400)?,
             gc_disk_headroom: headroom(values)?,
             disk_watch_interval: values.duration_or("disk_watch_interval", 60)?.max(Duration::from_secs(1)),
             max_completed_executors: values.number("max_completed_executors_per_framework")?.unwrap_or(150),

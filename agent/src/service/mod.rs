@@ -14,6 +14,7 @@ pub(crate) mod paths;
 mod port;
 mod sessions;
 mod start;
+pub(crate) mod trash;
 mod tunnels;
 mod volume_folders;
 mod waiters;

@@ -28,6 +28,7 @@ use super::master_link::MasterLink;
 use super::paths::Paths;
 use super::port::{Background, OpenedApi, listen, open_api};
 use super::sessions::Sessions;
+use super::trash::Trash;
 use super::waiters::Waiters;
 use crate::api::{AgentContext, ServerInfo};
 use crate::config::{Config, Recover};
@@ -176,7 +177,8 @@ async fn begin(
         tokio::spawn(watch.run())
     });
     let (problem, space_watch) = watch_free_space(&config, &paths);
-    let held: Box<dyn Send> = Box::new((Background(space_watch), held));
+    let trash = tokio::spawn(Trash::new(&paths).run(config.volume_trash_retention, config.min_free_disk));
+    let held: Box<dyn Send> = Box::new((Background(space_watch), Background(trash), held));
     let (disk, disk_thread) = disk(parts.store, inputs)?;
     let collector = Collector::start(paths, disk.clone(), reports.clone());
     let (link_events, link_out) = mpsc::channel(MAX_QUEUED);

@@ -2,11 +2,11 @@
 //!
 //! ```text
 //! <root>/volumes/roles/<role>/<id>   a volume; a `/` in the role becomes a space
-//! <root>/volumes/destroyed/<name>    a destroyed volume, until its files are deleted
+//! <root>/volumes/destroyed/<name>    a volume that has left the trash, until its files are deleted
 //! ```
 //!
 //! The root is the work folder, or that of a PATH disk. A volume on a MOUNT disk is the whole filesystem. Only root can
-//! enter `volumes`. No other code deletes anything there, and this code deletes only what DESTROY has named.
+//! enter `volumes`. A volume leaves its directory only after a DESTROY, for the [trash](super::trash).
 
 use std::fs::{self, File, Permissions};
 use std::io;
@@ -14,24 +14,22 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use model::Resource;
-use model::random::uuid_text;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
 use super::checkpoint::{CheckpointError, Folders, failed};
 use super::paths::Paths;
-use super::start::random;
 
 /// Mode of a new volume. Mesos: 0755.
 const VOLUME_MODE: u32 = 0o755;
-const DESTROYED: &str = "volumes/destroyed";
+pub(super) const DESTROYED: &str = "volumes/destroyed";
 
 /// The place of a persistent volume on the host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct VolumeFolder {
     pub(crate) path: PathBuf,
     /// The folder that contains `volumes`; none on a MOUNT disk.
-    root: Option<PathBuf>,
+    pub(super) root: Option<PathBuf>,
 }
 
 impl VolumeFolder {
@@ -95,16 +93,12 @@ impl VolumeFolder {
         if target.path.exists() { Ok(()) } else { rename(&self.path, &target.path) }
     }
 
-    /// Removes the volume, unless that was done before. Its files are deleted in the background, except on a MOUNT disk.
-    pub(crate) fn destroy(&self) -> Result<(), CheckpointError> {
-        let Some(root) = &self.root else { return empty_filesystem(&self.find()?) };
-        let target = root.join(DESTROYED).join(uuid_text(&random()));
-        // A full disk may have no room for that folder.
-        if rename(&self.path, &target).is_err() {
-            images::remove_tree(&self.path).map_err(|error| failed("remove", &self.path, error))?;
+    /// Deletes the volume without the trash.
+    pub(super) fn delete_files(&self) -> Result<(), CheckpointError> {
+        match self.root {
+            Some(_) => images::remove_tree(&self.path).map_err(|error| failed("remove", &self.path, error)),
+            None => empty_filesystem(&self.find()?),
         }
-        delete_in_background(vec![target]);
-        Ok(())
     }
 }
 
@@ -116,13 +110,17 @@ pub(crate) fn delete_destroyed<'a>(paths: &Paths, resources: impl Iterator<Item 
     delete_in_background(entries.filter_map(|entry| Some(entry.ok()?.path())).collect());
 }
 
-/// Mesos: a relative root is in the work folder.
-fn disk_root(paths: &Paths, disk: &Resource) -> PathBuf {
-    let root = disk.disk_source().and_then(|source| match disk.is_on_mount_disk() {
+/// The root of a PATH or MOUNT disk, as the resource names it.
+pub(super) fn source_root(disk: &Resource) -> Option<&str> {
+    disk.disk_source().and_then(|source| match disk.is_on_mount_disk() {
         true => source.mount.as_ref()?.root.as_deref(),
         false => source.path.as_ref()?.root.as_deref(),
-    });
-    root.map_or_else(|| paths.work_dir().to_owned(), |root| paths.work_dir().join(root))
+    })
+}
+
+/// Mesos: a relative root is in the work folder.
+fn disk_root(paths: &Paths, disk: &Resource) -> PathBuf {
+    source_root(disk).map_or_else(|| paths.work_dir().to_owned(), |root| paths.work_dir().join(root))
 }
 
 fn is_mount_point(path: &Path) -> bool {
@@ -134,7 +132,7 @@ fn is_mount_point(path: &Path) -> bool {
 }
 
 /// Renames a folder durably, if it exists.
-fn rename(from: &Path, to: &Path) -> Result<(), CheckpointError> {
+pub(super) fn rename(from: &Path, to: &Path) -> Result<(), CheckpointError> {
     let (Some(old), Some(new)) = (from.parent().filter(|_| from.exists()), to.parent()) else {
         return Ok(());
     };

@@ -33,6 +33,7 @@ mod secret;
 mod service;
 mod supervise;
 mod task;
+mod volume;
 
 use std::ffi::OsString;
 
@@ -67,6 +68,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "network", describe: network::describe, run: network::run },
     Entry { name: "access", describe: access::describe, run: access::run },
     Entry { name: "reservation", describe: reservation::describe, run: reservation::run },
+    Entry { name: "volume", describe: volume::describe, run: volume::run },
     Entry { name: "frameworks", describe: frameworks::describe, run: frameworks::run },
     Entry { name: "role", describe: role::describe, run: role::run },
     Entry { name: "quota", describe: quota::describe, run: quota::run },

@@ -1,6 +1,6 @@
 //! Dynamic reservations and persistent volumes: how they appear in resources, and the operations that make them.
 
-use model::{Resource, Resources};
+use model::{Milli, Resource, Resources};
 use wire::v1::offer::{self, operation};
 use wire::v1::resource::disk_info::source;
 
@@ -9,6 +9,8 @@ use wire::v1::resource::disk_info::source;
 pub enum Operation {
     Reserve(Resources),
     Create(Resources),
+    /// Enlarges a volume by megabytes of disk that has the same reservation.
+    Grow(Resource, Milli),
     Destroy(Resources),
     Unreserve(Resources),
 }
@@ -34,6 +36,7 @@ impl Operation {
                 message.create.get_or_insert_default().volumes = volumes.to_wire();
                 operation::Type::Create
             }
+            Operation::Grow(volume, addition) => return sdk::operations::grow(volume, *addition),
             Operation::Destroy(volumes) => {
                 message.destroy.get_or_insert_default().volumes = volumes.to_wire();
                 operation::Type::Destroy

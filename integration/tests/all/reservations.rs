@@ -77,7 +77,10 @@ fn with_resource(mut user: Value, resource: &Value) -> Value {
 /// Launches a shell script with a volume, after `change` has completed its task.
 fn start(scheduler: &mut Scheduler, id: &str, volume: &Value, script: &str, change: impl FnOnce(&mut Value)) {
     let offer = offer_with(scheduler, volume);
-    let mut task = with_resource(task::task(id, &offer, task::shell(script)), volume);
+    let mut task = task::task(id, &offer, task::shell(script));
+    // The next offer with the volume may have only what this task frees, and must suffice for a group.
+    task["resources"] =
+        json!([task::scalar("cpus", 0.2), task::scalar("mem", 96.0), task::scalar("disk", 10.0), volume]);
     change(&mut task);
     scheduler.launch(&offer, vec![task]);
 }

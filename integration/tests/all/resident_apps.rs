@@ -62,6 +62,15 @@ impl Fixture {
         self.cluster.tepui(&all).wait().expect(0).stdout
     }
 
+    /// Runs `tepui volume …`, and returns its JSON.
+    #[track_caller]
+    fn volume(&self, arguments: &[&str]) -> Value {
+        let marathon = format!("--marathon={}", self.marathon.address());
+        let master = format!("--master={}", self.cluster.master());
+        let all = [&["volume", arguments[0], &marathon, &master, "--json"], &arguments[1..]].concat();
+        serde_json::from_str(&self.cluster.tepui(&all).wait().expect(0).stdout).or_fail("JSON")
+    }
+
     /// The folder of a task's first volume on the agent.
     fn folder(&self, task: &Value) -> PathBuf {
         let id = task["localVolumes"][0]["persistenceId"].as_str().or_fail(format!("a volume in {task}"));
@@ -183,4 +192,66 @@ fn a_pod_keeps_its_data_while_it_is_scaled_down() {
     wait_for_log(&folder, 2);
     fixture.app(&["delete", "db"]);
     fixture.wait_released();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_database_grows_and_comes_back_from_the_trash() {
+    needs!();
+    let fixture = Fixture::start();
+    let marathon = &fixture.marathon;
+    let command = "--command=echo $MESOS_TASK_ID >>data/log; exec sleep 1000";
+    let create =
+        |id: &str| fixture.app(&["create", id, "--cpus=0.1", "--mem=32", "--volume=data,10", command]);
+    create("--id=db");
+    let task = marathon.wait_running("db", 1).remove(0);
+    let folder = fixture.folder(&task);
+    wait_for_log(&folder, 1);
+
+    let secret = json!({"env": {"KEY": {"secret": "key"}}, "secrets": {"key": {"source": "/key"}}});
+    for (body, why) in [(json!({"mem": 100_000_000}), "lacks room"), (secret, "there is no secret /key")] {
+        let refusal = marathon.send("PUT", "/v2/apps/db", &body).expect(422).text();
+        assert!(refusal.contains(why), "{refusal}");
+    }
+    for (method, path, status) in [
+        ("PUT", "/v2/apps?dryRun=true", 200),
+        ("DELETE", "/v2/apps/db?dryRun=1", 400),
+        ("DELETE", "/v2/apps/db/tasks?wipe=true&dryRun=true", 400),
+        ("POST", "/v2/apps/db/restart?dryRun=true", 400),
+    ] {
+        marathon.send(method, path, &json!([{"id": "/db", "instances": 0}])).expect(status);
+    }
+    for path in ["/v2/apps/db?dryRun=true", "/v2/groups?dryRun=true"] {
+        let plan = marathon.send("DELETE", path, &Value::Null).expect(200).json();
+        assert_eq!(plan["destroysVolumes"][0]["persistence_id"], task["localVolumes"][0]["persistenceId"]);
+    }
+    assert_eq!(marathon.wait_running("db", 1)[0]["id"], task["id"]);
+
+    fixture.app(&["update", "db", "--mem=64", "--volume=data,20"]);
+    wait_for_log(&folder, 2);
+    assert_eq!(fixture.volume(&["list"])["volumes"][0]["size"], 20.0);
+
+    let trashed = || {
+        eventually("a volume in the trash", || {
+            let all = fixture.volume(&["list"]);
+            let found = all["volumes"].as_array()?.iter().find(|one| one["state"] == "trashed")?;
+            found["id"].as_str().map(str::to_owned)
+        })
+    };
+    fixture.app(&["delete", "db"]);
+    create("--id=again");
+    let empty = fixture.folder(&marathon.wait_running("again", 1)[0]);
+    fixture.volume(&["restore", &trashed(), "again"]);
+    // The last task of the replaced volume stays in the list.
+    let restored = eventually("an instance on the restored volume", || {
+        let task = marathon.app("again")["tasks"][0].take();
+        (task["state"] == "TASK_RUNNING").then(|| fixture.folder(&task)).filter(|new| *new != empty)
+    });
+    wait_for_log(&restored, 3);
+    fixture.app(&["delete", "again"]);
+    fixture.wait_released();
+    for _ in [empty, restored] {
+        fixture.volume(&["purge", &trashed()]);
+    }
+    assert_eq!(fixture.volume(&["list"]), json!({"volumes": []}));
 }

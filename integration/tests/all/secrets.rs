@@ -274,4 +274,11 @@ fn several_masters_share_secrets_by_one_key() {
     masters.wait(first);
     masters.successor(first);
     run_check(&cluster).expect(0);
+
+    fs::write(folder.path("key"), "fedcba9876543210fedcba9876543210\n").unwrap();
+    masters.resume(first);
+    integration::eventually("the standby reports its wrong key", || {
+        let metrics = Request::new("GET", "/metrics/snapshot").send(masters.address(first)).ok()?;
+        (metrics.status == 200 && metrics.json()["tepui/secrets/unreadable"] == 1.0).then_some(())
+    });
 }

@@ -78,5 +78,10 @@ fn list(view: &ClientView<'_>) -> Response<Body> {
         })
     };
     let all: Vec<_> = view.secrets.table.iter().filter(|(path, _)| is_shown(path)).map(describe).collect();
-    with_type(StatusCode::OK, wire::media::JSON, json!({ "secrets": all }).to_string().into())
+    let mut answer = json!({ "secrets": all });
+    // Marathon must not take a secret that is hidden from it for a missing one.
+    if !view.rights.may_all(&[Action::ListSecrets]) {
+        answer["partial"] = true.into();
+    }
+    with_type(StatusCode::OK, wire::media::JSON, answer.to_string().into())
 }

@@ -90,6 +90,11 @@ impl Secrets {
         self.keys_for(secret).err()
     }
 
+    /// The number of secrets whose key is missing.
+    pub fn count_unreadable(&self) -> usize {
+        self.table.values().filter(|secret| self.keys_for(secret).is_err()).count()
+    }
+
     /// Describes the first secret whose key is missing.
     pub fn first_problem(&self) -> Option<String> {
         self.table.iter().find_map(|(path, secret)| Some(unreadable(path, &self.problem(secret)?)))

@@ -5,6 +5,7 @@ use serving::metrics::Descriptions;
 /// Descriptions by key or family. The first match counts.
 pub const DESCRIPTIONS: &Descriptions = &[
     ("master/uptime_secs", "Seconds since the start of this master."),
+    ("tepui/secrets/unreadable", "Stored secrets whose key this master lacks, also while it stands by."),
     ("master/elected", "1 if this master leads, else 0."),
     ("master/slaves_connected", "Registered agents with a connection to this master."),
     ("master/slaves_disconnected", "Registered agents without a connection to this master."),

@@ -23,6 +23,7 @@ mod server;
 mod service_metrics;
 mod shared_descriptions;
 mod standby_grants;
+mod standby_secrets;
 mod throttle;
 mod tunnels;
 mod view_reclaimer;
@@ -89,6 +90,11 @@ pub async fn start(
     files.spawn(agents.watch_files());
     let links = links::server(handle.clone(), agents, about.clone(), is_leading.clone(), leader.clone());
     files.spawn(guard.watch_files());
+    files.spawn(standby_secrets::watch_key(
+        about.clone(),
+        is_leading.clone(),
+        handle.service_metrics().clone(),
+    ));
     files.spawn(await_optional(tls.as_ref().map(ServerTls::watch_files)));
     let api =
         Arc::new(Api::new(about.clone(), handle.clone(), leader, is_leading.clone(), metrics_rate, guard)?);

@@ -1,6 +1,6 @@
 //! Timings of the event loop, the registry and the allocator.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -20,6 +20,8 @@ pub struct ServiceMetrics {
     longest: AtomicU64,
     iterations: AtomicU64,
     registry_bytes: AtomicU64,
+    /// Secrets whose key this master lacked when it last checked them as a standby.
+    unreadable_secrets: AtomicUsize,
     timings: Mutex<ServiceTimings>,
 }
 
@@ -68,6 +70,7 @@ impl Default for ServiceMetrics {
             longest: AtomicU64::new(0),
             iterations: AtomicU64::new(0),
             registry_bytes: AtomicU64::new(u64::MAX),
+            unreadable_secrets: AtomicUsize::new(0),
             timings: Mutex::new(timings),
         }
     }
@@ -97,6 +100,15 @@ impl ServiceTimings {
 }
 
 impl ServiceMetrics {
+    pub fn unreadable_secrets(&self) -> usize {
+        self.unreadable_secrets.load(Ordering::Relaxed)
+    }
+
+    /// Returns the previous number.
+    pub(super) fn set_unreadable_secrets(&self, count: usize) -> usize {
+        self.unreadable_secrets.swap(count, Ordering::Relaxed)
+    }
+
     /// The data is consistent even after a panic in another thread, because timers are only appended to.
     fn lock(&self) -> MutexGuard<'_, ServiceTimings> {
         self.timings.lock().unwrap_or_else(PoisonError::into_inner)

@@ -115,10 +115,13 @@ impl Simulation {
             spec.readiness_checks = vec![ReadinessCheck::default()];
         }
         if self.has_volumes && resident::is_resident(app) {
-            // Its resources can't be changed.
+            // Only the API checks that an agent has room, so the changes are small.
             spec.cpus = Milli::from_millis(1000);
-            spec.mem = Milli::from_millis(152_000);
-            return resident::with_volume(if is_pod(app) { self.pod_of(spec) } else { spec });
+            spec.mem = Milli::from_millis(self.one_of(&[152_000, 153_000]));
+            let current = self.store.apps.get(app).and_then(|app| app.desired.as_ref());
+            let size = current.and_then(|goal| Some(goal.spec.persistent_volumes().next()?.1.size));
+            let size = size.unwrap_or(100) + self.one_of(&[0, 1]);
+            return resident::with_volume(if is_pod(app) { self.pod_of(spec) } else { spec }, size);
         }
         // A fixed host port that only this app uses.
         if self.percent(15) {

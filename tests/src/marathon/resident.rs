@@ -1,7 +1,7 @@
 //! Apps and pods with persistent volumes, and agents that are drained. Only some simulations have them.
 //!
 //! The invariants: a volume never has two instances, is destroyed only after a wipe or with its app, and isn't replaced
-//! by an empty one. In the end the agents have exactly the reservations of the records.
+//! by an empty one, nor by one with older data. In the end the agents have the reservations of the records, and orphans.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -43,8 +43,8 @@ pub(super) fn is_resident(app: &PathId) -> bool {
 }
 
 /// The same definition with a persistent volume.
-pub(super) fn with_volume(mut spec: Spec) -> Spec {
-    let (name, persistent) = ("data".to_owned(), Some(PersistentVolume { size: 100, ..Default::default() }));
+pub(super) fn with_volume(mut spec: Spec, size: u32) -> Spec {
+    let (name, persistent) = ("data".to_owned(), Some(PersistentVolume { size, ..Default::default() }));
     if let Some(pod) = &mut spec.pod {
         let mount = VolumeMount { name: name.clone(), mount_path: "db".to_owned(), read_only: false };
         pod.containers[0].volume_mounts.push(mount);
@@ -134,7 +134,8 @@ impl Simulation {
             (None, Some(_)) => {
                 let goal = app.and_then(|app| app.active.as_ref());
                 let others = self.store.reservations.iter().filter(|(other, _)| other.app == id.app);
-                let usable = others.filter(|(_, one)| one.released.is_none() && !one.lost).count();
+                let usable =
+                    others.filter(|(_, one)| one.released.is_none() && !one.lost && !one.replaced).count();
                 goal.is_none_or(|goal| usable >= count(goal) as usize)
                     .then_some("is made, but its app has enough")
             }
@@ -143,6 +144,9 @@ impl Simulation {
                     || self.residents.wiped.contains(&old.instance_id(id));
                 let has_data = old.stage > Stage::Requested || self.residents.launched.contains(id);
                 (has_data && !is_wanted).then_some("is released without a request")
+            }
+            (Some(old), Some(new)) if old.replaced && old.instance != new.instance => {
+                Some("has stale data, but is used")
             }
             (Some(old), Some(new)) => {
                 (old.released.is_some() && new.released.is_none()).then_some("is used again")
@@ -162,11 +166,8 @@ impl Simulation {
         for operation in operations {
             let Operation::Destroy(volumes) = operation else { continue };
             for id in volumes.iter().filter_map(reservation_of) {
-                let is_kept = match self.store.reservations.get(&id) {
-                    Some(reservation) => reservation.released.is_none(),
-                    None => self.residents.launched.contains(&id) && !self.residents.released.contains(&id),
-                };
-                if is_kept {
+                // The record may have been forgotten while the operation was on its way.
+                if !self.residents.released.contains(&id) {
                     self.fail(format!("the volume of {id:?} is destroyed, but isn't stored as released"));
                 }
             }
@@ -191,10 +192,13 @@ impl Simulation {
         let resources = || master.state.agents.values().flat_map(|agent| &agent.total);
         let is_kept =
             |id: &ReservationId| self.store.reservations.get(id).is_some_and(|one| one.released.is_none());
-        if let Some(id) = resources().filter_map(reservation_of).find(|id| !is_kept(id)) {
+        let volumes: BTreeSet<&str> = resources().filter_map(Resource::volume_id).collect();
+        let is_orphan = |id: &ReservationId| {
+            !self.store.reservations.contains_key(id) && volumes.contains(id.volume_id("data").as_str())
+        };
+        if let Some(id) = resources().filter_map(reservation_of).find(|id| !is_kept(id) && !is_orphan(id)) {
             errors.push(format!("the reservation {id:?} is left over"));
         }
-        let volumes: BTreeSet<&str> = resources().filter_map(Resource::volume_id).collect();
         let running =
             self.tasks.values().filter(|task| self.runs(task)).filter_map(|task| task.reservation.as_ref());
         for id in running.filter(|id| !is_kept(id) || !volumes.contains(id.volume_id("data").as_str())) {

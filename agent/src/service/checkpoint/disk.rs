@@ -113,7 +113,7 @@ pub(super) fn replace(file: &Path, message: &impl Message) -> Result<(), Checkpo
 
 /// Replaces a file atomically: after a crash it has either the old or the new content. The caller has to sync its
 /// folder.
-pub(super) fn replace_bytes(file: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
+pub(crate) fn replace_bytes(file: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
     let mut temporary = file.as_os_str().to_owned();
     temporary.push(".tmp");
     let temporary = PathBuf::from(temporary);

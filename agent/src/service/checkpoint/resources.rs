@@ -14,6 +14,7 @@ use super::CheckpointError;
 use super::disk::{Folders, damaged, failed, read_file, replace};
 use crate::logic::{SavedResources, VolumeChange};
 use crate::service::paths::Paths;
+use crate::service::trash::Trash;
 use crate::service::volume_folders::{VolumeFolder, delete_destroyed};
 
 /// Content of the file. Append-only: fields are added, never changed.
@@ -104,7 +105,11 @@ impl ResourcesFile {
     /// Does what comes before the checkpoint, and returns what comes after it.
     fn prepare(&self, change: &VolumeChange) -> Result<Option<Departure>, CheckpointError> {
         Ok(match change {
-            VolumeChange::Create(volume) => self.vacant_folder(volume)?.create().map(|()| None)?,
+            VolumeChange::Create(volume) => {
+                let folder = self.vacant_folder(volume)?;
+                Trash::new(&self.paths).prepare(volume, &folder)?;
+                folder.create().map(|()| None)?
+            }
             VolumeChange::Destroy(volume) => Some(Departure { from: volume.to_wire(), to: None }),
             // The folder of such a volume doesn't depend on its role.
             VolumeChange::Move { from, .. } if from.is_on_mount_disk() => None,
@@ -127,9 +132,12 @@ impl ResourcesFile {
         Ok(folder)
     }
 
+    fn volume_of(&self, message: &v1::Resource) -> Result<Resource, CheckpointError> {
+        Resource::from_wire(message).map_err(|bad| damaged(&self.file(), &bad.to_string()))
+    }
+
     fn folder_of(&self, message: &v1::Resource) -> Result<VolumeFolder, CheckpointError> {
-        let volume = Resource::from_wire(message).map_err(|bad| damaged(&self.file(), &bad.to_string()))?;
-        VolumeFolder::of(&self.paths, &volume)
+        VolumeFolder::of(&self.paths, &self.volume_of(message)?)
     }
 
     /// Deletes and moves files. What fails is tried again with the next write or start.
@@ -154,7 +162,7 @@ impl ResourcesFile {
     fn depart(&self, departure: &Departure) -> bool {
         let done = self.folder_of(&departure.from).and_then(|from| match &departure.to {
             Some(to) => from.move_to(&self.folder_of(to)?),
-            None => from.destroy(),
+            None => Trash::new(&self.paths).add(&self.volume_of(&departure.from)?, &from),
         });
         done.inspect_err(|error| tracing::warn!("{}; the agent tries again later", error.chain())).is_ok()
     }

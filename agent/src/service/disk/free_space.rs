@@ -86,6 +86,13 @@ impl SpaceCheck {
     }
 }
 
+/// Whether the file system of a path is below the limit, or so close to it that a shortage wouldn't end.
+pub(crate) fn is_short_of_space(limit: MinFreeDisk, path: &Path) -> bool {
+    file_system(path).is_ok_and(|(_, space)| {
+        !space.f_flag.contains(StatVfsMountFlags::RDONLY) && shortage(limit, &space, true).is_some()
+    })
+}
+
 /// The device and free space of the file system that contains a directory, which may not exist yet.
 fn file_system(path: &Path) -> io::Result<(u64, StatVfs)> {
     let missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;

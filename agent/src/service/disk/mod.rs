@@ -22,7 +22,7 @@ use crate::service::paths::Paths;
 use crate::service::volume_folders::VolumeFolder;
 use measure::{MeasureError, is_folder, measure};
 
-pub(crate) use free_space::watch_free_space;
+pub(crate) use free_space::{is_short_of_space, watch_free_space};
 
 /// The latest disk usage of each running container, in bytes.
 #[derive(Clone, Debug, Default)]

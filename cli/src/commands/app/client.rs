@@ -72,6 +72,14 @@ impl Marathon {
         volumes.and_then(|volumes| serde_json::from_value(volumes).ok()).unwrap_or_default()
     }
 
+    /// The persistent volumes of all apps in a group.
+    pub async fn volumes_below(&self, group: &PathId) -> Vec<VolumeRow> {
+        let all = self.get("/v2/volumes").await.unwrap_or_default();
+        let apps = list(&all, "apps").iter().filter(|app| group.contains(&PathId::new(text(app, "id"))));
+        let volumes = apps.flat_map(|app| list(app, "volumes"));
+        volumes.filter_map(|volume| serde_json::from_value(volume.clone()).ok()).collect()
+    }
+
     /// A key of an app's overview.
     async fn detail(&self, id: &PathId, key: &str) -> Option<Value> {
         let path = format!("/overview/apps?id={}", api::escape(id.as_str()));

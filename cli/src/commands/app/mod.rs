@@ -51,7 +51,7 @@ fn app_argument() -> Arg {
 }
 
 /// Reads the app's id from the arguments.
-fn app_of(matches: &ArgMatches) -> Result<PathId, CommandError> {
+pub(super) fn app_of(matches: &ArgMatches) -> Result<PathId, CommandError> {
     let text = matches.get_one::<String>("app").map_or("", String::as_str);
     let id = PathId::new(text.trim());
     // In the API these names are subresources, not apps.

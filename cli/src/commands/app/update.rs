@@ -88,6 +88,11 @@ pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResu
             let text = format!("{id}: deleted, because it was new");
             return Ok(print::result(options.json, &json!({ "apps": [] }), &text)?);
         }
+        if deletes && !marathon.volumes(id).await.is_empty() {
+            print::note(format_args!(
+                "{id}: its persistent volumes are kept; `tepui app delete {id}` destroys them"
+            ));
+        }
         change.report(&marathon, options, std::slice::from_ref(id)).await
     })
 }
@@ -230,7 +235,11 @@ impl ChangeRequest {
             ChangeRequest::Put(app, query) => marathon.dry_run(&path(id), app, query).await,
             ChangeRequest::PutPod(pod, query) => marathon.dry_run(&pods::path(id), pod, query).await,
             ChangeRequest::Undo(_) => {
-                let warning = format!("{id} would be deleted, because it is new");
+                let warning = match marathon.volumes(id).await.iter().any(|one| one.state != "being created")
+                {
+                    true => format!("{id} would be suspended, because it is new and has persistent volumes"),
+                    false => format!("{id} would be deleted, because it is new"),
+                };
                 Ok(Some(json!({ "warnings": [warning] })))
             }
         }

@@ -52,10 +52,12 @@ impl Volume {
         }
         let mut all = container.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
         let name = self.name.as_str();
-        all.retain(|one| {
-            one["hostPath"] != name && (one["containerPath"] != name || one["persistent"].is_null())
-        });
-        all.push(json!({"containerPath": name, "mode": "RW", "persistent": {"size": self.size}}));
+        // A flag that only resizes the volume keeps its disk and its mounts.
+        all.retain(|one| self.path.is_none() || one["hostPath"] != name);
+        match all.iter_mut().find(|one| one["containerPath"] == name && one["persistent"].is_object()) {
+            Some(volume) => volume["persistent"]["size"] = json!(self.size),
+            None => all.push(json!({"containerPath": name, "mode": "RW", "persistent": {"size": self.size}})),
+        }
         all.extend(
             self.path.iter().map(|path| json!({"containerPath": path, "hostPath": name, "mode": "RW"})),
         );
@@ -80,7 +82,7 @@ mod tests {
         let other = json!({"containerPath": "/etc/db", "hostPath": "/srv", "mode": "RO"});
         let current = json!({"container": {"docker": {"image": "db"}, "volumes": [other]}});
         let mut app = Map::new();
-        for text in ["data:/old,5", " data : /var/lib/db , 1GiB", "logs,512m"] {
+        for text in ["data:/old,5", " data : /var/lib/db , 7", "data,1GiB", "logs,512m"] {
             Volume::parse(text).unwrap().apply(&mut app, &current);
         }
         let expected = json!([

@@ -1,7 +1,7 @@
 //! `tepui reservation …`: shows and releases reservations and persistent volumes, one file for each command.
 
 mod list;
-mod release;
+pub(super) mod release;
 
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
@@ -28,7 +28,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 /// Fetches all rows for which a parameter has this value.
-async fn fetch(cluster: &Cluster, parameter: &str, value: &str) -> anyhow::Result<Vec<Reservation>> {
+pub(super) async fn fetch(
+    cluster: &Cluster,
+    parameter: &str,
+    value: &str,
+) -> anyhow::Result<Vec<Reservation>> {
     let mut all = Vec::new();
     loop {
         let path = format!("{PATH}?{parameter}={}&limit=1000&offset={}", api::escape(value), all.len());

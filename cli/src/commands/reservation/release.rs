@@ -42,7 +42,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn release(cluster: &Cluster, id: &str, deletes_files: bool) -> anyhow::Result<Reservation> {
+pub async fn release(cluster: &Cluster, id: &str, deletes_files: bool) -> anyhow::Result<Reservation> {
     let Some(row) = fetch(cluster, "id", id).await?.into_iter().find(|row| row.id == id) else {
         bail!(
             "there is no reservation or volume with the id '{}'; see `tepui reservation list`",

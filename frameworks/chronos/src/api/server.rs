@@ -111,6 +111,9 @@ impl Api {
             now: self.clock.now().into(),
         };
         if request.method != Method::GET && request.method != Method::HEAD {
+            if request.parameters.all("dryRun").any(|value| !value.eq_ignore_ascii_case("false")) {
+                return Err(Refusal::new(400, "jobs have no dry runs; nothing was changed"));
+            }
             return self.change(&request, route).await;
         }
         // Lists may be large. They are written on threads of their own, a few at a time, so that they don't delay the

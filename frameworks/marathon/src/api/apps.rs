@@ -22,6 +22,14 @@ use crate::logic::{Accepted, PathId, Version, View};
 const OFFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Api {
+    /// `POST /v2/apps/{id}/restart`
+    pub(super) async fn restart_app(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
+        let make = |view: &_, _: &_| Ok(((), restart_app(view, id)?));
+        let ((), accepted) = self.change(request, make).await?;
+        request.publish_group_change(&id.parent().unwrap_or_else(PathId::root), &accepted);
+        Ok(deployment(StatusCode::OK, &accepted))
+    }
+
     /// `POST /v2/apps`
     pub(super) async fn create_app(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         let body = request.json()?;
@@ -184,14 +192,6 @@ impl ApiRequest {
         let make = |view: &_| Ok(((), delete_app(view, id)?));
         let ((), accepted) = self.change(self.parameters.is_set("force", true), make).await?;
         self.publish_app_change(id, &accepted);
-        Ok(deployment(StatusCode::OK, &accepted))
-    }
-
-    /// `POST /v2/apps/{id}/restart`
-    pub(super) async fn restart_app(&self, id: &PathId) -> Result<Response, Refusal> {
-        let make = |view: &_| Ok(((), restart_app(view, id)?));
-        let ((), accepted) = self.change(self.parameters.is_set("force", false), make).await?;
-        self.publish_group_change(&id.parent().unwrap_or_else(PathId::root), &accepted);
         Ok(deployment(StatusCode::OK, &accepted))
     }
 

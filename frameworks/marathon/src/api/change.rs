@@ -270,8 +270,11 @@ fn whole(view: &View, definition: GroupDefinition) -> Result<Change, Refusal> {
         {
             return Err(Refusal::new(404, format!("Group '{id}' does not exist in version {version}")));
         }
-        each_app(view, &id, &mut change, |_, app, _| {
-            let past = app.record.versions.iter().find(|past| past.version <= version)?;
+        each_app(view, &id, &mut change, |id, app, target| {
+            let Some(past) = app.record.versions.iter().find(|past| past.version <= version) else {
+                // A newer app is deleted, unless that would destroy data.
+                return view.has_data(id).then_some(Target { count: Count::Number(0), ..target });
+            };
             let spec = (**app.specs.get(&past.config)?).clone();
             Some(Target { spec, count: past.count, restart: false })
         });

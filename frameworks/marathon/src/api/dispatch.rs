@@ -19,11 +19,11 @@ use crate::logic::PathId;
 fn is_long(request: &ApiRequest, route: &Route) -> bool {
     let is_read = request.method == Method::GET || request.method == Method::HEAD;
     match route {
-        Route::Apps | Route::AppsBelow(_) | Route::Tasks | Route::TasksBelow(_) => is_read,
+        Route::AppsBelow(_) | Route::Tasks | Route::TasksBelow(_) => is_read,
         Route::GroupApps(_) | Route::GroupVersions(_) | Route::GroupVersion(..) => is_read,
         Route::Pods | Route::PodStatuses => is_read,
-        Route::Queue | Route::Deployments | Route::Overview => is_read,
-        Route::Group(_) => is_read || request.is_dry_run(),
+        Route::Queue | Route::Deployments | Route::Overview | Route::Volumes => is_read,
+        Route::Apps | Route::Group(_) => is_read || request.is_dry_run(),
         Route::App(_) | Route::Pod(..) => request.is_dry_run(),
         _ => false,
     }
@@ -59,6 +59,11 @@ impl Api {
             "HEAD" => "GET",
             other => other,
         };
+        if method != "GET"
+            && let Some(response) = self.try_request(request, method, &route).await?
+        {
+            return Ok(response);
+        }
         if let Some(response) = self.pod_as_app(request, method, &route).await {
             return response;
         }
@@ -72,7 +77,7 @@ impl Api {
             }
             ("PUT" | "PATCH", Route::App(id)) => self.update_app(request, id).await,
             ("DELETE", Route::App(id)) => request.delete_app(id).await,
-            ("POST", Route::Restart(id)) => request.restart_app(id).await,
+            ("POST", Route::Restart(id)) => self.restart_app(request, id).await,
             ("GET", Route::AppsBelow(group)) => Ok(ok(&json!({"*": request.apps_below(group)?}))),
             ("GET", Route::AppVersions(id)) => request.app_versions(id),
             ("GET", Route::AppVersion(id, version)) => request.app_version(id, version),
@@ -100,6 +105,9 @@ impl Api {
             ("GET", Route::Moves(agent)) => {
                 Ok(ok(&request.view().moves(request.now, &AgentId::new(agent.as_str()))))
             }
+            ("GET", Route::Volumes) => Ok(self.list_volumes(request)),
+            ("POST", Route::Volumes) => self.create_volumes(request).await,
+            ("PUT", Route::Volumes) => self.adopt_volumes(request).await,
             ("GET", Route::Deployments) => Ok(ok(&request.view().deployments_json())),
             ("DELETE", Route::Deployment(id)) => request.end_deployment(id).await,
 
@@ -142,7 +150,7 @@ impl Api {
             ("GET", PodPart::Version(version)) => request.pod_version(id, version),
             ("DELETE", PodPart::Instances) => request.kill_pod_instances(id).await,
             ("DELETE", PodPart::Instance(instance)) => request.kill_pod_instance(id, instance).await,
-            ("POST", PodPart::Restart) => request.restart_pod(id).await,
+            ("POST", PodPart::Restart) => self.restart_pod(request, id).await,
             _ => Err(method_not_allowed()),
         }
     }

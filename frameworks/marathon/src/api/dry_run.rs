@@ -2,13 +2,15 @@
 
 use axum::response::Response;
 use model::Timestamp;
+use model::overview::VolumeRow;
 use scheduling::DryRunResponse;
 use scheduling::json::ObjectNames;
 use serde_json::{Value, json};
 
 use super::Refusal;
-use super::change::{update_app, update_pod};
+use super::change::{delete_app, delete_group, delete_pod, update_app, update_apps, update_pod};
 use super::json::{goal_changes, steps_json};
+use super::routes::{PodPart, Route};
 use super::schema::{APP, POD};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{Change, Effect, Event, PathId, Request, State, StoredState, View};
@@ -17,12 +19,18 @@ use crate::logic::{Change, Effect, Event, PathId, Request, State, StoredState, V
 pub(super) struct DryRun {
     after: View,
     /// The steps of the deployment that the change would start.
-    pub steps: Vec<Value>,
+    steps: Vec<Value>,
+    /// The volumes that it would destroy.
+    destroyed: Vec<VolumeRow>,
 }
 
 impl DryRun {
     /// Makes a change to a copy of the state. Fails as the change itself would.
     pub(super) fn new(view: &View, now: Timestamp, change: Change) -> Result<DryRun, Refusal> {
+        // An app that takes the place of a deleted one ends its volumes, too.
+        let ending =
+            change.apps.iter().filter(|(id, app)| app.target.is_none() || view.run_spec(id).is_none());
+        let destroyed = ending.flat_map(|(id, _)| view.volumes(id)).collect();
         let mut stored = StoredState { epoch: 1, ..StoredState::default() };
         stored.groups.extend(view.groups.iter().map(|(id, group)| (id.clone(), (**group).clone())));
         for (id, app) in view.apps.iter() {
@@ -43,22 +51,39 @@ impl DryRun {
         (after.reservations, after.quotas) = (view.reservations.clone(), view.quotas.clone());
         let deployment = accepted.and_then(|id| after.deployments.get(&id));
         let steps = deployment.map_or_else(Vec::new, |deployment| steps_json(&deployment.plan));
-        Ok(DryRun { after, steps })
+        Ok(DryRun { after, steps, destroyed })
+    }
+
+    /// Whether the change gives an app another definition, or restarts it.
+    pub(super) fn replaces(&self, before: &View, id: &PathId) -> bool {
+        let config = |view: &View| view.run_spec(id).map(|(_, goal)| goal.config);
+        config(before) != config(&self.after)
+    }
+
+    /// The steps of the change, and the volumes that it would destroy if there are any.
+    pub(super) fn summary(&self) -> Value {
+        let mut summary = json!({"steps": self.steps});
+        if !self.destroyed.is_empty() {
+            summary["destroysVolumes"] = json!(self.destroyed);
+        }
+        summary
     }
 
     /// The difference that the change makes to an app or a pod. `ignored` lists the values that have no effect in its
     /// definition.
-    fn of_app(&self, before: &View, now: Timestamp, id: &PathId, ignored: Vec<String>) -> Value {
+    fn of_app(&self, before: &View, now: Timestamp, id: &PathId, mut ignored: Vec<String>) -> Value {
         let (old, new) =
             (before.run_spec(id).map(|(_, goal)| goal), self.after.run_spec(id).map(|(_, goal)| goal));
-        let is_replaced = old.map(|goal| goal.config) != new.map(|goal| goal.config);
-        json!({
-            "changes": new.map_or_else(Vec::new, |new| goal_changes(old, new)),
-            "replacesInstances": is_replaced && before.instances_of(id).next().is_some(),
-            "obstacle": self.after.placement_warning(now, id),
-            "warnings": ignored,
-            "steps": self.steps,
-        })
+        let warning =
+            |one: &VolumeRow| format!("the volume {} on {} would be destroyed", one.persistence_id, one.host);
+        ignored.extend(self.destroyed.iter().map(warning));
+        let mut result = self.summary();
+        result["changes"] = json!(new.map_or_else(Vec::new, |new| goal_changes(old, new)));
+        result["replacesInstances"] =
+            json!(self.replaces(before, id) && before.instances_of(id).next().is_some());
+        result["obstacle"] = json!(self.after.placement_warning(now, id));
+        result["warnings"] = json!(ignored);
+        result
     }
 }
 
@@ -70,6 +95,46 @@ pub(super) fn dry_run_response(body: &Value) -> Response {
 }
 
 impl Api {
+    /// Makes sure that no request with `dryRun` is carried out. None means that it isn't a dry run, or that the route's
+    /// handler makes it.
+    pub(super) async fn try_request(
+        &self,
+        request: &ApiRequest,
+        method: &str,
+        route: &Route,
+    ) -> Result<Option<Response>, Refusal> {
+        if !request.is_dry_run() {
+            return match request.parameters.all("dryRun").all(|value| value.eq_ignore_ascii_case("false")) {
+                true => Ok(None),
+                false => Err(Refusal::new(400, "dryRun must be true or false; nothing was changed")),
+            };
+        }
+        let view = request.view();
+        let change = match (method, route) {
+            ("PUT" | "PATCH" | "POST", Route::App(_))
+            | ("PUT" | "POST", Route::Pod(_, PodPart::Definition))
+            | ("PUT", Route::Group(_)) => return Ok(None),
+            ("PUT" | "PATCH", Route::Apps) => {
+                let body = request.json()?;
+                let make =
+                    |view: &_, cluster: &_| Ok(((), update_apps(view, cluster, &body, request.update())?));
+                self.make_change(&view, &make).await?.1
+            }
+            ("DELETE", Route::App(id)) if request.treats_pods_as_apps() && view.pod(id).is_some() => {
+                delete_pod(&view, id)?
+            }
+            ("DELETE", Route::App(id)) => delete_app(&view, id)?,
+            ("DELETE", Route::Pod(id, PodPart::Definition)) => delete_pod(&view, id)?,
+            ("DELETE", Route::Group(id)) => delete_group(&view, id)?,
+            _ => return Err(Refusal::new(400, "This request has no dry run; nothing was changed")),
+        };
+        request.check_change(&change)?;
+        let force =
+            request.parameters.is_set("force", matches!(route, Route::App(id) if view.app(id).is_some()));
+        let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
+        Ok(Some(dry_run_response(&dry_run.summary())))
+    }
+
     /// `PUT`, `PATCH` and `POST /v2/apps/{id}?dryRun=true`. Marathons without dry runs of apps would carry out the first two,
     /// and refuse the third.
     pub(super) async fn try_update(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {

@@ -37,7 +37,7 @@ impl Api {
             let (view, force) = (request.view(), request.parameters.is_set("force", false));
             let (_, change) = self.make_change(&view, &make).await?;
             let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
-            return Ok(dry_run_response(&json!({"steps": dry_run.steps})));
+            return Ok(dry_run_response(&dry_run.summary()));
         }
         let (changed, accepted) = self.change(request, make).await?;
         let changed = changed.as_ref().unwrap_or(id);

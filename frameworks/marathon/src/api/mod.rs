@@ -5,7 +5,7 @@
 //!
 //! `server` receives a request and forwards it if another process leads. `routes` parses its path, and `dispatch` calls
 //! the function that handles it, after `permissions` has checked the client's rights.
-//! `networks` asks the master for the networks that definitions use.
+//! `networks` asks the master for the networks that definitions use, and `preflight` whether new instances can start.
 
 mod apps;
 pub mod change;
@@ -25,12 +25,14 @@ mod parameters;
 mod permissions;
 mod pods;
 mod pods_as_apps;
+mod preflight;
 pub mod refusal;
 mod routes;
 pub mod schema;
 mod selector;
 mod server;
 mod tasks;
+mod volumes;
 
 pub(crate) use events::publish;
 pub use refusal::Refusal;

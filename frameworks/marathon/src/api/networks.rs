@@ -44,6 +44,7 @@ impl Api {
         make: &(impl Fn(&View, &Cluster) -> Result<(T, Change), Refusal> + Send + Sync),
     ) -> Result<(T, Change), Refusal> {
         let unchecked = make(view, &self.cluster)?;
+        self.check_successors(view, &unchecked.1).await?;
         if !uses_named_networks(view, &unchecked.1) {
             return Ok(unchecked);
         }

@@ -37,7 +37,7 @@ impl Route {
                 [LIST, EDIT]
             }
             Route::Tasks | Route::TasksBelow(_) | Route::KillTasks => [LIST, EDIT],
-            Route::Deployments | Route::Deployment(_) => [LIST, EDIT],
+            Route::Deployments | Route::Deployment(_) | Route::Volumes => [LIST, EDIT],
             Route::App(_) | Route::AppVersions(_) | Route::AppVersion(..) | Route::Restart(_) => [VIEW, EDIT],
             Route::AppTasks(_) | Route::AppTask(..) | Route::Delay(_) | Route::Pod(..) => [VIEW, EDIT],
         };
@@ -61,7 +61,7 @@ fn object(id: &PathId) -> Object {
 }
 
 impl ApiRequest {
-    fn require(&self, action: Action, id: &PathId) -> Result<(), Refusal> {
+    pub(super) fn require(&self, action: Action, id: &PathId) -> Result<(), Refusal> {
         self.rights.require(action, &object(id)).map_err(|denied| scheduling::NotAllowed::from(denied).into())
     }
 
@@ -82,6 +82,15 @@ impl ApiRequest {
             Request::Kill { instances, .. } | Request::Wipe(instances) => {
                 serving::audit::set_target(instances.iter().map(|id| &id.app).collect::<BTreeSet<_>>());
                 instances.iter().try_for_each(|id| self.require(EditApp, &id.app))
+            }
+            Request::CreateVolumes(creation) => self.require(EditApp, &creation.id.app),
+            Request::AdoptVolumes(adoption) => {
+                // The volumes may have been restored to a third app before.
+                let whole = self.leader.event_loop.view();
+                let owners =
+                    whole.reservations.iter().filter(|(id, one)| one.record.label(id) == adoption.label);
+                let mut apps = owners.map(|(id, _)| &id.app).chain([&adoption.app, &adoption.label.app]);
+                apps.try_for_each(|app| self.require(EditApp, app))
             }
             Request::ResetDelay(id) => self.require(EditApp, id),
             Request::Cancel(id) | Request::RollBack(id) => match self.view().deployments.get(id) {

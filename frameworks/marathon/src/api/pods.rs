@@ -12,6 +12,14 @@ use super::server::{Api, ApiRequest, deployment, json_response, ok, with_deploym
 use crate::logic::{Accepted, InstanceId, PathId, Version};
 
 impl Api {
+    /// `POST /v2/pods/{id}::restart`
+    pub(super) async fn restart_pod(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
+        let make = |view: &_, _: &_| Ok(((), restart_pod(view, id)?));
+        let ((), accepted) = self.change(request, make).await?;
+        request.publish_group_change(&id.parent().unwrap_or_else(PathId::root), &accepted);
+        Ok(deployment(StatusCode::OK, &accepted))
+    }
+
     /// `POST /v2/pods`
     pub(super) async fn create_pod(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         let body = request.json()?;
@@ -111,14 +119,6 @@ impl ApiRequest {
         let response = with_deployment(StatusCode::ACCEPTED.into_response(), &accepted);
         let deployment = accepted.deployment.map(|id| id.to_string());
         Ok(with_location(response, &deployment.unwrap_or_default()))
-    }
-
-    /// `POST /v2/pods/{id}::restart`
-    pub(super) async fn restart_pod(&self, id: &PathId) -> Result<Response, Refusal> {
-        let make = |view: &_| Ok(((), restart_pod(view, id)?));
-        let ((), accepted) = self.change(self.parameters.is_set("force", false), make).await?;
-        self.publish_group_change(&id.parent().unwrap_or_else(PathId::root), &accepted);
-        Ok(deployment(StatusCode::OK, &accepted))
     }
 
     /// `DELETE /v2/pods/{id}::instances`. Marathon: ids of missing instances are ignored.

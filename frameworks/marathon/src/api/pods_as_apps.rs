@@ -42,7 +42,7 @@ impl Api {
             ("DELETE", Route::App(_)) => {
                 request.remove_pod(id).await.map(|accepted| deployment(StatusCode::OK, &accepted))
             }
-            ("POST", Route::Restart(_)) => request.restart_pod(id).await,
+            ("POST", Route::Restart(_)) => self.restart_pod(request, id).await,
             ("GET", Route::AppVersions(_)) => Ok(request.versions_as_app(id)),
             ("GET", Route::AppVersion(_, version)) => request.pod_version(id, version),
             ("DELETE", Route::AppTask(_, instance)) => request.kill_as_app(id, instance).await,

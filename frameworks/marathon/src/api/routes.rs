@@ -45,6 +45,8 @@ pub(super) enum Route {
     Delay(PathId),
     /// The instances on an agent, and how far they are with leaving it.
     Moves(String),
+    /// The persistent volumes of all apps.
+    Volumes,
     Deployments,
     Deployment(String),
     Pods,
@@ -91,6 +93,7 @@ impl Route {
             ["v2", "queue"] => Route::Queue,
             ["v2", "queue", app @ .., "delay"] => Route::Delay(id(app)),
             ["v2", "agents", id, "moves"] => Route::Moves((*id).to_owned()),
+            ["v2", "volumes"] => Route::Volumes,
             ["v2", "deployments"] => Route::Deployments,
             ["v2", "deployments", id] => Route::Deployment((*id).to_owned()),
             ["v2", "pods", rest @ ..] => pod(rest)?,

@@ -57,8 +57,8 @@ impl State {
             let goal = target
                 .map(|target| self.new_goal(&app, target, version, &groups, &mut assigned))
                 .transpose()?;
-            if let (Some(old), Some(new)) = (self.desired(&app), &goal) {
-                check_change(&self.settings, &old.spec, &new.spec, force)?;
+            if let (Some(old), Some(new)) = (self.apps.get(&app), &goal) {
+                check_change(&self.settings, old, &new.spec, force)?;
             }
             if self.differs(&app, goal.as_ref()) {
                 goals.insert(app, goal);

@@ -9,6 +9,7 @@ pub use scheduling::{Agent, AgentIdText, InverseOffer, NetworkAddresses, Offer, 
 use super::health::CheckResponse;
 use super::ids::{DeploymentId, InstanceId, PathId, Version};
 use super::records::StoredState;
+use super::restore::{Adoption, Creation};
 use super::roles::Quotas;
 use super::spec::{Count, Spec};
 use super::state::Group;
@@ -50,6 +51,10 @@ pub enum Request {
     /// Kill some instances and destroy their persistent volumes. They are replaced by instances with empty ones. An
     /// instance that has ended names the volumes that it had last.
     Wipe(Vec<InstanceId>),
+    /// Create an app's volumes on an agent, which fills them from its trash. No instance gets them yet.
+    CreateVolumes(Box<Creation>),
+    /// Give existing volumes to an app.
+    AdoptVolumes(Box<Adoption>),
     /// Stop a deployment and keep the instances as they are.
     Cancel(DeploymentId),
     /// Return the deployment's apps to their goals before it.

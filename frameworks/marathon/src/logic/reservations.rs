@@ -5,7 +5,8 @@
 //! volumes, and after that is on disk. So a reservation that is still [`Stage::Requested`] has no data, and can be given
 //! up whatever became of its operations. Any other is released only by a wipe or with its app.
 //!
-//! `reserved_offers` makes the operations and launches.
+//! `reserved_offers` makes the operations and launches, `resize` adapts a reservation to a changed definition, and
+//! `restore` gives existing volumes to an app.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -18,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use super::event::{Agent, Status};
 use super::ids::{InstanceId, PathId, Uuid, Version};
 use super::records::RecordChange;
+use super::resize::Growth;
 use super::spec::{PersistentVolumes, Spec};
 use super::state::{ConfigId, Goal, Instance, InstanceState, State, Timer};
 use super::{Accepted, Effect};
@@ -25,8 +27,8 @@ use super::{Accepted, Effect};
 /// Marathon: a reservation has the id of an instance. Here no instance has the same one.
 pub type ReservationId = InstanceId;
 
-/// A released reservation is forgotten after this time if its agent sends no offer. If it is offered later, it is
-/// released as a left-over.
+/// A released reservation is forgotten after this time if its agent sends no offer. If its volumes are offered
+/// later, they are orphans.
 const FORGET_RELEASED_AFTER: Duration = Duration::from_secs(86_400);
 
 /// How far a reservation has come. It only advances.
@@ -62,15 +64,51 @@ pub struct Reservation {
     /// Its agent was marked gone, or never got the volumes. It is replaced, but not released: it may come back.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub lost: bool,
+    /// Another reservation has its place, so its data is stale. It is used again only if an operator restores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub replaced: bool,
+    /// The app that its labels and persistence ids name, if it was restored to another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<PathId>,
     /// Since when it is to be destroyed. The record stays until offers no longer have it. Never reset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released: Option<Version>,
 }
 
 impl Reservation {
+    /// The record of a reservation whose operations are about to be sent.
+    pub(super) fn requested(
+        now: Timestamp,
+        id: &ReservationId,
+        goal: &Goal,
+        agent: Arc<Agent>,
+        role: String,
+    ) -> Reservation {
+        Reservation {
+            agent,
+            role,
+            volumes: goal.spec.persistent_volumes().map(|(name, one)| (name.clone(), one.clone())).collect(),
+            ports: Vec::new(),
+            created: Version::default().next(now),
+            stage: Stage::Requested,
+            instance: id.uuid,
+            config: goal.config,
+            suspended: false,
+            lost: false,
+            replaced: false,
+            origin: None,
+            released: None,
+        }
+    }
+
+    /// The id in its labels.
+    pub fn label(&self, id: &ReservationId) -> ReservationId {
+        ReservationId { app: self.origin.as_ref().unwrap_or(&id.app).clone(), uuid: id.uuid }
+    }
+
     /// Whether instances of this definition can be launched on it, now or after scaling up.
     pub fn is_usable(&self, spec: &Spec) -> bool {
-        self.released.is_none() && !self.lost && spec.has_volumes(&self.volumes)
+        self.released.is_none() && !self.lost && !self.replaced && spec.has_volumes(&self.volumes)
     }
 
     /// The id of its instance, or of the last one that it had.
@@ -98,6 +136,17 @@ pub struct ReservationState {
     pub record: Reservation,
     /// Since when it is expected in offers: since its last operation, the end of its instance, or the session's start.
     pub(super) since: Timestamp,
+    /// The record is from an earlier leader. It may be from a backup, so its stage may be outdated.
+    pub(super) is_inherited: bool,
+    /// The last offer of its volumes lacked other resources that the next instance needs.
+    pub(super) lacks_room: bool,
+    pub(super) growth: Option<Growth>,
+}
+
+impl ReservationState {
+    pub(super) fn new(record: Reservation, now: Timestamp, is_inherited: bool) -> ReservationState {
+        ReservationState { record, since: now, is_inherited, lacks_room: false, growth: None }
+    }
 }
 
 pub type Reservations = CowMap<ReservationId, ReservationState>;
@@ -108,6 +157,11 @@ pub(super) fn reservations_of<'a>(
 ) -> impl Iterator<Item = (&'a ReservationId, &'a Reservation)> + use<'a> {
     let bound = |uuid| ReservationId { app: app.clone(), uuid };
     reservations.range(bound(Uuid::MIN)..=bound(Uuid::MAX)).map(|(id, one)| (id, &one.record))
+}
+
+/// Whether an app has volumes that an instance may have written to.
+pub(super) fn has_data(reservations: &Reservations, app: &PathId) -> bool {
+    reservations_of(reservations, app).any(|(_, one)| one.released.is_none() && one.stage > Stage::Requested)
 }
 
 /// Launches of an app that wait for the offers of its reservations.
@@ -131,9 +185,11 @@ impl State {
         self.reservations.get(id).is_some_and(|one| self.instance_on(id, &one.record).is_some())
     }
 
-    /// Whether the volumes of an instance are to be destroyed.
+    /// Whether the volumes of an instance are to be destroyed, or are replaced by restored ones.
     pub(super) fn is_wiped(&self, id: &InstanceId, instance: &Instance) -> bool {
-        instance.reservation_id(id).is_some_and(|id| self.released.contains(&id))
+        let is_replaced =
+            |id: &ReservationId| self.reservations.get(id).is_some_and(|one| one.record.replaced);
+        instance.reservation_id(id).is_some_and(|id| self.released.contains(&id) || is_replaced(&id))
     }
 
     /// Changes a reservation, and stores it if that makes a difference.
@@ -156,6 +212,18 @@ impl State {
         }
     }
 
+    pub(super) fn insert_reservation(
+        &mut self,
+        now: Timestamp,
+        id: ReservationId,
+        record: Reservation,
+        out: &mut Vec<Effect>,
+    ) {
+        out.push(Effect::Store(RecordChange::Reservation(id.clone(), Some(record.clone().into()))));
+        self.dirty.insert(id.app.clone());
+        self.reservations.insert(id, ReservationState::new(record, now, false));
+    }
+
     /// Expects a reservation in offers from now on.
     pub(super) fn expect_in_offers(&mut self, now: Timestamp, id: &ReservationId) {
         if let Some(reservation) = self.reservations.get_mut(id) {
@@ -165,6 +233,7 @@ impl State {
 
     /// Marks a reservation to be destroyed with its data.
     pub(super) fn release_reservation(&mut self, now: Timestamp, id: &ReservationId, out: &mut Vec<Effect>) {
+        self.creations.remove(id);
         if self.reservations.contains(id) && self.released.insert(id.clone()) {
             self.update_reservation(id, out, |record| record.released = Some(Version::default().next(now)));
             self.offer_demand.requests.increase();
@@ -207,18 +276,27 @@ impl State {
         Accepted { deployment: None, version: self.last_version }
     }
 
-    /// Gives up reservations that no offer has shown in time, and stops instances whose volumes are released.
+    /// Gives up reservations that no offer has shown in time, and stops instances whose volumes are released or
+    /// replaced.
     pub(super) fn check_reservations(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
+        self.mark_replaced(app, out);
         let all = self.reservations.clone();
         for (id, reservation) in reservations_of(&all, app) {
-            if reservation.released.is_some() {
-                if self.instance_on(id, reservation).is_some_and(|one| !one.record.is_stopping()) {
-                    self.stop(now, &reservation.instance_id(id), out);
-                }
-            } else if reservation.stage == Stage::Requested {
+            if (reservation.released.is_some() || reservation.replaced)
+                && self.instance_on(id, reservation).is_some_and(|one| !one.record.is_stopping())
+            {
+                self.stop(now, &reservation.instance_id(id), out);
+            }
+            if reservation.released.is_none() && reservation.stage == Stage::Requested {
                 let deadline = self.reservation_deadline(id);
                 if now < deadline {
                     self.timers.insert((deadline, Timer::ReconcileApp(app.clone())));
+                    continue;
+                }
+                if all.get(id).is_some_and(|known| known.is_inherited) {
+                    self.update_reservation(id, out, |record| {
+                        (record.stage, record.lost) = (Stage::Created, true);
+                    });
                     continue;
                 }
                 self.release_reservation(now, id, out);
@@ -226,6 +304,23 @@ impl State {
                     app.failed_reservation = Some(reservation.agent.clone());
                 }
             }
+        }
+    }
+
+    /// Marks the lost reservations whose places other instances have taken. Without the mark, the app would return to
+    /// stale data when their host rejoins.
+    pub(super) fn mark_replaced(&mut self, app: &PathId, out: &mut Vec<Effect>) {
+        let all = self.reservations.clone();
+        let active = reservations_of(&all, app)
+            .filter(|(_, one)| one.released.is_none() && !one.suspended && !one.replaced);
+        let (mut lost, present): (Vec<_>, Vec<_>) = active.partition(|(_, one)| one.lost);
+        let count = self.apps.get(app).and_then(|app| app.record.active.as_ref()?.count.number());
+        let Some(count) = count.filter(|_| !lost.is_empty()) else { return };
+        let launched = present.iter().filter(|(id, one)| one.instance != id.uuid).count();
+        let surplus = if launched == 0 { 0 } else { (launched + lost.len()).saturating_sub(count as usize) };
+        lost.sort_by_key(|(_, one)| (one.stage, one.created));
+        for (id, _) in lost.into_iter().take(surplus) {
+            self.update_reservation(id, out, |record| (record.replaced, record.suspended) = (true, true));
         }
     }
 

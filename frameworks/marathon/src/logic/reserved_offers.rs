@@ -1,5 +1,5 @@
 //! The part of offers that concerns reservations: makes new ones, launches instances on them, and releases those that
-//! are wiped or left over.
+//! are wiped. Volumes without a record are orphans, and stay: the records may be from a backup.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,17 +12,19 @@ use sdk::operations::{reserved, volume};
 use super::Effect;
 use super::amounts::{Amounts, whole};
 use super::event::{Offer, Status};
-use super::ids::{PathId, Version};
+use super::ids::PathId;
 use super::place::{Allocation, Candidate, pick_resources};
 use super::ports::{self, PortRequest};
-use super::records::RecordChange;
-use super::reservations::{Reservation, ReservationId, ReservationState, Stage};
+use super::reservations::{Reservation, ReservationId, Stage};
+use super::resize::volume_sizes;
+use super::restore::DiskRoots;
 use super::spec::{DiskType, Operator, PersistentVolume, Spec};
 use super::state::{Goal, InstanceState, Phase, State};
 
-/// Marathon's labels of reservations.
-const FRAMEWORK_LABEL: &str = "marathon_framework_id";
-const RESERVATION_LABEL: &str = "marathon_task_id";
+/// Marathon's label with the framework that made a reservation.
+pub const FRAMEWORK_LABEL: &str = "marathon_framework_id";
+/// Marathon's label with the id of a reservation.
+pub const RESERVATION_LABEL: &str = "marathon_task_id";
 
 /// The resources of reservations in an offer.
 pub(super) type Reserved = BTreeMap<ReservationId, Resources>;
@@ -30,11 +32,24 @@ pub(super) type Reserved = BTreeMap<ReservationId, Resources>;
 /// Picks a disk for each persistent volume from unreserved resources, with the volume's name. Of the disks that are
 /// large enough, each gets the smallest.
 pub(super) fn pick_disks<'a>(from: &Resources, spec: &'a Spec) -> Option<Vec<(&'a str, Resource)>> {
+    pick_disks_at(from, spec, &DiskRoots::new())
+}
+
+/// The same, with the disks of some volumes prescribed.
+pub(super) fn pick_disks_at<'a>(
+    from: &Resources,
+    spec: &'a Spec,
+    roots: &DiskRoots,
+) -> Option<Vec<(&'a str, Resource)>> {
     let mut volumes: Vec<_> = spec.persistent_volumes().collect();
     volumes.sort_by_key(|(_, volume)| std::cmp::Reverse(volume.size));
     let mut rest = from.filter(|resource| &*resource.name == "disk");
     let mut pick = |(name, volume): (&'a String, &PersistentVolume)| {
-        let fitting = rest.iter().filter_map(|disk| Some((fitting_size(disk, volume)?, disk)));
+        let has_root = |disk: &&Resource| {
+            roots.get(name).is_none_or(|root| disk_source(disk).is_some_and(|source| source.root == root))
+        };
+        let fitting =
+            rest.iter().filter(has_root).filter_map(|disk| Some((fitting_size(disk, volume)?, disk)));
         let (size, disk) = fitting.min_by_key(|(size, _)| *size)?;
         let size = if volume.r#type == DiskType::Mount { size } else { whole(volume.size) };
         let disk = Resource { amount: Amount::Scalar(size), ..disk.clone() };
@@ -68,7 +83,8 @@ fn fitting_size(disk: &Resource, volume: &PersistentVolume) -> Option<Milli> {
 
 fn has_volumes(id: &ReservationId, reservation: &Reservation, offered: &Resources) -> bool {
     let is_offered = |wanted: String| offered.iter().any(|one| one.volume_id() == Some(wanted.as_str()));
-    reservation.volumes.keys().map(|name| id.volume_id(name)).all(is_offered)
+    let label = reservation.label(id);
+    reservation.volumes.keys().map(|name| label.volume_id(name)).all(is_offered)
 }
 
 /// Whether the ports of an earlier instance are still those that a definition requests.
@@ -95,6 +111,7 @@ impl State {
             let Some(id) = label(resource, RESERVATION_LABEL).and_then(ReservationId::of_name) else {
                 continue;
             };
+            let id = self.reservation_with_label(id);
             // The records also have reservations from before the master removed the framework.
             if self.reservations.contains(&id) || label(resource, FRAMEWORK_LABEL) == framework {
                 own.entry(id).or_default().add_one(resource);
@@ -102,6 +119,16 @@ impl State {
         }
         offer.resources = offer.resources.filter(|resource| !is_labelled(resource));
         own
+    }
+
+    /// The id of the record for a reservation's label. They differ if it was restored to another app.
+    pub(super) fn reservation_with_label(&self, label: ReservationId) -> ReservationId {
+        if self.reservations.contains(&label) {
+            return label;
+        }
+        let found =
+            self.reservations.iter().find(|(id, one)| id.uuid == label.uuid && one.record.label(id) == label);
+        found.map_or(label, |(id, _)| id.clone())
     }
 
     /// Compares the records with the reservations that offers have, and with those that they lack.
@@ -158,6 +185,9 @@ impl State {
         {
             return;
         }
+        if known.record.lost {
+            self.mark_replaced(&id.app, out);
+        }
         self.update_reservation(id, out, |record| {
             (record.stage, record.lost) = (record.stage.max(Stage::Created), false);
             record.agent = offer.agent.clone();
@@ -190,12 +220,24 @@ impl State {
 
     /// Launches instances on the reservations in an offer, and releases those that no instance will use.
     pub(super) fn use_reservations(&mut self, now: Timestamp, offer: &mut Candidate, out: &mut Vec<Effect>) {
+        self.create_awaited_volumes(now, offer);
         for (id, offered) in std::mem::take(&mut offer.reserved) {
             let known = self.reservations.get(&id).cloned();
             if self.is_in_use(&id) {
                 continue;
             }
+            if known.is_none() && offered.volumes().next().is_some() {
+                self.log_orphan(id, &offered, &offer.offer);
+                continue;
+            }
             match known.as_ref().map(|known| &known.record).filter(|record| record.released.is_none()) {
+                // Replaced volumes keep only their disk.
+                Some(record) if record.replaced && record.stage > Stage::Requested => {
+                    let rest = offered.filter(|resource| resource.volume_id().is_none());
+                    if !rest.is_empty() {
+                        self.send_release(now, id, rest, offer);
+                    }
+                }
                 Some(record) if has_volumes(&id, record, &offered) => {
                     self.launch_on(now, (&id, record), offered, offer, out);
                 }
@@ -205,6 +247,19 @@ impl State {
                 Some(_) => {}
                 None => self.send_release(now, id, offered, offer),
             }
+        }
+    }
+
+    fn log_orphan(&mut self, id: ReservationId, offered: &Resources, offer: &Offer) {
+        if !self.logged_orphans.insert(id) {
+            return;
+        }
+        for volume in offered.iter().filter_map(Resource::volume_id) {
+            tracing::warn!(
+                volume,
+                host = offer.agent.host,
+                "keeping an orphaned volume, which the records lack; see `tepui volume list`"
+            );
         }
     }
 
@@ -220,8 +275,8 @@ impl State {
         }
     }
 
-    /// Launches an instance on a reservation if one waits for it. Ports that the definition has got since the
-    /// reservation was made come from the rest of the offer.
+    /// Launches an instance on a reservation if one waits for it. If the definition has changed, the reservation
+    /// first takes what it lacks from the rest of the offer, and gives up what it no longer needs.
     fn launch_on(
         &mut self,
         now: Timestamp,
@@ -236,19 +291,34 @@ impl State {
         }
         let (goal, addresses) =
             (waiting.goal.clone(), self.next_addresses(&waiting.goal.spec, waiting.instances)?);
+        if self.grow_volumes(now, id, &goal.spec, &offered, offer) {
+            return None;
+        }
         let volumes = offered.filter(|resource| resource.volume_id().is_some());
+        let mut surplus = offered.filter(|resource| resource.volume_id().is_none());
         offered.add(&offer.offer.resources.unreserved());
         let with = |ports: Vec<u16>| Some((pick_resources(&offered, &goal.spec, &ports)?, ports));
         let same = are_requested(&goal.spec, &record.ports).then(|| record.ports.clone()).and_then(with);
         let (free, preferred) = (Amounts::of(&offered).ports, self.settings.random_ports.as_ref());
         let others = || with(ports::choose(&goal.spec, &free, preferred, &mut self.random)?);
-        let (mut resources, ports) = same.or_else(others)?;
-        offer.take(&resources.unreserved())?;
+        let picked = same.or_else(others);
+        self.reservations.get_mut(id)?.lacks_room = picked.is_none();
+        let (mut resources, ports) = picked?;
+        let lacking = resources.unreserved();
+        let added = self.with_labels(&lacking, &record.label(id), &offer.offer)?;
+        offer.take(&lacking)?;
+        surplus.subtract_up_to(&resources);
+        resources.subtract_up_to(&lacking);
+        resources.add(&added);
+        offer.operations.extend((!added.is_empty()).then_some(Operation::Reserve(added)));
+        offer.operations.extend((!surplus.is_empty()).then_some(Operation::Unreserve(surplus)));
+        self.reservations.get_mut(id)?.growth = None;
         resources.add(&volumes);
         let instance = self.new_instance_id(&id.app);
         // Stored first: an instance must not have a record that its reservation doesn't name.
         self.update_reservation(id, out, |record| {
             (record.instance, record.config, record.ports) = (instance.uuid, goal.config, ports.clone());
+            record.set_sizes(&volume_sizes(&volumes));
         });
         let given = Allocation { resources, ports, addresses, reservation: Some(id.uuid) };
         let launch = self.launch(now, instance, &goal, &offer.offer, given, out);
@@ -266,41 +336,47 @@ impl State {
         offer: &mut Candidate,
         out: &mut Vec<Effect>,
     ) -> Option<()> {
-        let (spec, settings, role) = (&*goal.spec, self.settings.clone(), Role::new(&offer.offer.role).ok()?);
+        let spec = &*goal.spec;
         let mut free = offer.offer.resources.unreserved();
-        let preferred = settings.random_ports.as_ref();
+        let preferred = self.settings.random_ports.as_ref();
         let ports = ports::choose(spec, &Amounts::of(&free).ports, preferred, &mut self.random)?;
-        let mut resources = pick_resources(&free, spec, &ports)?;
+        let resources = pick_resources(&free, spec, &ports)?;
         free.subtract_up_to(&resources);
         let disks = pick_disks(&free, spec)?;
-        disks.iter().for_each(|(_, disk)| resources.add_one(disk));
-        let (id, framework) = (self.new_instance_id(app), self.framework.clone()?);
-        offer.take(&resources)?;
-        let (name, principal) = (id.name(), settings.principal.as_deref());
-        let labels = [(FRAMEWORK_LABEL, framework.as_str()), (RESERVATION_LABEL, name.as_str())];
+        let id = self.new_instance_id(app);
+        self.send_reserve(&id, resources, disks, offer)?;
+        let record =
+            Reservation::requested(now, &id, goal, offer.offer.agent.clone(), offer.offer.role.clone());
+        self.insert_reservation(now, id, Reservation { ports, ..record }, out);
+        Some(())
+    }
+
+    /// Reserves resources and disks of an offer, and creates a volume on each of the disks.
+    pub(super) fn send_reserve(
+        &self,
+        id: &ReservationId,
+        mut resources: Resources,
+        disks: Vec<(&str, Resource)>,
+        offer: &mut Candidate,
+    ) -> Option<()> {
+        let principal = self.settings.principal.as_deref();
         let mut volumes = Resources::none();
         for (name, disk) in disks {
-            let disk = reserved(&std::iter::once(disk).collect(), &role, principal, &labels);
+            resources.add_one(&disk);
+            let disk = self.with_labels(&std::iter::once(disk).collect(), id, &offer.offer)?;
             disk.iter().for_each(|disk| volumes.add_one(&volume(disk, &id.volume_id(name), name, principal)));
         }
-        offer.operations.push(Operation::Reserve(reserved(&resources, &role, principal, &labels)));
-        offer.operations.push(Operation::Create(volumes));
-        let record = Reservation {
-            agent: offer.offer.agent.clone(),
-            role: offer.offer.role.clone(),
-            volumes: spec.persistent_volumes().map(|(name, one)| (name.clone(), one.clone())).collect(),
-            ports,
-            created: Version::default().next(now),
-            stage: Stage::Requested,
-            instance: id.uuid,
-            config: goal.config,
-            suspended: false,
-            lost: false,
-            released: None,
-        };
-        out.push(Effect::Store(RecordChange::Reservation(id.clone(), Some(record.clone().into()))));
-        self.reservations.insert(id, ReservationState { record, since: now });
-        self.dirty.insert(app.clone());
+        let labelled = self.with_labels(&resources, id, &offer.offer)?;
+        offer.take(&resources)?;
+        offer.operations.extend([Operation::Reserve(labelled), Operation::Create(volumes)]);
         Some(())
+    }
+
+    /// Unreserved resources of an offer, as a reservation with this label has them.
+    fn with_labels(&self, resources: &Resources, label: &ReservationId, offer: &Offer) -> Option<Resources> {
+        let name = label.name();
+        let labels =
+            [(FRAMEWORK_LABEL, self.framework.as_ref()?.as_str()), (RESERVATION_LABEL, name.as_str())];
+        Some(reserved(resources, &Role::new(&offer.role).ok()?, self.settings.principal.as_deref(), &labels))
     }
 }

@@ -1,56 +1,43 @@
-//! Refuses changes of resident apps that their reservations can't follow, with Marathon's messages.
-
-use std::collections::BTreeSet;
+//! Refuses changes of resident apps that their reservations can't follow.
 
 use super::RequestError;
-use super::spec::Spec;
-use super::state::Settings;
+use super::spec::{DiskType, Spec};
+use super::state::{AppState, Settings};
 
-const APP_RESOURCES: &str = "Services with persistent volumes configured may not change resource requirements. If you \
-                             need to make this change, please create a new service.";
-const APP_PORTS: &str = "Services with persistent volumes configured may not change host ports. If you need to make \
-                         this change, please create a new service.";
-
-/// Checks the change of a definition. Another role needs `force`.
+/// Checks the change of an app's definition. Another role needs `force`.
 pub(super) fn check_change(
     settings: &Settings,
-    old: &Spec,
+    app: &AppState,
     new: &Spec,
     force: bool,
 ) -> Result<(), RequestError> {
+    let Some(old) = app.record.desired.as_ref().map(|goal| &*goal.spec) else { return Ok(()) };
     if !old.is_resident() && !new.is_resident() {
         return Ok(());
     }
-    let is_pod = new.is_pod();
-    let refuse = |field: &str, of_app: &str, part: &str| {
-        let (path, rule) = match is_pod {
-            true => ("/".to_owned(), format!("{part} cannot be updated if a pod has persistent volumes")),
-            false => (format!("/{field}"), of_app.to_owned()),
-        };
-        Err(RequestError::Resident { path, rule })
-    };
-    let volumes = old.persistent_volumes().map(|(name, volume)| (name.clone(), volume.clone()));
-    if !new.has_volumes(&volumes.collect()) {
-        let rule = if is_pod {
+    let refuse = |rule: String| Err(RequestError::Resident { path: "/".to_owned(), rule });
+    let volumes = old.persistent_volumes().map(|(name, volume)| (name.clone(), volume.clone())).collect();
+    if !new.has_volumes(&volumes) {
+        // Marathon's messages.
+        let rule = if new.is_pod() {
             "persistent volumes cannot be updated"
         } else {
             "Persistent volumes can not be changed!"
         };
-        return Err(RequestError::Resident { path: "/".to_owned(), rule: rule.to_owned() });
+        return refuse(rule.to_owned());
     }
-    let changed = [
-        ("cpus", old.cpus != new.cpus),
-        ("mem", old.mem != new.mem),
-        ("disk", old.disk != new.disk),
-        ("gpus", old.gpus != new.gpus),
-        ("requirePorts", old.require_ports != new.require_ports),
-    ];
-    if let Some((field, _)) = changed.iter().find(|(_, is_changed)| *is_changed) {
-        return refuse(field, APP_RESOURCES, field);
-    }
-    let fixed = |spec: &Spec| spec.fixed_ports().collect::<BTreeSet<u16>>();
-    if fixed(old) != fixed(new) {
-        return refuse("", APP_PORTS, "host ports");
+    // A rollback may name a smaller size. The volumes keep theirs.
+    let is_rollback = || app.specs.values().any(|earlier| **earlier == *new);
+    for (name, volume) in new.persistent_volumes() {
+        let size = volumes.get(name).map_or(volume.size, |before| before.size);
+        if volume.size != size && volume.r#type == DiskType::Mount {
+            return refuse(format!(
+                "The persistent volume {name} is a whole mount disk, and can't be resized"
+            ));
+        }
+        if volume.size < size && !is_rollback() {
+            return refuse(format!("The persistent volume {name} has {size} MB, and can't shrink"));
+        }
     }
     let (before, after) = (settings.role_of(old), settings.role_of(new));
     if before != after && !force {

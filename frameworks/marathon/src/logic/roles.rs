@@ -95,8 +95,13 @@ impl State {
 
     /// Subscribes with an app's role: the master offers resources only to subscribed roles.
     pub(super) fn use_role_of(&mut self, goal: Option<&Goal>, out: &mut Vec<Effect>) {
-        let Some(role) = goal.and_then(|goal| goal.spec.role.as_ref()) else { return };
-        if *role != self.settings.role && self.roles.insert(role.clone()) {
+        if let Some(role) = goal.and_then(|goal| goal.spec.role.as_ref()) {
+            self.use_role(role, out);
+        }
+    }
+
+    pub(super) fn use_role(&mut self, role: &str, out: &mut Vec<Effect>) {
+        if role != self.settings.role && self.roles.insert(role.to_owned()) {
             out.push(Effect::UseRoles(self.all_roles().cloned().collect()));
             // That ends the suppression of all roles.
             self.offer_demand.requests.increase();

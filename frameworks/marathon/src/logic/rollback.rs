@@ -5,6 +5,8 @@ use model::Timestamp;
 use super::deploy::{Goals, Groups, NewDeployment};
 use super::event::Limits;
 use super::ids::{DeploymentId, PathId};
+use super::reservations::has_data;
+use super::spec::Count;
 use super::state::{Rollout, RolloutLimit, State};
 use super::{Accepted, Effect, Goal, RequestError};
 
@@ -58,7 +60,12 @@ impl State {
         let (mut goals, mut groups) = (Goals::new(), Groups::new());
         for app in &*deployment.apps {
             let Some(rollout) = self.rollout(app) else { continue };
-            let previous = goal(rollout).map(|goal| Goal { version, ..goal });
+            // A new app is deleted, unless that would destroy data.
+            let suspended = || {
+                let desired = self.desired(app).filter(|_| has_data(&self.reservations, app))?;
+                Some(Goal { count: Count::Number(0), ..desired.clone() })
+            };
+            let previous = goal(rollout).or_else(suspended).map(|goal| Goal { version, ..goal });
             goals.insert(app.clone(), previous);
             groups.extend(rollout.groups.clone());
         }

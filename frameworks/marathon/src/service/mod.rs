@@ -9,7 +9,7 @@ mod effects;
 mod flags;
 mod host_names;
 mod probe;
-mod quotas;
+pub(crate) mod quotas;
 
 use std::sync::Arc;
 use std::time::Duration;

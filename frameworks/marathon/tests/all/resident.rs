@@ -10,7 +10,7 @@ use marathon::logic::{
     Change, CheckEvent, Effect, Event, InstanceId, Launch, Offer, PathId, QuotaLimit, Request, Status,
 };
 use marathon::messages::launch_info;
-use model::resources::parse;
+use model::resources::{Amount, parse};
 use model::{AgentId, Milli, Resources, Role, TaskState};
 use scheduling::reservation::{Operation, label};
 use serde_json::{Value, json};
@@ -19,30 +19,30 @@ use crate::scheduler::{Scheduler, cluster, kills, launches};
 
 const TOTAL: &str = "cpus:4;mem:4000;disk:4000;ports:[31000-32000]";
 
-fn database() -> Value {
+pub fn database() -> Value {
     let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 100}});
     json!({"cmd": "serve", "container": {"type": "MESOS", "volumes": [volume]}})
 }
 
-fn total() -> Resources {
+pub fn total() -> Resources {
     parse(TOTAL, &Role::star()).unwrap()
 }
 
 /// A scheduler, and the resources of its agents.
-struct Fixture {
-    scheduler: Scheduler,
-    agents: Vec<Resources>,
+pub struct Fixture {
+    pub scheduler: Scheduler,
+    pub agents: Vec<Resources>,
     /// Whether the agents get operations.
-    applies: bool,
+    pub applies: bool,
 }
 
 impl Fixture {
-    fn new(agents: usize) -> Fixture {
+    pub fn new(agents: usize) -> Fixture {
         Fixture { scheduler: Scheduler::new(), agents: vec![total(); agents], applies: true }
     }
 
     /// A database whose instances run.
-    fn running(agents: usize, instances: u32) -> (Fixture, Vec<Launch>) {
+    pub fn running(agents: usize, instances: u32) -> (Fixture, Vec<Launch>) {
         let (mut fixture, mut app) = (Fixture::new(agents), database());
         app["instances"] = instances.into();
         fixture.scheduler.put("/db", app);
@@ -53,7 +53,7 @@ impl Fixture {
     }
 
     /// Offers what no instance has of these agents, and applies the operations.
-    fn offer(&mut self, agents: &[usize]) -> Vec<Effect> {
+    pub fn offer(&mut self, agents: &[usize]) -> Vec<Effect> {
         let view = self.scheduler.view();
         let mut offers = Vec::new();
         for agent in agents {
@@ -74,20 +74,20 @@ impl Fixture {
     }
 
     /// Offers all agents, and reports launched tasks as running.
-    fn run(&mut self) -> Vec<Launch> {
+    pub fn run(&mut self) -> Vec<Launch> {
         let launched = launches(&self.offer(&(0..self.agents.len()).collect::<Vec<_>>()));
         launched.iter().for_each(|launch| drop(self.scheduler.report(&launch.id, TaskState::Running)));
         launched
     }
 
     /// Reports the end of the tasks that get a KILL.
-    fn end(&mut self, effects: &[Effect]) -> Vec<InstanceId> {
+    pub fn end(&mut self, effects: &[Effect]) -> Vec<InstanceId> {
         let killed = kills(effects);
         killed.iter().for_each(|id| drop(self.scheduler.report(id, TaskState::Killed)));
         killed
     }
 
-    fn states(&self) -> Vec<String> {
+    pub fn states(&self) -> Vec<String> {
         let mut states: Vec<_> =
             self.scheduler.view().volumes(&db()).into_iter().map(|one| one.state).collect();
         states.sort();
@@ -99,7 +99,7 @@ impl Fixture {
     }
 }
 
-fn db() -> PathId {
+pub fn db() -> PathId {
     PathId::new("/db")
 }
 
@@ -120,6 +120,11 @@ fn apply(total: &mut Resources, operation: &Operation) {
     let (from, to) = match operation {
         Operation::Reserve(reserved) => (without(reserved, false), reserved.clone()),
         Operation::Create(volumes) => (without(volumes, true), volumes.clone()),
+        Operation::Grow(volume, more) => {
+            let sized = |size| model::Resource { amount: Amount::Scalar(size), ..volume.clone() };
+            let from = [volume.clone(), sized(*more).without_volume()];
+            (from.into_iter().collect(), [sized(volume.size() + *more)].into_iter().collect())
+        }
         Operation::Destroy(volumes) => (volumes.clone(), without(volumes, true)),
         Operation::Unreserve(reserved) => (reserved.clone(), without(reserved, false)),
     };
@@ -127,11 +132,11 @@ fn apply(total: &mut Resources, operation: &Operation) {
     total.add(&to);
 }
 
-fn volume(launch: &Launch) -> String {
+pub fn volume(launch: &Launch) -> String {
     launch.resources.iter().find_map(model::Resource::volume_id).unwrap().to_owned()
 }
 
-fn agent(launch: &Launch) -> usize {
+pub fn agent(launch: &Launch) -> usize {
     launch.instance.agent.id.0.as_str()[1..].parse().unwrap()
 }
 
@@ -264,7 +269,7 @@ fn volumes_on_an_agent_that_was_marked_gone_are_replaced_but_kept() {
     assert_eq!(launches(&fixture.offer(&[other])).len(), 1);
     assert_eq!(fixture.states(), ["in use", "lost"]);
     assert!(fixture.run().is_empty());
-    assert_eq!(fixture.states(), ["in use", "kept"]);
+    assert_eq!(fixture.states(), ["in use", "replaced"]);
 }
 
 #[test]
@@ -309,13 +314,17 @@ fn missing_data_is_never_replaced_silently() {
 }
 
 #[test]
-fn only_left_overs_of_this_framework_are_released_and_no_other_app_gets_them() {
+fn only_left_overs_of_this_framework_without_volumes_are_released() {
     let (reserved, _) = Fixture::running(1, 1);
     let mut other = Fixture { agents: reserved.agents.clone(), ..Fixture::new(1) };
     other.scheduler.step(Event::Subscribed(model::FrameworkId::new("G")));
     other.scheduler.put("/marathon/web", json!({"cmd": "serve", "role": "marathon", "cpus": 3.5}));
     assert!(other.run().is_empty() && other.agents == reserved.agents);
     let mut same = Fixture { agents: reserved.agents, ..Fixture::new(1) };
+    let before = same.agents.clone();
+    same.run();
+    assert_eq!(same.agents, before);
+    same.agents = vec![before[0].iter().cloned().map(model::Resource::without_volume).collect()];
     same.run();
     assert_eq!(same.agents, [total()]);
 }
@@ -370,12 +379,11 @@ fn volumes_get_the_smallest_mount_disk_that_fits() {
 #[test]
 fn changes_that_reservations_cannot_follow_are_refused() {
     let (mut fixture, _) = Fixture::running(1, 1);
-    let mut larger = database();
-    larger["container"]["volumes"][0]["persistent"]["size"] = 200.into();
+    let mut smaller = database();
+    smaller["container"]["volumes"][0]["persistent"]["size"] = 50.into();
     for (body, path, rule) in [
-        (larger, "/", "Persistent volumes can not be changed!"),
+        (smaller, "/", "has 100 MB, and can't shrink"),
         (json!({"container": {"type": "MESOS"}, "role": "*"}), "/", "Persistent volumes can not be changed!"),
-        (json!({"mem": 64}), "/mem", "may not change resource requirements"),
         (json!({"role": "*"}), "/role", "Resident apps cannot have the role *"),
         (json!({"instances": "all"}), "/instances", "needs a number"),
         (

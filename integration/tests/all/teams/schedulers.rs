@@ -48,6 +48,7 @@ const MARATHON: &[(&str, &str)] = &[
     ("Queue", "/v2/queue?embed=explanation&embed=lastUnusedOffers"),
     ("Delay", "/v2/queue/{G}/pod/delay"),
     ("Moves", "/v2/agents/S0/moves"),
+    ("Volumes", "/v2/volumes"),
     ("Deployments", "/v2/deployments"),
     ("Deployment", "/v2/deployments/{D} /v2/deployments/{D}?force=true"),
     ("Pods", "/v2/pods"),

@@ -83,7 +83,7 @@ impl View {
 }
 
 pub(super) fn local_volumes(id: &ReservationId, reservation: &Reservation) -> Vec<Value> {
-    let volume = |name: &String| json!({"runSpecId": id.app, "containerPath": name, "uuid": id.uuid, "persistenceId": id.volume_id(name)});
+    let volume = |name: &String| json!({"runSpecId": id.app, "containerPath": name, "uuid": id.uuid, "persistenceId": reservation.label(id).volume_id(name)});
     reservation.volumes.keys().map(volume).collect()
 }
 

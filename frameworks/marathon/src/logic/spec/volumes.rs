@@ -36,6 +36,15 @@ pub struct PersistentVolume {
     pub constraints: Vec<Constraint>,
 }
 
+impl PersistentVolume {
+    fn has_same_disk(&self, other: &PersistentVolume) -> bool {
+        self.r#type == other.r#type
+            && self.max_size == other.max_size
+            && self.profile_name == other.profile_name
+            && self.constraints == other.constraints
+    }
+}
+
 /// Persistent volumes by name. The name is also the volume's path in the sandbox.
 pub type PersistentVolumes = BTreeMap<String, PersistentVolume>;
 
@@ -52,10 +61,12 @@ impl Spec {
         self.persistent_volumes().next().is_some()
     }
 
-    /// Whether its persistent volumes are exactly these.
+    /// Whether its persistent volumes are these. Their sizes may differ.
     pub fn has_volumes(&self, volumes: &PersistentVolumes) -> bool {
-        self.persistent_volumes().count() == volumes.len()
-            && self.persistent_volumes().all(|(name, volume)| volumes.get(name) == Some(volume))
+        let is_listed = |(name, volume): (&String, &PersistentVolume)| {
+            volumes.get(name).is_some_and(|other| other.has_same_disk(volume))
+        };
+        self.persistent_volumes().count() == volumes.len() && self.persistent_volumes().all(is_listed)
     }
 
     /// What an instance needs of an agent's root disk, with its volumes.

@@ -1,17 +1,76 @@
 //! Persistent volumes of instances, and why instances wait for them or for their role's quota.
 
 use model::overview::VolumeRow;
-use model::{Milli, Timestamp};
+use model::{Milli, Resource, Timestamp};
 use sdk::explanation::{Explanation, ExplanationRow};
 
 use super::explanation::{MAX_INSTANCES, columns, instances};
 use crate::logic::amounts::whole;
 use crate::logic::ids::{InstanceId, PathId};
-use crate::logic::reservations::{Reservation, ReservationId, Stage, reservations_of};
+use crate::logic::reservations::{Reservation, ReservationId, Stage, has_data, reservations_of};
+use crate::logic::resize::exceeded_limit;
 use crate::logic::spec::Spec;
 use crate::logic::state::{InstanceState, Phase, View};
 
+/// Why an instance waits for the agent that has its volumes.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+enum Absence {
+    OfferDue,
+    NoRoom,
+    NoOfferToRole,
+    NoOffer,
+    Unreachable,
+    /// Its host has registered as another agent.
+    OtherAgent {
+        is_overdue: bool,
+    },
+    NoVolumes,
+}
+
+impl Absence {
+    fn reason(self) -> &'static str {
+        match self {
+            Absence::OfferDue => "it starts with the agent's next offer",
+            Absence::NoRoom => "the agent has the volumes, but too few other free resources",
+            Absence::NoOfferToRole => {
+                "the agent is active, but the master offers nothing of it to the app's role"
+            }
+            Absence::NoOffer => "the agent sends no offer; it may be down, deactivated or drained",
+            Absence::Unreachable => "the agent is lost; the instance may still run",
+            Absence::OtherAgent { .. } => {
+                "the agent was replaced by a new one on its host, whose offers lack the volumes; its work directory \
+                 was wiped or changed"
+            }
+            Absence::NoVolumes => {
+                "the agent's offers lack the volumes; they were destroyed, or another task has them"
+            }
+        }
+    }
+
+    /// Only lasting evidence that the volumes are gone justifies advice that gives them up.
+    fn remedy(self, app: &PathId, instance: &str) -> Option<String> {
+        Some(match self {
+            Absence::OfferDue => return None,
+            Absence::NoRoom => format!("Stop other tasks on that agent, or let {app} ask for less."),
+            Absence::NoOfferToRole => "`tepui explain ROLE` says why a role gets no offers.".to_owned(),
+            Absence::NoOffer | Absence::Unreachable => {
+                "An instance runs only where its data is: `tepui agents list` shows whether the agent is there and active.".to_owned()
+            }
+            Absence::OtherAgent { is_overdue: false } => "`tepui volume list` shows which volumes exist.".to_owned(),
+            Absence::OtherAgent { is_overdue: true } | Absence::NoVolumes => format!(
+                "`tepui volume list` shows which volumes exist or can be restored. Only if the data is gone for good: \
+                 `tepui app wipe {app} {instance}` starts an instance with empty volumes."
+            ),
+        })
+    }
+}
+
 impl View {
+    /// Whether an app has volumes that an instance may have written to.
+    pub fn has_data(&self, app: &PathId) -> bool {
+        has_data(&self.reservations, app)
+    }
+
     /// The reservations of an app that aren't being destroyed. One that was lost before any task ran is left out.
     pub fn reservations_of<'a>(
         &'a self,
@@ -63,12 +122,13 @@ impl View {
                 _ if self.instances.contains(&instance) => "in use",
                 Reservation { lost: true, .. } => "lost",
                 Reservation { stage: Stage::Requested, .. } => "being created",
+                Reservation { replaced: true, .. } => "replaced",
                 Reservation { suspended: true, .. } => "kept",
                 _ => "waiting",
             };
             rows.extend(reservation.volumes.iter().map(|(name, volume)| VolumeRow {
                 name: name.clone(),
-                persistence_id: id.volume_id(name),
+                persistence_id: reservation.label(id).volume_id(name),
                 size: volume.size.into(),
                 agent_id: reservation.agent.id.0.as_str().to_owned(),
                 host: reservation.agent.host.clone(),
@@ -105,15 +165,14 @@ impl View {
                     .reservation(id, instance)
                     .is_some_and(|(_, one)| one.is_usable(spec) && !one.suspended)
         });
-        let lost = lost.map(|(id, one)| {
-            (id.clone(), &one.record.agent, "the agent is lost; the instance may still run")
-        });
+        let lost = lost.map(|(id, one)| (id.clone(), &one.record.agent, Absence::Unreachable));
         let all: Vec<_> = awaited.chain(lost).collect();
-        let first = self.shown_id(&all.first()?.0);
+        let (instance, _, gravest) = all.iter().max_by_key(|(_, _, why)| *why)?;
+        let remedy = gravest.remedy(app, &self.shown_id(instance));
         let rows = all.iter().take(MAX_INSTANCES).map(|(id, agent, why)| ExplanationRow {
             place: agent.host.clone(),
             agent_id: Some(agent.id.0.as_str().to_owned()),
-            reason: format!("{}: {why}", self.shown_id(id)),
+            reason: format!("{}: {}", self.shown_id(id), why.reason()),
         });
         let what = instances(
             u32::try_from(all.len()).unwrap_or(u32::MAX),
@@ -125,26 +184,30 @@ impl View {
             rows: rows.collect(),
             ..Explanation::new(what)
         };
-        Some(
-            explained
-                .with_remedy("An instance runs only where its data is: `tepui agents list` shows whether the agent is there and active.")
-                .with_remedy(format!("`tepui app wipe {app} {first}` gives up that data, and starts an instance with empty volumes.")),
-        )
+        Some(remedy.into_iter().fold(explained, Explanation::with_remedy))
     }
 
-    /// Why a reservation isn't offered.
-    fn absence(&self, now: Timestamp, id: &ReservationId, reservation: &Reservation) -> &'static str {
-        let since = self.reservations.get(id).map_or(now, |known| known.since);
-        let last = self.last_offers.get(&reservation.agent.id.0);
-        let overdue = since + self.settings.reservation_timeout;
-        if last.is_some_and(|last| {
-            last.at > overdue
-                && now.since(last.at) < self.settings.reservation_timeout
-                && last.offer.role == reservation.role
-        }) {
-            "the agent's offers lack the volumes; they were destroyed, or another task has them"
-        } else {
-            "the agent sends no offer; it may be down, deactivated or drained"
+    /// Why no instance is launched on a reservation.
+    fn absence(&self, now: Timestamp, id: &ReservationId, reservation: &Reservation) -> Absence {
+        let (Some(known), Some(app)) = (self.reservations.get(id), self.apps.get(&id.app)) else {
+            return Absence::OfferDue;
+        };
+        // Offers are requested only while a launch is due.
+        let since = known.since.max(app.backoff.until).max(app.missing.map_or(now, |(_, since)| since));
+        let timeout = self.settings.reservation_timeout;
+        let is_overdue = now > since + timeout;
+        match self.last_offers.get(&reservation.agent.id.0) {
+            None if self.last_offers.values().any(|last| last.offer.agent.host == reservation.agent.host) => {
+                Absence::OtherAgent { is_overdue }
+            }
+            Some(last) if now.since(last.at) < timeout && known.lacks_room => Absence::NoRoom,
+            _ if !is_overdue => Absence::OfferDue,
+            Some(last) if now.since(last.at) < timeout => match last.offer.role == reservation.role {
+                true if last.at > since + timeout => Absence::NoVolumes,
+                true => Absence::OfferDue,
+                false => Absence::NoOfferToRole,
+            },
+            _ => Absence::NoOffer,
         }
     }
 
@@ -152,21 +215,13 @@ impl View {
     pub(super) fn quota_obstacle(&self, spec: &Spec) -> Option<String> {
         let volumes = spec.persistent_volumes().fold(Milli::ZERO, |sum, (_, one)| sum + whole(one.size));
         let needs = [
-            ("cpus", "cpus", spec.cpus),
-            ("mem", "MB of memory", spec.mem),
-            ("disk", "MB of disk", spec.disk + volumes),
-            ("gpus", "gpus", whole(spec.gpus)),
+            ("cpus", spec.cpus),
+            ("mem", spec.mem),
+            ("disk", spec.disk + volumes),
+            ("gpus", whole(spec.gpus)),
         ];
-        let own = self.settings.role_of(spec).as_str();
-        let mut roles = std::iter::successors(Some(own), |role| Some(role.rsplit_once('/')?.0));
-        roles.find_map(|role| {
-            needs.iter().find_map(|(name, unit, needed)| {
-                let quota = self.quotas.get(role)?.get(*name)?;
-                let (limit, consumed) = (quota.limit, quota.consumed);
-                (*needed > Milli::ZERO && consumed + *needed > limit).then(|| {
-                    format!("the role {role} has a limit of {limit} {unit} and uses {consumed}; an instance needs {needed}")
-                })
-            })
-        })
+        let needs = needs.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect();
+        let (limit, needed) = exceeded_limit(&self.quotas, self.settings.role_of(spec), &needs)?;
+        Some(format!("{limit}; an instance needs {needed}"))
     }
 }

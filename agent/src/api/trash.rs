@@ -1,0 +1,63 @@
+//! `/trash` lists the destroyed volumes that the agent keeps. `POST /api/trash` purges or restores one.
+
+use http::{Response, StatusCode};
+use security::Caller;
+use security::access::{Action, Object};
+use serde_json::json;
+use wire::media;
+use wire::query::Query;
+
+use super::{Api, Body, ErrorResponse, bad_request, blocking, empty, required, with_type};
+use crate::service::trash::{Assignment, Trash, TrashEntry};
+
+async fn visible_entries(api: &Api, caller: &Caller) -> Result<Vec<TrashEntry>, ErrorResponse> {
+    let trash = Trash::new(&api.context.paths);
+    let mut entries = blocking(move || trash.list()).await?;
+    let rights = api.context.policy.now().rights(caller.subject());
+    entries.retain(|entry| rights.may(Action::ViewRole, &Object::role(&entry.role)));
+    Ok(entries)
+}
+
+pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
+    let answer = json!({"volumes": visible_entries(api, caller).await?});
+    Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
+}
+
+/// `action=purge&id=…`, or `action=restore&id=…&role=…&volume=…` for the volume whose CREATE is to take the data.
+pub(super) async fn change(
+    api: &Api,
+    query: &Query,
+    caller: &Caller,
+) -> Result<Response<Body>, ErrorResponse> {
+    let missing = || ErrorResponse::new(StatusCode::NOT_FOUND, "The trash has no volume with this id");
+    let id = required(query.get("id"), "id")?;
+    let entry =
+        visible_entries(api, caller).await?.into_iter().find(|entry| entry.id == id).ok_or_else(missing)?;
+    serving::audit::set_target([&entry.volume]);
+    let trash = Trash::new(&api.context.paths);
+    // Both actions take the data out of the trash.
+    let owner = Object { name: entry.principal.clone(), ..Object::role(&entry.role) };
+    let mut needs = vec![(Action::DestroyVolume, owner)];
+    let done = match required(query.get("action"), "action")? {
+        "purge" => {
+            api.permit(caller, needs)?;
+            let why = format!("{} has purged it", caller.name);
+            blocking(move || trash.purge(&entry.id, &why)).await?
+        }
+        "restore" => {
+            let role = model::Role::new(required(query.get("role"), "role")?).map_err(bad_request)?;
+            let volume = required(query.get("volume"), "volume")?;
+            model::ids::check(volume).map_err(bad_request)?;
+            needs.push((Action::CreateVolume, Object::role(role.as_str())));
+            api.permit(caller, needs)?;
+            let assignment = Assignment { role: role.to_string(), volume: volume.to_owned() };
+            blocking(move || trash.assign(&entry.id, assignment)).await?
+        }
+        _ => return Err(bad_request("'action' must be purge or restore")),
+    };
+    match done {
+        Ok(true) => Ok(empty(StatusCode::OK)),
+        Ok(false) => Err(missing()),
+        Err(error) => Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &error.chain())),
+    }
+}

@@ -1,0 +1,352 @@
+//! The trash: the data of destroyed persistent volumes, kept for `--volume_trash_retention`. Calls block.
+//!
+//! ```text
+//! <work_dir>/volumes/trash/<id>.json   the record of an entry, written before its data moves
+//! <root>/volumes/trash/<id>            its data, on the disk that had the volume
+//! <mount>/.tepui-trash-<id>            the same on a MOUNT disk, until that gets another volume
+//! ```
+//!
+//! Only root can enter these directories. An entry is restored in two steps: an operator assigns it to a volume that
+//! doesn't exist yet, and the CREATE of that volume takes the data. So no task ever sees the volume empty.
+
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use model::Resource;
+use serde::{Deserialize, Serialize};
+
+use super::checkpoint::{CheckpointError, Folders, failed, replace_bytes};
+use super::disk::is_short_of_space;
+use super::paths::Paths;
+use super::start::random;
+use super::volume_folders::{DESTROYED, VolumeFolder, rename};
+use crate::config::MinFreeDisk;
+
+const TRASH: &str = "volumes/trash";
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// The free space that the trash leaves if `--min_free_disk` is off.
+const DEFAULT_MIN_FREE: MinFreeDisk = MinFreeDisk { percent: Some(5.0), bytes: Some(1 << 30) };
+
+/// Serializes the changes of the checkpoint thread, the API and the sweeper.
+static LOCK: Mutex<()> = Mutex::new(());
+
+/// The stored record of a destroyed volume. Later versions may only add fields.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TrashEntry {
+    pub(crate) id: String,
+    /// The persistence id.
+    pub(crate) volume: String,
+    pub(crate) role: String,
+    pub(crate) principal: Option<String>,
+    /// Size of the volume in MB.
+    size: f64,
+    /// Root of its PATH or MOUNT disk, as the agent's resources name it.
+    disk: Option<String>,
+    is_mount: bool,
+    /// In seconds since the epoch.
+    destroyed: f64,
+    /// Directory with the data.
+    path: PathBuf,
+    /// The volume whose CREATE takes the data.
+    assigned: Option<Assignment>,
+    /// That CREATE has happened. The record stays until it expires, as a receipt.
+    is_restored: bool,
+}
+
+/// A volume that is to get the data of an entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Assignment {
+    pub(crate) role: String,
+    pub(crate) volume: String,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Trash {
+    /// Directory with the records.
+    records: PathBuf,
+}
+
+fn lock() -> MutexGuard<'static, ()> {
+    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn now_secs() -> f64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+impl Trash {
+    pub(crate) fn new(paths: &Paths) -> Trash {
+        Trash { records: paths.work_dir().join(TRASH) }
+    }
+
+    /// The entries that have data or were restored, oldest first.
+    pub(crate) fn list(&self) -> Vec<TrashEntry> {
+        let _guard = lock();
+        self.read_records().into_iter().filter(|entry| entry.is_restored || entry.path.exists()).collect()
+    }
+
+    fn read_records(&self) -> Vec<TrashEntry> {
+        let files =
+            fs::read_dir(&self.records).into_iter().flatten().filter_map(|file| Some(file.ok()?.path()));
+        let files = files.filter(|file| file.extension().is_some_and(|extension| extension == "json"));
+        let mut entries: Vec<TrashEntry> =
+            files.filter_map(|file| serde_json::from_slice(&fs::read(file).ok()?).ok()).collect();
+        entries.sort_by(|a, b| a.destroyed.total_cmp(&b.destroyed));
+        entries
+    }
+
+    /// The newest entry with data for which a condition holds.
+    fn find(&self, is_wanted: impl Fn(&TrashEntry) -> bool) -> Option<TrashEntry> {
+        self.read_records()
+            .into_iter()
+            .rev()
+            .find(|entry| !entry.is_restored && is_wanted(entry) && entry.path.exists())
+    }
+
+    fn record_file(&self, entry: &TrashEntry) -> PathBuf {
+        self.records.join(format!("{}.json", entry.id))
+    }
+
+    fn store(&self, entry: &TrashEntry) -> Result<(), CheckpointError> {
+        let file = self.record_file(entry);
+        let json = serde_json::to_vec(entry).map_err(|error| failed("write", &file, error.into()))?;
+        let mut directories = Folders::default();
+        directories.make(&self.records)?;
+        replace_bytes(&file, &json)?;
+        directories.changed.insert(self.records.clone());
+        directories.sync()
+    }
+
+    /// Moves the data of a destroyed volume here, unless that was done before. A full disk has no room for that, and
+    /// the data is deleted.
+    pub(super) fn add(&self, volume: &Resource, directory: &VolumeFolder) -> Result<(), CheckpointError> {
+        let _guard = lock();
+        match self.move_in(volume, directory) {
+            Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
+                tracing::warn!(
+                    volume = volume.volume_id(),
+                    "deleting a destroyed volume at once: the disk is full"
+                );
+                directory.delete_files()
+            }
+            moved => moved,
+        }
+    }
+
+    fn move_in(&self, volume: &Resource, directory: &VolumeFolder) -> Result<(), CheckpointError> {
+        let id: String = random::<6>().iter().map(|byte| format!("{byte:02x}")).collect();
+        let path = match &directory.root {
+            Some(_) if !directory.path.exists() => return Ok(()),
+            Some(root) => root.join(TRASH).join(&id),
+            None => directory.find()?.join(format!(".tepui-trash-{id}")),
+        };
+        let is_mount = directory.root.is_none();
+        // A crash may have interrupted the move of a MOUNT disk's files.
+        let begun =
+            is_mount.then(|| self.find(|entry| entry.is_mount && entry.path.parent() == path.parent()));
+        let entry = begun.flatten().unwrap_or_else(|| TrashEntry {
+            id,
+            volume: volume.volume_id().unwrap_or_default().to_owned(),
+            role: volume.reserved_for().to_string(),
+            principal: volume
+                .kind
+                .disk
+                .as_ref()
+                .and_then(|disk| disk.persistence.as_ref()?.principal.clone()),
+            size: volume.size().as_f64(),
+            disk: super::volume_folders::source_root(volume).map(str::to_owned),
+            is_mount,
+            destroyed: now_secs(),
+            path,
+            ..TrashEntry::default()
+        });
+        self.store(&entry)?;
+        if is_mount {
+            Folders::default().make(&entry.path)?;
+            move_children(&directory.find()?, &entry.path)?;
+        } else {
+            rename(&directory.path, &entry.path)?;
+        }
+        tracing::info!(volume = entry.volume, id = entry.id, path = %entry.path.display(), "moved a destroyed volume to the trash");
+        Ok(())
+    }
+
+    /// Assigns an entry to a future volume. Returns false if there is no such entry.
+    pub(crate) fn assign(&self, id: &str, assignment: Assignment) -> Result<bool, CheckpointError> {
+        let _guard = lock();
+        let Some(entry) = self.find(|entry| entry.id == id) else { return Ok(false) };
+        self.store(&TrashEntry { assigned: Some(assignment), ..entry }).map(|()| true)
+    }
+
+    /// Prepares the directory of a new volume: moves the entry that is assigned to it there. A MOUNT disk belongs to the
+    /// new volume as a whole, so any other entry on it is deleted.
+    pub(super) fn prepare(&self, volume: &Resource, directory: &VolumeFolder) -> Result<(), CheckpointError> {
+        let _guard = lock();
+        let role = volume.reserved_for().to_string();
+        let assigned = Some(Assignment { role, volume: volume.volume_id().unwrap_or_default().to_owned() });
+        let parent = match &directory.root {
+            Some(_) if directory.path.exists() => return Ok(()),
+            Some(root) => root.join(TRASH),
+            None => directory.find()?,
+        };
+        let is_here = |entry: &TrashEntry| entry.path.parent() == Some(&parent);
+        let Some(entry) = self.find(|entry| is_here(entry) && (entry.is_mount || entry.assigned == assigned))
+        else {
+            return Ok(());
+        };
+        if entry.assigned != assigned {
+            return self.remove(&entry, "its MOUNT disk gets a new volume").map(drop);
+        }
+        if entry.is_mount {
+            move_children(&entry.path, &parent)?;
+            fs::remove_dir(&entry.path).map_err(|error| failed("remove", &entry.path, error))?;
+        } else {
+            rename(&entry.path, &directory.path)?;
+        }
+        tracing::info!(volume = entry.volume, to = volume.volume_id(), "restored a volume from the trash");
+        self.store(&TrashEntry { is_restored: true, ..entry })
+    }
+
+    /// Deletes an entry with its data. Returns false if there is no such entry.
+    pub(crate) fn purge(&self, id: &str, why: &str) -> Result<bool, CheckpointError> {
+        let guard = lock();
+        let Some(entry) = self.read_records().into_iter().find(|entry| entry.id == id) else {
+            return Ok(false);
+        };
+        let rest = self.remove(&entry, why)?;
+        drop(guard);
+        rest.map_or(Ok(()), |rest| delete(&rest)).map(|()| true)
+    }
+
+    /// Removes an entry. Returns a directory that the caller has to delete, which may take long.
+    fn remove(&self, entry: &TrashEntry, why: &str) -> Result<Option<PathBuf>, CheckpointError> {
+        if entry.path.exists() {
+            tracing::info!(volume = entry.volume, id = entry.id, "deleting a volume in the trash: {why}");
+        }
+        let root = entry.path.ancestors().nth(3).filter(|_| !entry.is_mount);
+        // A full disk may have no room for that directory.
+        let rest = root
+            .map(|root| root.join(DESTROYED).join(&entry.id))
+            .filter(|to| rename(&entry.path, to).is_ok());
+        if rest.is_none() {
+            delete(&entry.path)?;
+        }
+        delete(&self.record_file(entry))?;
+        Ok(rest)
+    }
+
+    /// Deletes expired entries, and the oldest ones while their disk is short of space.
+    fn sweep(&self, retention: Duration, is_short: impl Fn(&Path) -> bool) {
+        for entry in self.read_records() {
+            let why = if now_secs() >= entry.destroyed + retention.as_secs_f64() {
+                "--volume_trash_retention has expired"
+            } else if entry.path.exists() && is_short(&entry.path) {
+                "its disk is short of space"
+            } else {
+                continue;
+            };
+            if let Err(error) = self.purge(&entry.id, why) {
+                tracing::warn!("{}; the agent tries again later", error.chain());
+            }
+        }
+    }
+
+    /// Sweeps periodically, until the future is dropped.
+    pub(super) async fn run(self, retention: Duration, min_free: MinFreeDisk) {
+        let limit = if min_free.is_off() { DEFAULT_MIN_FREE } else { min_free };
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            let trash = self.clone();
+            let sweep = move || trash.sweep(retention, |path| is_short_of_space(limit, path));
+            if tokio::task::spawn_blocking(sweep).await.is_err() {
+                return;
+            }
+        }
+    }
+}
+
+fn delete(path: &Path) -> Result<(), CheckpointError> {
+    images::remove_tree(path).map_err(|error| failed("remove", path, error))
+}
+
+/// Moves everything in a directory into another one on the same filesystem, durably. One may contain the other.
+fn move_children(from: &Path, to: &Path) -> Result<(), CheckpointError> {
+    let move_all = || -> io::Result<()> {
+        let children = fs::read_dir(from)?.collect::<io::Result<Vec<_>>>()?;
+        for child in children.iter().filter(|child| child.path() != to) {
+            fs::rename(child.path(), to.join(child.file_name()))?;
+        }
+        Ok(rustix::fs::syncfs(File::open(to)?)?)
+    };
+    move_all().map_err(|error| failed("move the files in", from, error))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    const DAY: Duration = Duration::from_secs(86_400);
+
+    fn volume(paths: &Paths, role: &str, id: &str) -> (Resource, VolumeFolder) {
+        let json = serde_json::json!({
+            "name": "disk", "type": "SCALAR", "scalar": {"value": 1},
+            "reservations": [{"type": "DYNAMIC", "role": role}], "disk": {"persistence": {"id": id}},
+        });
+        let volume =
+            Resource::from_wire(&wire::json::from_slice(json.to_string().as_bytes()).unwrap()).unwrap();
+        let directory = VolumeFolder::of(paths, &volume).unwrap();
+        (volume, directory)
+    }
+
+    /// A trash with these volumes, each with its id in the file `data`.
+    fn with_entries(ids: &[&str]) -> (tempfile::TempDir, Paths, Trash) {
+        let work = tempfile::tempdir().unwrap();
+        let paths = Paths::new(work.path());
+        let trash = Trash::new(&paths);
+        for id in ids {
+            let (volume, directory) = volume(&paths, "db", id);
+            directory.create().unwrap();
+            fs::write(directory.path.join("data"), id).unwrap();
+            // The second call is that of a restarted agent.
+            (0..2).for_each(|_| trash.add(&volume, &directory).unwrap());
+            assert!(!directory.path.exists());
+        }
+        (work, paths, trash)
+    }
+
+    #[test]
+    fn only_the_assigned_volume_gets_the_data() {
+        let (_work, paths, trash) = with_entries(&["old"]);
+        assert_eq!(fs::metadata(&trash.records).unwrap().mode() & 0o777, 0o700);
+        let assignment = Assignment { role: "db".to_owned(), volume: "new".to_owned() };
+        assert!(trash.assign(&trash.list()[0].id, assignment).unwrap());
+        for (role, id, is_restored) in [("db", "old", false), ("web", "new", false), ("db", "new", true)] {
+            let (volume, directory) = volume(&paths, role, id);
+            trash.prepare(&volume, &directory).unwrap();
+            assert_eq!(directory.path.join("data").exists(), is_restored, "{role} {id}");
+            assert_eq!(trash.list()[0].is_restored, is_restored);
+        }
+        trash.sweep(Duration::ZERO, |_| true);
+        assert!(trash.list().is_empty() && volume(&paths, "db", "new").1.path.join("data").exists());
+    }
+
+    #[test]
+    fn entries_expire_and_the_oldest_make_room() {
+        let (work, _, trash) = with_entries(&["a", "b", "c"]);
+        let volumes = || trash.list().into_iter().map(|entry| entry.volume).collect::<Vec<_>>();
+        trash.sweep(DAY, |_| false);
+        assert_eq!(volumes(), ["a", "b", "c"]);
+        trash.sweep(DAY, |_| volumes().len() > 2);
+        assert_eq!(volumes(), ["b", "c"]);
+        trash.sweep(Duration::ZERO, |_| false);
+        for directory in [TRASH, DESTROYED] {
+            assert_eq!(fs::read_dir(work.path().join(directory)).unwrap().count(), 0);
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! `tepui volume list`: lists persistent volumes in use, orphaned and trashed.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{ArgMatches, Command};
+use serde_json::json;
+
+use super::{Volume, fetch_all};
+use crate::api;
+use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::task::with_cluster;
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags};
+use crate::print::{self, TextTable};
+
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, MARATHON, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("List the persistent volumes of registered agents: in use, orphaned and trashed")
+}
+
+pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let marathon = Marathon::from_flags(flags)?;
+    let as_json = flags.values.bool("json")?;
+    let volumes = with_cluster(flags, async |cluster| fetch_all(&cluster, &marathon).await)?;
+    let printed = if as_json {
+        print::json(&json!({"volumes": volumes.iter().map(Volume::to_json).collect::<Vec<_>>()}))
+    } else {
+        table(volumes).print()
+    };
+    printed.map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn table(volumes: Vec<Volume>) -> TextTable {
+    let mut table = TextTable::new(&["ID", "STATE", "APP", "HOST", "SIZE", "DESTROYED", "VOLUME"])
+        .with_whole_last_column();
+    let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    for one in volumes {
+        let destroyed = one.destroyed.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+        let destroyed = destroyed.map(|since_epoch| print::utc(since_epoch.as_secs()));
+        table.row([
+            one.id,
+            one.state,
+            or_dash(one.app),
+            one.host,
+            format!("{} MB", one.size),
+            or_dash(destroyed),
+            one.volume,
+        ]);
+    }
+    table
+}

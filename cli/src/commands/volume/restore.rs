@@ -1,0 +1,182 @@
+//! `tepui volume restore`: gives a trashed, orphaned or replaced volume to an app.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Arg, ArgMatches, Command};
+use http::Method;
+use marathon::logic::{PathId, ReservationId, Uuid};
+use model::flags::FlagType;
+use serde_json::{Value, json};
+use wire::query::encode;
+
+use super::{TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, volume_argument, volume_of};
+use crate::agent_client::AgentClient;
+use crate::api::{self, list, text};
+use crate::commands::app::app_of;
+use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::task::{Cluster, with_cluster};
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags, option};
+use crate::print::{self, visible};
+
+pub(super) const FLAGS: FlagSet = FlagSet {
+    flags: &[
+        api::MASTER,
+        MARATHON,
+        api::JSON,
+        option("instance", FlagType::Text, "The instance that gets the volume, if the app has several."),
+    ],
+    ..api::CONNECTED
+};
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Marathon gives a volume up sooner, unless its `--task_reservation_timeout` was raised.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(super) fn describe(command: Command) -> Command {
+    let app = "App that gets the volume, with the other volumes of the same instance. Without it, the next volume that \
+               a framework creates with the same role and id gets the data";
+    command
+        .about("Give a trashed, orphaned or replaced volume to an app")
+        .arg(volume_argument())
+        .arg(Arg::new("app").value_name("APP").help(app))
+        .after_help("The app's instance restarts on the volume's agent. The volumes that it had are kept as replaced.")
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let marathon = Marathon::from_flags(flags)?;
+    let as_json = flags.values.bool("json")?;
+    let app = matches.contains_id("app").then(|| app_of(matches)).transpose()?;
+    let instance = flags.values.text("instance").map(str::trim);
+    let volume = with_cluster(flags, async |cluster| {
+        let all = fetch_all(&cluster, &marathon).await?;
+        let volume = find(&all, volume_of(matches))?;
+        match &app {
+            Some(app) => {
+                Restore { cluster: &cluster, marathon: &marathon, app, instance }.run(&all, volume).await?;
+            }
+            None => {
+                ensure!(
+                    volume.state == TRASHED && parts(volume).is_none(),
+                    "name the app that is to get the volume"
+                );
+                let agent = api::agent(&cluster.http, &cluster.master, &volume.agent_id).await?;
+                assign(&agent, volume, &volume.role, &volume.volume).await?;
+            }
+        }
+        Ok(volume.clone())
+    })?;
+    let text = match &app {
+        Some(app) => format!("{app}: restored {} on {}", volume.volume, volume.host),
+        None => format!("{} on {} gets its data back when it is created again", volume.volume, volume.host),
+    };
+    print::result(as_json, &json!({"restored": volume.to_json()}), &visible(&text)).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The name of one of Marathon's volumes, and the uuid of its reservation.
+fn parts(volume: &Volume) -> Option<(&str, &str)> {
+    volume.volume.split_once('#')?.1.rsplit_once('#')
+}
+
+async fn assign(agent: &AgentClient, entry: &Volume, role: &str, volume: &str) -> anyhow::Result<()> {
+    let [id, role, volume] = [entry.id.as_str(), role, volume].map(encode);
+    change_trash(agent, &format!("action=restore&id={id}&role={role}&volume={volume}")).await
+}
+
+struct Restore<'a> {
+    cluster: &'a Cluster,
+    marathon: &'a Marathon,
+    app: &'a PathId,
+    instance: Option<&'a str>,
+}
+
+impl Restore<'_> {
+    async fn run(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<()> {
+        let reservation = match &volume.reservation {
+            Some(reservation) => reservation.clone(),
+            None if volume.state == TRASHED => self.recreate(all, volume).await?,
+            None => bail!("{} belongs to another framework", visible(&volume.volume)),
+        };
+        self.marathon.send(Method::PUT, "/v2/volumes", Some(&self.body(&reservation, volume))).await.map(drop)
+    }
+
+    fn body(&self, reservation: &str, volume: &Volume) -> Value {
+        json!({"app": self.app, "reservation": reservation, "agentId": volume.agent_id, "instance": self.instance})
+    }
+
+    /// The app's entry in Marathon's list of volumes.
+    async fn fetch_app(&self) -> anyhow::Result<Value> {
+        let known = self.marathon.get("/v2/volumes").await?;
+        let found = list(&known, "apps").iter().find(|app| app["id"] == self.app.as_str()).cloned();
+        found
+            .with_context(|| format!("there is no app {} with persistent volumes; create it first", self.app))
+    }
+
+    /// Makes volumes of the app from a trashed one and those of the same reservation. Returns their reservation.
+    async fn recreate(&self, all: &[Volume], volume: &Volume) -> anyhow::Result<String> {
+        let app = self.fetch_app().await?;
+        let names: Vec<&str> = list(&app, "names").iter().filter_map(Value::as_str).collect();
+        let sibling = |name: &str| {
+            let wanted = Some((name, parts(volume)?.1));
+            all.iter()
+                .find(|one| one.state == TRASHED && one.agent_id == volume.agent_id && parts(one) == wanted)
+        };
+        let entries: BTreeMap<&str, &Volume> = match names[..] {
+            [only] => [(only, volume)].into(),
+            _ => names.iter().filter_map(|name| Some((*name, sibling(name)?))).collect(),
+        };
+        ensure!(
+            entries.values().any(|entry| entry.id == volume.id),
+            "{} has the volumes {}; none has the name of {}",
+            self.app,
+            visible(&names.join(", ")),
+            visible(&volume.volume)
+        );
+        let mut bytes = [0; 16];
+        getrandom::fill(&mut bytes)
+            .map_err(|error| anyhow::anyhow!("failed to get random bytes: {error}"))?;
+        let id =
+            ReservationId { app: self.app.clone(), uuid: Uuid::from_bytes(model::random::uuid_v4(bytes)) };
+        let agent = api::agent(&self.cluster.http, &self.cluster.master, &volume.agent_id).await?;
+        for (name, entry) in &entries {
+            assign(&agent, entry, text(&app, "role"), &id.volume_id(name)).await?;
+        }
+        let mut body = self.body(&id.name(), volume);
+        let disks = entries.iter().filter_map(|(name, entry)| Some((*name, entry.disk.as_ref()?)));
+        body["disks"] = json!(disks.collect::<BTreeMap<_, _>>());
+        self.marathon.send(Method::POST, "/v2/volumes", Some(&body)).await?;
+        let created = tokio::time::timeout(CREATE_TIMEOUT, self.wait_for_data(&agent, &id, &entries)).await;
+        created.with_context(|| {
+            format!("{} has not taken the data from its trash; see its log", visible(&volume.host))
+        })??;
+        Ok(id.name())
+    }
+
+    /// Waits until Marathon has seen the new volumes, and the agent has moved the data there.
+    async fn wait_for_data(
+        &self,
+        agent: &AgentClient,
+        id: &ReservationId,
+        entries: &BTreeMap<&str, &Volume>,
+    ) -> anyhow::Result<()> {
+        let suffix = id.uuid.to_string();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            let app = self.fetch_app().await?;
+            let new = list(&app, "volumes").iter().find(|one| text(one, "persistence_id").ends_with(&suffix));
+            let new = new.context(
+                "the agent has no free disk of the right type and size; the data is still in the trash",
+            )?;
+            let trash = fetch_trash(agent).await?;
+            let is_restored = |entry: &&Volume| {
+                trash.iter().any(|one| one["id"] == *entry.id && one["is_restored"] == true)
+            };
+            if new["state"] != "being created" && entries.values().all(is_restored) {
+                return Ok(());
+            }
+        }
+    }
+}

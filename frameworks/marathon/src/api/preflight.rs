@@ -1,0 +1,234 @@
+//! Preflight checks: refuses a change that would kill instances whose successors are known to be unable to start.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use model::secrets::SecretPath;
+use model::{AgentId, Resource, Resources};
+use scheduling::reservation::label;
+use sdk::http::HttpRequest;
+use serde_json::Value;
+use wire::query::encode;
+
+use super::Refusal;
+use super::dry_run::DryRun;
+use super::server::Api;
+use crate::logic::resize::{exceeded_limit, needs_more, take_room};
+use crate::logic::{Change, Count, PathId, RESERVATION_LABEL, ReservationId, Spec, Stage, Target, View};
+use crate::service::quotas;
+
+/// Timeout of each request to the master.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A registered agent, as the master describes it.
+pub(super) struct AgentState {
+    pub host: String,
+    pub is_deactivated: bool,
+    /// Unreserved resources that no task uses.
+    pub free: Resources,
+    pub used: Resources,
+    reserved: Resources,
+}
+
+impl AgentState {
+    /// Reads an agent from `/slaves`; none if it isn't there.
+    fn read(answer: &Value, id: &AgentId) -> Option<AgentState> {
+        let agent = answer["slaves"].as_array()?.iter().find(|agent| agent["id"] == id.as_str())?;
+        let used = read_resources([&agent["used_resources_full"]]).allocated_to(None);
+        let mut free = read_resources([&agent["unreserved_resources_full"]]);
+        free.subtract_up_to(&used);
+        let by_role = agent["reserved_resources_full"].as_object();
+        Some(AgentState {
+            host: agent["hostname"].as_str()?.to_owned(),
+            is_deactivated: agent["deactivated"] == true,
+            free,
+            used,
+            reserved: read_resources(by_role.into_iter().flat_map(|roles| roles.values())),
+        })
+    }
+
+    /// The resources of the reservation with this label.
+    pub(super) fn held_by(&self, reservation: &ReservationId) -> Resources {
+        let name = reservation.name();
+        self.reserved.filter(|resource| label(resource, RESERVATION_LABEL) == Some(name.as_str()))
+    }
+}
+
+fn read_resources<'a>(lists: impl IntoIterator<Item = &'a Value>) -> Resources {
+    let read =
+        |one: &Value| Resource::from_wire(&wire::json::from_slice(one.to_string().as_bytes()).ok()?).ok();
+    lists.into_iter().filter_map(Value::as_array).flatten().filter_map(read).collect()
+}
+
+/// Whether a rollout may kill an instance before its successor runs.
+fn kills_first(target: &Target) -> bool {
+    target.spec.is_resident()
+        || target.count == Count::All
+        || target.spec.has_chosen_addresses()
+        || target.spec.upgrade_strategy.minimum_health_capacity.as_f64() < 1.0
+}
+
+/// Why the master can't give an app its secrets, according to its `/secrets`.
+fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value) -> Option<String> {
+    let listed = answer["secrets"].as_array()?;
+    spec.tasks().flat_map(|container| spec.secret_uses(container)).find_map(|one| {
+        let path: SecretPath = one.source.parse().ok()?;
+        // First, so that the client learns nothing about the secrets of others.
+        if let Err(why) = path.check_use(id.as_str()) {
+            return Some(why);
+        }
+        match listed.iter().find(|secret| secret["path"] == path.as_str()) {
+            Some(secret) => Some(format!("the secret {path} can't be read: {}", secret["problem"].as_str()?)),
+            None if answer["partial"] == true => None,
+            None => Some(format!("there is no secret {path}; create it with `tepui secret set {path}`")),
+        }
+    })
+}
+
+fn no_master() -> Refusal {
+    Refusal::new(
+        503,
+        "The master doesn't answer, so the agents' free resources are unknown; nothing was changed",
+    )
+}
+
+impl Api {
+    async fn fetch_from_master(&self, path: &str) -> Option<Value> {
+        let master = self.leadership.master()?;
+        let request = HttpRequest { timeout: MASTER_TIMEOUT, ..HttpRequest::get(path) };
+        let answer = self.config.service.client.send_request(&master.address, &request).await.ok()?;
+        serde_json::from_slice(&answer.body).ok().filter(|_| answer.status.is_success())
+    }
+
+    /// Asks the master for an agent; none if that isn't registered.
+    pub(super) async fn fetch_agent(&self, id: &AgentId) -> Result<Option<AgentState>, Refusal> {
+        let answer = self.fetch_from_master(&format!("/slaves?slave_id={}", encode(id.as_str()))).await;
+        Ok(AgentState::read(&answer.ok_or_else(no_master)?, id))
+    }
+
+    /// Checks the apps whose instances a change would replace.
+    pub(super) async fn check_successors(&self, view: &View, change: &Change) -> Result<(), Refusal> {
+        let mut secrets = None;
+        let mut room = Room::default();
+        for (id, app) in &change.apps {
+            let (Some(target), Some((_, goal))) = (&app.target, view.run_spec(id)) else { continue };
+            let is_same = !target.restart && *goal.spec == target.spec;
+            if is_same || target.count == Count::Number(0) || !kills_first(target) {
+                continue;
+            }
+            let mut obstacle = None;
+            if !target.spec.secrets.is_empty() && view.instances_of(id).next().is_some() {
+                if secrets.is_none() {
+                    secrets = Some(self.fetch_from_master("/secrets").await.unwrap_or_default());
+                }
+                obstacle = secrets.as_ref().and_then(|answer| secret_obstacle(id, &target.spec, answer));
+            }
+            if obstacle.is_none() {
+                obstacle = self
+                    .agent_obstacle(view, id, &target.spec, needs_more(&goal.spec, &target.spec), &mut room)
+                    .await?;
+            }
+            // Definitions also differ in values that the logic assigns, such as service ports. Only a dry run is exact.
+            if let Some(why) = obstacle
+                && DryRun::new(view, self.clock.now(), Change { force: true, ..change.clone() })?
+                    .replaces(view, id)
+            {
+                return Err(Refusal::rule(
+                    "/",
+                    format!("{id} is not changed, because a new instance can't start: {why}"),
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Why an agent with volumes of an app can't run an instance of its new definition.
+    async fn agent_obstacle(
+        &self,
+        view: &View,
+        app: &PathId,
+        spec: &Spec,
+        grows: bool,
+        room: &mut Room,
+    ) -> Result<Option<String>, Refusal> {
+        let active = |one: &crate::logic::Reservation| {
+            one.is_usable(spec) && !one.suspended && one.stage > Stage::Requested
+        };
+        let reservations: Vec<_> = view.reservations_of(app).filter(|(_, one)| active(one)).collect();
+        for (id, reservation) in reservations {
+            let agent = match room.agents.entry(reservation.agent.id.0.clone()) {
+                Entry::Occupied(known) => known.into_mut(),
+                Entry::Vacant(unknown) => match self.fetch_agent(unknown.key()).await {
+                    Ok(agent) => unknown.insert(agent),
+                    Err(refusal) => return if grows { Err(refusal) } else { Ok(None) },
+                },
+            };
+            let host = &reservation.agent.host;
+            let Some(agent) = agent else {
+                if grows {
+                    return Ok(Some(format!(
+                        "its agent on {host} is away, so its free resources are unknown"
+                    )));
+                }
+                continue;
+            };
+            if agent.is_deactivated && view.instances.contains(&reservation.instance_id(id)) {
+                return Ok(Some(format!(
+                    "its agent on {host} is deactivated or drained; reactivate it first"
+                )));
+            }
+            if grows {
+                let mut taken = agent.free.clone();
+                if let Err(why) = take_room(spec, &agent.held_by(&reservation.label(id)), &mut agent.free) {
+                    return Ok(Some(format!("{host}, which has its volumes, lacks room: {why}")));
+                }
+                taken.subtract_up_to(&agent.free);
+                room.taken.entry(reservation.role.clone()).or_default().add(&taken);
+            }
+        }
+        if !grows || room.taken.is_empty() {
+            return Ok(None);
+        }
+        let quotas = quotas::read(&self.fetch_from_master("/roles").await.unwrap_or_default());
+        let exceeded = room.taken.iter().find_map(|(role, taken)| exceeded_limit(&quotas, role, taken));
+        Ok(exceeded.map(|(limit, needed)| format!("{limit}; the change needs {needed} more")))
+    }
+}
+
+/// The agents that a change concerns, without the resources that its apps have claimed so far.
+#[derive(Default)]
+struct Room {
+    agents: BTreeMap<AgentId, Option<AgentState>>,
+    /// The claimed resources, by role.
+    taken: BTreeMap<String, Resources>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::schema::{Cluster, read_app};
+
+    #[test]
+    fn missing_and_unreadable_secrets_are_obstacles() {
+        let app = json!({
+            "id": "db", "cmd": "serve", "env": {"KEY": {"secret": "key"}}, "secrets": {"key": {"source": "/key"}},
+        });
+        let cluster = Cluster { role: "*".to_owned(), ..Cluster::default() };
+        let app = read_app(&app, &PathId::root(), &cluster).unwrap();
+        let obstacle = |answer: Value| secret_obstacle(&app.id, &app.spec, &answer);
+        assert!(obstacle(json!({"secrets": []})).unwrap().contains("there is no secret /key"));
+        assert!(
+            obstacle(json!({"secrets": [{"path": "/key", "problem": "no key"}]}))
+                .unwrap()
+                .ends_with("no key")
+        );
+        for harmless in
+            [json!({"secrets": [{"path": "/key"}]}), json!({"secrets": [], "partial": true}), Value::Null]
+        {
+            assert_eq!(obstacle(harmless), None);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+//! `/v2/volumes`: lists the persistent volumes of all apps, and restores volumes for `tepui volume restore`.
+
+use std::sync::Arc;
+
+use axum::response::Response;
+use model::{AgentId, Resources};
+use scheduling::reservation::label;
+use security::access::Action::{EditApp, ViewApp};
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::Refusal;
+use super::preflight::AgentState;
+use super::server::{Api, ApiRequest, ok};
+use crate::logic::resize::{take_room, volume_sizes};
+use crate::logic::{
+    Adoption, Agent, Creation, DiskRoots, FRAMEWORK_LABEL, InstanceId, PathId, Request, ReservationId,
+};
+
+/// The body of a POST or PUT.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Restore {
+    app: PathId,
+    /// The value of the label `marathon_task_id`.
+    reservation: String,
+    agent_id: String,
+    /// The instance whose volumes are replaced.
+    instance: Option<String>,
+    #[serde(default)]
+    disks: DiskRoots,
+}
+
+/// A [`Restore`] that was checked.
+struct Target {
+    app: PathId,
+    label: ReservationId,
+    agent: Arc<Agent>,
+    state: AgentState,
+    replaces: Option<ReservationId>,
+    disks: DiskRoots,
+}
+
+impl Api {
+    /// `GET /v2/volumes`
+    pub(super) fn list_volumes(&self, request: &ApiRequest) -> Response {
+        let view = request.view();
+        let resident = view.apps.iter().filter_map(|(id, app)| {
+            let spec = &app.record.desired.as_ref().or(app.record.active.as_ref())?.spec;
+            let names: Vec<&String> = spec.persistent_volumes().map(|(name, _)| name).collect();
+            let role = view.settings.role_of(spec);
+            spec.is_resident()
+                .then(|| json!({"id": id, "role": role, "names": names, "volumes": view.volumes(id)}))
+        });
+        // Also those of deleted apps.
+        let whole = request.leader.event_loop.view();
+        let labels = whole.reservations.iter().map(|(id, one)| one.record.label(id).name());
+        ok(&json!({
+            "frameworkId": view.framework.as_ref().map(|id| id.as_str()),
+            "apps": resident.collect::<Vec<Value>>(),
+            "reservations": request.rights.may_all(&[ViewApp]).then(|| labels.collect::<Vec<_>>()),
+        }))
+    }
+
+    async fn read_target(&self, request: &ApiRequest) -> Result<Target, Refusal> {
+        let body: Restore =
+            serde_json::from_value(request.json()?).map_err(|why| Refusal::no_json(&why.to_string()))?;
+        let app = body.app;
+        serving::audit::set_target([&app]);
+        request.require(EditApp, &app)?;
+        let view = request.view();
+        view.run_spec(&app).ok_or_else(|| Refusal::no_app(&app, None))?;
+        let invalid = |path| Refusal::rule(path, "is not a valid id");
+        let label = ReservationId::of_name(&body.reservation).ok_or_else(|| invalid("/reservation"))?;
+        let read = |text: String| InstanceId::of_name(&text).or_else(|| InstanceId::of_task(&text));
+        let instance =
+            body.instance.map(|text| read(text).ok_or_else(|| invalid("/instance"))).transpose()?;
+        let replaces = view.displaced_reservation(&app, instance.as_ref())?;
+        let id = AgentId::new(body.agent_id);
+        let state = self.fetch_agent(&id).await?.filter(|agent| !agent.is_deactivated);
+        let state = state.ok_or_else(|| Refusal::rule("/agentId", "the agent is away or deactivated"))?;
+        // The first offer has the other fields.
+        let agent = Agent {
+            id: id.into(),
+            host: state.host.clone(),
+            region: None,
+            zone: None,
+            attributes: Default::default(),
+        };
+        Ok(Target { app, label, agent: Arc::new(agent), state, replaces, disks: body.disks })
+    }
+
+    /// `POST /v2/volumes`: creates the volumes of an app on an agent, without an instance.
+    pub(super) async fn create_volumes(&self, request: &ApiRequest) -> Result<Response, Refusal> {
+        let mut target = self.read_target(request).await?;
+        if target.label.app != target.app {
+            return Err(Refusal::rule("/reservation", format!("is not an id for {}", target.app)));
+        }
+        target.check_room(request, Resources::none())?;
+        let creation = Creation { id: target.label, agent: target.agent, roots: target.disks };
+        request.submit(Request::CreateVolumes(Box::new(creation))).await?;
+        Ok(ok(&json!({})))
+    }
+
+    /// `PUT /v2/volumes`: gives the volumes of a reservation to an app.
+    pub(super) async fn adopt_volumes(&self, request: &ApiRequest) -> Result<Response, Refusal> {
+        let mut target = self.read_target(request).await?;
+        request.require(EditApp, &target.label.app)?;
+        let held = target.state.held_by(&target.label);
+        let Some(volume) = held.volumes().next().cloned() else {
+            return Err(Refusal::rule("/reservation", format!("{} has no such volumes", target.agent.host)));
+        };
+        // The paths of another Marathon's apps say nothing about their owners here.
+        if label(&volume, FRAMEWORK_LABEL) != request.view().framework.as_ref().map(|id| id.as_str()) {
+            request.require(EditApp, &PathId::root())?;
+        }
+        if held.volumes().any(|volume| target.state.used.has_volume(volume)) {
+            return Err(Refusal::rule("/reservation", "a task uses the volumes"));
+        }
+        let sizes = volume_sizes(&held);
+        target.check_room(request, held)?;
+        let Target { app, label, agent, replaces, .. } = target;
+        let adoption =
+            Adoption { app, label, agent, role: volume.reserved_for().to_string(), sizes, replaces };
+        request.submit(Request::AdoptVolumes(Box::new(adoption))).await?;
+        Ok(ok(&json!({})))
+    }
+}
+
+impl Target {
+    /// Checks that the agent has room for an instance on a reservation that holds these resources. The replaced one
+    /// gives up all but its volumes.
+    fn check_room(&mut self, request: &ApiRequest, mut held: Resources) -> Result<(), Refusal> {
+        let view = request.view();
+        let (_, goal) = view.run_spec(&self.app).ok_or_else(|| Refusal::no_app(&self.app, None))?;
+        if let Some((id, replaced)) =
+            self.replaces.as_ref().and_then(|id| Some((id, view.reservations.get(id)?)))
+        {
+            held.add(&self.state.held_by(&replaced.record.label(id)).filter(|one| one.volume_id().is_none()));
+        }
+        take_room(&goal.spec, &held, &mut self.state.free).map_err(|why| {
+            Refusal::rule("/", format!("{} lacks room for an instance: {why}", self.agent.host))
+        })
+    }
+}
