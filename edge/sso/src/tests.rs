@@ -88,8 +88,7 @@ async fn a_person_with_many_groups_signs_in_at_a_strict_provider() {
     for flag in ["oidc_client_secret_file", "jwt_secret_key"] {
         values.set(flag, secret.path().to_str().unwrap());
     }
-    let grant =
-        Grant { who: "team:group-400".parse().unwrap(), role: Role::View, path: Path::of("/") };
+    let grant = Grant { who: "team:group-400".parse().unwrap(), role: Role::View, path: Path::of("/") };
     let grants = Arc::new(Grants { rows: vec![grant], ..Grants::default() });
     let master =
         start(routes(Settings::from_flags(&values).unwrap().unwrap()).unwrap().layer(Extension(grants)));

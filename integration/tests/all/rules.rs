@@ -419,7 +419,8 @@ fn the_sources_have_no_stubs() {
         }
         for (number, line) in text.lines().enumerate() {
             // `make test` runs the tests that are ignored for what they need.
-            let is_disabled = line.trim_start().starts_with("#[ignore") && !line.contains("#[ignore = \"needs ");
+            let is_disabled =
+                line.trim_start().starts_with("#[ignore") && !line.contains("#[ignore = \"needs ");
             if is_disabled || ["todo!(", "unimplemented!(", "FIXME"].iter().any(|t| line.contains(t)) {
                 violations.push(format!("{name}:{}: {}", number + 1, line.trim()));
             }
@@ -439,4 +440,17 @@ fn tests_neither_skip_themselves_nor_read_files_beside_the_repository() {
         }
     }
     fail_if_any("checks that can't fail; see CONTRIBUTING.md", &violations);
+}
+
+#[test]
+fn packages_inherit_no_low_optimisation_level_from_the_quick_profile() {
+    let manifest = fs::read_to_string(root().join("Cargo.toml")).unwrap();
+    let overrides = |profile: &str| -> BTreeMap<&str, &str> {
+        let (_, table) = manifest.split_once(&format!("[profile.{profile}.package]\n")).unwrap();
+        table.lines().take_while(|line| !line.is_empty()).filter_map(|line| line.split_once(" = ")).collect()
+    };
+    let dist = overrides("dist");
+    let mut inherited = overrides("release");
+    inherited.retain(|name, settings| !settings.contains("opt-level = 3") && !dist.contains_key(name));
+    assert!(inherited.is_empty(), "add these to [profile.dist.package]: {inherited:?}");
 }
