@@ -80,7 +80,12 @@ fn declared_end(framework: &Framework, task: &TaskId, agent: &AgentId) -> Option
 fn known_status(now: Timestamp, framework: &Framework, task: &Task) -> v1::TaskStatus {
     let update = (task.sent_state, Reason::Reconciliation, LATEST.to_owned());
     let mut status = task_status(now, framework, task, update);
-    if let Some(last) = task.statuses.last() {
+    // A task that has returned with its agent still has the master's status about its absence, which has none of these.
+    let is_absence = |status: &v1::TaskStatus| {
+        status.uuid.is_none()
+            && matches!(status.state(), v1::TaskState::TaskUnreachable | v1::TaskState::TaskLost)
+    };
+    if let Some(last) = task.statuses.iter().rfind(|status| !is_absence(status)) {
         status.healthy = last.healthy;
         status.check_status.clone_from(&last.check_status);
         status.container_status.clone_from(&last.container_status);
