@@ -1,13 +1,14 @@
 #!/usr/bin/env bash
 # Runs for hours: 100,000 seeds of the simulation and its largest cluster, the long form of every test, 10,000 real tasks,
-# long fuzzing, and an hour in which the leader of 5,000 agents is killed again and again.
-# Usage: soak.sh [seeds|tests|fuzz|kills]…     all of them if none is named
+# 20 seeds of the whole-system test, long fuzzing, and an hour in which the leader of 5,000 agents is killed again and again.
+# Usage: soak.sh [seeds|tests|system|fuzz|kills]…     all of them if none is named
 #   SIM_SEEDS=100000   seeds of the simulation; SIM_FIRST=0 is the first
 #   SIM_CONTENDING     seeds with masters that contend, as many as SIM_SEEDS
 #   SIM_MARATHONS      seeds of the Marathon scheduler, as many as SIM_SEEDS
 #   SIM_CHRONOS_COUNT  seeds of the Chronos scheduler, as many as SIM_SEEDS
 #   TASKS=10000        tasks through one agent
 #   TERMS=50           leaders that lose their sessions, one after another
+#   SYSTEM_SEEDS=20    seeds of the whole-system test
 #   FUZZ_SECONDS=300   for each fuzz target
 #   KILLS=180          leaders killed under 5,000 agents, one every 20 s
 set -euo pipefail
@@ -48,6 +49,16 @@ tests() {
         'not test(/^large::|^election::/) and not test(/^seeds::(seeds|whatever)|^(marathon|chronos)::seeds::/)'
 }
 
+system() {
+    step "building"
+    cargo build --workspace --all-targets --locked
+    local seed
+    for seed in $(seq "${SYSTEM_SEEDS:-20}"); do
+        step "the whole system: seed $seed"
+        SOAK=1 SYSTEM_SEED="$seed" scripts/nextest.sh soak 'test(/^whole_system::/)'
+    done
+}
+
 fuzz() {
     step "fuzzing each parser for ${FUZZ_SECONDS:=300} s"
     scripts/fuzz.sh "$FUZZ_SECONDS"
@@ -61,11 +72,11 @@ kills() {
 }
 
 scripts/deps.sh test
-if [ $# -eq 0 ]; then set -- seeds tests fuzz kills; fi
+if [ $# -eq 0 ]; then set -- seeds tests system fuzz kills; fi
 for part in "$@"; do
     case "$part" in
-    seeds | tests | fuzz | kills) "$part" ;;
-    *) die "use: $0 [seeds|tests|fuzz|kills]…" ;;
+    seeds | tests | system | fuzz | kills) "$part" ;;
+    *) die "use: $0 [seeds|tests|system|fuzz|kills]…" ;;
     esac
 done
 step "all passed"

@@ -83,3 +83,4 @@ mod unreachable;
 mod virtual_addresses;
 mod vm;
 mod volumes;
+mod whole_system;
