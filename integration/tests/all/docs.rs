@@ -313,8 +313,9 @@ fn flags_in_the_documents_exist() {
         let named = inline_code(&page).into_iter().filter(|(_, code)| code.starts_with("--"));
         let variables = page.text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
         let variables = variables.filter_map(|word| word.strip_prefix("TEPUI_")).map(str::to_lowercase);
-        // Labels with which apps configure their deployment, and one of frameworks.
-        let variables = variables.filter(|name| !name.starts_with("deployment_") && name != "moves_tasks");
+        // Labels of apps, tasks and frameworks have the same prefix.
+        let labels = ["deployment_", "moves_tasks", "service_ports"];
+        let variables = variables.filter(|name| !labels.iter().any(|label| name.starts_with(label)));
         for flag in named.flat_map(|(_, code)| flags_in(code)).chain(variables) {
             if !cache.any_command_has(&flag) {
                 wrong.push(format!("{}: there is no --{flag}", page.name));
