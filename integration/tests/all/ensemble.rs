@@ -192,6 +192,10 @@ fn without_a_majority_of_disks_nothing_begins_anew_until_a_backup_is_restored() 
     members.command(&["backup", &backup, &members.data_dir_flag(0)]).expect(0);
 
     [1, 2].into_iter().for_each(|member| members.lose(member));
+    // An empty server starts to join as long as another one still reports that it serves.
+    within(START_TIMEOUT, "the last server notices that it has no majority", || {
+        Client::connect(members.hosts[0].socket(2181)).is_err().then_some(())
+    });
     [1, 2].into_iter().for_each(|member| members.run(member, &[0, 1, 2]));
     within(START_TIMEOUT, "the loss is reported", || {
         let status = members.command(&["status", &members.list(&[0, 1, 2])]);
