@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Object, Path, Policy, Subject};
+use super::{Action, Object, Path, Policy, Subject, WorkloadPolicy};
 
 /// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
 const MAX_RECORD: usize = 512 << 10;
@@ -134,6 +134,9 @@ pub struct Grants {
     /// Members by team.
     #[serde(default)]
     pub teams: BTreeMap<String, BTreeSet<String>>,
+    /// Workload policies by path.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub policies: BTreeMap<Path, WorkloadPolicy>,
 }
 
 /// A change of the grants; the body of `POST /access`.
@@ -167,7 +170,7 @@ impl Change {
 impl Default for Grants {
     fn default() -> Grants {
         let all = Grant { who: Who::Everyone, role: Role::Admin, path: Path::root() };
-        Grants { version: 0, rows: vec![all], teams: BTreeMap::new() }
+        Grants { version: 0, rows: vec![all], teams: BTreeMap::new(), policies: BTreeMap::new() }
     }
 }
 
@@ -189,7 +192,7 @@ impl Grants {
     pub fn reopened(&self) -> Grants {
         let others = self.rows.iter().filter(|row| row.who != Who::Everyone || !row.path.is_root());
         let rows = Grants::default().rows.into_iter().chain(others.cloned()).collect();
-        Grants { version: self.version + 1, rows, teams: self.teams.clone() }
+        Grants { version: self.version + 1, rows, ..self.clone() }
     }
 
     /// Whether a holder is this client, or includes it.

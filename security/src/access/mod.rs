@@ -13,6 +13,7 @@ mod rights;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod workload;
 
 pub use acl_file::{ENDPOINTS, Remark};
 pub use acls::Acls;
@@ -22,6 +23,7 @@ pub use grants::{Change, Grant, Grants, Role, Who};
 pub use path::{PATH_LABEL, Path};
 pub use rights::Rights;
 pub use subject::{Subject, TokenScope};
+pub use workload::{Restrictions, Rule, Violation, WorkloadPolicy};
 
 /// Header of a response 401 or 403 with its reason, where the body has Mesos' text.
 pub const REASON_HEADER: http::HeaderName = http::HeaderName::from_static("tepui-reason");

@@ -59,6 +59,11 @@ impl Path {
         self.0 == "/"
     }
 
+    /// The top-level path that covers this one: `/shop` for `/shop/web`. The root is its own.
+    pub fn top_level(&self) -> Path {
+        Path(format!("/{}", self.0.split('/').nth(1).unwrap_or_default()))
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }

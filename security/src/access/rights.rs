@@ -1,7 +1,5 @@
 //! The rights of one client, for lists and streams that need a decision for each row.
 
-use std::collections::BTreeMap;
-
 use super::{Action, Denied, Grant, Grants, Object, Path, Policy, Role, Subject, Who};
 
 /// A client with its part of a policy. It gets the same decisions as by the whole policy, and faster.
@@ -16,7 +14,7 @@ impl Policy {
     pub fn rights(&self, subject: Subject) -> Rights {
         let own = self.grants.rows.iter().filter(|row| self.grants.includes(&row.who, &subject));
         let rows = own.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
-        let grants = Grants { version: self.grants.version, rows, teams: BTreeMap::new() };
+        let grants = Grants { version: self.grants.version, rows, ..Grants::default() };
         Rights { policy: Policy { acls: self.acls.clone(), grants: grants.into() }, subject }
     }
 }

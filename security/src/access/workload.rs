@@ -1,0 +1,152 @@
+//! Workload policies: what the containers at a path may do.
+//!
+//! The policies are part of the [`Grants`], so master, agents and schedulers all have a copy. The policy at the longest
+//! path that covers a workload applies to it. Workloads without a policy are unrestricted.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Grants, Path};
+
+/// Something that the restricted policy forbids, and that an admin can allow.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "&'static str")]
+pub enum Rule {
+    /// A command without an image, which sees the host's files.
+    NoImage,
+    /// The host's user ids instead of a user namespace.
+    HostUsers,
+    HostNetwork,
+    /// Volumes and fetches from the host's files.
+    HostPaths,
+    /// Capabilities beyond the default ones.
+    Capabilities,
+    /// Privileged mode, devices, the host's PID or IPC namespace, and no seccomp filter.
+    Privileged,
+    /// Networks that the policy doesn't list, including the bridge network.
+    OtherNetworks,
+    /// Fetches, pulls and health checks that reach the agent's loopback interface or its other addresses.
+    AgentLoopback,
+    /// Connections to other teams' containers, and to the ports of agents and masters.
+    ClusterAccess,
+}
+
+impl Rule {
+    pub const ALL: [Rule; 9] = [
+        Rule::NoImage,
+        Rule::HostUsers,
+        Rule::HostNetwork,
+        Rule::HostPaths,
+        Rule::Capabilities,
+        Rule::Privileged,
+        Rule::OtherNetworks,
+        Rule::AgentLoopback,
+        Rule::ClusterAccess,
+    ];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Rule::NoImage => "no-image",
+            Rule::HostUsers => "host-users",
+            Rule::HostNetwork => "host-network",
+            Rule::HostPaths => "host-paths",
+            Rule::Capabilities => "capabilities",
+            Rule::Privileged => "privileged",
+            Rule::OtherNetworks => "other-networks",
+            Rule::AgentLoopback => "agent-loopback",
+            Rule::ClusterAccess => "cluster-access",
+        }
+    }
+}
+
+impl FromStr for Rule {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Rule, String> {
+        let name = text.trim().replace('_', "-");
+        Rule::ALL.into_iter().find(|rule| rule.as_str().eq_ignore_ascii_case(&name)).ok_or_else(|| {
+            let rules = Rule::ALL.map(Rule::as_str).join(", ");
+            format!("'{}' is not a rule of workload policies; the rules are {rules}", text.escape_debug())
+        })
+    }
+}
+
+impl TryFrom<String> for Rule {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Rule, String> {
+        text.parse()
+    }
+}
+
+impl From<Rule> for &'static str {
+    fn from(rule: Rule) -> &'static str {
+        rule.as_str()
+    }
+}
+
+impl fmt::Display for Rule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.as_str())
+    }
+}
+
+/// The stored policy of a path. The default is `restricted`: every rule is in force.
+#[derive(Clone, PartialEq, Eq, Default, Debug, Serialize, Deserialize)]
+#[serde(default)]
+pub struct WorkloadPolicy {
+    /// The rules that an admin has relaxed.
+    pub allow: BTreeSet<Rule>,
+    /// The overlay networks that workloads may join. Those that name no network get the first one.
+    pub networks: Vec<String>,
+    /// The Mesos role, with the roles below it, in which workloads must run so that its quota covers them.
+    pub role: Option<String>,
+}
+
+/// The policy that applies to a workload.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Restrictions<'a> {
+    /// Where the policy is set: the workload's path or one above it.
+    pub path: &'a Path,
+    pub policy: &'a WorkloadPolicy,
+}
+
+/// Error: a workload breaks a rule of its policy.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "{what}, which the workload policy of {path} forbids (rule {rule}). An admin of the cluster can change that: \
+     tepui policy set {path} --allow={rule}"
+)]
+pub struct Violation {
+    pub rule: Rule,
+    /// Where the policy is set.
+    pub path: Path,
+    /// What the workload does, as a clause: `the container uses the host's network`.
+    pub what: String,
+}
+
+impl Grants {
+    /// The policy for workloads at a path, if there is one.
+    pub fn restrictions_at(&self, path: &Path) -> Option<Restrictions<'_>> {
+        // A path sorts after all paths above it.
+        let (path, policy) = self.policies.range(..=path).rev().find(|(at, _)| at.covers(path))?;
+        Some(Restrictions { path, policy })
+    }
+}
+
+impl Restrictions<'_> {
+    pub fn allows(&self, rule: Rule) -> bool {
+        self.policy.allow.contains(&rule)
+    }
+
+    /// Requires that a rule is relaxed. `what` is the clause of [`Violation::what`].
+    pub fn require(&self, rule: Rule, what: impl fmt::Display) -> Result<(), Violation> {
+        if self.allows(rule) {
+            return Ok(());
+        }
+        Err(Violation { rule, path: self.path.clone(), what: what.to_string() })
+    }
+}
