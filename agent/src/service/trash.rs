@@ -27,6 +27,8 @@ use crate::config::MinFreeDisk;
 
 const TRASH: &str = "volumes/trash";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// How long an assigned entry waits for its CREATE, whatever the retention and the free space are.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// The free space that the trash leaves if `--min_free_disk` is off.
 const DEFAULT_MIN_FREE: MinFreeDisk = MinFreeDisk { percent: Some(5.0), bytes: Some(1 << 30) };
 
@@ -53,6 +55,8 @@ pub(crate) struct TrashEntry {
     path: PathBuf,
     /// The volume whose CREATE takes the data.
     assigned: Option<Assignment>,
+    /// When it was assigned, in seconds since the epoch.
+    assigned_at: f64,
     /// That CREATE has happened. The record stays until it expires, as a receipt.
     is_restored: bool,
 }
@@ -179,7 +183,8 @@ impl Trash {
     pub(crate) fn assign(&self, id: &str, assignment: Assignment) -> Result<bool, CheckpointError> {
         let _guard = lock();
         let Some(entry) = self.find(|entry| entry.id == id) else { return Ok(false) };
-        self.store(&TrashEntry { assigned: Some(assignment), ..entry }).map(|()| true)
+        self.store(&TrashEntry { assigned: Some(assignment), assigned_at: now_secs(), ..entry })
+            .map(|()| true)
     }
 
     /// Prepares the directory of a new volume: moves the entry that is assigned to it there. A MOUNT disk belongs to the
@@ -213,8 +218,16 @@ impl Trash {
 
     /// Deletes an entry with its data. Returns false if there is no such entry.
     pub(crate) fn purge(&self, id: &str, why: &str) -> Result<bool, CheckpointError> {
+        self.purge_matching(|entry| entry.id == id, why)
+    }
+
+    fn purge_matching(
+        &self,
+        matches: impl Fn(&TrashEntry) -> bool,
+        why: &str,
+    ) -> Result<bool, CheckpointError> {
         let guard = lock();
-        let Some(entry) = self.read_records().into_iter().find(|entry| entry.id == id) else {
+        let Some(entry) = self.read_records().into_iter().find(matches) else {
             return Ok(false);
         };
         let rest = self.remove(&entry, why)?;
@@ -239,7 +252,7 @@ impl Trash {
         Ok(rest)
     }
 
-    /// Deletes expired entries, and the oldest ones while their disk is short of space.
+    /// Deletes expired entries, and the oldest ones while their disk is short of space. Those that are being restored stay.
     fn sweep(&self, retention: Duration, is_short: impl Fn(&Path) -> bool) {
         for entry in self.read_records() {
             let why = if now_secs() >= entry.destroyed + retention.as_secs_f64() {
@@ -249,7 +262,11 @@ impl Trash {
             } else {
                 continue;
             };
-            if let Err(error) = self.purge(&entry.id, why) {
+            // Decided under the lock, since an operator may assign the entry at any moment.
+            let is_idle = |now: &TrashEntry| {
+                now.id == entry.id && now_secs() >= now.assigned_at + RESTORE_TIMEOUT.as_secs_f64()
+            };
+            if let Err(error) = self.purge_matching(is_idle, why) {
                 tracing::warn!("{}; the agent tries again later", error.chain());
             }
         }
@@ -326,12 +343,15 @@ mod tests {
         assert_eq!(fs::metadata(&trash.records).unwrap().mode() & 0o777, 0o700);
         let assignment = Assignment { role: "db".to_owned(), volume: "new".to_owned() };
         assert!(trash.assign(&trash.list()[0].id, assignment).unwrap());
+        // Neither expiry nor a full disk takes the data away from a restore.
+        trash.sweep(Duration::ZERO, |_| true);
         for (role, id, is_restored) in [("db", "old", false), ("web", "new", false), ("db", "new", true)] {
             let (volume, directory) = volume(&paths, role, id);
             trash.prepare(&volume, &directory).unwrap();
             assert_eq!(directory.path.join("data").exists(), is_restored, "{role} {id}");
             assert_eq!(trash.list()[0].is_restored, is_restored);
         }
+        trash.store(&TrashEntry { assigned_at: 0.0, ..trash.list().remove(0) }).unwrap();
         trash.sweep(Duration::ZERO, |_| true);
         assert!(trash.list().is_empty() && volume(&paths, "db", "new").1.path.join("data").exists());
     }
