@@ -54,7 +54,7 @@ impl BrowserSessions {
     pub fn new(port: u16, path: &str, is_encrypted: bool) -> BrowserSessions {
         let secure = if is_encrypted { "; Secure" } else { "" };
         BrowserSessions {
-            name: format!("tepui-{port}"),
+            name: format!("{}{port}", crate::cookies::CONSOLE_PREFIX),
             attributes: format!("; Path={path}; HttpOnly; SameSite=Lax{secure}"),
             sessions: Mutex::default(),
         }
@@ -121,7 +121,7 @@ impl BrowserSessions {
 
     /// The values of all cookies with this name. Another site of the same domain may have set some.
     fn cookie_values(&self, headers: &HeaderMap) -> Vec<[u8; ID_LENGTH + KEY_LENGTH]> {
-        let own = crate::cookies::values(headers, &self.name).take(10);
+        let own = crate::cookies::values(headers, &self.name);
         own.filter_map(|value| URL_SAFE_NO_PAD.decode(value).ok()?.try_into().ok()).collect()
     }
 }

@@ -6,8 +6,9 @@
 
 use std::net::IpAddr;
 
-use http::header::{HOST, ORIGIN, REFERER, SEC_WEBSOCKET_KEY};
+use http::header::{AUTHORIZATION, HOST, ORIGIN, REFERER, SEC_WEBSOCKET_KEY, USER_AGENT};
 use http::{HeaderMap, Method, Uri};
+use wire::query::Query;
 
 /// Checks the host name of requests to a port on a loopback address.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -85,9 +86,26 @@ pub(crate) fn refuses(method: &Method, headers: &HeaderMap) -> Option<String> {
     })
 }
 
-/// Whether a page comes from this server, perhaps through a proxy.
-fn is_own(origin: &str, headers: &HeaderMap) -> bool {
-    let Some((_, host)) = origin.split_once("://") else { return false };
+/// The reason to refuse `?jsonp=`, by which a page of another origin could read a response with the credentials that the
+/// browser adds.
+pub(crate) fn refuses_jsonp(uri: &Uri, headers: &HeaderMap) -> Option<String> {
+    let query = uri.query()?;
+    let is_foreign = match text(headers, "sec-fetch-site") {
+        Some(site) => !matches!(site, "same-origin" | "none"),
+        None => match text(headers, REFERER.as_str()) {
+            Some(page) => !is_own(page, headers),
+            // A page can suppress `Referer`, but can't change the `User-Agent` of a request for a script.
+            None => text(headers, USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("Mozilla/")),
+        },
+    };
+    let has_credentials = || headers.contains_key(AUTHORIZATION) || crate::cookies::has_session(headers);
+    (is_foreign && has_credentials() && Query::parse(query).get("jsonp").is_some())
+        .then(|| "Refused: a web page of another origin may not use ?jsonp= with your credentials".to_owned())
+}
+
+/// Whether an origin or URL belongs to this server, perhaps through a proxy.
+fn is_own(page: &str, headers: &HeaderMap) -> bool {
+    let Some(host) = page.split('/').nth(2) else { return false };
     [HOST.as_str(), "x-forwarded-host"]
         .into_iter()
         .any(|name| text(headers, name).is_some_and(|own| own.eq_ignore_ascii_case(host)))
@@ -148,6 +166,22 @@ mod tests {
         assert!(!refused("cross-site", "script", "http://localhost:5050/"));
         assert!(!refused("cross-site", "script", "http://[::1]:5050/"));
         assert!(!refused("cross-site", "document", "http://evil.example/"));
+    }
+
+    #[test]
+    fn pages_from_elsewhere_read_no_jsonp_with_credentials() {
+        let refused = |uri: &str, pairs: &[_]| {
+            let sent = headers(&[&[("host", "m1:5050"), ("user-agent", "Mozilla/5.0")], pairs].concat());
+            refuses_jsonp(&uri.parse().unwrap(), &sent).is_some()
+        };
+        for login in [("authorization", "Basic x"), ("cookie", "dcos-acs-auth-cookie=x")] {
+            assert!(refused("/state?%6asonp=f", &[login]));
+            assert!(refused("/state?jsonp=f", &[login, ("referer", "http://m1/")]));
+            assert!(refused("/state?jsonp=f", &[login, ("sec-fetch-site", "same-site")]));
+            assert!(!refused("/state?jsonp=f", &[login, ("referer", "http://m1:5050/ui/")]));
+            assert!(!refused("/state?limit=1", &[login]));
+        }
+        assert!(!refused("/state?jsonp=f", &[("cookie", "theme=dark")]));
     }
 
     #[test]

@@ -101,12 +101,7 @@ impl TokenKey {
 
     /// Creates a token that is valid until `end`, a time since 1970.
     pub fn issue(&self, login: &TokenLogin, end: Duration) -> Result<String, SecretError> {
-        let nonce = random_bytes::<NONCE_LEN>()?;
-        let mut sealed = login.header.as_bytes().to_vec();
-        self.cipher
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::empty(), &mut sealed)
-            .map_err(|_| SecretError::Random)?;
-        let sealed = URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat());
+        let sealed = self.seal("", &login.header)?;
         // DC/OS: `uid` is the name of the user.
         let mut claims = json!({ "uid": login.name, "exp": end.as_secs(), "login": sealed });
         if let Some(client) = login.client {
@@ -119,7 +114,7 @@ impl TokenKey {
     pub fn open(&self, token: &str, client: IpAddr, now: Duration) -> Result<TokenLogin, BadToken> {
         let claims = self.signing.current_claims(token, now.as_secs_f64())?;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
-        let found = text("uid").zip(text("login").and_then(|sealed| self.decrypt(sealed)));
+        let found = text("uid").zip(text("login").and_then(|sealed| self.unseal("", sealed)));
         let (name, header) = found.ok_or(BadToken::foreign())?;
         let limit = text("client").map(str::to_owned);
         if limit.as_ref().is_some_and(|limit| *limit != client.to_canonical().to_string()) {
@@ -128,11 +123,22 @@ impl TokenKey {
         Ok(TokenLogin { name: name.to_owned(), header, client: limit.map(|_| client) })
     }
 
-    fn decrypt(&self, sealed: &str) -> Option<String> {
+    /// Encrypts a text into URL-safe characters. [`Self::unseal`] needs the same `context`; the empty one is for tokens.
+    pub fn seal(&self, context: &str, text: &str) -> Result<String, SecretError> {
+        let nonce = random_bytes::<NONCE_LEN>()?;
+        let mut sealed = text.as_bytes().to_vec();
+        self.cipher
+            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(context), &mut sealed)
+            .map_err(|_| SecretError::Random)?;
+        Ok(URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()))
+    }
+
+    /// Decrypts a text that [`Self::seal`] has encrypted with this key and context.
+    pub fn unseal(&self, context: &str, sealed: &str) -> Option<String> {
         let mut sealed = URL_SAFE_NO_PAD.decode(sealed).ok()?;
         let (nonce, text) = sealed.split_first_chunk_mut::<NONCE_LEN>()?;
         let nonce = Nonce::assume_unique_for_key(*nonce);
-        let text = self.cipher.open_in_place(nonce, Aad::empty(), text).ok()?;
+        let text = self.cipher.open_in_place(nonce, Aad::from(context), text).ok()?;
         String::from_utf8(text.to_vec()).ok()
     }
 }

@@ -248,6 +248,7 @@ impl RequestGuard {
         let headers = request.headers();
         let closed = self.firewall.refuses(request.uri().path(), same);
         let refused = closed.or_else(|| csrf::refuses(request.method(), headers));
+        let refused = refused.or_else(|| csrf::refuses_jsonp(request.uri(), headers));
         let refused = refused.or_else(|| {
             let local = self.local.as_ref().filter(|_| !needs_login);
             local.and_then(|local| local.refuses(headers))

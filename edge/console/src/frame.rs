@@ -142,6 +142,7 @@ pub fn headers(content_type: &'static str) -> HeaderMap {
         (REFERRER_POLICY, "same-origin"),
         (CACHE_CONTROL, "no-store"),
         (opener, "same-origin"),
+        (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
     ];
     all.into_iter().map(|(name, value)| (name, HeaderValue::from_static(value))).collect()
 }

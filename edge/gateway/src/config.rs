@@ -7,6 +7,7 @@ use std::time::Duration;
 use coordination::{HostPort, MasterLocator, MasterLocatorError, without_login};
 use model::flags::{BadFlag, FlagValues, invalid_flag};
 use sdk::http::HttpClient;
+use security::access::Path;
 use security::credentials::SecretError;
 use security::{AuthHeader, BadFile, GuardSettings, TlsSettings};
 use serving::Pages;
@@ -35,6 +36,7 @@ pub struct Config {
     pub needs_login: bool,
     /// File with the key of login tokens.
     pub token_key: Option<PathBuf>,
+    pub audit: serving::audit::AuditSettings,
     pub token_lifetime: Duration,
     /// File that keeps the routes across restarts.
     pub state_file: Option<PathBuf>,
@@ -49,6 +51,8 @@ pub struct Config {
     /// The web console, which serves all paths below `/ui/`.
     pub console: Option<Pages>,
     pub(crate) trusted_proxies: TrustedProxies,
+    /// Paths of the apps whose pages need no sandbox.
+    pub(crate) trusted_services: Vec<Path>,
     /// Timeout for apps to begin a response.
     pub(crate) response_timeout: Duration,
     pub(crate) visitors: Option<VisitorsSettings>,
@@ -63,6 +67,13 @@ pub struct ServerAddress {
 }
 
 impl Config {
+    /// Also serves apps at an address that containers reach, besides a loopback address in `--visitors_address`.
+    pub fn serve_containers_at(&mut self, ip: IpAddr) {
+        if let Some(visitors) = &mut self.visitors {
+            visitors.second_ip = Some(ip);
+        }
+    }
+
     /// Reads [`FLAGS`](crate::FLAGS) and those about TLS and logins. `client` connects to the masters.
     pub fn from_flags(values: &FlagValues, client: HttpClient) -> Result<Config, BadFlag> {
         let (ip, tls) = (ip_flag(values, "ip")?, TlsSettings::from_flags(values)?);
@@ -81,6 +92,7 @@ impl Config {
             port: values.number("http_port")?.unwrap_or(8000),
             needs_login: guard.has_logins() || !is_open,
             guard,
+            audit: serving::audit::AuditSettings::from_flags(values, "gateway")?,
             token_key: values.non_empty("token_key").map(PathBuf::from),
             state_file: values.non_empty("state_file").map(PathBuf::from),
             token_lifetime: values.duration_or("token_lifetime", 5 * 86_400)?,
@@ -91,6 +103,7 @@ impl Config {
             ensemble: server("ensemble", false)?,
             console: None,
             trusted_proxies: trusted_proxies(values)?,
+            trusted_services: trusted_services(values)?,
             response_timeout: response_timeout(values)?,
             visitors: VisitorsSettings::from_flags(values)?,
             tls,
@@ -108,6 +121,15 @@ impl Config {
 fn trusted_proxies(values: &FlagValues) -> Result<TrustedProxies, BadFlag> {
     let list = values.text("trusted_proxies").unwrap_or_default();
     TrustedProxies::parse(list).map_err(|why| invalid_flag("trusted_proxies", list, &why))
+}
+
+fn trusted_services(values: &FlagValues) -> Result<Vec<Path>, BadFlag> {
+    let list = values.text("trusted_services").unwrap_or_default();
+    let paths = list.split(',').map(str::trim).filter(|path| !path.is_empty());
+    paths
+        .map(Path::parse)
+        .collect::<Result<_, _>>()
+        .map_err(|why| invalid_flag("trusted_services", list, &why))
 }
 
 fn response_timeout(values: &FlagValues) -> Result<Duration, BadFlag> {

@@ -45,6 +45,12 @@ const OPERATORS: &[Flag] = &[
     ),
     Flag::new("token_lifetime", Duration, Some("5days"), "Time after which users must log in again."),
     option(
+        "trusted_services",
+        Text,
+        "Paths of the apps whose pages at /service/NAME/ run without a sandbox, such as /infra,/tools/ci; / includes \
+         frameworks. Such a page can act with the rights of whoever opens it. [default: none]",
+    ),
+    option(
         "trusted_proxies",
         Text,
         "Networks of the load balancers in front of this gateway, such as 10.0.0.0/24,10.0.1.7. Their X-Forwarded-* and \
@@ -56,6 +62,12 @@ const OPERATORS: &[Flag] = &[
         Some("60secs"),
         "Timeout for an app to begin its response, up to 24days. An app's label TEPUI_RESPONSE_TIMEOUT replaces it.",
     ),
+    option(
+        "audit_log",
+        Path,
+        "File with a line of JSON for each sign-in, failed sign-in and sign-out. Default: none is written.",
+    ),
+    serving::audit::SIZE_FLAG,
     switch(
         "insecure",
         "Accept connections from other hosts without a login: anyone who can connect can run programs on the agents.",

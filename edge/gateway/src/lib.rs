@@ -15,6 +15,7 @@ mod config;
 mod flags;
 mod metrics;
 mod operators;
+mod paths;
 mod proxy;
 mod service;
 #[cfg(test)]

@@ -12,7 +12,7 @@ use crate::messages::{Authorization, Proof, START_PATH, SignedIn, StartRequest, 
 
 /// The page that starts a sign-in, and to which the provider sends the browser back.
 pub const SIGN_IN_PATH: &str = "/ui/sign-in/oidc";
-const COOKIE_NAME: &str = "tepui-sign-in";
+const COOKIE_NAME: &str = security::cookies::SIGN_IN;
 /// Seconds that a person has at the provider.
 const COOKIE_LIFETIME: u32 = 900;
 

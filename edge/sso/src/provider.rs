@@ -91,7 +91,8 @@ pub(crate) struct Provider {
 impl Provider {
     /// Creates the client, and checks its files. The provider needn't be reachable.
     pub(crate) fn new(settings: Settings) -> Result<Provider, BadFlag> {
-        let mut builder = Client::builder().timeout(REQUEST_TIMEOUT).redirect(redirect::Policy::none());
+        let new_builder = || Client::builder().timeout(REQUEST_TIMEOUT).redirect(redirect::Policy::none());
+        let mut builder = new_builder();
         if let Some(path) = &settings.ca_file {
             let pem = read_text("oidc_ca_file", path)?;
             let found = Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|all| !all.is_empty());
@@ -99,8 +100,17 @@ impl Provider {
                 || invalid_flag("oidc_ca_file", &path.to_string_lossy(), "expected certificates in PEM");
             builder = builder.tls_certs_only(found.ok_or_else(missing)?);
         }
-        let failed = |why| invalid_flag("oidc_issuer", &settings.issuer, &error_chain(&why));
-        let client = builder.build().map_err(failed)?;
+        let failed = |why| {
+            let why =
+                format!("{}; install the host's CA certificates, or give --oidc_ca_file", error_chain(&why));
+            invalid_flag("oidc_issuer", &settings.issuer, &why)
+        };
+        let client = match builder.build() {
+            // The host may have no CA certificates, which an issuer without TLS doesn't need.
+            Err(_) if settings.issuer.starts_with("http://") => new_builder().tls_certs_only([]).build(),
+            built => built,
+        };
+        let client = client.map_err(failed)?;
         read_secret(&settings.client)?;
         read_secret(&settings.device_client)?;
         Ok(Provider { settings, client, description: Mutex::default() })

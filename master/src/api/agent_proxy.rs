@@ -30,6 +30,7 @@ const RESPONSE_HEADERS: &[&str] = &[
     "content-encoding",
     "content-length",
     "content-type",
+    "cross-origin-resource-policy",
     "message-content-type",
     "retry-after",
     "tepui-output-offsets",

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::Response;
-use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE, HeaderValue};
+use http::header::{CONTENT_DISPOSITION, CONTENT_SECURITY_POLICY, CONTENT_TYPE, HeaderValue};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use wire::query::Query;
@@ -165,6 +165,9 @@ impl Download {
         let mut response = Response::new(Body::File(self.parts));
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static(self.content_type));
+        // A task's file must neither run on this server's origin nor be embedded by a page of another one.
+        headers.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox; default-src 'none'"));
+        headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
         if let Ok(disposition) = HeaderValue::try_from(self.disposition) {
             headers.insert(CONTENT_DISPOSITION, disposition);
         }

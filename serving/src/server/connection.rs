@@ -123,6 +123,11 @@ impl ConnectionHandle {
         self.0.peer
     }
 
+    /// Identifies the connection as long as any of its handles exists.
+    pub fn id(&self) -> usize {
+        Arc::as_ptr(&self.0).addr()
+    }
+
     /// Closes the connection, even during a request.
     pub fn force_close(&self) {
         self.0.close.notify_one();

@@ -14,14 +14,15 @@ use sdk::http::{HttpClient, HttpRequest};
 use security::access::Subject;
 use security::credentials::{Credential, SecretError};
 use security::{AuthHeader, RequestGuard, TokenKey, TokenLogin, cookies};
-use serving::ErrorResponse;
 use serving::responses::bad_request;
+use serving::server::ConnectionHandle;
+use serving::{ErrorResponse, audit};
 use sso::{SignInClient, SignedIn};
 
+use super::logouts::Logouts;
 use super::servers::Master;
+use crate::proxy::TrustedProxies;
 
-/// DC/OS: cookie with a token, and one with the user's name.
-const COOKIES: [&str; 2] = ["dcos-acs-auth-cookie", "dcos-acs-info-cookie"];
 /// An endpoint of masters that requires the login for changes, and changes nothing.
 const PROTECTED_PATH: &str = "/api/v1";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,6 +33,9 @@ pub(super) struct Logins {
     pub guard: Arc<RequestGuard>,
     pub tokens: TokenKey,
     pub token_lifetime: Duration,
+    pub logouts: Logouts,
+    pub answers: super::revocation::MasterAnswers,
+    pub trusted_proxies: TrustedProxies,
     /// The gateway's own login at masters and schedulers.
     pub own: Option<AuthHeader>,
     /// Whether all requests need a login.
@@ -57,6 +61,10 @@ pub(super) struct User {
 }
 
 impl User {
+    pub(super) fn login_for_master(&self) -> Option<&str> {
+        self.login.as_ref()?.to_str().ok()
+    }
+
     /// Replaces the login for the gateway by the one for masters and schedulers.
     pub(super) fn sign(&self, headers: &mut HeaderMap) {
         self.hide_from_apps(headers);
@@ -70,7 +78,7 @@ impl User {
         if self.has_used_header {
             headers.remove(AUTHORIZATION);
         }
-        cookies::remove(headers, &COOKIES);
+        cookies::remove_sessions(headers);
     }
 }
 
@@ -92,9 +100,9 @@ impl Logins {
         let header = given.map(|header| header.to_str().unwrap_or_default().trim());
         let token = match header {
             Some(header) => token_in(header),
-            None => cookies::values(headers, COOKIES[0]).next(),
+            None => self.session(headers, client),
         };
-        let login = token.and_then(|token| self.tokens.open(token, client, now()).ok());
+        let login = token.and_then(|token| self.open(token, client));
         let has_used_header = header.is_some();
         let user = |subject: Subject, login: &str| {
             let mut login = HeaderValue::try_from(login).ok()?;
@@ -121,6 +129,57 @@ impl Logins {
             // Masters and schedulers check other logins themselves.
             None => (!self.is_required).then(User::default),
         }
+    }
+
+    /// The address to which a request's cookie is bound. That of a load balancer would be the same for apps.
+    pub(super) fn client_address(&self, connection: &ConnectionHandle, headers: &HeaderMap) -> IpAddr {
+        self.trusted_proxies.identify(connection.into(), headers).address
+    }
+
+    /// The login of a token that is neither expired nor logged out.
+    fn open(&self, token: &str, client: IpAddr) -> Option<TokenLogin> {
+        self.tokens.open(token, client, now()).ok().filter(|login| !self.logouts.contains(&login.name, token))
+    }
+
+    /// The valid token in a request's cookies.
+    pub(super) fn session<'a>(&self, headers: &'a HeaderMap, client: IpAddr) -> Option<&'a str> {
+        // Apps on other ports and subdomains are the same site, so browsers send the cookie with their pages' requests.
+        let is_foreign =
+            headers.get("sec-fetch-site").is_some_and(|site| site != "same-origin" && site != "none");
+        if is_foreign && headers.get("sec-fetch-dest").is_some_and(|kind| kind != "document") {
+            return None;
+        }
+        // Their scripts can also add cookies of this name, but none that is bound to the client.
+        let all = cookies::values(headers, cookies::GATEWAY);
+        let valid = all.filter_map(|token| Some((token, self.open(token, client)?)));
+        valid.min_by_key(|(_, login)| login.client.is_none()).map(|(token, _)| token)
+    }
+
+    /// Invalidates the tokens that a request presents.
+    pub(super) fn log_out(&self, headers: &HeaderMap, client: IpAddr) {
+        let header = headers.get(AUTHORIZATION).and_then(|header| token_in(header.to_str().ok()?.trim()));
+        for token in header.into_iter().chain(self.session(headers, client)) {
+            if let Some(login) = self.open(token, client) {
+                audit::set_sign_out(&login.name);
+                self.logouts.add(&login.name, token);
+            }
+        }
+    }
+
+    /// Whether an `Authorization` that didn't identify the user is valid in the cluster, so that no app may see it.
+    pub(super) async fn is_of_cluster(&self, header: &HeaderValue, client: IpAddr) -> bool {
+        let Ok(header) = header.to_str().map(str::trim) else { return false };
+        let is_token = |token| {
+            self.tokens.open(token, client, now()).is_ok()
+                || self.subject_of_token(&format!("Bearer {token}")).is_some()
+        };
+        if token_in(header).is_some_and(is_token) || self.guard.authenticator().accepts(header) {
+            return true;
+        }
+        // Only a gateway that requires no credentials lets those of the masters through.
+        !self.is_required
+            && self.master_accepts(Some(header)).await.unwrap_or(true)
+            && !self.is_open().await.unwrap_or(false)
     }
 
     /// The subject of a header with a valid token of the cluster (`--jwt_secret_key`).
@@ -150,6 +209,7 @@ impl Logins {
         secret: &str,
         client: IpAddr,
     ) -> Result<[String; 2], ErrorResponse> {
+        audit::set_sign_in(Some(name), false);
         let credential = Credential::new(name, secret).map_err(bad_request)?;
         let header = credential.basic();
         let is_known = match self.has_file() {
@@ -159,6 +219,7 @@ impl Logins {
         if !is_known {
             return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "This name and password are not known"));
         }
+        audit::set_sign_in(Some(name), true);
         let end = now() + self.token_lifetime;
         let token = |client| {
             let login = TokenLogin { name: name.to_owned(), header: header.clone(), client };
@@ -184,7 +245,7 @@ impl Logins {
         self.master_accepts(None).await
     }
 
-    async fn master_accepts(&self, header: Option<&str>) -> Result<bool, ErrorResponse> {
+    pub(super) async fn master_accepts(&self, header: Option<&str>) -> Result<bool, ErrorResponse> {
         let mut request = HttpRequest { timeout: LOGIN_TIMEOUT, ..HttpRequest::get(PROTECTED_PATH) };
         if let Some(header) = header {
             request = request.header(AUTHORIZATION, header);
@@ -198,7 +259,7 @@ impl Logins {
     pub(super) fn cookie(&self, token: Option<&str>) -> Option<HeaderValue> {
         let seconds = token.map_or(0, |_| self.token_lifetime.as_secs());
         let secure = if self.is_encrypted { "; Secure" } else { "" };
-        let (name, token) = (COOKIES[0], token.unwrap_or_default());
+        let (name, token) = (cookies::GATEWAY, token.unwrap_or_default());
         let cookie = format!("{name}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}");
         let mut value = HeaderValue::try_from(cookie).ok()?;
         value.set_sensitive(true);

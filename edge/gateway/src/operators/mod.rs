@@ -2,13 +2,16 @@
 //!
 //! `routes` finds the destination of a path. `logins` identifies the user, and `sign_in` has the page and the calls for new
 //! logins. Requests to `servers` go on with a login of their own; requests to `services` don't, because any task or framework
-//! can be one. `permissions` has the check of each route.
+//! can be one, and `isolation` confines their pages. `permissions` has the check of each route.
 
+mod isolation;
 mod location;
 mod logins;
+mod logouts;
 mod named_cluster;
 mod pages;
 mod permissions;
+mod revocation;
 mod routes;
 mod servers;
 mod services;
@@ -16,17 +19,19 @@ mod sign_in;
 #[cfg(test)]
 mod tests;
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use discovery::Directory;
-use http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HOST, HeaderValue, LOCATION};
+use http::header::{ACCEPT_ENCODING, AUTHORIZATION, CONTENT_TYPE, HOST, HeaderValue, LOCATION};
 use http::uri::Authority;
 use http::{Request, Response, StatusCode, Uri};
 use sdk::grants::GrantsCopy;
-use security::access::Check;
-use security::{Caller, RequestGuard, TokenKey};
+use security::access::{Check, Path};
+use security::{Caller, RequestGuard, TokenKey, cookies};
 use serde_json::json;
+use serving::audit::AuditLog;
 use serving::body::Body;
 use serving::large_body::ResponseBudget;
 use serving::server::{ConnectionHandle, RequestBody};
@@ -36,17 +41,22 @@ use wire::media::JSON;
 
 use crate::config::Config;
 use crate::metrics::Metrics;
+use crate::paths;
 use crate::proxy::{FailureCause, ReverseProxy, Upstream};
+use isolation::Ticket;
 use location::Prefix;
 use logins::{Logins, User};
+use logouts::Logouts;
 use routes::{Route, ServerName, ServerRoute};
 use servers::{Master, Server};
-use services::Services;
+use services::{Service, Services};
 
 /// What the port for operators needs from the rest of the gateway.
 pub(crate) struct Parts {
     pub guard: Arc<RequestGuard>,
     pub tokens: TokenKey,
+    /// For sign-ins and sign-outs. Masters and schedulers record the changes.
+    pub audit: AuditLog,
     pub grants: GrantsCopy,
     pub directory: watch::Receiver<Directory>,
     /// Proxy for masters and schedulers.
@@ -64,15 +74,21 @@ struct Exchange<'a> {
     user: User,
     request: Request<RequestBody>,
     connection: &'a ConnectionHandle,
+    client: IpAddr,
     is_browser: bool,
+    /// With it the request comes from a sandboxed page.
+    ticket: Option<Ticket>,
 }
 
 /// State that all requests of operators share.
 pub(crate) struct Operators {
-    logins: Logins,
+    logins: Arc<Logins>,
+    audit: AuditLog,
     grants: GrantsCopy,
     directory: watch::Receiver<Directory>,
     services: watch::Receiver<Arc<Services>>,
+    /// Paths of the apps whose pages need no sandbox.
+    trusted_services: Vec<Path>,
     marathon: Option<Server>,
     chronos: Option<Server>,
     dns: Option<Server>,
@@ -96,19 +112,24 @@ impl Operators {
         tokio::spawn(services::publish(parts.directory.clone(), sender));
         let server = |address: Option<_>| address.map(Server::new);
         Operators {
-            logins: Logins {
+            audit: parts.audit,
+            logins: Arc::new(Logins {
+                answers: Default::default(),
                 guard: parts.guard,
                 tokens: parts.tokens,
                 token_lifetime: config.token_lifetime,
+                logouts: Logouts::new(config.token_key.as_deref()),
+                trusted_proxies: config.trusted_proxies,
                 own: config.login,
                 is_required: config.needs_login,
                 is_encrypted,
                 master: Master::new(parts.directory.clone(), &config.master, is_encrypted),
                 client: config.client.without_login(),
-            },
+            }),
             grants: parts.grants,
             directory: parts.directory,
             services,
+            trusted_services: config.trusted_services,
             marathon: server(config.marathon),
             chronos: server(config.chronos),
             dns: server(config.dns),
@@ -127,22 +148,45 @@ impl Operators {
     /// Answers a request.
     pub(crate) async fn handle(
         &self,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
         connection: &ConnectionHandle,
     ) -> Response<Body> {
         let accepts_gzip = gzip::is_accepted(request.headers());
-        let response = self.respond(request, connection).await.unwrap_or_else(json_error);
+        paths::resolve(request.uri_mut());
+        let path = request.uri().path();
+        let is_private = cookies::has_session(request.headers())
+            && !path.starts_with(isolation::PREFIX)
+            && routes::find(path) != Route::ConsoleFile;
+        let respond = |request| async {
+            serving::audit::set_is_change(false);
+            self.respond(request, connection).await.unwrap_or_else(json_error)
+        };
+        let mut response = self.audit.record(request, connection.peer().ip(), respond).await;
+        if is_private {
+            // Otherwise a page on another port could load the response as a script or an image.
+            response
+                .headers_mut()
+                .insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+        }
         responses::finish(response, accepts_gzip, &self.budget, connection).await
     }
 
     async fn respond(
         &self,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
         connection: &ConnectionHandle,
     ) -> Result<Response<Body>, ErrorResponse> {
+        let client = self.logins.client_address(connection, request.headers());
+        let ticket = isolation::redeem(&self.logins.tokens, client, &mut request)?;
         let uri = request.uri().clone();
         let route = routes::find(uri.path());
-        self.logins.guard.check_site(&request, self.logins.is_required, |_| false)?;
+        if ticket.is_some() && !self.leads_to_service(route) {
+            return Err(isolation::refusal(&request));
+        }
+        // The console's files are public, and the sandboxed page of a Marathon loads them.
+        if route != Route::ConsoleFile {
+            self.logins.guard.check_site(&request, self.logins.is_required, |_| false)?;
+        }
         let is_browser = sign_in::is_browser(request.method(), request.headers());
         let check = route.check(request.method());
         let user = match check {
@@ -150,15 +194,41 @@ impl Operators {
             _ => {
                 let is_unrestricted =
                     self.logins.has_file() && self.grants.policy().await.is_ok_and(|policy| policy.is_open());
-                let user = self.logins.identify(request.headers(), connection.peer().ip(), is_unrestricted);
-                user.ok_or_else(|| sign_in::unauthorized(is_browser, &uri))?
+                let user = self.logins.identify(request.headers(), client, is_unrestricted);
+                // Masters and schedulers check the credentials that are passed on to them.
+                if let Some(user) = user
+                    .as_ref()
+                    .filter(|_| !check.before_handler().is_empty() || self.leads_to_service(route))
+                {
+                    self.logins.ask_master(user).await;
+                    if self.logins.is_removed(user) {
+                        return Err(sign_in::unauthorized(is_browser, &uri));
+                    }
+                }
+                user.ok_or_else(|| match ticket {
+                    Some(_) => isolation::refusal(&request),
+                    None => sign_in::unauthorized(is_browser, &uri),
+                })?
             }
         };
-        let exchange = Exchange { uri: &uri, user, request, connection, is_browser };
+        let mut exchange = Exchange { uri: &uri, user, request, connection, client, is_browser, ticket };
         if !check.before_handler().is_empty() {
             let policy = self.grants.policy().await;
             self.admit(policy, check, &exchange)?;
         }
+        let revocation = self.revocation(route, &exchange);
+        exchange.request.extensions_mut().insert(revocation.clone());
+        let response =
+            std::pin::pin!(async { self.dispatch(route, exchange).await.unwrap_or_else(json_error) });
+        Ok(revocation.guard(response).await)
+    }
+
+    async fn dispatch(
+        &self,
+        route: Route<'_>,
+        exchange: Exchange<'_>,
+    ) -> Result<Response<Body>, ErrorResponse> {
+        let Exchange { uri, connection, client, .. } = exchange;
         match route {
             Route::Server(route) => self.pass_to_server(route, exchange).await,
             Route::Service(path) => self.pass_to_service(None, path, exchange).await,
@@ -168,10 +238,19 @@ impl Operators {
                 Ok(sign_in::single_sign_on(&self.logins, exchange.request, connection).await)
             }
             Route::Login => sign_in::log_in(&self.logins, exchange.request, connection).await,
-            Route::SignOut => Ok(sign_in::sign_out(&self.logins)),
-            Route::BuildInfo => self.build_info(&exchange.user, &uri).await,
-            Route::AddSlash => Ok(add_slash(&uri)),
+            Route::SignOut => Ok(sign_in::sign_out(&self.logins, exchange.request.headers(), client)),
+            Route::BuildInfo => self.build_info(&exchange.user, uri).await,
+            Route::AddSlash => Ok(add_slash(uri)),
             other => self.page(other).await,
+        }
+    }
+
+    /// Whether a task or framework answers, instead of a server that a flag names.
+    fn leads_to_service(&self, route: Route<'_>) -> bool {
+        match route {
+            Route::Server(ServerRoute { server: ServerName::Marathon, .. }) => self.marathon.is_none(),
+            Route::Server(ServerRoute { server: ServerName::Chronos, .. }) => self.chronos.is_none(),
+            route => matches!(route, Route::Service(_)),
         }
     }
 
@@ -207,7 +286,7 @@ impl Operators {
                 return self.pass_to_service(Some(prefix), &format!("{name}{path}"), exchange).await;
             }
         };
-        let Exchange { uri, user, mut request, connection, is_browser } = exchange;
+        let Exchange { uri, user, mut request, connection, is_browser, .. } = exchange;
         let is_signed = !matches!(server, ServerName::Dns | ServerName::Ensemble);
         match is_signed {
             true => user.sign(request.headers_mut()),
@@ -219,7 +298,7 @@ impl Operators {
         }
         *request.uri_mut() = with_path(uri, &format!("{root}{path}"))?;
         let client = self.server_proxy.client(connection, request.headers());
-        let response = self.server_proxy.forward(request, &upstreams, &client).await;
+        let response = self.server_proxy.forward(request, &upstreams, connection, &client).await;
         let mut response = without_failure(response)?;
         if response.status() == StatusCode::UNAUTHORIZED && is_signed {
             if self.logins.has_file() {
@@ -248,32 +327,96 @@ impl Operators {
         &self,
         outside: Option<&str>,
         path: &str,
-        exchange: Exchange<'_>,
+        mut exchange: Exchange<'_>,
     ) -> Result<Response<Body>, ErrorResponse> {
         let (services, leader) = (self.services.borrow().clone(), self.directory.borrow().leader());
         let (service, name) = services.find(path).ok_or_else(|| self.no_service())?;
         self.admit_to(service, &exchange)?;
-        let Exchange { uri, user, mut request, connection, .. } = exchange;
         let rest = &path[name.len()..];
         if rest.is_empty() {
-            return Ok(add_slash(uri));
+            return Ok(add_slash(exchange.uri));
         }
-        let upstreams = service.upstreams(leader).await?;
-        user.hide_from_apps(request.headers_mut());
-        if !service.keeps_prefix {
-            *request.uri_mut() = with_path(uri, &format!("{}{rest}", service.base))?;
+        if (service.keeps_prefix || !service.base.is_empty()) && paths::may_ascend(rest) {
+            return Err(responses::bad_request(
+                "The service may read this path as one outside of its own; remove '..'",
+            ));
         }
+        let outside = outside.map_or_else(|| format!("/service/{name}"), str::to_owned);
+        let is_trusted = |path| self.trusted_services.iter().any(|trusted| trusted.covers(path));
+        let is_sandboxed = service.paths.is_empty() || !service.paths.iter().all(is_trusted);
+        // The paths are part of it, since the name may pass to another team.
+        let scope = service.paths.iter().fold(outside.clone(), |scope, path| format!("{scope}\n{path}"));
+        let headers = exchange.request.headers();
+        match &exchange.ticket {
+            Some(ticket) if !is_sandboxed || ticket.scope != scope => {
+                return Err(isolation::refusal(&exchange.request));
+            }
+            None if is_sandboxed && exchange.is_browser && !headers.contains_key(AUTHORIZATION) => {
+                let session = self.logins.session(headers, exchange.client).unwrap_or_default();
+                return Ok(isolation::redirect(
+                    &self.logins.tokens,
+                    exchange.client,
+                    session,
+                    &scope,
+                    exchange.uri,
+                ));
+            }
+            _ => {}
+        }
+        let ticket = exchange.ticket.take();
+        let mut response = match ticket.as_ref().and_then(|_| isolation::preflight(&exchange.request)) {
+            Some(response) => response,
+            None => {
+                let given = ticket.as_ref().and_then(|ticket| ticket.authorization.clone());
+                self.hide_credentials(&mut exchange, given).await;
+                let upstreams = service.upstreams(leader).await?;
+                if !service.keeps_prefix {
+                    *exchange.request.uri_mut() =
+                        with_path(exchange.uri, &format!("{}{rest}", service.base))?;
+                }
+                self.forward_to_service(service, &upstreams, &outside, exchange).await?
+            }
+        };
+        cookies::protect_sessions(response.headers_mut());
+        if is_sandboxed {
+            isolation::sandbox(response.headers_mut());
+        }
+        if let Some(ticket) = ticket {
+            ticket.adapt(response.headers_mut(), &outside);
+        }
+        Ok(response)
+    }
+
+    /// Removes all credentials of the cluster from a request for a service. `of_page` is the `Authorization` that a
+    /// sandboxed page has sent.
+    async fn hide_credentials(&self, exchange: &mut Exchange<'_>, of_page: Option<HeaderValue>) {
+        let headers = exchange.request.headers_mut();
+        exchange.user.hide_from_apps(headers);
+        if let Some(given) = headers.remove(AUTHORIZATION).or(of_page)
+            && !self.logins.is_of_cluster(&given, exchange.client).await
+        {
+            headers.insert(AUTHORIZATION, given);
+        }
+    }
+
+    /// Sends a request to a service, and keeps its redirects below `outside`.
+    async fn forward_to_service(
+        &self,
+        service: &Service,
+        upstreams: &[Upstream],
+        outside: &str,
+        exchange: Exchange<'_>,
+    ) -> Result<Response<Body>, ErrorResponse> {
+        let Exchange { uri, request, connection, .. } = exchange;
         // HTTP/2 has it in the address.
         let host = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = host.or(uri.authority().map(Authority::as_str)).map(str::to_owned);
         let client = self.service_proxy.client(connection, request.headers());
-        let response = self.service_proxy.forward(request, &upstreams, &client).await;
+        let response = self.service_proxy.forward(request, upstreams, connection, &client).await;
         let mut response = without_failure(response)?;
         if response.headers().contains_key(LOCATION) {
             let hosts: Vec<String> =
                 upstreams.iter().map(|upstream| upstream.address.to_string()).chain(host).collect();
-            let usual = format!("/service/{name}");
-            let outside = outside.unwrap_or(&usual);
             location::rewrite(
                 response.headers_mut(),
                 &Prefix { outside, inside: &service.base, hosts: Some(&hosts) },
@@ -313,14 +456,7 @@ impl Operators {
 
 /// Replaces the path of a request. Query and host stay.
 fn with_path(uri: &Uri, path: &str) -> Result<Uri, ErrorResponse> {
-    let path = match uri.query() {
-        Some(query) => format!("{path}?{query}"),
-        None => path.to_owned(),
-    };
-    let malformed = || responses::bad_request("The path is not well encoded");
-    let mut parts = uri.clone().into_parts();
-    parts.path_and_query = Some(path.parse().map_err(|_| malformed())?);
-    Uri::from_parts(parts).map_err(|_| malformed())
+    paths::with_path(uri, path).ok_or_else(|| responses::bad_request("The path is not well encoded"))
 }
 
 /// DC/OS: 301 to the same path with a slash, below which relative links work.

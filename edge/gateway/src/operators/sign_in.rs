@@ -1,5 +1,7 @@
 //! Signing in and out: the page for browsers, and DC/OS' calls for programs.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use http::header::{
     ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, LOCATION, SET_COOKIE, WWW_AUTHENTICATE,
@@ -144,9 +146,10 @@ pub(super) async fn sign_in_page(
         let query = Query::parse(request.uri().query().unwrap_or_default());
         return Ok(page_with_provider(logins, StatusCode::OK, &query, "").await);
     }
+    let client = logins.client_address(connection, request.headers());
     let given = Query::parse(&String::from_utf8_lossy(&read(request).await?));
     let (name, password) = (given.get("uid").unwrap_or_default(), given.get("password").unwrap_or_default());
-    match logins.log_in(name.trim(), password, connection.peer().ip()).await {
+    match logins.log_in(name.trim(), password, client).await {
         Ok([_, cookie]) => {
             let mut response = go_to(own_path(given.get("redirect")));
             response.headers_mut().extend(logins.cookie(Some(&cookie)).map(|cookie| (SET_COOKIE, cookie)));
@@ -179,8 +182,10 @@ pub(super) async fn single_sign_on(
         {
             Redirect::Provider { url, cookie } => Ok::<_, String>((url, Some(cookie))),
             Redirect::Back { next, signed_in } => {
-                let token =
-                    logins.cookie_token(&signed_in, connection.peer().ip()).map_err(|why| why.to_string())?;
+                serving::audit::set_sign_in(Some(&signed_in.name), true);
+                let token = logins
+                    .cookie_token(&signed_in, logins.client_address(connection, &headers))
+                    .map_err(|why| why.to_string())?;
                 Ok((own_path(Some(&next)).to_owned(), logins.cookie(Some(&token))))
             }
         }
@@ -191,7 +196,10 @@ pub(super) async fn single_sign_on(
             response.headers_mut().extend(cookie.map(|cookie| (SET_COOKIE, cookie)));
             response
         }
-        Err(why) => page_with_provider(logins, StatusCode::FORBIDDEN, &Query::parse(""), &why).await,
+        Err(why) => {
+            serving::audit::set_sign_in(None, false);
+            page_with_provider(logins, StatusCode::FORBIDDEN, &Query::parse(""), &why).await
+        }
     }
 }
 
@@ -207,12 +215,13 @@ pub(super) async fn log_in(
             "Expecting POST with uid and password",
         ));
     }
+    let client = logins.client_address(connection, request.headers());
     let call: LoginCall = serde_json::from_slice(&read(request).await?)
         .map_err(|_| bad_request(r#"Expecting {"uid": "…", "password": "…"}"#))?;
     let given = call.uid.zip(call.password);
     let (name, password) = given
         .ok_or_else(|| bad_request("Expecting uid and password; other kinds of logins are not supported"))?;
-    let [token, cookie] = logins.log_in(&name, &password, connection.peer().ip()).await?;
+    let [token, cookie] = logins.log_in(&name, &password, client).await?;
     let json = json!({ "token": token, "uid": name }).to_string();
     let mut response = with_type(StatusCode::OK, JSON, json.into());
     response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
@@ -220,8 +229,9 @@ pub(super) async fn log_in(
     Ok(response)
 }
 
-/// Removes the cookie. A token stays valid until its end.
-pub(super) fn sign_out(logins: &Logins) -> Response<Body> {
+/// Invalidates the request's token, and removes the cookie.
+pub(super) fn sign_out(logins: &Logins, headers: &HeaderMap, client: IpAddr) -> Response<Body> {
+    logins.log_out(headers, client);
     let mut response = go_to("/login");
     response.headers_mut().extend(logins.cookie(None).map(|cookie| (SET_COOKIE, cookie)));
     response

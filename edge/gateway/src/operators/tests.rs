@@ -101,6 +101,7 @@ async fn start(master: SocketAddr, flags: &[(&str, &str)]) -> SocketAddr {
         grants,
         guard: Arc::new(RequestGuard::load(&config.guard).unwrap()),
         tokens: TokenKey::random().unwrap(),
+        audit: serving::audit::AuditLog::open(&config.audit).unwrap(),
         directory: receiver,
         servers,
         services: ReverseProxy::new(ProxySettings::default()),
@@ -306,4 +307,143 @@ async fn the_console_has_the_users_of_the_gateway() {
     // No master has sent its state, so none can check a login.
     assert!(log_in(gateway.address(), "hush").await.unwrap_err().starts_with("HTTP/1.1 503 "));
     gateway.stop().await;
+}
+
+fn header<'a>(response: &'a str, name: &str) -> &'a str {
+    let head = response.split_once("\n\n").unwrap().0;
+    head.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")).unwrap_or("-")
+}
+
+async fn get(gateway: SocketAddr, path: &str, headers: &[&str]) -> String {
+    send(gateway, &[&[format!("GET {path} HTTP/1.1").as_str()], headers].concat(), "").await
+}
+
+const BROWSER: &str = "Accept: text/html";
+
+#[tokio::test]
+async fn a_page_of_a_service_reaches_only_its_own_service() {
+    let marathon = start_master(None).to_string();
+    let gateway = start(start_master(Some(BASIC)), &[("ip", "0.0.0.0"), ("marathon", &marathon)]).await;
+    let cookie = format!("Cookie: {}", log_in(gateway, "hush").await.unwrap().1);
+    for path in ["/service/web/", "/service/chronos/", "/service/F/"] {
+        let policy = header(&get(gateway, path, &[&cookie]).await, "content-security-policy").to_owned();
+        assert!(policy.starts_with("sandbox ") && !policy.contains("same-origin"), "{path}: {policy}");
+    }
+    assert_eq!(header(&get(gateway, "/marathon/", &[&cookie]).await, "content-security-policy"), "-");
+
+    let moved = get(gateway, "/service/web/", &[&cookie, BROWSER]).await;
+    let ticket = header(&moved, "location").strip_suffix("/service/web/").unwrap();
+    let post = format!("POST {ticket}/service/web/a HTTP/1.1");
+    let own = send(gateway, &[&post, "Origin: null", "Authorization: Bearer of-the-app"], "").await;
+    assert!(body(&own).starts_with("POST /a\nauthorization: Bearer of-the-app\n"), "{own}");
+    assert!(!body(&own).contains("cookie") && header(&own, "access-control-allow-origin") == "null", "{own}");
+    let preflight = format!("OPTIONS {ticket}/service/web/a HTTP/1.1");
+    let allowed = send(gateway, &[&preflight, "Access-Control-Request-Method: PUT"], "").await;
+    assert_eq!(header(&allowed, "access-control-allow-methods"), "PUT");
+    for other in
+        ["/mesos/state", "/marathon/", "/service/F/", "/ui/", "/service/web/%2e./../mesos/", "x/service/web/"]
+    {
+        let response = get(gateway, &format!("{ticket}{other}"), &[&cookie]).await;
+        assert!(response.starts_with("HTTP/1.1 403 "), "{other}: {response}");
+    }
+    let as_token = format!("Authorization: token={}", ticket.rsplit('/').next().unwrap());
+    assert!(get(gateway, "/mesos/state", &[&as_token]).await.starts_with("HTTP/1.1 401 "));
+    assert_eq!(header(&get(gateway, "/isolated/x//a.example/", &[BROWSER]).await, "location"), "/a.example/");
+    get(gateway, "/logout", &[&cookie]).await;
+    assert!(get(gateway, &format!("{ticket}/service/web/"), &[]).await.starts_with("HTTP/1.1 403 "));
+}
+
+#[tokio::test]
+async fn trusted_services_have_no_sandbox() {
+    for (trusted, status) in [("/", 200), ("/infra", 303)] {
+        let gateway =
+            start(start_master(None), &[("hostname", "gw.test"), ("trusted_services", trusted)]).await;
+        let response = get(gateway, "/service/web/", &[BROWSER]).await;
+        assert!(
+            response.starts_with(&format!("HTTP/1.1 {status} ")) && !response.contains("sandbox"),
+            "{response}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn services_never_get_credentials_of_the_master() {
+    let gateway = start(start_master(Some(BASIC)), &[("hostname", "gw.test")]).await;
+    for (given, is_forwarded) in [(BASIC, false), ("Basic YXBwOm93bg==", true)] {
+        let response = get(gateway, "/service/web/", &[&format!("Authorization: {given}")]).await;
+        assert_eq!(body(&response).contains(given), is_forwarded, "{response}");
+    }
+}
+
+#[tokio::test]
+async fn pages_on_other_ports_cannot_use_the_session() {
+    let gateway = start(start_master(Some(BASIC)), &[("ip", "0.0.0.0")]).await;
+    let own = log_in(gateway, "hush").await.unwrap().1;
+    let cookie = format!("Cookie: dcos-acs-auth-cookie=planted; {own}");
+    let response = get(gateway, "/mesos/state", &[&cookie]).await;
+    assert_eq!(body(&response), format!("/state of {BASIC}"));
+    assert_eq!(header(&response, "cross-origin-resource-policy"), "same-origin");
+    for (line, sent, status) in [
+        ("POST /mesos/access", "Origin: http://gw.test:8081", 403),
+        ("GET /mesos/state?jsonp=f", "Referer: http://gw.test:8081/", 403),
+        ("GET /mesos/state", "Sec-Fetch-Site: same-site\r\nSec-Fetch-Dest: iframe", 401),
+        ("GET /mesos/state", "Sec-Fetch-Site: same-site\r\nSec-Fetch-Dest: document", 200),
+    ] {
+        let response = send(gateway, &[&format!("{line} HTTP/1.1"), &cookie, sent], "").await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{line} {sent}: {response}");
+    }
+}
+
+#[tokio::test]
+async fn a_session_is_invalid_after_logout() {
+    let gateway = start(start_master(Some(BASIC)), &[("ip", "0.0.0.0")]).await;
+    let (token, cookie) = log_in(gateway, "hush").await.unwrap();
+    for given in [format!("Cookie: {cookie}"), format!("Authorization: token={token}")] {
+        assert!(get(gateway, "/mesos/state", &[&given]).await.starts_with("HTTP/1.1 200 "));
+        get(gateway, "/acs/api/v1/auth/logout", &[&given]).await;
+        assert!(get(gateway, "/mesos/state", &[&given]).await.starts_with("HTTP/1.1 401 "));
+    }
+}
+
+#[tokio::test]
+async fn removed_users_lose_the_pages_of_apps_and_sign_ins_are_audited() {
+    let is_removed = Arc::new(std::sync::atomic::AtomicBool::new(false));
+    let removal = is_removed.clone();
+    let master = start_server(move |request, _| {
+        let is_known = request.headers().get(AUTHORIZATION).is_some_and(|given| given == BASIC)
+            && !is_removed.load(std::sync::atomic::Ordering::Relaxed);
+        let status = match request.uri().path() {
+            "/access" => StatusCode::NOT_FOUND,
+            _ if is_known => StatusCode::OK,
+            _ => StatusCode::UNAUTHORIZED,
+        };
+        async move { responses::empty(status) }
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("audit.log");
+    let gateway = start(master, &[("audit_log", log.to_str().unwrap())]).await;
+    log_in(gateway, "wrong").await.unwrap_err();
+    let (token, _) = log_in(gateway, "hush").await.unwrap();
+    let header = format!("Authorization: token={token}");
+    let status = async |line: &str| send(gateway, &[line, &header], "").await[9..12].to_owned();
+    assert_eq!(status("GET /service/web/ HTTP/1.1").await, "200");
+    removal.store(true, std::sync::atomic::Ordering::Relaxed);
+    let has_all = |text: String| {
+        let parts = [
+            r#""SIGN_IN","target":"me","allowed":false"#,
+            r#""SIGN_IN","target":"me","allowed":true"#,
+            "SIGN_OUT",
+        ];
+        parts.iter().all(|part| text.contains(part))
+    };
+    let waiting = async {
+        while status("GET /service/web/ HTTP/1.1").await != "401" {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        status("GET /logout HTTP/1.1").await;
+        while !std::fs::read_to_string(&log).is_ok_and(has_all) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(testkit::timeout(Duration::from_secs(20)), waiting).await.unwrap();
 }

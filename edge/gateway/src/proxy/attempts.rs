@@ -15,6 +15,7 @@ use serving::body::Body;
 use super::body::{OutgoingBody, UpstreamBody};
 use super::connection::{Connection, SendError};
 use super::error::{ProxyError, UpstreamError};
+use super::private::PrivatePool;
 use super::{ReverseProxy, Upstream, lost_host};
 use crate::visitors::OpenRequest;
 
@@ -111,13 +112,14 @@ impl ReverseProxy {
         &self,
         request: Request<OutgoingBody>,
         upstreams: &[Upstream],
+        private: Option<&PrivatePool>,
     ) -> Result<Answer, ProxyError> {
         let (started, repeatable) = (Instant::now(), Repeatable::new(&request));
         let all = || upstreams.iter().enumerate();
         let first = all().find(|(_, upstream)| !has_failed(upstream)).or_else(|| all().next());
         let (first, upstream) = first.ok_or(ProxyError::NoUpstream)?;
         let spare = repeatable.as_ref().filter(|_| upstreams.len() > 1);
-        let sending = self.send((first, upstream), request, repeatable.as_ref());
+        let sending = self.send((first, upstream), request, repeatable.as_ref(), private);
         let sent = self.unless_host_is_lost(pin!(sending), upstream, spare).await;
         let mut failure = match sent {
             Ok(answer) => return Ok(answer),
@@ -127,7 +129,7 @@ impl ReverseProxy {
         others.sort_by_key(|(_, upstream)| has_failed(upstream));
         for other in others {
             let Some(request) = failure.request.filter(|_| started.elapsed() < MAX_SEARCH) else { break };
-            let sending = pin!(self.send(other, *request, repeatable.as_ref()));
+            let sending = pin!(self.send(other, *request, repeatable.as_ref(), private));
             failure = match self.unless_host_is_lost(sending, other.1, spare).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
@@ -161,13 +163,17 @@ impl ReverseProxy {
         (index, upstream): (usize, &Upstream),
         mut request: Request<OutgoingBody>,
         repeatable: Option<&Repeatable>,
+        private: Option<&PrivatePool>,
     ) -> Result<Answer, Failure> {
         let open = upstream.load.as_ref().map(|load| load.begin());
-        let (shard, timeout) = (self.pool.own_shard(), self.response_timeout(upstream));
+        let shard = private.map_or_else(|| self.pool.own_shard(), |private| &private.http1);
+        let timeout = self.response_timeout(upstream);
+        // A new connection would lack the client's authentication.
+        let takes_any = repeatable.is_some() || private.is_some();
         let answer = |(response, connection)| Answer { response, connection, upstream: index, open };
         let failed = |error| ProxyError::Upstream(upstream.address, error);
         // The server may close an idle connection at any time.
-        while let Some(connection) = shard.take(upstream, repeatable.is_some()) {
+        while let Some(connection) = shard.take(upstream, takes_any) {
             match (connection.send(request, timeout).await, repeatable) {
                 (Ok(answered), _) => return Ok(answer(answered)),
                 (Err(SendError::Unsent(unsent, _)), _) => request = *unsent,

@@ -64,15 +64,16 @@ impl ReverseProxy {
         &self,
         mut request: Request<OutgoingBody>,
         upstreams: &[Upstream],
+        pool: &Http2Pool,
     ) -> Result<Response<Body>, ProxyError> {
         let mut failure = ProxyError::NoUpstream;
         convert(&mut request, upstreams.first().is_some_and(|first| first.tls.is_some()))?;
         for (index, upstream) in upstreams.iter().enumerate() {
             let open = upstream.load.as_ref().map(|load| load.begin());
             let failed = |error| ProxyError::Upstream(upstream.address, error);
-            let sender = match self.pool.http2.get(upstream).filter(|sender| !sender.is_closed()) {
+            let sender = match pool.get(upstream).filter(|sender| !sender.is_closed()) {
                 Some(sender) => Ok(sender),
-                None => self.open_http2(upstream).await,
+                None => self.open_http2(upstream).await.inspect(|new| pool.put(upstream, new.clone())),
             };
             let sender = match sender {
                 Ok(sender) => sender,
@@ -116,7 +117,6 @@ impl ReverseProxy {
             handshake.map_err(|error| UpstreamError::Unreachable(io::Error::other(error)))?;
         // Its errors come with the responses.
         tokio::spawn(driver);
-        self.pool.http2.put(upstream, sender.clone());
         Ok(sender)
     }
 }

@@ -1,8 +1,8 @@
 //! Reverse proxy: sends requests to upstream servers over HTTP/1.1 (or `http2`), and streams requests and responses in both directions.
 //!
-//! `connection` is a connection to an upstream server, `pool` keeps the idle ones, `headers` adapts the headers of both
-//! directions, and `upgrade` passes WebSockets through. A request costs no task switch: the task that serves the client also
-//! reads from and writes to the upstream server.
+//! `connection` is a connection to an upstream server, `pool` keeps the idle ones (`private` those of a single client),
+//! `headers` adapts the headers of both directions, and `upgrade` passes WebSockets through. A request costs no task switch:
+//! the task that serves the client also reads from and writes to the upstream server.
 
 mod attempts;
 mod body;
@@ -13,6 +13,7 @@ mod headers;
 mod http2;
 mod lost_host;
 mod pool;
+mod private;
 #[cfg(test)]
 mod tests;
 mod upgrade;
@@ -31,13 +32,12 @@ use crate::visitors::UpstreamLoad;
 use body::OutgoingBody;
 use error::ProxyError;
 use pool::Pool;
+use private::PrivatePool;
 
 pub(crate) use client::{ClientInfo, TrustedProxies};
 pub(crate) use error::FailureCause;
 pub(crate) use pool::Statistics;
-
-/// Longest timeout for a response, as in HAProxy.
-pub(crate) const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 86_400);
+pub(crate) use routing::labels::{MAX_RESPONSE_TIMEOUT, UpstreamOptions};
 
 /// An address to which requests are sent.
 #[derive(Clone, Debug)]
@@ -48,15 +48,6 @@ pub(crate) struct Upstream {
     /// Counts open requests and failed connections.
     pub load: Option<Arc<UpstreamLoad>>,
     pub options: UpstreamOptions,
-}
-
-/// What an app's labels say about its upstream servers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct UpstreamOptions {
-    /// Replaces [`ProxySettings::response_timeout`].
-    pub response_timeout: Option<Duration>,
-    /// Whether requests are sent over HTTP/2, except those for WebSockets.
-    pub is_http2: bool,
 }
 
 /// In a response's extensions: the index of the upstream server that has sent it, if there were several.
@@ -126,6 +117,17 @@ impl ReverseProxy {
         upstream.options.response_timeout.unwrap_or(self.settings.response_timeout)
     }
 
+    /// The upstream servers with which a client has authenticated a connection.
+    pub fn pinned(
+        &self,
+        headers: &HeaderMap,
+        connection: &ConnectionHandle,
+        client: &ClientInfo,
+    ) -> Vec<SocketAddr> {
+        let private = self.pool.private.get(headers, connection, client);
+        private.map(|private| private.http1.addresses()).unwrap_or_default()
+    }
+
     /// Counters since the start.
     pub fn statistics(&self) -> Statistics {
         self.pool.statistics()
@@ -141,11 +143,13 @@ impl ReverseProxy {
         &self,
         request: Request<RequestBody>,
         upstreams: &[Upstream],
+        connection: &ConnectionHandle,
         client: &ClientInfo,
     ) -> Response<Body> {
         let counters = self.pool.own_shard().counters();
         counters.count_request();
-        match self.exchange(request, upstreams, client).await {
+        let private = self.pool.private.get(request.headers(), connection, client);
+        match self.exchange(request, upstreams, client, private.as_deref()).await {
             Ok(response) => response,
             Err(error) => {
                 counters.count_failure();
@@ -159,6 +163,7 @@ impl ReverseProxy {
         mut request: Request<RequestBody>,
         upstreams: &[Upstream],
         client: &ClientInfo,
+        private: Option<&PrivatePool>,
     ) -> Result<Response<Body>, ProxyError> {
         if *request.method() == Method::CONNECT {
             return Err(ProxyError::Connect);
@@ -178,13 +183,14 @@ impl ReverseProxy {
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
             (head.method, head.uri, head.headers);
         if is_http2 {
-            return Box::pin(self.exchange_http2(request, upstreams)).await;
+            let pool = private.map_or(&self.pool.http2, |private| &private.http2);
+            return Box::pin(self.exchange_http2(request, upstreams, pool)).await;
         }
         if expects_continue {
             request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
             body::hold_until_continue(&mut request);
         }
-        let mut answer = self.send_to_any(request, upstreams).await?;
+        let mut answer = self.send_to_any(request, upstreams, private).await?;
         headers::prepare_response(&mut answer.response);
         if upstreams.len() > 1 {
             answer.response.extensions_mut().insert(UsedUpstream(answer.upstream));

@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use super::Upstream;
 use super::connection::Connection;
 use super::http2::Http2Pool;
+use super::private::PrivatePools;
 
 /// Threads beyond this number share connections.
 const MAX_SHARDS: usize = 32;
@@ -43,6 +44,7 @@ pub(super) struct Pool {
     shards: Vec<Arc<Shard>>,
     upgrades: Arc<Semaphore>,
     pub(super) http2: Http2Pool,
+    pub(super) private: PrivatePools,
 }
 
 /// Connections and counters of one thread. The alignment keeps those of two threads out of the same cache line.
@@ -84,7 +86,12 @@ impl Counters {
 impl Default for Pool {
     fn default() -> Self {
         let shards = (0..MAX_SHARDS).map(|_| Arc::default()).collect();
-        Pool { shards, upgrades: Arc::new(Semaphore::new(MAX_UPGRADES)), http2: Http2Pool::default() }
+        Pool {
+            shards,
+            upgrades: Arc::new(Semaphore::new(MAX_UPGRADES)),
+            http2: Http2Pool::default(),
+            private: PrivatePools::default(),
+        }
     }
 }
 
@@ -116,6 +123,7 @@ impl Pool {
             let Some(pool) = pool.upgrade() else { return };
             pool.shards.iter().for_each(|shard| shard.close_idle());
             pool.http2.close_idle();
+            pool.private.close_idle();
         }
     }
 }
@@ -130,12 +138,12 @@ impl Shard {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes the connection to a server that was used last. It may be closed by now.
-    pub(super) fn take(&self, upstream: &Upstream, is_repeatable: bool) -> Option<Box<Connection>> {
+    /// Takes the connection to a server that was used last. It may be closed by now; without `takes_any` that is unlikely.
+    pub(super) fn take(&self, upstream: &Upstream, takes_any: bool) -> Option<Box<Connection>> {
         let mut idle = self.idle();
         let connections = idle.get_mut(&upstream.address)?;
         let last = connections.iter().rposition(|connection| connection.leads_to(upstream))?;
-        let is_safe = is_repeatable || connections[last].idle_time() < SAFE_IDLE_TIME;
+        let is_safe = takes_any || connections[last].idle_time() < SAFE_IDLE_TIME;
         is_safe.then(|| connections.remove(last))
     }
 
@@ -148,7 +156,12 @@ impl Shard {
         }
     }
 
-    fn close_idle(&self) {
+    /// The servers with an idle connection.
+    pub(super) fn addresses(&self) -> Vec<SocketAddr> {
+        self.idle().iter().filter(|(_, idle)| !idle.is_empty()).map(|(address, _)| *address).collect()
+    }
+
+    pub(super) fn close_idle(&self) {
         let mut idle = self.idle();
         for connections in idle.values_mut() {
             connections.retain_mut(|connection| {

@@ -19,7 +19,8 @@ fn start_proxy(proxy: &ReverseProxy, upstreams: Vec<Upstream>) -> SocketAddr {
     start_server(move |request, connection| {
         let (proxy, upstreams) = (proxy.clone(), upstreams.clone());
         async move {
-            let mut response = proxy.forward(request, &upstreams, &ClientInfo::from(&connection)).await;
+            let mut response =
+                proxy.forward(request, &upstreams, &connection, &ClientInfo::from(&connection)).await;
             if let Some(UsedUpstream(index)) = response.extensions().get().copied() {
                 response.headers_mut().insert("used", HeaderValue::from(index));
             }
@@ -322,5 +323,28 @@ async fn an_upstream_has_its_own_timeout() {
         let front = start_proxy(&proxy, vec![Upstream { options, ..upstream(silent) }]);
         let response = send(front, &["POST / HTTP/1.1"], "").await;
         assert!(response.starts_with("HTTP/1.1 504 "), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn an_authenticated_connection_stays_with_its_client() {
+    let app = start_server(|_, connection| async move {
+        Response::new(Body::from(Bytes::from(format!("port {}!", connection.peer().port()))))
+    });
+    let front = start_proxy(&proxy(), vec![upstream(app)]);
+    let used_by = async |client: &mut TcpStream, header: &str| {
+        client.write_all(format!("GET / HTTP/1.1\r\nHost: a\r\n{header}\r\n").as_bytes()).await.unwrap();
+        read_until(client, "!").await.split_once("port ").unwrap().1.to_owned()
+    };
+    let mut other = TcpStream::connect(front).await.unwrap();
+    let shared = used_by(&mut other, "").await;
+    for header in ["Authorization: NTLM a\r\n", "Proxy-Authorization: negotiate a\r\n"] {
+        let mut client = TcpStream::connect(front).await.unwrap();
+        let private = used_by(&mut client, header).await;
+        assert_ne!(private, shared);
+        assert_ne!(used_by(&mut other, "").await, private);
+        assert_ne!(used_by(&mut TcpStream::connect(front).await.unwrap(), header).await, private);
+        assert_eq!(used_by(&mut client, header).await, private);
+        assert_eq!(used_by(&mut client, "").await, private);
     }
 }

@@ -1,24 +1,30 @@
 //! Answers the requests of visitors: finds the app by host name and path, and passes the request on to one of its
 //! instances.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::header::{HOST, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
-use http::{Method, Request, Response, StatusCode, Version};
+use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
+use security::cookies;
 use serving::body::Body;
 use serving::responses::{empty, text};
 use serving::server::{ConnectionHandle, RequestBody};
 use tokio::sync::watch;
 
 use super::acme::Challenges;
+use super::labels::HeaderEdit;
 use super::login::LoginChecker;
 use super::routes::{Route, RoutingTable};
-use super::{paths, sticky};
+use super::sticky;
+use crate::paths;
 use crate::proxy::{ClientInfo, FailureCause, ReverseProxy, Upstream, UsedUpstream};
 
 /// When visitors should try again if an app has no healthy instance, in seconds.
 const RETRY_SECONDS: &str = "5";
+/// Longest `Host`, with room for a port. A route is looked up for each of its domains.
+const MAX_HOST: usize = 300;
 
 /// Requests that no app could get, since the start.
 #[derive(Debug, Default)]
@@ -50,11 +56,18 @@ impl Handler {
         if let Some(response) = self.challenges.response(request.uri().path()) {
             return text(StatusCode::OK, &response);
         }
+        paths::resolve(request.uri_mut());
         let route = match self.find_route(&request, &client, own_port) {
             Ok(route) => route,
             Err(refusal) => return *refusal,
         };
         let options = &route.options;
+        if let Some(label) = &options.closed_by {
+            let why = format!(
+                "This route is closed: the gateway can't apply the app's label {label}, and its log says why"
+            );
+            return text(StatusCode::SERVICE_UNAVAILABLE, &why);
+        }
         if !options.allowed.is_empty()
             && !options.allowed.iter().any(|network| network.contains(client.address))
         {
@@ -80,10 +93,39 @@ impl Handler {
         if let Some(target) = options.root_redirect.as_ref().filter(|_| request.uri().path() == "/") {
             return redirect(request.method(), target);
         }
-        if let Some(uri) = paths::without_prefix(request.uri(), &route.options.stripped) {
-            *request.uri_mut() = uri;
+        let stripped = paths::strip_prefix(request.uri_mut(), &options.stripped);
+        if own_port.is_none() && self.may_leave_route(&route, stripped, &request, &client) {
+            let why = "This path is ambiguous: the app may read it as that of another route. Write it without \
+                       encoded or doubled slashes, backslashes and semicolons";
+            return text(StatusCode::BAD_REQUEST, why);
         }
-        self.forward(&route, request, &client).await
+        self.forward(&route, request, connection, &client).await
+    }
+
+    /// Whether the app may read the path that it gets as one that this route doesn't admit. `stripped` is the prefix that
+    /// was removed from it.
+    fn may_leave_route<B>(
+        &self,
+        route: &Route,
+        stripped: Option<&str>,
+        request: &Request<B>,
+        client: &ClientInfo,
+    ) -> bool {
+        let path = request.uri().path();
+        if path == "/" || (stripped.is_none() && !paths::is_ambiguous(path)) {
+            return false;
+        }
+        let table = self.routes.borrow().clone();
+        let host = host(request).unwrap_or_default();
+        let may_ascend = paths::may_ascend(path);
+        paths::readings(path).iter().any(|reading| {
+            match find_by_path(&table, client, host, &format!("{}{reading}", stripped.unwrap_or_default())) {
+                Some(other) if other.app == route.app && other.options == route.options => false,
+                Some(other) => may_ascend || other.options.is_restricted(),
+                // Paths without a route are private, too.
+                None => may_ascend,
+            }
+        })
     }
 
     fn find_route<B>(
@@ -100,10 +142,7 @@ impl Handler {
         let table = self.routes.borrow();
         let found = match own_port {
             Some(port) => table.tcp.get(&port).filter(|route| !route.options.is_tcp),
-            None => table.find(client.is_encrypted, host, &path).or_else(|| {
-                // Behind a proxy that terminates TLS, routes may exist only for the HTTP port.
-                client.proxy.and_then(|_| table.find(false, host, &path))
-            }),
+            None => find_by_path(&table, client, host, &path),
         };
         if let Some(route) = found {
             return Ok(route.clone());
@@ -119,12 +158,17 @@ impl Handler {
     async fn forward(
         &self,
         route: &Route,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
+        connection: &ConnectionHandle,
         client: &ClientInfo,
     ) -> Response<Body> {
+        cookies::remove_sessions(request.headers_mut());
+        edit_request(request.headers_mut(), &route.options.request_headers);
         let is_sticky = route.options.is_sticky;
-        let cookies = if is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
-        let instances = route.instances.choose(cookies.iter().map(String::as_str));
+        let sticky = if is_sticky { sticky::instances(&route.app, request.headers()) } else { Vec::new() };
+        let pinned = self.proxy.pinned(request.headers(), connection, client);
+        let pinned = pinned.into_iter().filter_map(|address| route.instances.cookie_at(address));
+        let instances = route.instances.choose(pinned.chain(sticky.iter().map(String::as_str)));
         if instances.is_empty() {
             self.counters.unavailable.fetch_add(1, Ordering::Relaxed);
             return unavailable("Nothing runs behind this address at the moment; try again in a few seconds");
@@ -136,16 +180,59 @@ impl Handler {
             options: route.options.upstream,
         });
         let upstreams: Vec<Upstream> = upstreams.collect();
-        let mut response = self.proxy.forward(request, &upstreams, client).await;
+        let mut response = self.proxy.forward(request, &upstreams, connection, client).await;
+        edit_headers(response.headers_mut(), &route.options.response_headers);
+        cookies::protect_sessions(response.headers_mut());
         if is_sticky && response.extensions().get::<FailureCause>().is_none() {
             let used = response.extensions().get::<UsedUpstream>().map_or(0, |used| used.0);
-            if let Some(instance) = instances.get(used).filter(|instance| !cookies.contains(&instance.cookie))
+            if let Some(instance) = instances.get(used).filter(|instance| !sticky.contains(&instance.cookie))
             {
                 sticky::remember(&route.app, &instance.cookie, response.headers_mut());
             }
         }
         response
     }
+}
+
+fn edit_request(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
+    if edits.is_empty() {
+        return;
+    }
+    // A client must not undo an edit: `Connection` removes the headers that it names, and CGI reads `_` as `-`.
+    let edited: BTreeSet<String> = edits.iter().map(|edit| edit.name.replace('_', "-")).collect();
+    let is_edited = |name: &str| edited.contains(&name.trim().to_ascii_lowercase().replace('_', "-"));
+    let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
+    if named.flat_map(|value| value.split(',')).any(is_edited) {
+        headers.remove(CONNECTION);
+    }
+    let spellings: Vec<HeaderName> =
+        headers.keys().filter(|name| is_edited(name.as_str())).cloned().collect();
+    for name in spellings {
+        headers.remove(name);
+    }
+    edit_headers(headers, edits);
+}
+
+fn edit_headers(headers: &mut HeaderMap, edits: &[HeaderEdit]) {
+    for edit in edits {
+        let Ok(name) = HeaderName::try_from(&edit.name) else { continue };
+        match HeaderValue::try_from(&edit.value) {
+            Ok(value) if !value.is_empty() => headers.insert(name, value),
+            _ => headers.remove(name),
+        };
+    }
+}
+
+fn find_by_path<'a>(
+    table: &'a RoutingTable,
+    client: &ClientInfo,
+    host: &str,
+    path: &str,
+) -> Option<&'a Arc<Route>> {
+    table.find(client.is_encrypted, host, path).or_else(|| {
+        // Behind a proxy that terminates TLS, routes may exist only for the HTTP port.
+        client.proxy.and_then(|_| table.find(false, host, path))
+    })
 }
 
 /// The host that a request is for. None if there is none, or if apps could see another one.
@@ -161,7 +248,10 @@ fn host<B>(request: &Request<B>) -> Option<&str> {
     });
     // HTTP/1.0 needs no host. Only routes for all hosts match then.
     let unnamed = (request.version() == Version::HTTP_10).then_some("");
-    header.or(authority).or(unnamed).filter(|_| is_clear && headers.next().is_none())
+    header
+        .or(authority)
+        .or(unnamed)
+        .filter(|host| host.len() <= MAX_HOST && is_clear && headers.next().is_none())
 }
 
 /// The same address with HTTPS.

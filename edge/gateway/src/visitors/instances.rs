@@ -42,6 +42,11 @@ impl Instances {
         Instances { all, turn: AtomicUsize::default() }
     }
 
+    /// The cookie of the instance at an address.
+    pub(super) fn cookie_at(&self, address: SocketAddr) -> Option<&str> {
+        self.all.iter().find(|instance| instance.address == address).map(|instance| instance.cookie.as_str())
+    }
+
     /// Chooses the instances for a request: the first one gets it, and the others if a connection fails. Those with the
     /// fewest open requests come first, and those whose connections failed a moment ago last. `cookies` are those that the
     /// visitor has got from an earlier response.

@@ -14,6 +14,8 @@ use super::labels::Login;
 
 /// Most passwords that are checked at a time. Each takes some milliseconds of a processor.
 const MAX_CHECKS: usize = 2;
+/// Longest password in bytes. The time of a check grows with it, and the checks of other apps wait meanwhile.
+const MAX_PASSWORD: usize = 256;
 /// Most accepted logins that are remembered.
 const MAX_ACCEPTED: usize = 10_000;
 
@@ -67,7 +69,11 @@ fn password(header: &[u8], user: &str) -> Option<Vec<u8>> {
         return None;
     }
     let decoded = STANDARD.decode(encoded.trim()).ok()?;
-    decoded.strip_prefix(user.as_bytes())?.strip_prefix(b":").map(<[u8]>::to_vec)
+    decoded
+        .strip_prefix(user.as_bytes())?
+        .strip_prefix(b":")
+        .filter(|rest| rest.len() <= MAX_PASSWORD)
+        .map(<[u8]>::to_vec)
 }
 
 #[cfg(test)]

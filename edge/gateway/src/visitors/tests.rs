@@ -86,6 +86,7 @@ impl Cluster {
         let (directory, receiver) = watch::channel(state.directory().clone());
         let mut settings = VisitorsSettings {
             ip: [127, 0, 0, 1].into(),
+            second_ip: None,
             http_port: Some(0),
             https_port: Some(0),
             tcp_ports: Ranges::default(),
@@ -266,4 +267,86 @@ async fn a_half_closed_client_gets_its_response_during_a_drain() {
     app.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
     read_until(&mut client, "HTTP/1.1 204 ").await;
     stopping.await.unwrap();
+}
+
+#[tokio::test]
+async fn apps_neither_get_nor_set_session_cookies() {
+    let app = crate::test_servers::start_server(|request, _| async move {
+        let mut response =
+            serving::responses::text(http::StatusCode::OK, &format!("{:?}", request.headers()));
+        for cookie in ["dcos-acs-auth-cookie=planted", "own=2"] {
+            response.headers_mut().append("set-cookie", cookie.parse().unwrap());
+        }
+        response
+    });
+    let mut cluster = Cluster::start();
+    cluster.add("1", &App::at(app), &[SHOP], 1).await;
+    let head =
+        ["GET / HTTP/1.1", "Host: shop.example", "Cookie: dcos-acs-auth-cookie=a; own=1; tepui-5050=b"];
+    let response = send(cluster.visitors.addresses()[0].unwrap(), &head, "").await;
+    assert!(
+        response.contains(r#""cookie": "own=1""#) && response.contains("set-cookie: own=2"),
+        "{response}"
+    );
+    assert!(!response.contains("dcos-acs"), "{response}");
+}
+
+#[tokio::test]
+async fn no_spelling_of_a_path_avoids_its_restriction() {
+    let mut cluster = Cluster::start();
+    let labels = [
+        SHOP,
+        ("traefik.http.routers.admin.rule", "Host(`shop.example`) && PathPrefix(`/admin`, `/api/admin`)"),
+        ("traefik.http.routers.admin.middlewares", "office"),
+        ("traefik.http.middlewares.office.ipallowlist.sourcerange", "192.0.2.0/24"),
+        ("traefik.api.frontend.rule", "Host:shop.example;PathPrefixStrip:/api"),
+        ("traefik.part.frontend.rule", "Host:part.example;PathPrefix:/public"),
+    ];
+    cluster.add("1", &App::start("one").await, &labels, 1).await;
+    for (url, expected) in [
+        ("shop.example/admin/../users", "200 one /users"),
+        ("shop.example/a//b%2Fc;d", "200 one /a//b%2Fc;d"),
+        ("shop.example/a/b%2F..%2Fc", "200 one /a/b%2F..%2Fc"),
+        ("shop.example/x/../api/a%20b", "200 one /a%20b"),
+        ("shop.example/x/%2e%2e/%61dmin", "403"),
+        ("shop.example//admin", "403"),
+        ("shop.example/admin/a%2F..%2F..%2Fb", "400"),
+        ("shop.example/x/..;/admin", "400"),
+        ("shop.example/;a/admin", "400"),
+        ("shop.example/x\\..\\admin", "400"),
+        ("shop.example/%5Cadmin", "400"),
+        ("shop.example/%2561dmin", "400"),
+        ("shop.example/apiadmin", "400"),
+        ("shop.example/api../admin", "400"),
+        ("part.example/public/..;/private", "400"),
+        ("part.example/private/..%2Fpublic", "400"),
+        ("part.example/public/../private", "404"),
+    ] {
+        let (host, path) = url.split_at(url.find('/').unwrap());
+        let found = cluster.get(host, path).await;
+        assert!(found.starts_with(expected), "{url}: {found}");
+    }
+}
+
+#[tokio::test]
+async fn a_restriction_is_enforced_or_closes_its_route() {
+    let mut cluster = Cluster::start();
+    let labels = [
+        SHOP,
+        (
+            "HAPROXY_0_BACKEND_HEAD",
+            "http-request set-header X-Role guest\nhttp-response set-header X-Frame-Options DENY",
+        ),
+        ("HAPROXY_1_VHOST", "shop.example"),
+        ("HAPROXY_1_PATH", "/admin"),
+        ("HAPROXY_1_BACKEND_HTTP_OPTIONS", "http-request deny unless { src 10.9.0.0/16 }"),
+    ];
+    cluster.add("1", &App::at(start_mirror()), &labels, 1).await;
+    let closed = cluster.get("shop.example", "/admin").await;
+    assert!(closed.starts_with("503 ") && closed.contains("HAPROXY_1_BACKEND_HTTP_OPTIONS"), "{closed}");
+    let head =
+        ["GET / HTTP/1.1", "Host: shop.example", "X-Role: admin", "X_Role: admin", "Connection: x-role"];
+    let response = send(cluster.visitors.addresses()[0].unwrap(), &head, "").await;
+    assert!(response.contains("\nx-role: guest\n") && !response.contains("admin"), "{response}");
+    assert!(response.contains("\nx-frame-options: DENY\n"), "{response}");
 }

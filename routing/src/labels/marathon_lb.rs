@@ -1,18 +1,17 @@
 //! Labels of marathon-lb: `HAPROXY_0_VHOST` and others with the index of a port.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
+use super::haproxy_template::{self, asks_for_certificate, is_any_address};
 use super::{
-    AllowedNetwork, EntryPoints, Exposure, Exposures, HostPattern, Login, PathPattern, PortChoice,
-    RouteOptions, TcpExposure, is_true, parse_timeout, parts, with_prefix,
+    AllowedNetwork, EntryPoints, Exposure, HostPattern, Login, MAX_ROUTES, PathPattern, PortChoice, Problem,
+    Reader, RouteOptions, TcpExposure, UpstreamOptions, is_true, parts, with_prefix,
 };
-use crate::proxy::UpstreamOptions;
 
 pub(super) const PREFIX: &str = "HAPROXY_";
 
 /// Label in which Marathon lists the service ports of a task's app; 0 for a port without TCP.
-const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
+pub(super) const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
 
 /// Most rounds of a password's hash. More would take too long for each new visitor.
 const MAX_ROUNDS: u32 = 100_000;
@@ -26,16 +25,24 @@ struct PortLabels<'a> {
 
 impl<'a> PortLabels<'a> {
     fn get(&self, name: &str) -> Option<&'a str> {
-        non_empty(self.labels, &format!("{PREFIX}{}_{name}", self.index))
+        non_empty(self.labels, &self.key(name))
     }
 
     fn is_on(&self, name: &str) -> bool {
         self.get(name).is_some_and(is_true)
     }
 
-    /// Names the label in front of a problem.
-    fn problem(&self, name: &str, why: impl std::fmt::Display) -> String {
-        format!("{PREFIX}{}_{name}: {why}", self.index)
+    /// marathon-lb: an empty template removes its part of the configuration.
+    fn is_emptied(&self, name: &str) -> bool {
+        self.labels.get(&self.key(name)).is_some_and(|template| template.trim().is_empty())
+    }
+
+    fn key(&self, name: &str) -> String {
+        format!("{PREFIX}{}_{name}", self.index)
+    }
+
+    fn problem(&self, name: &str, why: impl Into<String>) -> Problem {
+        Problem { label: self.key(name), why: why.into() }
     }
 }
 
@@ -43,12 +50,15 @@ fn non_empty<'a>(labels: &'a BTreeMap<String, String>, key: &str) -> Option<&'a 
     labels.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
 }
 
-pub(super) fn read(labels: &BTreeMap<String, String>, group: &str, found: &mut Exposures) {
+pub(super) fn read(labels: &BTreeMap<String, String>, group: &str, reader: &mut Reader) {
     let index = |(key, _): (&str, &str)| key.strip_prefix(PREFIX)?.split('_').next()?.parse::<usize>().ok();
     let service_ports = parts(non_empty(labels, SERVICE_PORTS).unwrap_or_default());
     let service_ports: Vec<u16> = service_ports.map(|port| port.parse().unwrap_or(0)).collect();
     let indexes: BTreeSet<usize> =
         with_prefix(labels, PREFIX).filter_map(index).chain(0..service_ports.len()).collect();
+    if indexes.len() > MAX_ROUTES {
+        return reader.found.exceed(MAX_ROUTES, "ports");
+    }
     for index in indexes {
         let service_port = service_ports.get(index).copied().filter(|port| *port > 0);
         let port = PortLabels { labels, index, service_port };
@@ -57,9 +67,7 @@ pub(super) fn read(labels: &BTreeMap<String, String>, group: &str, found: &mut E
         if is_off || !is_in_group(groups, group) {
             continue;
         }
-        if let Err(problem) = read_port(&port, found) {
-            found.problems.push(problem);
-        }
+        read_port(&port, reader);
     }
 }
 
@@ -68,57 +76,86 @@ fn is_in_group(groups: Option<&str>, own: &str) -> bool {
     own == "*" || groups.is_some_and(|groups| parts(groups).any(|group| group == own))
 }
 
-fn read_port(port: &PortLabels<'_>, found: &mut Exposures) -> Result<(), String> {
+fn read_port(port: &PortLabels<'_>, reader: &mut Reader) {
     let mode = port.get("MODE").unwrap_or_default();
-    let is_tcp = mode.eq_ignore_ascii_case("tcp");
-    if !is_tcp && !mode.is_empty() && !mode.eq_ignore_ascii_case("http") {
-        return Err(port.problem("MODE", format!("'{}' is neither http nor tcp", mode.escape_default())));
+    let hosts = port.get("VHOST").filter(|_| !mode.eq_ignore_ascii_case("tcp"));
+    if hosts.is_none() && port.service_port.is_none() && port.get("PORT").is_none() {
+        return;
     }
-    let hosts = port.get("VHOST").filter(|_| !is_tcp);
-    if let Some(hosts) = hosts {
-        found.http.push(exposure(port, hosts)?);
+    let options = options(port).unwrap_or_else(|problem| reader.found.close(problem));
+    match hosts.map(|hosts| exposure(port, hosts, &options)) {
+        Some(Ok(exposure)) => reader.found.add(exposure),
+        Some(Err(problem)) => reader.skip_route(problem, &options),
+        None => {}
     }
+    // marathon-lb: the default mode is http with a host name, and tcp without.
+    let is_tcp = hosts.is_none() && !mode.eq_ignore_ascii_case("http");
+    match own_port(port, is_tcp, options) {
+        Ok(exposure) => reader.found.tcp.extend(exposure),
+        Err(problem) => _ = reader.found.close(problem),
+    }
+}
+
+/// The port of the gateway that leads to this port alone, if it is open.
+fn own_port(
+    port: &PortLabels<'_>,
+    is_tcp: bool,
+    options: RouteOptions,
+) -> Result<Option<TcpExposure>, Problem> {
     let named = port.get("PORT").map(|text| {
         let refused = || port.problem("PORT", format!("'{}' is not a valid port", text.escape_default()));
         text.parse::<u16>().ok().filter(|listen| *listen > 0).ok_or_else(refused)
     });
     let named = named.transpose()?;
-    let Some(listen) = named.or(port.service_port) else { return Ok(()) };
-    // marathon-lb: the default mode is http with a host name, and tcp without.
-    let options = if is_tcp || (mode.is_empty() && hosts.is_none()) {
-        if let Some(name) =
-            ["AUTH", "BACKEND_NETWORK_ALLOWED_ACL"].iter().find(|name| port.get(name).is_some())
-        {
-            return Err(port.problem(name, "connections in TCP mode can't be restricted"));
-        }
-        RouteOptions { is_tcp: true, ..RouteOptions::default() }
-    } else {
-        options(port)?
-    };
-    found.tcp.push(TcpExposure {
-        listen,
-        port: PortChoice::Index(port.index),
-        is_named: named.is_some(),
-        options,
-    });
-    Ok(())
+    let is_off = options.closed_by.is_some()
+        || port.is_emptied("FRONTEND_HEAD")
+        || port.is_emptied("FRONTEND_BACKEND_GLUE");
+    let Some(listen) = named.or(port.service_port).filter(|_| !is_off) else { return Ok(None) };
+    if port.get("BIND_ADDR").is_some_and(|address| !is_any_address(address)) {
+        return Err(
+            port.problem("BIND_ADDR", "a service port can't be limited to one address; remove this label")
+        );
+    }
+    if port.get("BIND_OPTIONS").unwrap_or_default().split_whitespace().any(asks_for_certificate) {
+        return Err(
+            port.problem("BIND_OPTIONS", "client certificates can't be verified; let the app do that")
+        );
+    }
+    let restriction = ["AUTH", "BACKEND_NETWORK_ALLOWED_ACL"].iter().find(|name| port.get(name).is_some());
+    if let Some(name) = restriction.filter(|_| is_tcp) {
+        return Err(port.problem(name, "connections in TCP mode can't be restricted"));
+    }
+    let options = if is_tcp { RouteOptions { is_tcp, ..RouteOptions::default() } } else { options };
+    Ok(Some(TcpExposure { listen, port: PortChoice::Index(port.index), is_named: named.is_some(), options }))
 }
 
-fn exposure(port: &PortLabels<'_>, hosts: &str) -> Result<Exposure, String> {
+fn exposure(port: &PortLabels<'_>, hosts: &str, options: &RouteOptions) -> Result<Exposure, Problem> {
     let hosts: Result<Vec<HostPattern>, String> = parts(hosts).map(HostPattern::parse).collect();
     let paths = port.get("PATH").map_or_else(|| Ok(vec![PathPattern::any()]), paths);
     let weight = port.get("BACKEND_WEIGHT").or_else(|| port.get("WEIGHT")).map_or(Ok(0), str::parse::<i64>);
+    let entry_points = match (port.is_emptied("HTTP_FRONTEND_ACL"), port.is_emptied("HTTPS_FRONTEND_ACL")) {
+        (false, false) => EntryPoints::All,
+        (true, false) => EntryPoints::Https,
+        (false, true) => EntryPoints::Http,
+        (true, true) => {
+            return Err(port.problem("HTTP_FRONTEND_ACL", "both frontends are empty, so there is no route"));
+        }
+    };
     Ok(Exposure {
         hosts: hosts.map_err(|why| port.problem("VHOST", why))?,
         paths: paths.map_err(|why| port.problem("PATH", why))?,
         port: PortChoice::Index(port.index),
-        entry_points: EntryPoints::All,
-        weight: weight.map_err(|_| port.problem("BACKEND_WEIGHT", "this is no number"))?,
-        options: options(port)?,
+        entry_points,
+        weight: weight.map_err(|_| port.problem("BACKEND_WEIGHT", "this is not a number"))?,
+        options: options.clone(),
     })
 }
 
-fn options(port: &PortLabels<'_>) -> Result<RouteOptions, String> {
+fn options(port: &PortLabels<'_>) -> Result<RouteOptions, Problem> {
+    let mode = port.get("MODE").unwrap_or("http");
+    if !mode.eq_ignore_ascii_case("tcp") && !mode.eq_ignore_ascii_case("http") {
+        return Err(port.problem("MODE", format!("'{}' is neither http nor tcp", mode.escape_default())));
+    }
     let networks = port.get("BACKEND_NETWORK_ALLOWED_ACL").unwrap_or_default();
     let allowed: Result<Vec<AllowedNetwork>, String> = networks.split_whitespace().map(str::parse).collect();
     let redirect = port.get("HTTP_BACKEND_REDIR").map(redirect_target).transpose();
@@ -126,7 +163,7 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, String> {
     let server: Vec<&str> =
         port.get("BACKEND_SERVER_OPTIONS").unwrap_or_default().split_whitespace().collect();
     let is_http2 = server.windows(2).any(|words| matches!(words, ["proto" | "alpn", "h2"]));
-    Ok(RouteOptions {
+    let mut options = RouteOptions {
         redirects_to_https: port.is_on("REDIRECT_TO_HTTPS"),
         is_sticky: port.is_on("STICKY"),
         login: port.get("AUTH").map(login).transpose().map_err(|why| port.problem("AUTH", why))?,
@@ -134,22 +171,15 @@ fn options(port: &PortLabels<'_>) -> Result<RouteOptions, String> {
         stripped: port.get("HTTP_BACKEND_PROXYPASS_PATH").map(str::to_owned).into_iter().collect(),
         root_redirect: redirect.map_err(|why| port.problem("HTTP_BACKEND_REDIR", why))?,
         is_app_encrypted: server.contains(&"ssl"),
-        upstream: UpstreamOptions { response_timeout: server_timeout(port)?, is_http2 },
-        is_tcp: false,
-    })
-}
-
-/// Finds `timeout server 30m` in the templates of the backend. HAProxy: the last one counts.
-fn server_timeout(port: &PortLabels<'_>) -> Result<Option<Duration>, String> {
-    let mut timeout = None;
-    for name in ["BACKEND_HEAD", "BACKEND_HTTP_OPTIONS", "BACKEND_SERVER_OPTIONS"] {
-        for line in port.get(name).unwrap_or_default().lines() {
-            if let ["timeout", "server", time, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
-                timeout = Some(parse_timeout(time, "ms").map_err(|why| port.problem(name, why))?);
-            }
-        }
+        upstream: UpstreamOptions { response_timeout: None, is_http2 },
+        ..RouteOptions::default()
+    };
+    let prefix = port.key("");
+    for (key, text) in with_prefix(port.labels, &prefix) {
+        let name = &key[prefix.len()..];
+        haproxy_template::read(name, text, &mut options).map_err(|why| port.problem(name, why))?;
     }
-    Ok(timeout)
+    Ok(options)
 }
 
 /// HAProxy: several paths are separated by spaces, and `-i` in front of them ignores the letter case.
@@ -185,7 +215,7 @@ fn login(text: &str) -> Result<Login, String> {
         return Err("this hash can't be checked; make one with `mkpasswd --method=sha-512`".to_owned());
     }
     let rounds = hash.split('$').find_map(|field| field.strip_prefix("rounds="));
-    if rounds.is_some_and(|rounds| rounds.parse::<u32>().is_ok_and(|rounds| rounds > MAX_ROUNDS)) {
+    if rounds.is_some_and(|rounds| !rounds.parse::<u32>().is_ok_and(|rounds| rounds <= MAX_ROUNDS)) {
         return Err(format!("the hash has more than {MAX_ROUNDS} rounds"));
     }
     if !realm.chars().all(|c| c.is_ascii_graphic() || c == ' ') || realm.contains(['"', '\\']) {

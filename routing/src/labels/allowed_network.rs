@@ -5,13 +5,13 @@ use std::str::FromStr;
 
 /// A network, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct AllowedNetwork {
+pub struct AllowedNetwork {
     address: IpAddr,
     prefix: u8,
 }
 
 impl AllowedNetwork {
-    pub(crate) fn contains(self, client: IpAddr) -> bool {
+    pub fn contains(self, client: IpAddr) -> bool {
         match (self.address, client.to_canonical()) {
             (IpAddr::V4(own), IpAddr::V4(client)) => {
                 let shift = 32_u32.saturating_sub(self.prefix.into());

@@ -1,7 +1,7 @@
 //! Reads Traefik's rules: ``Host(`a.b`) && PathPrefix(`/x`)``, and `Host:a.b;PathPrefix:/x` of its first version.
 
-use super::parts;
 use super::patterns::{HostPattern, PathPattern};
+use super::{MAX_ROUTES, parts};
 
 /// Most nested parentheses, and most alternatives of a rule.
 const MAX_DEPTH: usize = 16;
@@ -21,6 +21,9 @@ pub(super) struct Alternative {
 impl Alternative {
     /// Adds a matcher, such as `Host`, with its values.
     fn add<'a>(&mut self, name: &str, values: impl Iterator<Item = &'a str> + Clone) -> Result<(), String> {
+        if values.clone().count() > MAX_ROUTES {
+            return Err(format!("a matcher has more than {MAX_ROUTES} values, the limit of an app's routes"));
+        }
         let name = name.to_ascii_lowercase();
         let (is_exact, is_stripped) = match name.as_str() {
             "host" => {
@@ -112,7 +115,7 @@ impl<'a> Parser<'a> {
         let mut alternatives = self.all_of(depth)?;
         while self.skip("||") {
             alternatives.extend(self.all_of(depth)?);
-            check_number(&alternatives)?;
+            check_number(alternatives.len())?;
         }
         Ok(alternatives)
     }
@@ -121,9 +124,9 @@ impl<'a> Parser<'a> {
         let mut alternatives = self.operand(depth)?;
         while self.skip("&&") {
             let others = self.operand(depth)?;
+            check_number(alternatives.len() * others.len())?;
             let pairs = alternatives.iter().flat_map(|one| others.iter().map(move |other| one.and(other)));
             alternatives = pairs.collect::<Result<_, String>>()?;
-            check_number(&alternatives)?;
         }
         Ok(alternatives)
     }
@@ -170,8 +173,8 @@ impl<'a> Parser<'a> {
     }
 }
 
-fn check_number(alternatives: &[Alternative]) -> Result<(), String> {
-    if alternatives.len() > MAX_ALTERNATIVES {
+fn check_number(alternatives: usize) -> Result<(), String> {
+    if alternatives > MAX_ALTERNATIVES {
         return Err(format!("the rule has more than {MAX_ALTERNATIVES} alternatives"));
     }
     Ok(())

@@ -9,7 +9,7 @@ const MAX_PATH: usize = 2048;
 
 /// The host names of a route.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::visitors) enum HostPattern {
+pub enum HostPattern {
     Exact(String),
     /// All names below a domain: `*.example.com`.
     Below(String),
@@ -18,7 +18,7 @@ pub(in crate::visitors) enum HostPattern {
 
 impl HostPattern {
     /// Reads a name as people write it: in any letter case, perhaps with a port or a dot at its end.
-    pub(in crate::visitors) fn parse(text: &str) -> Result<HostPattern, String> {
+    pub fn parse(text: &str) -> Result<HostPattern, String> {
         let refused = || format!("'{}' is no host name such as shop.example.com", text.escape_default());
         let without_port = match text.rsplit_once(':') {
             Some((host, port)) if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) => host,
@@ -54,7 +54,7 @@ impl std::fmt::Display for HostPattern {
 
 /// The paths of a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::visitors) struct PathPattern {
+pub struct PathPattern {
     /// A whole path, or its beginning. In lower case if the letter case doesn't matter.
     text: String,
     is_exact: bool,
@@ -63,12 +63,12 @@ pub(in crate::visitors) struct PathPattern {
 
 impl PathPattern {
     /// All paths that begin with `text`. marathon-lb and Traefik: `/api` matches `/apiary`, too.
-    pub(in crate::visitors) fn beginning(text: &str) -> Result<PathPattern, String> {
+    pub fn beginning(text: &str) -> Result<PathPattern, String> {
         PathPattern::new(text, false)
     }
 
     /// Only this path.
-    pub(in crate::visitors) fn exact(text: &str) -> Result<PathPattern, String> {
+    pub fn exact(text: &str) -> Result<PathPattern, String> {
         PathPattern::new(text, true)
     }
 
@@ -83,16 +83,16 @@ impl PathPattern {
     }
 
     /// All paths.
-    pub(in crate::visitors) fn any() -> PathPattern {
+    pub fn any() -> PathPattern {
         PathPattern { text: "/".to_owned(), is_exact: false, ignores_case: false }
     }
 
     #[must_use]
-    pub(in crate::visitors) fn in_any_case(self) -> PathPattern {
+    pub fn in_any_case(self) -> PathPattern {
         PathPattern { text: self.text.to_ascii_lowercase(), ignores_case: true, ..self }
     }
 
-    pub(in crate::visitors) fn matches(&self, path: &str) -> bool {
+    pub fn matches(&self, path: &str) -> bool {
         if self.is_exact && path.len() != self.text.len() {
             return false;
         }
@@ -103,7 +103,7 @@ impl PathPattern {
         }
     }
 
-    pub(in crate::visitors) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         &self.text
     }
 }
@@ -125,7 +125,7 @@ impl PartialOrd for PathPattern {
 
 /// The port of a task that gets the requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::visitors) enum PortChoice {
+pub enum PortChoice {
     /// Position among the ports of the app's definition.
     Index(usize),
     Number(u16),
@@ -134,7 +134,7 @@ pub(in crate::visitors) enum PortChoice {
 
 impl PortChoice {
     /// Reads Traefik's form: `80`, `index:1` or `name:http`.
-    pub(in crate::visitors) fn parse(text: &str) -> Result<PortChoice, String> {
+    pub fn parse(text: &str) -> Result<PortChoice, String> {
         let refused = || format!("'{}' is no port such as 80, index:0 or name:http", text.escape_default());
         if let Some(index) = text.strip_prefix("index:") {
             return index.trim().parse().map(PortChoice::Index).map_err(|_| refused());

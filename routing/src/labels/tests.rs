@@ -9,10 +9,15 @@ fn read_all(labels: &[(&str, &str)]) -> Exposures {
 
 /// The only exposure of labels without a problem.
 fn one(labels: &[(&str, &str)]) -> Exposure {
-    let Exposures { http, tcp, problems } = read_all(labels);
+    let Exposures { http, tcp, problems, .. } = read_all(labels);
     assert!(problems.is_empty() && tcp.is_empty(), "{problems:?} {tcp:?}");
     let [exposure]: [Exposure; 1] = http.try_into().unwrap();
     exposure
+}
+
+/// The exposures that aren't closed.
+fn open(found: &Exposures) -> Vec<Exposure> {
+    found.http.iter().filter(|exposure| exposure.options.closed_by.is_none()).cloned().collect()
 }
 
 fn plain(host: &str) -> Exposure {
@@ -94,6 +99,7 @@ fn a_bad_label_refuses_only_its_own_port() {
         ("AUTH", "realm:user"),
         ("AUTH", "realm:user:$1$salt$hash"),
         ("AUTH", "realm:user:$6$rounds=999999999$salt$hash"),
+        ("AUTH", "realm:user:$6$rounds=99999999999$salt$hash"),
         ("AUTH", "a\"b:user:$6$salt$hash"),
         ("BACKEND_NETWORK_ALLOWED_ACL", "10.1.40.0/99"),
         ("BACKEND_WEIGHT", "heavy"),
@@ -109,7 +115,7 @@ fn a_bad_label_refuses_only_its_own_port() {
         labels.retain(|(other, _)| *other != key);
         labels.push((key.as_str(), value));
         let found = read_all(&labels);
-        assert_eq!(found.http, [plain("good.example")], "{key}={value}");
+        assert_eq!(open(&found), [plain("good.example")], "{key}={value}");
         let [problem]: [String; 1] = found.problems.try_into().unwrap();
         assert!(problem.starts_with(&key), "{problem}");
         assert!(!problem.contains("$salt"), "{problem}");
@@ -156,7 +162,10 @@ fn frontends_of_traefik_are_read() {
     assert!(one(&[rule, ("traefik.frontend.redirect.entryPoint", "https")]).options.redirects_to_https);
     for restriction in ["traefik.frontend.auth.basic", "traefik.frontend.whiteList.sourceRange"] {
         let found = read_all(&[rule, (restriction, "x")]);
-        assert!(found.http.is_empty() && found.problems.len() == 1, "{restriction}");
+        assert!(
+            open(&found).is_empty() && found.http.len() == 1 && found.problems.len() == 1,
+            "{restriction}"
+        );
     }
 }
 
@@ -197,12 +206,26 @@ fn middlewares_of_traefik_are_never_ignored_if_they_protect() {
     };
     assert_eq!(with("stripprefix.prefixes", "/a,/b").http[0].options.stripped, ["/a", "/b"]);
     assert_eq!(with("ipallowlist.sourcerange", "10.0.0.0/8").http[0].options.allowed.len(), 1);
-    assert_eq!(with("headers.customrequestheaders.X-Y", "z").http, [plain("shop.example")]);
-    for key in
-        ["basicauth.users", "forwardauth.address", "ipwhitelist.ipstrategy.depth", "redirectregex.regex"]
-    {
+    let edit = |name: &str, value: &str| [HeaderEdit { name: name.to_owned(), value: value.to_owned() }];
+    assert_eq!(with("headers.customrequestheaders.X-Y", "").http[0].options.request_headers, edit("x-y", ""));
+    assert_eq!(
+        with("headers.frameDeny", "true").http[0].options.response_headers,
+        edit("x-frame-options", "DENY")
+    );
+    assert_eq!(with("compress", "true").http, [plain("shop.example")]);
+    for key in [
+        "basicauth.users",
+        "forwardauth.address",
+        "ipwhitelist.ipstrategy.depth",
+        "ipallowlist.sourcerange",
+        "redirectregex.regex",
+        "headers.allowedhosts",
+        "ratelimit.average",
+        "buffering.maxRequestBodyBytes",
+        "plugin.any.key",
+    ] {
         let found = with(key, "x");
-        assert!(found.http.is_empty() && found.problems.len() == 1, "{key}");
+        assert!(open(&found).is_empty() && found.http.len() == 1 && found.problems.len() == 1, "{key}");
     }
     assert_eq!(read_all(&[rule, uses]).problems.len(), 1);
 }
@@ -232,4 +255,127 @@ fn timeouts_and_http2_are_read() {
         with(("HAPROXY_0_BACKEND_SERVER_OPTIONS", "server {serverName} {host}:{port} proto h2")).is_http2
     );
     assert_eq!(with(("HAPROXY_0_BACKEND_HEAD", "# timeout server 1s")), UpstreamOptions::default());
+}
+
+const GROUP: (&str, &str) = ("HAPROXY_GROUP", "external");
+
+#[test]
+fn a_template_that_may_restrict_access_closes_its_route() {
+    let with = |name: &str, text: &str| {
+        let key = format!("HAPROXY_0_{name}");
+        read_all(&[GROUP, ("HAPROXY_0_VHOST", "a.b"), ("HAPROXY_0_PORT", "81"), (&key, text)])
+    };
+    for (name, text) in [
+        ("BACKEND_HTTP_OPTIONS", "  option forwardfor\n  http-request deny unless { src 10.9.0.0/16 }\n"),
+        ("BACKEND_HTTP_OPTIONS", "acl ok hdr(x-key) hush\nhttp-request auth if !ok"),
+        ("BACKEND_HTTP_OPTIONS", "http-request del-header X-Admin unless { src 10.0.0.1 }"),
+        ("BACKEND_HTTP_OPTIONS", "http-request set-path /public%[path]"),
+        ("BACKEND_HEAD", "backend {backend}\n\ttcp-request content reject"),
+        ("BACKEND_SERVER_OPTIONS", "reqideny ^GET"),
+        ("BALANCE", "roundrobin\n  block if METH_POST"),
+        ("HTTP_FRONTEND_ACL", "use_backend {backend} if host_{cleanedUpHostname} {{ src 10.0.0.1 }}"),
+        ("HTTP_FRONTEND_ACL_ONLY", "acl host_{cleanedUpHostname} src 10.0.0.1"),
+        ("HTTPS_FRONTEND_ACL", "use_backend {backend} if {{ ssl_fc_sni {hostname} }} LOCALHOST"),
+        ("FRONTEND_HEAD", "bind *:{servicePort} ssl crt a ca-file b verify required"),
+    ] {
+        let found = with(name, text);
+        assert_eq!(found.http[0].options.closed_by, Some(format!("HAPROXY_0_{name}")), "{text}");
+        assert!(found.tcp.is_empty() && !found.problems[0].contains("hush"), "{found:?}");
+    }
+    for (name, text) in
+        [("BIND_ADDR", "10.0.0.1"), ("BIND_OPTIONS", "verify required"), ("FRONTEND_HEAD", "")]
+    {
+        let found = with(name, text);
+        assert!(found.tcp.is_empty() && found.http == [plain("a.b")], "{name}");
+    }
+    for (name, text) in [
+        (
+            "BACKEND_HTTP_OPTIONS",
+            "no option http-keep-alive # http-request deny\nacl ws hdr(upgrade) websocket",
+        ),
+        ("BACKEND_HTTP_OPTIONS", "http-request set-header X-Forwarded-Proto https if { ssl_fc }"),
+        ("HTTPS_FRONTEND_ACL", "use_backend {backend} if {{ ssl_fc_sni {hostname} }} path_{backend}"),
+        ("BACKEND_SERVER_OPTIONS", "  timeout connect 10s\n  server one a.b:6443\n"),
+        ("BALANCE", "leastconn"),
+    ] {
+        let found = with(name, text);
+        assert!(found.tcp.len() == 1 && found.http == [plain("a.b")], "{text}: {found:?}");
+    }
+    let edits =
+        "http-request del-header X-Admin\nhttp-request set-header X-Peer %[src]\nredirect scheme https";
+    let options = &with("BACKEND_HTTP_OPTIONS", edits).http[0].options;
+    assert!(
+        options.redirects_to_https
+            && options.request_headers.iter().filter(|edit| edit.value.is_empty()).count() == 2
+    );
+    assert_eq!(with("HTTP_FRONTEND_ACL", "").http[0].entry_points, EntryPoints::Https);
+}
+
+#[test]
+fn no_open_router_gets_the_requests_of_a_restricted_one() {
+    let with = |fields: &[(&str, &str)]| {
+        let keys: Vec<String> =
+            fields.iter().map(|(key, _)| format!("traefik.http.routers.z.{key}")).collect();
+        let mut labels: Vec<_> =
+            keys.iter().zip(fields).map(|(key, (_, value))| (key.as_str(), *value)).collect();
+        labels.extend([
+            ("traefik.http.routers.web.rule", "Host(`a.b`) && PathPrefix(`/app`)"),
+            ("traefik.http.middlewares.office.ipallowlist.sourcerange", "10.0.0.0/8"),
+            ("traefik.http.middlewares.vpn.ipallowlist.sourcerange", "10.1.0.0/16"),
+        ]);
+        read_all(&labels)
+    };
+    let office = ("middlewares", "office");
+    for fields in [
+        &[("rule", "Host(`a.b`) && PathRegexp(`admin`)"), office][..],
+        &[("rule", "Host(`a.b`)"), ("priority", "100"), office],
+        &[("rule", "PathPrefix(`/app/administration/users`)"), office],
+        &[("rule", "Host(`a.b`) && PathPrefix(`/app`)"), office],
+    ] {
+        let found = with(fields);
+        assert!(open(&found).first().is_none_or(|first| first.options.allowed.len() == 1), "{found:?}");
+        assert!(open(&found).len() < 2 || found.problems.is_empty(), "{found:?}");
+    }
+    assert_eq!(open(&with(&[("rule", "Host(`a.b`)"), office])).len(), 2);
+    let internal = with(&[("rule", "Host(`c.d`)"), ("entrypoints", "internal")]);
+    assert!(internal.http.len() == 1 && internal.problems.len() == 1);
+    assert_eq!(open(&with(&[("rule", "HostRegexp(`.+`)")])).len(), 1);
+    for field in [("tls.options", "mtls@file"), ("middlewares", "office@file"), ("middlewares", "office,vpn")]
+    {
+        let found = with(&[("rule", "Host(`c.d`)"), field]);
+        assert_eq!(found.http[0].options.closed_by.as_deref(), Some("traefik.http.routers.z"), "{field:?}");
+        assert_eq!(open(&found).len(), 1);
+    }
+}
+
+#[test]
+fn an_app_beyond_a_limit_has_no_routes() {
+    let list = |count: usize, form: &str, between: &str| {
+        (0..count).map(|at| form.replace('N', &at.to_string())).collect::<Vec<_>>().join(between)
+    };
+    let product = |hosts, paths| {
+        read_all(&[
+            GROUP,
+            ("HAPROXY_0_VHOST", &list(hosts, "hN", ",")),
+            ("HAPROXY_0_PATH", &list(paths, "/N", " ")),
+        ])
+    };
+    assert_eq!(product(100, 10).routes(), MAX_ROUTES);
+    let rule = "traefik.http.routers.web.rule";
+    for found in [
+        product(1200, 1200),
+        product(10_000, 10_000),
+        read_all(&[GROUP, ("TEPUI_SERVICE_PORTS", &list(1001, "N", ","))]),
+        read_all(&[(
+            rule,
+            &format!("({}) && Path({})", list(100, "Host(`hN`)", "||"), list(11, "`/N`", ",")),
+        )]),
+        read_all(&[
+            (rule, &list(100, "Host(`hN`)", "||")),
+            ("traefik.http.routers.web.middlewares", &list(1000, "a", ",")),
+            ("traefik.http.middlewares.a.stripprefix.prefixes", &list(5000, "/N", ",")),
+        ]),
+    ] {
+        assert!(found.excess.is_some() && found.routes() == 0 && found.problems.len() == 1, "{found:?}");
+    }
 }

@@ -1,0 +1,98 @@
+//! Tokens whose users have logged out. A token proves itself, so it would otherwise stay valid until it expires.
+//!
+//! Tokens outlive the process only with `--token_key`. Then the lists are also files in a directory beside the key, which
+//! a restarted gateway reads, and so does every gateway that shares that directory.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::{fs, io};
+
+use ring::digest::{SHA256, digest};
+
+/// Most logouts that are remembered of one user. The limit is per user, so that nobody can displace those of others.
+const MAX_PER_USER: usize = 1000;
+
+#[derive(Debug)]
+pub(super) struct Logouts {
+    /// Ids of tokens by user, oldest first.
+    by_user: Mutex<BTreeMap<String, Vec<String>>>,
+    directory: Option<PathBuf>,
+}
+
+impl Logouts {
+    pub(super) fn new(token_key: Option<&Path>) -> Logouts {
+        let directory = token_key.map(|key| key.with_added_extension("logouts"));
+        Logouts { by_user: Mutex::default(), directory }
+    }
+
+    /// No code panics while the table is locked, so that a poisoned lock is still consistent.
+    fn by_user(&self) -> MutexGuard<'_, BTreeMap<String, Vec<String>>> {
+        self.by_user.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a token with a valid signature was logged out.
+    pub(super) fn contains(&self, user: &str, token: &str) -> bool {
+        let id = token_id(token);
+        let is_known = self.by_user().get(user).is_some_and(|ids| ids.contains(&id));
+        is_known || self.stored(user).contains(&id)
+    }
+
+    pub(super) fn add(&self, user: &str, token: &str) {
+        let mut by_user = self.by_user();
+        let ids = by_user.entry(user.to_owned()).or_default();
+        let of_others: Vec<String> = self.stored(user).into_iter().filter(|id| !ids.contains(id)).collect();
+        ids.extend(of_others);
+        ids.push(token_id(token));
+        ids.drain(..ids.len().saturating_sub(MAX_PER_USER));
+        if let Some(directory) = &self.directory
+            && let Err(error) = store(directory, user, ids)
+        {
+            let directory = directory.display();
+            tracing::warn!(%directory, %error, "failed to store a logout, so a restart undoes it; make the directory writable");
+        }
+    }
+
+    fn stored(&self, user: &str) -> Vec<String> {
+        let text =
+            self.directory.as_ref().and_then(|directory| fs::read_to_string(directory.join(hash(user))).ok());
+        text.unwrap_or_default().lines().map(str::to_owned).collect()
+    }
+}
+
+fn store(directory: &Path, user: &str, ids: &[String]) -> io::Result<()> {
+    fs::create_dir_all(directory)?;
+    let path = directory.join(hash(user));
+    let temporary = path.with_extension(std::process::id().to_string());
+    fs::write(&temporary, ids.join("\n"))?;
+    fs::rename(temporary, path)
+}
+
+/// The hash of a JWT's claims. They are signed as they are spelled, which the signature itself is not.
+fn token_id(token: &str) -> String {
+    hash(token.split('.').nth(1).unwrap_or_default())
+}
+
+fn hash(text: &str) -> String {
+    digest(&SHA256, text.as_bytes()).as_ref().iter().take(12).map(|byte| format!("{byte:02x}")).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn gateways_with_one_key_file_share_logouts() {
+        let directory = tempfile::tempdir().unwrap();
+        let start = || Logouts::new(Some(&directory.path().join("key")));
+        let first = start();
+        let second = start();
+        first.add("ann", "a.1.s");
+        second.add("ann", "a.2.s");
+        first.add("ann", "a.3.s");
+        for gateway in [first, second, start()] {
+            assert!(["a.1.s", "a.2.s", "a.3.s="].iter().all(|token| gateway.contains("ann", token)));
+            assert!(!gateway.contains("ann", "a.4.s"));
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Lines of HAProxy's configuration in marathon-lb's template labels. A line is applied, or is known to restrict nothing,
+//! or closes its route: HAProxy has too many ways to refuse a request for a list of them.
+
+use super::{RouteOptions, header_edit, parse_timeout};
+
+/// Parts of the names of template labels.
+const TEMPLATE_NAMES: [&str; 7] =
+    ["HEAD", "OPTIONS", "ACL", "GLUE", "ROUTING", "REQUEST_ONLY", "REDIRECT_HTTP_TO"];
+/// Labels whose first line is a value that marathon-lb inserts into a line of its own.
+const VALUE_NAMES: [&str; 2] = ["BACKEND_NETWORK_ALLOWED_ACL", "BIND_OPTIONS"];
+/// Directives that admit every request.
+const HARMLESS: &str = "backend balance capture clitimeout compression contimeout cookie default-server description \
+    dynamic-cookie-key errorfile errorloc frontend fullconn hash-type http-check http-reuse log log-format maxconn mode no \
+    option reqadd retries retry-on rspadd rspirep rsprep server srvtimeout stick stick-table tcp-check timeout \
+    unique-id-format unique-id-header use-server userlist user";
+/// Actions of `http-request` and `http-response` that admit every request.
+const HARMLESS_ACTIONS: [&str; 5] = ["add-header", "capture", "set-log-level", "set-var", "track-sc"];
+
+/// Applies a label of a port, whose name lacks `HAPROXY_0_`.
+pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result<(), String> {
+    let is_template = TEMPLATE_NAMES.iter().any(|part| name.contains(part)) && !VALUE_NAMES.contains(&name);
+    // Further lines of any value become lines of the configuration, too.
+    for (number, line) in text.lines().enumerate().skip((!is_template).into()) {
+        let words: Vec<&str> = line.split_whitespace().take_while(|word| !word.starts_with('#')).collect();
+        // The options of `server` may stand alone.
+        let is_fragment = name == "BACKEND_SERVER_OPTIONS"
+            && matches!(words.first().copied(), Some("ssl" | "proto" | "alpn" | "check" | "verify"));
+        let is_network = name == "BACKEND_NETWORK_ALLOWED_ACL";
+        if !is_fragment && !is_network && !apply(&words, name.contains("FRONTEND"), options)? {
+            // The rest of the line may have a secret.
+            let directive = words[..words.len().min(2)].join(" ");
+            return Err(format!(
+                "line {} ('{} …') may restrict access, and the gateway can't enforce it; remove it, or use the labels \
+                 BACKEND_NETWORK_ALLOWED_ACL and AUTH of this port",
+                number + 1,
+                directive.escape_default()
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Applies a line, and returns whether the route may be open with it.
+fn apply(words: &[&str], is_frontend: bool, options: &mut RouteOptions) -> Result<bool, String> {
+    Ok(match words {
+        [] | ["default_backend", "{backend}"] | ["tcp-request", "inspect-delay", _] => true,
+        ["timeout", "server", time, ..] => {
+            options.upstream.response_timeout = Some(parse_timeout(time, "ms")?);
+            true
+        }
+        ["redirect", "scheme", "https", ..] | ["http-request", "redirect", "scheme", "https", ..] => {
+            options.redirects_to_https = true;
+            true
+        }
+        // An ACL of a frontend may decide in another template which requests reach the backend.
+        ["acl", _, test @ ..] => !is_frontend || is_route_test(test),
+        ["use_backend", "{backend}", condition @ ..] => is_route_condition(condition),
+        ["bind", address, rest @ ..] => {
+            let host = address.rsplit_once(':').map_or(*address, |(host, _)| host);
+            is_any_address(host) && !rest.iter().any(|word| asks_for_certificate(word))
+        }
+        [
+            side @ ("http-request" | "http-response"),
+            action @ ("set-header" | "del-header"),
+            name,
+            rest @ ..,
+        ] => edit_header(*side == "http-request", *action == "set-header", name, rest, options)?,
+        ["http-response", "replace-header" | "replace-value", ..] => true,
+        ["http-request" | "http-response", action, ..] => {
+            HARMLESS_ACTIONS.iter().any(|harmless| action.starts_with(harmless)) || strips_prefix(words)
+        }
+        [first, ..] => HARMLESS.split(' ').any(|harmless| harmless == *first) || strips_prefix(words),
+    })
+}
+
+/// Whether a line is marathon-lb's way to apply `HTTP_BACKEND_PROXYPASS_PATH`, which the gateway does itself.
+fn strips_prefix(words: &[&str]) -> bool {
+    matches!(
+        words,
+        ["reqirep" | "reqrep", ..] | ["http-request", "replace-path" | "replace-uri" | "set-path", ..]
+    ) && words.iter().any(|word| word.contains("{proxypath}"))
+}
+
+fn edit_header(
+    is_request: bool,
+    is_set: bool,
+    name: &str,
+    rest: &[&str],
+    options: &mut RouteOptions,
+) -> Result<bool, String> {
+    let is_conditional = rest.iter().any(|word| matches!(*word, "if" | "unless"));
+    if is_conditional || (!is_set && !rest.is_empty()) {
+        return Ok(!is_request || header_edit::is_managed(name));
+    }
+    let value = rest.join(" ").replace("\\ ", " ");
+    let is_computed = value.contains(['%', '{']);
+    match (is_request, is_computed) {
+        // The app trusts this header, so at least the client's own value must not reach it.
+        (true, true) => header_edit::add(&mut options.request_headers, name, "")?,
+        (true, false) => header_edit::add(&mut options.request_headers, name, unquoted(&value))?,
+        (false, true) => {}
+        (false, false) => header_edit::add(&mut options.response_headers, name, unquoted(&value))?,
+    }
+    Ok(true)
+}
+
+fn unquoted(value: &str) -> &str {
+    ['"', '\''].iter().find_map(|quote| value.strip_prefix(*quote)?.strip_suffix(*quote)).unwrap_or(value)
+}
+
+/// Whether an ACL tests only what the gateway routes by.
+fn is_route_test(test: &[&str]) -> bool {
+    match test {
+        ["path_beg", .., "{path}"] | ["hdr(x-marathon-app-id)", .., "{appId}"] => true,
+        [fetch, ..] => fetch.to_ascii_lowercase().ends_with("(host)") || fetch.starts_with("ssl_fc_sni"),
+        [] => false,
+    }
+}
+
+/// Whether a condition consists of such tests, and of the ACLs that marathon-lb defines for them.
+fn is_route_condition(mut words: &[&str]) -> bool {
+    while let Some((word, rest)) = words.split_first() {
+        words = rest;
+        if matches!(*word, "{" | "{{") {
+            let end = rest.iter().position(|word| matches!(*word, "}" | "}}")).unwrap_or(rest.len());
+            if !is_route_test(&rest[..end]) {
+                return false;
+            }
+            words = rest.get(end + 1..).unwrap_or_default();
+        } else if !matches!(*word, "if" | "or" | "||")
+            && !["host_{", "path_{", "app_{"].iter().any(|prefix| word.starts_with(prefix))
+        {
+            return false;
+        }
+    }
+    true
+}
+
+/// Whether a listener at this address accepts connections on all interfaces.
+pub(super) fn is_any_address(address: &str) -> bool {
+    ["", "*", "0.0.0.0", "::", "[::]", "{bindAddr}"].contains(&address)
+}
+
+/// Whether an option of `bind` belongs to the verification of client certificates.
+pub(super) fn asks_for_certificate(option: &str) -> bool {
+    ["required", "ca-file", "crt-list"].contains(&option)
+}

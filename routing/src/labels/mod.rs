@@ -1,0 +1,245 @@
+//! Reads from the labels of a task how visitors reach its app. Load balancers of other projects have defined them:
+//! marathon-lb (`HAPROXY_0_VHOST`) and Traefik (`traefik.http.routers.web.rule`).
+//!
+//! A label that can't be applied closes its route. Ignoring it could open an app to everyone, since it may have asked for a
+//! restriction. The closed route stays in the table: otherwise its requests would go to a route with a shorter path.
+
+mod allowed_network;
+mod haproxy_template;
+mod header_edit;
+mod limits;
+mod marathon_lb;
+mod patterns;
+mod traefik;
+mod traefik_rule;
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::time::Duration;
+
+pub use allowed_network::AllowedNetwork;
+pub use header_edit::HeaderEdit;
+pub use limits::MAX_ROUTES;
+pub use patterns::{HostPattern, PathPattern, PortChoice};
+
+/// Longest timeout for a response, as in HAProxy.
+pub const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 86_400);
+/// Label with the response timeout of all routes of an app.
+const RESPONSE_TIMEOUT: &str = "TEPUI_RESPONSE_TIMEOUT";
+/// Most characters of the reason in a problem, which may quote a label.
+const MAX_REASON: usize = 400;
+
+/// Everything that the labels of a task ask for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Exposures {
+    pub http: Vec<Exposure>,
+    pub tcp: Vec<TcpExposure>,
+    /// Why some labels have no effect, for the log.
+    pub problems: Vec<String>,
+    /// The limit that the labels exceed. Then the app has no routes.
+    pub excess: Option<String>,
+}
+
+/// A port of an app that visitors reach by host names and paths.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Exposure {
+    pub hosts: Vec<HostPattern>,
+    pub paths: Vec<PathPattern>,
+    pub port: PortChoice,
+    pub entry_points: EntryPoints,
+    /// Of several apps with the same host and path, the one with the largest weight gets the requests.
+    pub weight: i64,
+    pub options: RouteOptions,
+}
+
+/// The ports of the gateway on which a route exists.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum EntryPoints {
+    #[default]
+    All,
+    Http,
+    /// Requests on the HTTP port are redirected, unless another route has them.
+    Https,
+}
+
+/// What happens to a request besides passing it on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RouteOptions {
+    pub redirects_to_https: bool,
+    /// Whether all requests of a visitor go to the same instance, as long as it is healthy.
+    pub is_sticky: bool,
+    pub login: Option<Login>,
+    /// Clients that may send requests; empty for all.
+    pub allowed: Vec<AllowedNetwork>,
+    /// Beginnings of paths that are removed before the request is passed on.
+    pub stripped: Vec<String>,
+    /// Where the path `/` is redirected.
+    pub root_redirect: Option<String>,
+    /// Whether the app itself expects HTTPS. Its certificate isn't verified.
+    pub is_app_encrypted: bool,
+    pub upstream: UpstreamOptions,
+    /// Whether connections to the route's own port are passed on without reading them as HTTP.
+    pub is_tcp: bool,
+    pub request_headers: Vec<HeaderEdit>,
+    pub response_headers: Vec<HeaderEdit>,
+    /// The label that can't be applied, so that all requests are refused.
+    pub closed_by: Option<String>,
+}
+
+impl RouteOptions {
+    /// Whether a request that avoids this route could gain something.
+    pub fn is_restricted(&self) -> bool {
+        self.controls_access() || self.redirects_to_https || !self.request_headers.is_empty()
+    }
+
+    fn controls_access(&self) -> bool {
+        self.login.is_some() || !self.allowed.is_empty() || self.closed_by.is_some()
+    }
+}
+
+/// A label, or group of labels, that can't be applied.
+#[derive(Debug)]
+struct Problem {
+    label: String,
+    why: String,
+}
+
+impl Exposures {
+    /// Records a problem, and returns the options of the route that it closes.
+    fn close(&mut self, problem: Problem) -> RouteOptions {
+        let why: String = problem.why.chars().take(MAX_REASON).collect();
+        let label: String = problem.label.escape_default().take(MAX_REASON).collect();
+        self.problems.push(format!("{label}: {why}"));
+        RouteOptions { closed_by: Some(label), ..RouteOptions::default() }
+    }
+}
+
+/// What has been read so far.
+#[derive(Debug, Default)]
+struct Reader {
+    found: Exposures,
+    /// Options that replace those of all HTTP routes.
+    all_closed: Option<RouteOptions>,
+}
+
+impl Reader {
+    /// Records a route whose hosts or paths can't be read. If it controls access, any other route may get its requests.
+    fn skip_route(&mut self, mut problem: Problem, options: &RouteOptions) {
+        if options.controls_access() {
+            problem.why =
+                format!("all routes of the app are closed, since this one restricts access: {}", problem.why);
+            self.all_closed = Some(self.found.close(problem));
+        } else {
+            self.found.close(problem);
+        }
+    }
+}
+
+/// What an app's labels say about its upstream servers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct UpstreamOptions {
+    /// Replaces the gateway's own response timeout.
+    pub response_timeout: Option<Duration>,
+    /// Whether requests are sent over HTTP/2, except those for WebSockets.
+    pub is_http2: bool,
+}
+
+/// The only login of a route.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Login {
+    pub realm: String,
+    pub user: String,
+    /// In the format of crypt(3).
+    pub password_hash: String,
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Login({} in {})", self.user, self.realm)
+    }
+}
+
+/// A port of the gateway whose connections are passed on to a port of an app.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TcpExposure {
+    pub listen: u16,
+    pub port: PortChoice,
+    /// Whether a label names the port. Such an app wins over one that has it as its service port.
+    pub is_named: bool,
+    pub options: RouteOptions,
+}
+
+/// Whether any label may be about load balancing. It is fast, since most tasks have none.
+pub fn has_any(labels: &BTreeMap<String, String>) -> bool {
+    [marathon_lb::PREFIX, traefik::PREFIX]
+        .into_iter()
+        .any(|prefix| with_prefix(labels, prefix).next().is_some())
+}
+
+/// Reads all labels of a task. `group` is the gateway's own, as in `HAPROXY_GROUP`.
+pub fn read(labels: &BTreeMap<String, String>, group: &str) -> Exposures {
+    let refused = |excess: String| Exposures {
+        problems: vec![excess.clone()],
+        excess: Some(excess),
+        ..Exposures::default()
+    };
+    if let Some(excess) = limits::check_length(labels) {
+        return refused(excess);
+    }
+    let mut reader = Reader::default();
+    marathon_lb::read(labels, group, &mut reader);
+    traefik::read(labels, &mut reader);
+    let Reader { mut found, mut all_closed } = reader;
+    if let Some(excess) = found.excess {
+        return refused(excess);
+    }
+    match labels.get(RESPONSE_TIMEOUT).map(|text| parse_timeout(text, "secs")) {
+        Some(Ok(timeout)) => {
+            let http = found.http.iter_mut().map(|exposure| &mut exposure.options);
+            for options in http.chain(found.tcp.iter_mut().map(|exposure| &mut exposure.options)) {
+                options.upstream.response_timeout.get_or_insert(timeout);
+            }
+        }
+        Some(Err(why)) if found != Exposures::default() => {
+            found.tcp.clear();
+            all_closed = Some(found.close(Problem { label: RESPONSE_TIMEOUT.to_owned(), why }));
+        }
+        _ => {}
+    }
+    if let Some(closed) = all_closed {
+        found.http.iter_mut().for_each(|exposure| exposure.options = closed.clone());
+    }
+    // Of two routes for the same host and path the first one counts.
+    found.http.sort_by_key(|exposure| !exposure.options.controls_access());
+    found
+}
+
+/// Reads a duration; a plain number has the given unit. HAProxy: 0 means no limit.
+fn parse_timeout(text: &str, unit: &str) -> Result<Duration, String> {
+    let unit = if text.trim().parse::<f64>().is_ok() { unit } else { "" };
+    let timeout = model::time::parse_duration(&format!("{}{unit}", text.trim().escape_default()))?;
+    Ok(if timeout.is_zero() { MAX_RESPONSE_TIMEOUT } else { timeout.min(MAX_RESPONSE_TIMEOUT) })
+}
+
+fn with_prefix<'a>(
+    labels: &'a BTreeMap<String, String>,
+    prefix: &'a str,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let labels = labels.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+    labels
+        .map(|(key, value)| (key.as_str(), value.trim()))
+        .take_while(move |(key, _)| key.starts_with(prefix))
+}
+
+/// marathon-lb: `true`, `t`, `yes` and `y` in any letter case. `1` and `on` are what other people write.
+fn is_true(value: &str) -> bool {
+    ["true", "t", "yes", "y", "1", "on"].iter().any(|word| value.eq_ignore_ascii_case(word))
+}
+
+/// Splits a list into trimmed, non-empty parts.
+fn parts(text: &str) -> impl Iterator<Item = &str> + Clone {
+    text.split(',').map(str::trim).filter(|part| !part.is_empty())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,352 @@
+//! Labels of Traefik: frontends of its first version, and routers, services and middlewares of the later ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::limits::MAX_ROUTERS;
+use super::traefik_rule::{self, Alternative};
+use super::{
+    EntryPoints, Exposure, HostPattern, PathPattern, PortChoice, Problem, Reader, RouteOptions, header_edit,
+    is_true, parts, with_prefix,
+};
+
+pub(super) const PREFIX: &str = "traefik.";
+
+/// Middlewares that restrict no requests and don't redirect them. They have no effect here.
+const HARMLESS: &[&str] = &["compress", "retry", "errors", "circuitbreaker", "contenttype"];
+/// Beginnings of the restrictions of Traefik 1 that the gateway can't enforce.
+const UNSUPPORTED: [&str; 6] = [
+    "frontend.auth",
+    "frontend.whitelist",
+    "frontend.redirect.regex",
+    "frontend.ratelimit",
+    "backend.maxconn",
+    "backend.buffering.maxrequest",
+];
+/// Providers whose definitions are in labels. Others, such as `@file`, are in Traefik's own configuration.
+const LABEL_PROVIDERS: [&str; 2] = ["marathon", "docker"];
+
+/// Labels by their keys in lower case, since Traefik ignores the letter case, without `traefik.`.
+struct Labels<'a>(BTreeMap<String, &'a str>);
+
+impl<'a> Labels<'a> {
+    fn get(&self, key: &str) -> Option<&'a str> {
+        self.0.get(key).copied().filter(|value| !value.is_empty())
+    }
+
+    /// The rest of all keys that begin like this, with their values.
+    fn below(&self, prefix: &str) -> impl Iterator<Item = (&str, &'a str)> {
+        let from = self.0.range(prefix.to_owned()..);
+        from.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, *value)))
+    }
+
+    /// The next parts of all keys that begin like this: `web` in `http.routers.web.rule`.
+    fn names(&self, prefix: &str) -> BTreeSet<&str> {
+        self.below(prefix).filter_map(|(rest, _)| rest.split_once('.')).map(|(name, _)| name).collect()
+    }
+}
+
+/// Traefik: apps are enabled if no label says otherwise.
+pub(super) fn read(labels: &BTreeMap<String, String>, reader: &mut Reader) {
+    let own = with_prefix(labels, PREFIX);
+    let own = own.filter_map(|(key, value)| Some((key.strip_prefix(PREFIX)?.to_ascii_lowercase(), value)));
+    let labels = Labels(own.collect());
+    if labels.get("enable").is_some_and(|value| !is_true(value)) {
+        return;
+    }
+    let frontends = labels.0.keys().filter_map(|key| key.strip_suffix("frontend.rule"));
+    let frontends: Vec<&str> =
+        frontends.filter(|prefix| prefix.is_empty() || prefix.matches('.').count() == 1).collect();
+    let names = labels.names("http.routers.");
+    if frontends.len() + names.len() > MAX_ROUTERS {
+        return reader.found.exceed(MAX_ROUTERS, "routers");
+    }
+    let frontends = frontends.into_iter().map(|prefix| Router {
+        label: format!("{PREFIX}{prefix}frontend"),
+        rule: labels.get(&format!("{prefix}frontend.rule")).unwrap_or_default(),
+        parse: |rule| traefik_rule::parse_first_version(rule).map(|rule| vec![rule]),
+        priority: labels.get(&format!("{prefix}frontend.priority")),
+        entry_points: labels
+            .get(&format!("{prefix}frontend.entrypoints"))
+            .or_else(|| labels.get("frontend.entrypoints")),
+        target: frontend(&labels, prefix),
+    });
+    let routers = names.into_iter().map(|name| Router {
+        label: format!("{PREFIX}http.routers.{name}"),
+        rule: labels.get(&format!("http.routers.{name}.rule")).unwrap_or_default(),
+        parse: traefik_rule::parse,
+        priority: labels.get(&format!("http.routers.{name}.priority")),
+        entry_points: labels.get(&format!("http.routers.{name}.entrypoints")),
+        target: router(&labels, name),
+    });
+    let mut ranks = Vec::new();
+    let first = reader.found.http.len();
+    for router in frontends.chain(routers) {
+        // Traefik: without a priority the longer rule wins.
+        let priority = router.priority.and_then(|text| text.parse().ok()).filter(|priority| *priority > 0);
+        let rank = Rank { label: router.label.clone(), priority: priority.unwrap_or(router.rule.len()) };
+        add_router(router, reader);
+        if reader.found.excess.is_some() {
+            return;
+        }
+        ranks.resize(reader.found.http.len() - first, rank);
+    }
+    close_outranked(first, &ranks, reader);
+}
+
+/// A router, or a frontend of Traefik 1.
+struct Router<'a> {
+    label: String,
+    rule: &'a str,
+    parse: fn(&str) -> Result<Vec<Alternative>, String>,
+    priority: Option<&'a str>,
+    entry_points: Option<&'a str>,
+    target: Result<Target, String>,
+}
+
+/// What a router does with the requests that match its rule.
+struct Target {
+    port: PortChoice,
+    has_tls: bool,
+    options: RouteOptions,
+}
+
+/// The router of an exposure.
+#[derive(Clone)]
+struct Rank {
+    label: String,
+    priority: usize,
+}
+
+fn add_router(router: Router<'_>, reader: &mut Reader) {
+    let problem = |why| Problem { label: router.label.clone(), why };
+    let entry_points = match entry_points(router.entry_points) {
+        Ok(entry_points) => entry_points,
+        Err(why) => return reader.skip_route(problem(why), &RouteOptions::default()),
+    };
+    let target = router.target.unwrap_or_else(|why| Target {
+        port: PortChoice::Index(0),
+        has_tls: false,
+        options: reader.found.close(problem(why)),
+    });
+    let alternatives = match router.rule {
+        "" => Err("a router needs a rule, such as Host(`shop.example`)".to_owned()),
+        rule => (router.parse)(rule),
+    };
+    let alternatives = match alternatives {
+        Ok(alternatives) => alternatives,
+        Err(why) => return reader.skip_route(problem(why), &target.options),
+    };
+    for rule in alternatives {
+        let mut options = target.options.clone();
+        options.stripped.extend(rule.stripped);
+        reader.found.add(Exposure {
+            hosts: if rule.hosts.is_empty() { vec![HostPattern::Any] } else { rule.hosts },
+            paths: if rule.paths.is_empty() { vec![PathPattern::any()] } else { rule.paths },
+            port: target.port.clone(),
+            entry_points: if target.has_tls { EntryPoints::Https } else { entry_points },
+            weight: 0,
+            options,
+        });
+        if reader.found.excess.is_some() {
+            return;
+        }
+    }
+}
+
+/// Closes open routes that would get requests which Traefik gives to a restricted router. The exposures begin at `first`.
+fn close_outranked(first: usize, ranks: &[Rank], reader: &mut Reader) {
+    for (at, rank) in ranks.iter().enumerate() {
+        let all = &reader.found.http[first..];
+        let open = &all[at];
+        let winner = all.iter().zip(ranks).find(|(other, of_other)| {
+            of_other.priority > rank.priority
+                && !open.options.controls_access()
+                && other.options.controls_access()
+                && takes_requests(open, other)
+        });
+        if let Some((_, winner)) = winner {
+            let why = format!(
+                "{} restricts access and has a higher priority, but the gateway prefers the more specific host and path; \
+                 give this router the higher priority, or make their rules distinct",
+                winner.label.escape_default()
+            );
+            reader.found.http[first + at].options =
+                reader.found.close(Problem { label: rank.label.clone(), why });
+        }
+    }
+}
+
+/// Whether the gateway gives `own` some requests that match `other`, too.
+fn takes_requests(own: &Exposure, other: &Exposure) -> bool {
+    let points = [own.entry_points, other.entry_points];
+    if points[0] != points[1] && !points.contains(&EntryPoints::All) {
+        return false;
+    }
+    let any_paths = |test: fn(&PathPattern, &PathPattern) -> bool| {
+        own.paths.iter().any(|own| other.paths.iter().any(|other| test(own, other)))
+    };
+    let is_narrower = |own: &HostPattern, other: &HostPattern| match (own, other) {
+        (HostPattern::Any, _) | (_, HostPattern::Exact(_)) => false,
+        (_, HostPattern::Any) => true,
+        (HostPattern::Exact(name) | HostPattern::Below(name), HostPattern::Below(domain)) => {
+            name.strip_suffix(domain.as_str()).is_some_and(|rest| rest.ends_with('.'))
+        }
+    };
+    let has_same_host = own.hosts.iter().any(|host| other.hosts.contains(host));
+    let has_narrower_host =
+        own.hosts.iter().any(|own| other.hosts.iter().any(|other| is_narrower(own, other)));
+    (has_same_host && any_paths(|own, other| own != other && other.matches(own.text())))
+        || (has_narrower_host
+            && any_paths(|own, other| own.matches(other.text()) || other.matches(own.text())))
+}
+
+/// Reads a frontend of Traefik 1. `prefix` is empty, or the name of a segment with a dot.
+fn frontend(labels: &Labels<'_>, prefix: &str) -> Result<Target, String> {
+    // Labels without a segment are the defaults of all segments.
+    let get = |name: &str| labels.get(&format!("{prefix}{name}")).or_else(|| labels.get(name));
+    let is_set =
+        |key: &&&str| ["", prefix].iter().any(|own| labels.below(&format!("{own}{key}")).next().is_some());
+    if let Some(key) = UNSUPPORTED.iter().find(is_set) {
+        return Err(format!(
+            "{key} is not supported; remove it, or use the labels of marathon-lb or Traefik 2"
+        ));
+    }
+    let port = match (get("port"), get("portindex")) {
+        (Some(port), _) => PortChoice::parse(port)?,
+        (None, Some(index)) => PortChoice::parse(&format!("index:{index}"))?,
+        (None, None) => PortChoice::Index(0),
+    };
+    let sticky = ["backend.loadbalancer.sticky", "backend.loadbalancer.stickiness"];
+    let mut options = RouteOptions {
+        redirects_to_https: get("frontend.redirect.entrypoint")
+            .is_some_and(|name| entry_point(name) == EntryPoints::Https),
+        is_sticky: sticky.into_iter().filter_map(get).any(is_true),
+        ..protocol_options(get("protocol"))?
+    };
+    let own = format!("{prefix}frontend.headers.");
+    let headers: BTreeMap<&str, &str> = labels.below("frontend.headers.").chain(labels.below(&own)).collect();
+    header_edit::read_traefik(&Vec::from_iter(headers), &mut options)?;
+    Ok(Target { port, has_tls: false, options })
+}
+
+/// Reads a router of Traefik 2 or 3.
+fn router(labels: &Labels<'_>, name: &str) -> Result<Target, String> {
+    let get = |field: &str| labels.get(&format!("http.routers.{name}.{field}"));
+    if get("tls.options").is_some_and(|options| own_name(options) != "default") {
+        return Err(
+            "tls.options may require client certificates, which is not supported; remove it".to_owned()
+        );
+    }
+    let services = labels.names("http.services.");
+    let only = services.first().copied().filter(|_| services.len() == 1);
+    let service = get("service").map(own_name).or(only).unwrap_or(name).to_ascii_lowercase();
+    let server = format!("http.services.{service}.loadbalancer.");
+    let mut options = protocol_options(labels.get(&format!("{server}server.scheme")))?;
+    let mut seen = BTreeSet::new();
+    let middlewares = parts(get("middlewares").unwrap_or_default());
+    for middleware in middlewares.filter(|name| seen.insert(name.to_ascii_lowercase())) {
+        add_middleware(labels, middleware, &mut options)
+            .map_err(|why| format!("middleware {}: {why}", middleware.escape_default()))?;
+    }
+    let port =
+        labels.get(&format!("{server}server.port")).map_or(Ok(PortChoice::Index(0)), PortChoice::parse)?;
+    options.is_sticky =
+        labels.below(&format!("{server}sticky")).any(|(_, value)| !value.eq_ignore_ascii_case("false"));
+    // Traefik: a router with TLS has no unencrypted requests.
+    let has_tls = labels
+        .below(&format!("http.routers.{name}.tls"))
+        .any(|(_, value)| !value.eq_ignore_ascii_case("false"));
+    Ok(Target { port, has_tls, options })
+}
+
+/// The options for the protocol that an app expects.
+fn protocol_options(protocol: Option<&str>) -> Result<RouteOptions, String> {
+    let mut options = RouteOptions::default();
+    match protocol.map(str::to_ascii_lowercase).as_deref() {
+        None | Some("http") => {}
+        Some("https") => options.is_app_encrypted = true,
+        Some("h2c") => options.upstream.is_http2 = true,
+        Some(other) => {
+            return Err(format!("the protocol '{}' is not http, https or h2c", other.escape_default()));
+        }
+    }
+    Ok(options)
+}
+
+/// The name without `@marathon` or another provider.
+fn own_name(name: &str) -> &str {
+    name.split('@').next().unwrap_or(name)
+}
+
+fn add_middleware(labels: &Labels<'_>, name: &str, options: &mut RouteOptions) -> Result<(), String> {
+    let prefix = format!("http.middlewares.{}.", own_name(name).to_ascii_lowercase());
+    let get = |field: &str| labels.get(&format!("{prefix}{field}"));
+    let kinds: BTreeSet<&str> =
+        labels.below(&prefix).filter_map(|(rest, _)| rest.split('.').next()).collect();
+    if kinds.is_empty()
+        || name.split_once('@').is_some_and(|(_, provider)| !LABEL_PROVIDERS.contains(&provider))
+    {
+        return Err("the labels don't define it".to_owned());
+    }
+    for kind in kinds {
+        match kind {
+            "redirectscheme" if get("redirectscheme.scheme").is_some_and(|scheme| scheme == "https") => {
+                options.redirects_to_https = true;
+            }
+            "stripprefix" => {
+                options
+                    .stripped
+                    .extend(parts(get("stripprefix.prefixes").unwrap_or_default()).map(str::to_owned));
+            }
+            "ipwhitelist" | "ipallowlist" => {
+                // A client must be in each list, and the route has only one.
+                if !options.allowed.is_empty() {
+                    return Err("a router may have only one list of networks".to_owned());
+                }
+                if labels.below(&format!("{prefix}{kind}.ipstrategy")).next().is_some() {
+                    return Err(
+                        "ipstrategy is not supported; start the gateway with --trusted_proxies".to_owned()
+                    );
+                }
+                let networks = parts(get(&format!("{kind}.sourcerange")).unwrap_or_default());
+                options.allowed = networks.map(str::parse).collect::<Result<_, _>>()?;
+                if options.allowed.is_empty() {
+                    return Err(format!("{kind} needs a sourcerange"));
+                }
+            }
+            "headers" => {
+                header_edit::read_traefik(
+                    &Vec::from_iter(labels.below(&format!("{prefix}headers."))),
+                    options,
+                )?;
+            }
+            "buffering" if get("buffering.maxrequestbodybytes").is_none_or(|limit| limit == "0") => {}
+            kind if HARMLESS.contains(&kind) => {}
+            kind => return Err(format!("{} is not supported; remove it", kind.escape_default())),
+        }
+    }
+    Ok(())
+}
+
+fn entry_points(names: Option<&str>) -> Result<EntryPoints, String> {
+    let Some(names) = names else { return Ok(EntryPoints::All) };
+    let has = |kind| parts(names).any(|name| entry_point(name) == kind);
+    match (has(EntryPoints::Http), has(EntryPoints::Https)) {
+        (true, true) => Ok(EntryPoints::All),
+        (true, false) => Ok(EntryPoints::Http),
+        (false, true) => Ok(EntryPoints::Https),
+        (false, false) => Err(format!(
+            "the entry points '{}' may be internal ones; name web or websecure to use the gateway's ports",
+            names.escape_default()
+        )),
+    }
+}
+
+/// Guesses the port from the usual names of entry points.
+fn entry_point(name: &str) -> EntryPoints {
+    match name.to_ascii_lowercase().as_str() {
+        "http" | "web" => EntryPoints::Http,
+        "https" | "websecure" | "web-secure" => EntryPoints::Https,
+        _ => EntryPoints::All,
+    }
+}
