@@ -40,6 +40,7 @@ mod process;
 pub mod records;
 mod refused_calls;
 pub mod reservation;
+pub mod teams;
 mod term;
 pub mod time;
 mod warning;

@@ -68,6 +68,11 @@ impl Permissions {
         self.or_open(self.grants.current()).unwrap_or_else(nothing).rights(subject)
     }
 
+    /// The grants at this moment, for their workload policies. There are no policies while the grants are unknown.
+    pub fn current_grants(&self) -> Arc<Grants> {
+        self.grants.current().unwrap_or_default().grants
+    }
+
     /// A scheduler without logins can't tell its clients apart. It works before it has reached a master for the first
     /// time.
     fn or_open(&self, policy: Result<Policy, UnknownGrants>) -> Result<Policy, UnknownGrants> {

@@ -18,6 +18,7 @@ pub(crate) fn definition(data: &[u8]) {
         default_network: Some("blue".to_owned()),
         networks: None,
         gpus: true,
+        ..Cluster::default()
     };
     let mut state = State::new(Settings::default(), 1);
     match change(&state.view(), &cluster, kind, body) {

@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use integration::client::Request;
 use integration::ensemble::session_timeout_flag;
 use integration::images::busybox;
 use integration::{Cluster, Marathon, Masters, Options, OrFail, Registry, eventually, needs};
@@ -192,6 +193,44 @@ fn a_pod_keeps_its_data_while_it_is_scaled_down() {
     wait_for_log(&folder, 2);
     fixture.app(&["delete", "db"]);
     fixture.wait_released();
+}
+
+#[test]
+#[ignore = "needs root"]
+fn no_update_or_rollback_kills_an_instance_whose_successor_cannot_start() {
+    needs!();
+    let fixture = Fixture::start();
+    let marathon = &fixture.marathon;
+    let assert_refused = |method: &str, path: &str, body: Value, why: &str| {
+        let refusal = marathon.send(method, path, &body).expect(422).text();
+        assert!(refusal.contains(why), "{refusal}");
+    };
+    let operate = |call: Value| {
+        let request = Request::new("POST", "/api/v1").header("Content-Type", "application/json");
+        request.body(call.to_string()).send(fixture.cluster.master()).or_fail("an operator call").expect(200);
+    };
+    fixture.app(&["create", "--id=db", "--mem=32", "--volume=data,10", "--command=exec sleep 1000"]);
+    let first = marathon.wait_running("db", 1).remove(0);
+
+    let quota = json!({"role": "marathon", "limits": {"mem": {"value": 48}}});
+    operate(json!({"type": "UPDATE_QUOTA", "update_quota": {"quota_configs": [quota]}}));
+    assert_refused("PUT", "/v2/apps/db", json!({"mem": 64}), "the change needs");
+
+    // Nothing listens on the port, so this deployment never ends.
+    let check = json!({"protocol": "TCP", "maxConsecutiveFailures": 0});
+    let started = marathon.send("PUT", "/v2/apps/db", &json!({"healthChecks": [check]})).expect(200).json();
+    eventually("the new instance runs", || {
+        let task = marathon.app("db")["tasks"][0].take();
+        (task["id"] != first["id"] && task["state"] == "TASK_RUNNING").then_some(())
+    });
+    let agent = json!({"agent_id": {"value": first["slaveId"]}});
+    operate(json!({"type": "DEACTIVATE_AGENT", "deactivate_agent": agent}));
+    let deployment = format!("/v2/deployments/{}", started["deploymentId"].as_str().or_fail("an id"));
+    assert_refused("POST", "/v2/apps/db/restart?force=true", Value::Null, "is deactivated");
+    assert_refused("DELETE", &deployment, Value::Null, "is deactivated");
+    operate(json!({"type": "REACTIVATE_AGENT", "reactivate_agent": agent}));
+    marathon.send("DELETE", &deployment, &Value::Null).expect(200);
+    marathon.wait_running("db", 1);
 }
 
 #[test]

@@ -11,6 +11,7 @@ use super::client::{MARATHON, Marathon};
 use super::definition::{self, Changes, DEFINITION};
 use super::deployment::{CHANGE, Change, ChangeOptions};
 use super::pods::defines_pod;
+use super::ports::ImpliedNetwork;
 use crate::api::{CONNECT_FLAGS, escape, text};
 use crate::commands::scheduler::definition::{file_argument, read_file, refuse_unknown};
 use crate::context::{CommandError, CommandResult, run_async, usage};
@@ -38,7 +39,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 /// The definition to create.
 enum New {
-    App(Value),
+    App { app: Value, implied: Option<ImpliedNetwork> },
     Pod(Value),
     Group(Value, PathId),
 }
@@ -49,19 +50,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let new = read(flags, matches)?;
     run_async(async {
         let query = options.query();
-        let (answer, apps) = match &new {
-            New::App(app) => {
-                let answer = marathon.send(Method::POST, &format!("/v2/apps{query}"), Some(app)).await?;
+        let (answer, apps) = match new {
+            New::App { mut app, implied } => {
+                let id = text(&app, "id").to_owned();
+                if let (Some(implied), Some(fields)) = (implied, app.as_object_mut()) {
+                    implied.defer_to_policy(&marathon, fields, &id).await;
+                }
+                let answer = marathon.send(Method::POST, &format!("/v2/apps{query}"), Some(&app)).await?;
                 let id = PathId::new(text(&answer, "id"));
                 (answer, vec![id])
             }
             New::Pod(pod) => {
-                let answer = marathon.send_pod(Method::POST, &format!("/v2/pods{query}"), pod).await?;
+                let answer = marathon.send_pod(Method::POST, &format!("/v2/pods{query}"), &pod).await?;
                 let id = PathId::new(text(&answer, "id"));
                 (answer, vec![id])
             }
             New::Group(group, id) => {
-                let answer = marathon.send(Method::POST, &format!("/v2/groups{query}"), Some(group)).await?;
+                let answer = marathon.send(Method::POST, &format!("/v2/groups{query}"), Some(&group)).await?;
                 let apps = marathon.get(&format!("/v2/groups{}/apps", escape(id.as_str()))).await?;
                 let apps = apps.as_array().into_iter().flatten().map(|app| PathId::new(text(app, "id")));
                 (answer, apps.collect())
@@ -82,9 +87,9 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
         }
         let id = id.ok_or_else(|| usage("--id is missing: the app needs a name, such as --id=web"))?;
         let mut app = Map::from_iter([("cpus".to_owned(), json!(CPUS))]);
-        changes.apply(&mut app, &Value::Null)?;
+        let implied = changes.apply(&mut app, &Value::Null)?;
         app.insert("id".to_owned(), json!(id));
-        return Ok(New::App(Value::Object(app)));
+        return Ok(New::App { app: Value::Object(app), implied });
     };
     if defines_pod(&given) {
         if id.is_some() || !changes.is_empty() {
@@ -107,8 +112,8 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
     }
     refuse_unknown(&given, &APP)?;
     // Marathon reports the error in anything else.
-    let Value::Object(mut app) = given else { return Ok(New::App(given)) };
-    changes.apply(&mut app, &Value::Null)?;
+    let Value::Object(mut app) = given else { return Ok(New::App { app: given, implied: None }) };
+    let implied = changes.apply(&mut app, &Value::Null)?;
     app.extend(id.map(|id| ("id".to_owned(), json!(id))));
-    Ok(New::App(Value::Object(app)))
+    Ok(New::App { app: Value::Object(app), implied })
 }

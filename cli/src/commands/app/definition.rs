@@ -8,7 +8,7 @@ use model::text::shell_word;
 use serde_json::{Map, Value, json};
 
 use super::expose::{self, HostNames};
-use super::ports::{self, Ports};
+use super::ports::{self, ImpliedNetwork, Ports};
 use super::volumes::{self, Volume};
 use crate::commands::run::options::{ARGUMENTS, COMMAND, IMAGE};
 use crate::commands::scheduler::definition::{amount, program_arguments, variables};
@@ -119,7 +119,11 @@ impl Changes {
 
     /// Writes the fields into a definition. If a flag sets only a part of a field that the definition lacks, the rest
     /// of the field comes from `current`, the app as it is. Fails if the app lacks the port that visitors are to reach.
-    pub fn apply(&self, definition: &mut Map<String, Value>, current: &Value) -> Result<(), BadFlag> {
+    pub fn apply(
+        &self,
+        definition: &mut Map<String, Value>,
+        current: &Value,
+    ) -> Result<Option<ImpliedNetwork>, BadFlag> {
         let mut set = |name: &str, value: Option<Value>| {
             definition.extend(value.map(|value| (name.to_owned(), value)));
         };
@@ -152,6 +156,7 @@ impl Changes {
         if let Some(networks) = &self.networks {
             ports::join(definition, networks);
         }
+        let named = definition.get("networks").cloned();
         if let Some(ports) = &self.ports {
             ports.apply(definition, current);
         }
@@ -159,7 +164,8 @@ impl Changes {
             let (label, most) = FAILURES_LABEL;
             object(definition, current, "labels").insert(label.to_owned(), json!(most));
         }
-        self.host_names.as_ref().map_or(Ok(()), |names| names.apply(definition, current))
+        self.host_names.iter().try_for_each(|names| names.apply(definition, current))?;
+        Ok((definition.get("networks") != named.as_ref()).then_some(ImpliedNetwork { named }))
     }
 }
 

@@ -4,7 +4,9 @@
 use model::flags::{BadFlag, invalid_flag};
 use serde_json::{Map, Value, json};
 
+use super::client::Marathon;
 use super::definition::object;
+use crate::api::{escape, list};
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Ports {
@@ -74,6 +76,25 @@ impl Ports {
             }
         };
         definition.insert("networks".to_owned(), json!([{"mode": mode}]));
+    }
+}
+
+/// The host or bridge network that `--ports` or `--expose` wrote into a definition without being asked for it.
+#[derive(Debug)]
+pub struct ImpliedNetwork {
+    /// The networks that the definition had before.
+    pub named: Option<Value>,
+}
+
+impl ImpliedNetwork {
+    /// Takes the network out again if the app's workload policy has one, which Marathon then gives it.
+    pub async fn defer_to_policy(self, marathon: &Marathon, definition: &mut Map<String, Value>, id: &str) {
+        // The request that follows reports a failure.
+        let info = marathon.get(&format!("/v2/info?policyOf={}", escape(id))).await.unwrap_or_default();
+        if !list(&info["policy"], "networks").is_empty() {
+            definition.remove("networks");
+            definition.extend(self.named.map(|named| ("networks".to_owned(), named)));
+        }
     }
 }
 

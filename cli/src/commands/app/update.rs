@@ -179,7 +179,11 @@ impl Update {
         let force = if options.query().is_empty() { "" } else { "&force=true" };
         let (app, replace) = match self {
             Update::Fields { given: mut app, changes, replace } => {
-                changes.apply(&mut app, if replace { &Value::Null } else { current })?;
+                if let Some(implied) =
+                    changes.apply(&mut app, if replace { &Value::Null } else { current })?
+                {
+                    implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
+                }
                 (app, replace)
             }
             Update::Pod(pod) => return Ok(ChangeRequest::PutPod(pod, force.to_owned())),
@@ -191,7 +195,9 @@ impl Update {
             }
             Update::ToVersion { version, changes } => {
                 let mut app = definition_of(marathon, id, &version).await?;
-                changes.apply(&mut app, &Value::Null)?;
+                if let Some(implied) = changes.apply(&mut app, &Value::Null)? {
+                    implied.defer_to_policy(marathon, &mut app, id.as_str()).await;
+                }
                 app.entry("instances").or_insert_with(|| current["instances"].clone());
                 (app, true)
             }

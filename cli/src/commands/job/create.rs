@@ -25,7 +25,11 @@ use crate::print;
 
 const DEFINITION: &[Flag] = &[
     option("name", FlagType::Text, "Name of the job, such as nightly-backup."),
-    option("group", FlagType::Text, "Path whose permissions apply to the job, such as /shop."),
+    option(
+        "group",
+        FlagType::Text,
+        "Path whose permissions apply to the job, such as /shop. Default for a member of one team: its path.",
+    ),
     option(
         "schedule",
         FlagType::Text,

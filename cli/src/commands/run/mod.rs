@@ -11,6 +11,7 @@ pub mod output;
 mod positionals;
 mod publish;
 mod session;
+mod team;
 
 use std::process::ExitCode;
 

@@ -60,14 +60,14 @@ pub const FLAGS: &[Flag] = &[
          limit. Default: the requested memory; for `tepui run IMAGE` without other sizes 1024 MB.",
     ),
     option("user", FlagType::Text, "User to run the task as. Default: the user who calls `tepui run`."),
-    Flag::new("role", FlagType::Text, Some("*"), "Role whose resources the task uses."),
+    option("role", FlagType::Text, "Role whose resources the task uses. Default: the team's role, else *."),
     option("principal", FlagType::Text, "Principal of the framework. Default: that of --credential."),
     option("shm_size", FlagType::Text, "Size of /dev/shm, such as 1GB. Default: 64MB."),
     option(
         "networks",
         FlagType::Text,
         "host, bridge for a network of its own, none, or names of networks to join, separated by commas; \
-         `tepui network list` shows them. Default: host, with --publish bridge.",
+         `tepui network list` shows them. Default: the team's network, else host, or with --publish bridge.",
     )
     .aliases(&["network", "net"]),
     option("rlimits", FlagType::Json, "Resource limits as Mesos' RLimitInfo; --ulimit is easier to write."),
@@ -162,6 +162,8 @@ pub struct RunOptions {
     pub has_terminal: bool,
     /// Role whose resources the task uses.
     pub role: Role,
+    /// Whether the user chose the role.
+    pub is_role_given: bool,
     pub principal: Option<String>,
     /// Kill the task after this run time.
     pub kill_after: Option<Duration>,
@@ -253,6 +255,7 @@ impl RunOptions {
             is_interactive: values.bool("interactive")?,
             has_terminal: values.bool("tty")?,
             role: role(values.text("role").unwrap_or("*"))?,
+            is_role_given: values.text("role").is_some(),
             principal: principal(flags)?,
             kill_after: values.duration("kill_after")?,
             wait: values.duration("wait")?.unwrap_or(Duration::from_secs(15)),

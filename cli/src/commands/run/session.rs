@@ -20,9 +20,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use wire::v1::scheduler::{Call, Event, call, event};
 
-use super::detached;
 use super::options::RunOptions;
 use super::outcome::RunOutcome;
+use super::{detached, team};
 use crate::context::{CommandError, failed};
 use crate::signals::Signals;
 use crate::{api, print};
@@ -35,11 +35,16 @@ const ZOOKEEPER_SESSION: Duration = Duration::from_secs(10);
 const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs the task and returns the exit code.
-pub async fn run(options: RunOptions) -> Result<u8, CommandError> {
+pub async fn run(mut options: RunOptions) -> Result<u8, CommandError> {
     let mut signals = Signals::new().context("cannot listen for signals").map_err(failed)?;
     // The task may run longer than the certificate and the token are valid.
     tokio::spawn(options.http.follow_files());
-    let mut run = Run::start(options);
+    let detector = options.master.detector(ZOOKEEPER_SESSION);
+    tokio::select! {
+        applied = team::apply_policy(&mut options, &*detector) => applied.map_err(failed)?,
+        exit_code = signals.next() => return Ok(exit_code),
+    }
+    let mut run = Run::start(options, detector);
     let mut tick = tokio::time::interval(Duration::from_secs(1));
     let outcome = loop {
         let step = tokio::select! {
@@ -100,12 +105,11 @@ struct Run {
 }
 
 impl Run {
-    fn start(options: RunOptions) -> Run {
+    fn start(options: RunOptions, detector: Arc<dyn LeaderDetector>) -> Run {
         let client = Client::new(options.http.clone(), options.media);
         let mut session = SessionOptions::new(framework(&options), options.seed);
         session.backoff = Duration::from_millis(300);
         session.max_backoff = Duration::from_secs(2);
-        let detector = options.master.detector(ZOOKEEPER_SESSION);
         let scheduler = Scheduler::start(&*detector, client, session);
         let (output_errors, broken_output) = mpsc::channel(4);
         let now = Instant::now();

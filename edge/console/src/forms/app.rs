@@ -40,7 +40,7 @@ pub const SECTIONS: &[Section] = &[
         hint: "",
         rows: &[&[Field::line("networks", "Names").hint(
             "Networks that each instance joins, separated by commas; the page Networks lists them. Leave empty for the \
-             host's network.",
+             network of your team, or else the host's.",
         )]],
         list: None,
     },

@@ -9,7 +9,7 @@ use axum::extract::Path;
 use axum::response::Response;
 use bytes::Bytes;
 use http::{Method, StatusCode};
-use serde_json::Value;
+use serde_json::{Value, json};
 use wire::query::Query;
 
 use super::app::{api_path, definition_path, id_of, is_pod, pod_path};
@@ -234,12 +234,15 @@ async fn send(request: &PageRequest, target: Target, body: &[u8]) -> Response {
         Some(text) => read_json(text).map_err(|why| vec![why]),
         None => target.subject.write(&base, &typed),
     };
-    let definition = match definition {
+    let mut definition = match definition {
         Ok(definition) => definition,
         Err(errors) => {
             return target.show(request, &base, as_typed(), Some(Refusal { errors, sign_in: None })).await;
         }
     };
+    if json.is_none() && definition["networks"] != base["networks"] {
+        use_team_network(request, &mut definition).await;
+    }
     match wanted {
         "form" if is_pod(&definition) => {
             let errors = vec!["A pod has no form. Change its JSON.".to_owned()];
@@ -267,6 +270,18 @@ async fn send(request: &PageRequest, target: Target, body: &[u8]) -> Response {
                 }
             }
         }
+    }
+}
+
+/// Replaces the host or bridge network that the form has implied by the network of the app's workload policy.
+async fn use_team_network(request: &PageRequest, app: &mut Value) {
+    let is_named = app["networks"][0]["name"].is_string();
+    let Some(marathon) = request.marathon().ok().filter(|_| !is_named) else { return };
+    let path = format!("/v2/info?policyOf={}", encode(app["id"].as_str().unwrap_or_default()));
+    // Saving the app reports a failure.
+    let info: Value = marathon.get(&path).await.unwrap_or_default();
+    if let Some(name) = info["policy"]["networks"][0].as_str() {
+        app["networks"] = json!([{"mode": "container", "name": name}]);
     }
 }
 

@@ -1,21 +1,27 @@
 //! Requests about jobs. Chronos: accepted changes get status 204 without a body, and unknown jobs 400.
 
+use std::time::Duration;
+
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
 use model::overview::{Jobs, ListQuery};
 use model::text::shell_word;
 use scheduling::{ChangedItem, with_warnings};
+use sdk::http::HttpRequest;
 use serde_json::{Value, json};
 
 use super::Refusal;
+use super::admission::Admission;
 use super::json::Figure;
 use super::routes::Route;
-use super::schema::{ignored, read_body, read_job};
+use super::schema::{ignored, read_body, read_job, read_name};
 use super::server::{Api, ApiRequest, ok, text};
 use crate::logic::{JobName, JobState, Request, RequestError, View};
 
 /// Default number of jobs that a search returns.
 const SEARCH_LIMIT: usize = 10;
+/// Timeout of the request for the quotas.
+const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn no_method() -> Refusal {
     Refusal::new(405, "this method means nothing here")
@@ -33,25 +39,19 @@ impl Api {
     /// Handles requests that change something.
     pub(super) async fn change(&self, request: &ApiRequest, route: Route) -> Result<Response, Refusal> {
         match (request.method.as_str(), &route) {
-            ("POST" | "PUT", Route::Create) => {
-                let body = read_body(&request.body)?;
-                let (name, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
-                // Clients of the original Chronos don't send the group back.
-                if let (None, Some(known)) = (body.get("group"), request.view().jobs.get(&name)) {
-                    definition.spec.group.clone_from(&known.spec.group);
-                }
-                let item = ChangedItem(name.to_string());
-                request.submit(Request::Put(name, Box::new(definition))).await?;
-                let warnings = ignored(&body, &self.config.defaults, request.now);
-                let mut response = with_warnings(StatusCode::NO_CONTENT.into_response(), warnings);
-                response.extensions_mut().insert(item);
-                return Ok(response);
-            }
+            ("POST" | "PUT", Route::Create) => return self.put_job(request).await,
             ("DELETE", Route::Job(name)) => request.submit(Request::Delete(job_name(name)?)).await?,
             ("PUT" | "POST", Route::Job(name)) => {
                 let name = job_name(name)?;
                 let has_line = request.view().jobs.get(&name).is_some_and(|job| job.spec.task.shell);
-                request.submit(Request::Run(name, request.arguments(has_line))).await?;
+                let arguments = request.arguments(has_line);
+                let run = Request::Run(name.clone(), arguments.clone());
+                request.check_request(&run)?;
+                let view = request.leader.view();
+                if let Some(job) = view.jobs.get(&name) {
+                    request.admission(&view).check_run(&name, job, &arguments.unwrap_or_default())?;
+                }
+                request.submit(run).await?;
             }
             ("PUT" | "POST", Route::Success(name)) => return request.mark_success(name).await,
             ("DELETE", Route::KillTasks(name)) => request.submit(Request::KillTasks(job_name(name)?)).await?,
@@ -62,9 +62,51 @@ impl Api {
         }
         Ok(StatusCode::NO_CONTENT.into_response())
     }
+
+    /// Creates or replaces a job.
+    async fn put_job(&self, request: &ApiRequest) -> Result<Response, Refusal> {
+        let mut body = read_body(&request.body)?;
+        let view = request.leader.view();
+        let admission = request.admission(&view);
+        // Clients of the original Chronos don't send the group back. The secrets of a job depend on it, so it is added
+        // before the job is read.
+        if let (Some(name), None) = (read_name(&body), body.get("group"))
+            && let Some(group) = admission.default_group(&name)
+        {
+            body["group"] = group.into();
+        }
+        let (name, mut definition) = read_job(&body, &self.config.defaults, request.now)?;
+        // A client that may not make the change learns nothing about the policy there.
+        request.check_request(&Request::Put(name.clone(), Box::new(definition.clone())))?;
+        if let Some(role) = admission.team_role(&name, &definition.spec) {
+            let is_in_use = || view.jobs.values().any(|job| job.spec.role.as_ref() == Some(&role));
+            definition.spec.role = self.has_quota(&role).await.unwrap_or_else(is_in_use).then_some(role);
+        }
+        admission.admit(&name, &mut definition, &body)?;
+        let item = ChangedItem(name.to_string());
+        request.submit(Request::Put(name, Box::new(definition))).await?;
+        let warnings = ignored(&body, &self.config.defaults, request.now);
+        let mut response = with_warnings(StatusCode::NO_CONTENT.into_response(), warnings);
+        response.extensions_mut().insert(item);
+        Ok(response)
+    }
+
+    /// Whether a role has a quota limit; `None` if the master doesn't say.
+    async fn has_quota(&self, role: &str) -> Option<bool> {
+        let master = self.leadership.master()?;
+        let request = HttpRequest { timeout: MASTER_TIMEOUT, ..HttpRequest::get("/roles") };
+        let answer = self.config.service.client.send_request(&master.address, &request).await.ok()?;
+        let answer: Value = serde_json::from_slice(&answer.body).ok()?;
+        let own = answer["roles"].as_array()?.iter().find(|one| one["name"] == role);
+        Some(own.and_then(|own| own["quota"]["limit"].as_object()).is_some_and(|limits| !limits.is_empty()))
+    }
 }
 
 impl ApiRequest {
+    fn admission<'a>(&'a self, view: &'a View) -> Admission<'a> {
+        Admission { view, grants: &self.grants, rights: &self.rights }
+    }
+
     /// `?arguments=a b`, or each by itself: `?argument=a&argument=b`. Chronos has only the first form, in which a
     /// semicolon would end the command. For a shell command they are appended to it.
     fn arguments(&self, has_line: bool) -> Option<Vec<String>> {

@@ -3,6 +3,7 @@
 //! `server` receives a request and forwards it if another process leads. `routes` parses its path, and `jobs` handles
 //! it. [`schema`] reads definitions, [`json`] writes responses, and [`refusal`] has Chronos' error responses.
 
+pub mod admission;
 mod jobs;
 pub mod json;
 mod metrics;

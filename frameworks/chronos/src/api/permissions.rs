@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use http::Method;
+use scheduling::teams::editable_paths;
 use scheduling::{NotAllowed, filtered};
 use security::access::Action::{EditApp, ViewApp, ViewCluster, ViewServers};
 use security::access::{Check, Object, Path, Rights};
@@ -39,7 +40,13 @@ fn object(name: &JobName, spec: &Spec) -> Object {
 
 impl ApiRequest {
     fn require_edit(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
-        self.rights.require(EditApp, &object(name, spec)).map_err(|denied| NotAllowed::from(denied).into())
+        let Err(denied) = self.rights.require(EditApp, &object(name, spec)) else { return Ok(()) };
+        let mut refusal = NotAllowed::from(denied);
+        if let Some(own) = editable_paths(&self.rights).first().filter(|_| spec.group.is_empty()) {
+            refusal.message =
+                format!("{}; give the job a group that you may edit, as with --group={own}", refusal.message);
+        }
+        Err(refusal.into())
     }
 
     /// Checks the permission for each job that a request changes. Jobs that the client may not see don't exist for it.

@@ -13,7 +13,7 @@ use scheduling::{
     LeaderProxy, LeadershipHandle, LoopHandle, Permissions, RequestTarget, SchedulerClock, subject_of,
     with_body,
 };
-use security::access::Rights;
+use security::access::{Grants, Rights};
 use serde_json::{Value, json};
 use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
@@ -47,6 +47,8 @@ pub(super) struct ApiRequest {
     pub parameters: Query,
     pub body: Bytes,
     pub rights: Rights,
+    /// All grants, for their workload policies.
+    pub grants: Arc<Grants>,
     pub leader: LoopHandle<State>,
     pub now: Time,
 }
@@ -107,6 +109,7 @@ impl Api {
             parameters,
             body,
             rights,
+            grants: self.permissions.current_grants(),
             leader,
             now: self.clock.now().into(),
         };

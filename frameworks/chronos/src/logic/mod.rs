@@ -19,6 +19,7 @@ mod notice;
 mod offers;
 pub mod records;
 mod requests;
+mod roles;
 mod run_set;
 mod schedule;
 pub mod spec;
@@ -97,7 +98,7 @@ impl State {
         self.reconcile_dirty(now, out);
         self.sweep(now, out);
         self.revive_at = match self.disconnected {
-            None => self.offer_demand.update(now.into(), !self.waiting.is_empty(), out),
+            None => self.request_offers(now.into(), out),
             Some(_) => None,
         };
     }

@@ -104,6 +104,9 @@ impl State {
         out: &mut Vec<Effect>,
     ) -> Option<Launch> {
         let known = self.jobs.get(name)?.clone();
+        if offer.role != *self.settings.role_of(&known.spec) {
+            return None;
+        }
         let resources = match pick(now, offer, &known.spec.task) {
             Ok(resources) => resources,
             Err(mismatch) => {
@@ -115,7 +118,8 @@ impl State {
         let (id, latest_start) = job.next_run(now, due_end)?;
         let failed = job.record.runs.iter().find(|run| run.id == id).and_then(|run| run.last_task.as_ref());
         let fits_elsewhere = |failed: &Task| {
-            let mut others = others.iter().filter(|other| other.agent.id != failed.agent);
+            let mut others =
+                others.iter().filter(|other| other.agent.id != failed.agent && other.role == offer.role);
             others.any(|other| pick(now, other, &known.spec.task).is_ok())
         };
         if failed.is_some_and(|failed| failed.agent == offer.agent.id && fits_elsewhere(failed)) {

@@ -89,6 +89,12 @@ impl State {
             out.push(Effect::Store(RecordChange::Spec(name.clone(), job.record.config, stored)));
         }
         self.update_children(name, old_spec.as_deref(), Some(&job.spec));
+        if self.add_role(&job.spec) {
+            self.subscribe_roles(out);
+        }
+        if old_spec.as_ref().and_then(|old| old.role.as_ref()) != job.spec.role.as_ref() {
+            self.offer_demand.increase();
+        }
         let config = job.record.config;
         self.change(now, name, job, out);
         if !is_new && config != old_config {

@@ -45,6 +45,9 @@ pub struct Spec {
     /// The path at which permissions apply, such as `/shop`; empty for the whole cluster.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub group: String,
+    /// The role of its team, whose quota covers it; `None` uses the scheduler's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
     pub task: TaskSpec,
     #[serde(default)]
     pub about: About,

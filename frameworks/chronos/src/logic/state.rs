@@ -17,6 +17,8 @@ use super::time::Time;
 /// Settings that don't change while the process runs.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The role that the scheduler is subscribed with.
+    pub role: String,
     /// The default user of tasks.
     pub user: String,
     /// Time between a failure and the retry.
@@ -32,6 +34,7 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Settings {
         Settings {
+            role: "*".to_owned(),
             user: "root".to_owned(),
             retry_delay: Duration::from_secs(60),
             disable_after_failures: 0,
@@ -299,6 +302,8 @@ pub struct State {
     pub(super) settings: Arc<Settings>,
     pub(super) framework: Option<FrameworkId>,
     pub(super) epoch: u64,
+    /// Roles of jobs other than the scheduler's.
+    pub(super) roles: BTreeSet<String>,
     pub(super) jobs: CowMap<JobName, JobState>,
     /// The job of each task.
     pub(super) tasks: BTreeMap<TaskId, JobName>,

@@ -78,6 +78,7 @@ impl State {
         let tasks = job.record.runs.iter().filter_map(|run| run.task.as_ref());
         self.tasks.extend(tasks.map(|task| (task.id(), name.clone())));
         self.update_children(name, None, Some(&job.spec));
+        self.add_role(&job.spec);
         self.jobs.insert(name.clone(), job);
     }
 
@@ -87,6 +88,8 @@ impl State {
             out.push(Effect::Store(RecordChange::Framework(framework.clone())));
             self.framework = Some(framework);
         }
+        // The last change of the roles may have been lost.
+        self.subscribe_roles(out);
         self.confirmed.clear();
         (self.next_sweep, self.next_full_reconciliation, self.disconnected) = (now, now, None);
         self.offer_demand = OfferDemand::new(now.into());

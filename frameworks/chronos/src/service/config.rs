@@ -43,6 +43,7 @@ impl Config {
             Ok(duration_flag(values, name, unit)?.unwrap_or(default))
         };
         let settings = Settings {
+            role: service.role.clone(),
             user: service.user.clone(),
             retry_delay: time("failure_retry", Duration::from_millis(1), Duration::from_secs(60))?,
             disable_after_failures: values.number("disable_after_failures")?.unwrap_or(0),

@@ -8,3 +8,4 @@ mod dependencies;
 mod failures;
 mod runs;
 mod scheduler;
+mod teams;

@@ -148,7 +148,7 @@ impl Scheduler {
         self.step(Event::Offers(offers))
     }
 
-    fn one_offer(&mut self, agent: &str, resources: &str) -> Offer {
+    pub fn one_offer(&mut self, agent: &str, resources: &str) -> Offer {
         self.last_id += 1;
         let agent = Agent {
             id: AgentId::new(agent).into(),

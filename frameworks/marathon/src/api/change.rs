@@ -12,7 +12,7 @@ use super::schema::{
 };
 use super::{Refusal, merge};
 use crate::logic::spec::Count;
-use crate::logic::{AppChange, AppState, Change, Goal, Group, PathId, Target, Version, View};
+use crate::logic::{AppChange, AppState, Change, DeploymentId, Goal, Group, PathId, Target, Version, View};
 
 /// How a PUT or PATCH treats missing fields and missing apps.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -67,8 +67,12 @@ pub fn update_app(
         return Ok(one(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })));
     }
     let definition = match (view.goal_json(id, goal), body) {
-        (Value::Object(old), Value::Object(new)) => {
-            let app = merge::changed(old, new.clone(), update.partial);
+        (Value::Object(mut old), Value::Object(new)) => {
+            let mut new = new.clone();
+            if update.partial && goal.spec.has_named_networks() && cluster.team_network(id).is_some() {
+                merge::carry_team_ports(&mut old, &mut new);
+            }
+            let app = merge::changed(old, new, update.partial);
             read_named(&Value::Object(app), id, cluster)?
         }
         _ => read_named(body, id, cluster)?,
@@ -176,8 +180,34 @@ pub fn update_pod(view: &View, cluster: &Cluster, id: &PathId, body: &Value) -> 
     }
     // Responses always have a role. Sent back, it changes nothing.
     let has_no_role = view.pod(id).is_some_and(|(_, goal)| goal.spec.role.is_none());
-    definition.spec.role = definition.spec.role.filter(|role| !has_no_role || *role != cluster.role);
+    let own_role = |role: &String| !has_no_role || *role != cluster.role;
+    definition.spec.role = definition.spec.role.filter(own_role);
+    // A pod that is older than its team's network stays where it is if it is only scaled down.
+    if let Some((_, goal)) = view.pod(id).filter(|(_, goal)| goal.spec.networks.is_empty())
+        && definition.instances.number() < goal.count.number()
+        && let Ok(mut plain) = read_pod(body, &Cluster { grants: Default::default(), ..cluster.clone() })
+    {
+        plain.spec.role = plain.spec.role.filter(own_role);
+        if plain.spec == *goal.spec {
+            definition = plain;
+        }
+    }
     Ok(one(view, id, target(definition)))
+}
+
+/// `DELETE /v2/deployments/{id}` as a change, for its checks only: the logic rolls the deployment back itself.
+pub fn rollback(view: &View, deployment: &DeploymentId) -> Change {
+    let mut change = Change::default();
+    for id in view.deployments.get(deployment).into_iter().flat_map(|deployment| deployment.apps.iter()) {
+        let Some(rollout) = view.apps.get(id).and_then(|app| app.record.rollout.as_ref()) else { continue };
+        let target = |goal: &Goal| Target { spec: (*goal.spec).clone(), count: goal.count, restart: false };
+        change.apps.extend(one(view, id, rollout.goal_before().map(target)).apps);
+        // With this setting the logic keeps `enforceRole`, which is all that is checked of groups.
+        if !view.settings.new_groups_enforce_role {
+            change.groups.extend(rollout.groups.clone());
+        }
+    }
+    change
 }
 
 /// `PUT` and `PATCH /v2/apps/{id}` from a client that treats pods as apps. It can change the number of a pod's

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
+use security::access::{Action, Path, PathPolicy};
 use serde_json::json;
 
 use super::Refusal;
@@ -23,6 +24,7 @@ impl Api {
 
     /// `GET /v2/info`. Marathon's Python client fails on unknown keys, so only `?embed=problem` adds the key `problem`.
     /// Without it, people find the same sentence among the `features`, which clients take as they are.
+    /// `?policyOf=ID` adds the workload policy of an app as `policy`.
     pub(super) fn info(&self, request: &ApiRequest) -> Response {
         let Config { service, settings, default_network, .. } = &self.config;
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
@@ -66,7 +68,29 @@ impl Api {
         {
             info["problem"] = problem.into();
         }
+        if let Some(id) = request.parameters.get("policyOf").map(PathId::new)
+            && request.require(Action::ViewApp, &id).is_ok()
+            && let Some(restrictions) = request.grants.restrictions_at(&Path::of(id.as_str()))
+        {
+            info["policy"] = json!(PathPolicy::from(restrictions));
+        }
         ok(&info)
+    }
+
+    /// `DELETE /v2/deployments/{id}`: rolls the deployment back, or with `force` stops it and leaves everything as it
+    /// is.
+    pub(super) async fn end_deployment(&self, request: &ApiRequest, id: &str) -> Result<Response, Refusal> {
+        let missing = |_| Refusal::new(404, format!("DeploymentPlan {id} does not exist"));
+        let id: DeploymentId = id.parse().map_err(missing)?;
+        if request.parameters.is_set("force", false) {
+            request.submit(Request::Cancel(id)).await?;
+            return Ok(StatusCode::ACCEPTED.into_response());
+        }
+        // The refusals of the other checks name apps, so the permission comes first.
+        request.check_request(&Request::RollBack(id))?;
+        self.check_rollback(request, &id).await?;
+        let accepted = request.submit(Request::RollBack(id)).await?;
+        Ok(deployment(StatusCode::OK, &accepted))
     }
 
     /// The URL of the master's web page, for links from Marathon's.
@@ -107,18 +131,5 @@ impl ApiRequest {
     pub(super) async fn reset_delay(&self, id: &PathId) -> Result<Response, Refusal> {
         self.submit(Request::ResetDelay(id.clone())).await?;
         Ok(StatusCode::NO_CONTENT.into_response())
-    }
-
-    /// `DELETE /v2/deployments/{id}`: rolls the deployment back, or with `force` stops it and leaves everything as it
-    /// is.
-    pub(super) async fn end_deployment(&self, id: &str) -> Result<Response, Refusal> {
-        let missing = |_| Refusal::new(404, format!("DeploymentPlan {id} does not exist"));
-        let id: DeploymentId = id.parse().map_err(missing)?;
-        if self.parameters.is_set("force", false) {
-            self.submit(Request::Cancel(id)).await?;
-            return Ok(StatusCode::ACCEPTED.into_response());
-        }
-        let accepted = self.submit(Request::RollBack(id)).await?;
-        Ok(deployment(StatusCode::OK, &accepted))
     }
 }

@@ -109,7 +109,7 @@ impl Api {
             ("POST", Route::Volumes) => self.create_volumes(request).await,
             ("PUT", Route::Volumes) => self.adopt_volumes(request).await,
             ("GET", Route::Deployments) => Ok(ok(&request.view().deployments_json())),
-            ("DELETE", Route::Deployment(id)) => request.end_deployment(id).await,
+            ("DELETE", Route::Deployment(id)) => self.end_deployment(request, id).await,
 
             ("GET", Route::Start) if self.config.console.is_some() && request.is_from_browser() => {
                 Ok(with_location(StatusCode::FOUND.into_response(), "/ui/"))

@@ -118,7 +118,7 @@ impl Api {
                 let body = request.json()?;
                 let make =
                     |view: &_, cluster: &_| Ok(((), update_apps(view, cluster, &body, request.update())?));
-                self.make_change(&view, &make).await?.1
+                self.make_change(request, &view, &make).await?.1
             }
             ("DELETE", Route::App(id)) if request.treats_pods_as_apps() && view.pod(id).is_some() => {
                 delete_pod(&view, id)?
@@ -140,7 +140,7 @@ impl Api {
     pub(super) async fn try_update(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
         let (body, view, update) = (request.json()?, request.view(), request.update());
         let make = |view: &_, cluster: &_| Ok(((), update_app(view, cluster, id, &body, update)?));
-        let ((), change) = self.make_change(&view, &make).await?;
+        let ((), change) = self.make_change(request, &view, &make).await?;
         self.try_change(request, &view, id, change, (&APP, &body))
     }
 
@@ -152,7 +152,7 @@ impl Api {
     ) -> Result<Response, Refusal> {
         let (body, view) = (request.json()?, request.view());
         let make = |view: &_, cluster: &_| Ok(((), update_pod(view, cluster, id, &body)?));
-        let ((), change) = self.make_change(&view, &make).await?;
+        let ((), change) = self.make_change(request, &view, &make).await?;
         self.try_change(request, &view, id, change, (&POD, &body))
     }
 

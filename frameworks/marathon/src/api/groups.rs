@@ -35,7 +35,7 @@ impl Api {
         };
         if request.is_dry_run() {
             let (view, force) = (request.view(), request.parameters.is_set("force", false));
-            let (_, change) = self.make_change(&view, &make).await?;
+            let (_, change) = self.make_change(request, &view, &make).await?;
             let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
             return Ok(dry_run_response(&dry_run.summary()));
         }

@@ -13,6 +13,24 @@ pub(super) fn changed(old: Fields, new: Fields, partial: bool) -> Fields {
     if partial { merged(old, &new) } else { new }
 }
 
+/// Prepares a partial change of an app in its team's network, whose port definitions are stored as mappings. As with
+/// definitions, the ports stay if only the container is replaced, and new definitions replace them.
+pub(super) fn carry_team_ports(old: &mut Fields, new: &mut Fields) {
+    let has_definitions = is_given(new.get("portDefinitions"))
+        || is_given(new.get("ports")) && new.get("ports") != old.get("ports");
+    let has_network = ["networks", "ipAddress"].iter().any(|key| is_given(new.get(*key)));
+    let Some(Value::Object(stored)) = old.get_mut("container") else { return };
+    if has_definitions {
+        stored.remove("portMappings");
+    } else if let Some(container) = new.get_mut("container").filter(|given| given.is_object() && !has_network)
+    {
+        let places = ["/portMappings", "/docker/portMappings", "/docker/network"];
+        if !places.iter().any(|place| is_given(container.pointer(place))) {
+            container["portMappings"] = stored.get("portMappings").cloned().unwrap_or_default();
+        }
+    }
+}
+
 pub(super) fn is_given(value: Option<&Value>) -> bool {
     value.is_some_and(|value| !value.is_null())
 }

@@ -5,10 +5,13 @@
 //!
 //! `server` receives a request and forwards it if another process leads. `routes` parses its path, and `dispatch` calls
 //! the function that handles it, after `permissions` has checked the client's rights.
-//! `networks` asks the master for the networks that definitions use, and `preflight` whether new instances can start.
+//! [`admission`] applies workload policies, `networks` asks the master for the networks that definitions use, and
+//! `preflight` whether new instances can start.
 
+pub mod admission;
 mod apps;
 pub mod change;
+mod claims;
 mod cluster;
 mod dispatch;
 mod dry_run;

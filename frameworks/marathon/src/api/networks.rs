@@ -30,46 +30,39 @@ impl Api {
         let mut tries = 0;
         loop {
             tries += 1;
-            let (made, change) = self.make_change(&request.view(), &make).await?;
+            let (made, change) = self.make_change(request, &request.view(), &make).await?;
             if let Some(accepted) = request.submit_change(force, change, tries).await? {
+                request.leader.claims.flush().await;
                 return Ok((made, accepted));
             }
         }
     }
 
-    /// Makes a change from definitions, and checks its networks. They are accepted if the master doesn't answer.
+    /// Makes a change from definitions, and checks it. Its networks are accepted if the master doesn't answer.
     pub(super) async fn make_change<T: Send>(
         &self,
+        request: &ApiRequest,
         view: &View,
         make: &(impl Fn(&View, &Cluster) -> Result<(T, Change), Refusal> + Send + Sync),
     ) -> Result<(T, Change), Refusal> {
-        let unchecked = make(view, &self.cluster)?;
-        self.check_successors(view, &unchecked.1).await?;
-        if !uses_named_networks(view, &unchecked.1) {
-            return Ok(unchecked);
+        let cluster = Cluster { grants: request.grants.clone(), ..self.cluster.clone() };
+        let (made, mut change) = make(view, &cluster)?;
+        self.admit(request, &mut change).await?;
+        self.check_claims(request, view, &change).await?;
+        self.check_successors(view, &change).await?;
+        if !uses_named_networks(view, &change) {
+            return Ok((made, change));
         }
-        let Some(networks) = self.networks().await else { return Ok(unchecked) };
-        let checked = self.make_checked(view, networks, make);
-        if checked.is_ok() {
-            return checked;
+        // The definitions are read again, so that errors name their fields.
+        let check = |networks: Networks| {
+            let networks = Arc::new(KnownNetworks::new(networks, view.clone()));
+            let (_, change) = make(view, &Cluster { networks: Some(networks.clone()), ..cluster.clone() })?;
+            check_networks(view, &change, &networks)
+        };
+        if let Some(Err(refusal)) = self.networks().await.map(check) {
+            tokio::time::sleep(RELEASE_TIME).await;
+            self.networks().await.map_or(Err(refusal), check)?;
         }
-        tokio::time::sleep(RELEASE_TIME).await;
-        match self.networks().await {
-            Some(networks) => self.make_checked(view, networks, make),
-            None => checked,
-        }
-    }
-
-    fn make_checked<T>(
-        &self,
-        view: &View,
-        networks: Networks,
-        make: &impl Fn(&View, &Cluster) -> Result<(T, Change), Refusal>,
-    ) -> Result<(T, Change), Refusal> {
-        let networks = Arc::new(KnownNetworks::new(networks, view.clone()));
-        let cluster = Cluster { networks: Some(networks.clone()), ..self.cluster.clone() };
-        let (made, change) = make(view, &cluster)?;
-        check_networks(view, &change, &networks)?;
         Ok((made, change))
     }
 

@@ -5,12 +5,14 @@ use std::time::Duration;
 use axum::response::Response;
 use model::overview::{Explanation, ListQuery, VirtualAddresses};
 use sdk::http::HttpRequest;
+use security::access::Path;
 use serde_json::json;
 
 use super::Refusal;
+use super::admission::check_policy;
 use super::json::{addresses, virtual_ports};
 use super::server::{Api, ApiRequest, ok};
-use crate::logic::PathId;
+use crate::logic::{PathId, View};
 
 /// Time-out for the master's list of virtual addresses.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,8 +53,23 @@ impl ApiRequest {
         ok(&json!(overview))
     }
 
+    /// Why the master refuses to launch an app that is older than its workload policy.
+    fn policy_obstacle(&self, view: &View, id: &PathId) -> Option<String> {
+        let (_, goal) = view.run_spec(id)?;
+        if let Err(forbidden) = check_policy(view, &self.grants, id, &goal.spec) {
+            return Some(forbidden.to_string());
+        }
+        let restrictions = self.grants.restrictions_at(&Path::of(id.as_str()))?;
+        restrictions.check_role(view.settings.role_of(&goal.spec)).err().map(|wrong| wrong.to_string())
+    }
+
     pub(super) fn explanation(&self, id: &PathId) -> Explanation {
-        let explained = self.view().explanation(self.now, id, true);
+        let view = self.view();
+        let mut explained = view.explanation(self.now, id, true);
+        if let Some(why) = self.policy_obstacle(&view, id) {
+            explained = Explanation::new(format!("no new instance can be launched: {why}"))
+                .with_remedy(format!("Running instances stay. Change the app with `tepui app update {id}`."));
+        }
         let Some(problem) = self.leader.event_loop.problem() else { return explained };
         Explanation::new(problem).with_remedy(format!(
             "Tasks run on, but none is started or stopped. The last known state: {}.",

@@ -4,11 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use http::Method;
-use scheduling::filtered;
+use scheduling::teams::editable_paths;
+use scheduling::{NotAllowed, filtered};
 use security::access::Action::{EditApp, ManageServers, ViewApp, ViewCluster, ViewServers};
 use security::access::{Action, Check, Object, Path, Rights};
 
 use super::Refusal;
+use super::admission::check_enforced_roles;
 use super::routes::Route;
 use super::server::ApiRequest;
 use crate::logic::{AppChange, Change, Goal, PathId, Request, Target, View};
@@ -62,7 +64,15 @@ fn object(id: &PathId) -> Object {
 
 impl ApiRequest {
     pub(super) fn require(&self, action: Action, id: &PathId) -> Result<(), Refusal> {
-        self.rights.require(action, &object(id)).map_err(|denied| scheduling::NotAllowed::from(denied).into())
+        let Err(denied) = self.rights.require(action, &object(id)) else { return Ok(()) };
+        let mut refusal = NotAllowed::from(denied);
+        // Most likely the team's path was left out.
+        if let (Some(name), None) = (id.segments().next(), id.top())
+            && let Some(own) = editable_paths(&self.rights).first()
+        {
+            refusal.message = format!("{}; ids that you may edit look like {own}/{name}", refusal.message);
+        }
+        Err(refusal.into())
     }
 
     /// Checks the permission for the app in the request's path, whether or not it exists.
@@ -104,6 +114,11 @@ impl ApiRequest {
     /// Checks the permission for each app and group that a change makes different.
     pub(super) fn check_change(&self, change: &Change) -> Result<(), Refusal> {
         serving::audit::set_target(change.whole_group.iter().chain(change.apps.keys()));
+        self.check_edits(change)?;
+        check_enforced_roles(&self.leader.event_loop.view(), &self.rights, change)
+    }
+
+    fn check_edits(&self, change: &Change) -> Result<(), Refusal> {
         if self.rights.may_all(&[EditApp]) {
             return Ok(());
         }

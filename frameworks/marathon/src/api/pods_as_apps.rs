@@ -53,7 +53,7 @@ impl Api {
     async fn try_adjustment(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
         let (body, view) = (request.json()?, request.view());
         let make = |view: &_, _: &Cluster| Ok(((), adjust_pod(view, id, &body)?));
-        let ((), change) = self.make_change(&view, &make).await?;
+        let ((), change) = self.make_change(request, &view, &make).await?;
         self.try_change(request, &view, id, change, (&APP, &body))
     }
 

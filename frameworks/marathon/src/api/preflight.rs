@@ -2,20 +2,28 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::secrets::SecretPath;
 use model::{AgentId, Resource, Resources};
+use scheduling::Input;
 use scheduling::reservation::label;
 use sdk::http::HttpRequest;
+use security::access::{Grants, Path};
 use serde_json::Value;
 use wire::query::encode;
 
 use super::Refusal;
+use super::admission::Admission;
+use super::change::rollback;
 use super::dry_run::DryRun;
-use super::server::Api;
+use super::server::{Api, ApiRequest};
 use crate::logic::resize::{exceeded_limit, needs_more, take_room};
-use crate::logic::{Change, Count, PathId, RESERVATION_LABEL, ReservationId, Spec, Stage, Target, View};
+use crate::logic::{
+    Change, CheckEvent, Count, DeploymentId, Event, PathId, Quotas, RESERVATION_LABEL, ReservationId, Spec,
+    Stage, Target, View,
+};
 use crate::service::quotas;
 
 /// Timeout of each request to the master.
@@ -86,6 +94,22 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value) -> Option<String> {
     })
 }
 
+/// Whether a change launches instances whose role can have a quota.
+fn may_meet_quota(view: &View, grants: &Grants, change: &Change) -> bool {
+    let enforces_role = |group: PathId| match change.groups.get(&group) {
+        Some(changed) => changed.as_ref().is_some_and(|group| group.enforce_role),
+        None => view.groups.get(&group).map_or(view.settings.new_groups_enforce_role, |one| one.enforce_role),
+    };
+    let mut targets = change.apps.iter().filter_map(|(id, app)| Some((id, app.target.as_ref()?)));
+    targets.any(|(id, target)| {
+        let has_role = view.settings.role_of(&target.spec) != "*"
+            || target.spec.is_resident()
+            || id.top().is_some_and(enforces_role)
+            || grants.restrictions_at(&Path::of(id.as_str())).is_some();
+        has_role && target.count != Count::Number(0)
+    })
+}
+
 fn no_master() -> Refusal {
     Refusal::new(
         503,
@@ -105,6 +129,52 @@ impl Api {
     pub(super) async fn fetch_agent(&self, id: &AgentId) -> Result<Option<AgentState>, Refusal> {
         let answer = self.fetch_from_master(&format!("/slaves?slave_id={}", encode(id.as_str()))).await;
         Ok(AgentState::read(&answer.ok_or_else(no_master)?, id))
+    }
+
+    /// The quotas that apply to a change. The logic gets them first: the poll may not have seen a new quota yet, and the
+    /// first offer would take all instances.
+    async fn refresh_quotas(&self, request: &ApiRequest, change: &Change) -> Arc<Quotas> {
+        let event_loop = &request.leader.event_loop;
+        let view = event_loop.view();
+        if may_meet_quota(&view, &request.grants, change)
+            && let Some(roles) = self.fetch_from_master("/roles").await
+        {
+            let quotas = Arc::new(quotas::read(&roles));
+            let event = Event::Check(CheckEvent::Quotas(quotas.clone()));
+            // Without a loop the term is over, and the change fails too.
+            let _ = event_loop.inputs().send(Input::Event(event)).await;
+            return quotas;
+        }
+        view.quotas.clone()
+    }
+
+    /// Completes and checks a change as [`Admission::admit`] does.
+    pub(super) async fn admit(&self, request: &ApiRequest, change: &mut Change) -> Result<(), Refusal> {
+        let quotas = self.refresh_quotas(request, change).await;
+        let view = request.leader.event_loop.view();
+        let admission =
+            Admission { view: &view, grants: &request.grants, rights: &request.rights, quotas: &quotas };
+        // A client that may not make the change learns nothing about the policy there.
+        admission.admit(change).or_else(|refusal| request.check_change(change).and(Err(refusal)))
+    }
+
+    /// Checks the rollback of a deployment like a change to the earlier definitions.
+    pub(super) async fn check_rollback(
+        &self,
+        request: &ApiRequest,
+        id: &DeploymentId,
+    ) -> Result<(), Refusal> {
+        let view = request.leader.event_loop.view();
+        let mut change = rollback(&view, id);
+        let quotas = self.refresh_quotas(request, &change).await;
+        Admission { view: &view, grants: &request.grants, rights: &request.rights, quotas: &quotas }
+            .check(&change)?;
+        // Nothing is lost if no instance of the new definition runs.
+        change.apps.retain(|app, _| {
+            let config = view.run_spec(app).map(|(_, goal)| goal.config);
+            view.instances_of(app).any(|(_, one)| one.has_started() && Some(one.record.config) == config)
+        });
+        self.check_successors(&view, &change).await
     }
 
     /// Checks the apps whose instances a change would replace.

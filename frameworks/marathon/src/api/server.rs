@@ -12,7 +12,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, StatusCode, Uri};
 use model::Timestamp;
 use scheduling::{LeaderProxy, LeadershipHandle, Permissions, RequestTarget, subject_of, with_body};
-use security::access::Rights;
+use security::access::{Grants, Rights};
 use serde::Serialize;
 use serde_json::{Value, json};
 use serving::clock::Clock;
@@ -59,6 +59,8 @@ pub(super) struct ApiRequest {
     pub body: Bytes,
     pub client: ConnectionHandle,
     pub rights: Rights,
+    /// All grants, for their workload policies.
+    pub grants: Arc<Grants>,
     pub leader: LeaderHandle,
     pub now: Timestamp,
 }
@@ -138,7 +140,9 @@ impl Api {
         let (head, body) = with_body(request).await?.into_parts();
         let parameters = Parameters::parse(head.uri.query().unwrap_or_default());
         let (method, uri, headers, now) = (head.method, head.uri, head.headers, self.clock.now());
-        let request = ApiRequest { method, uri, headers, parameters, body, client, rights, leader, now };
+        let grants = self.permissions.current_grants();
+        let request =
+            ApiRequest { method, uri, headers, parameters, body, client, rights, grants, leader, now };
         request.check_path(&route)?;
         self.handle_on_leader(request, route).await
     }

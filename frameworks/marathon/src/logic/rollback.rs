@@ -7,8 +7,16 @@ use super::event::Limits;
 use super::ids::{DeploymentId, PathId};
 use super::reservations::has_data;
 use super::spec::Count;
-use super::state::{Rollout, RolloutLimit, State};
+use super::state::{RolloutLimit, State};
 use super::{Accepted, Effect, Goal, RequestError};
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Rollback {
+    /// To the goals before the deployment, reached or not.
+    Requested,
+    /// To the last goals that were reached: only these are known to work.
+    Automatic,
+}
 
 impl State {
     /// Stops replacing instances. Missing instances are still launched.
@@ -40,7 +48,7 @@ impl State {
         id: DeploymentId,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
-        self.return_to(now, id, |rollout| rollout.goal_before().cloned(), "It was rolled back", out)
+        self.return_to(now, id, Rollback::Requested, "It was rolled back", out)
     }
 
     /// Starts a deployment to earlier goals, which also restores deleted apps. It uses the earlier configs, so their
@@ -49,7 +57,7 @@ impl State {
         &mut self,
         now: Timestamp,
         id: DeploymentId,
-        goal: impl Fn(&Rollout) -> Option<Goal>,
+        kind: Rollback,
         reason: &str,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
@@ -65,9 +73,22 @@ impl State {
                 let desired = self.desired(app).filter(|_| has_data(&self.reservations, app))?;
                 Some(Goal { count: Count::Number(0), ..desired.clone() })
             };
-            let previous = goal(rollout).or_else(suspended).map(|goal| Goal { version, ..goal });
+            let earlier = match kind {
+                Rollback::Requested => rollout.goal_before(),
+                Rollback::Automatic => rollout.previous.as_ref(),
+            };
+            let previous = earlier.cloned().or_else(suspended).map(|goal| Goal { version, ..goal });
             goals.insert(app.clone(), previous);
             groups.extend(rollout.groups.clone());
+        }
+        // Only an admin may turn `enforceRole` off, but any editor can make a deployment fail, or undo the app that
+        // brought a group with it into being.
+        if kind == Rollback::Automatic || self.settings.new_groups_enforce_role {
+            for (id, earlier) in &mut groups {
+                if self.groups.get(id).is_some_and(|group| group.enforce_role) {
+                    earlier.get_or_insert_default().enforce_role = true;
+                }
+            }
         }
         // Another change may have used the path of a deleted app.
         self.check_paths(&goals, &groups)?;
@@ -126,9 +147,7 @@ impl State {
         // New apps have no earlier goal. They stay, with their last failures.
         let mut apps = self.deployments.get(&id).into_iter().flat_map(|deployment| deployment.apps.iter());
         let returns = limit.roll_back && apps.any(|app| self.has_earlier_goal(app));
-        // Only these goals are known to work.
-        let reached = |rollout: &Rollout| rollout.previous.clone();
-        if !returns || self.return_to(now, id, reached, reason, out).is_err() {
+        if !returns || self.return_to(now, id, Rollback::Automatic, reason, out).is_err() {
             // The deployment may have ended meanwhile.
             let _ = self.cancel(now, id, reason, out);
         }

@@ -5,9 +5,15 @@ mod environment;
 mod pod;
 mod task;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::{AgentId, Resources};
 use scheduling::LaunchInfo;
 
-use crate::logic::Launch;
+use crate::logic::{
+    Agent, Instance, InstanceId, Launch, PathId, PortRequest, Settings, SharedSpec, Spec, Uuid, Version,
+};
 
 pub use task::task_info;
 
@@ -17,4 +23,44 @@ pub fn launch_info(launch: &Launch) -> LaunchInfo {
         None => task_info(launch).into(),
         Some(pod) => pod::task_group(launch, pod),
     }
+}
+
+/// The launch of a definition on a made-up agent, for checks at submission.
+pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>) -> LaunchInfo {
+    const ANY_PORT: u16 = 31_000;
+    let port = |request| match request {
+        PortRequest::None => 0,
+        PortRequest::Any => ANY_PORT,
+        PortRequest::Fixed(port) => port,
+    };
+    let agent = Agent {
+        id: AgentId::new("example").into(),
+        host: String::new(),
+        region: None,
+        zone: None,
+        attributes: BTreeMap::new(),
+    };
+    let instance = Instance {
+        config: Version::default(),
+        agent: Arc::new(agent),
+        ports: spec.host_ports().map(port).collect(),
+        launched: Version::default(),
+        started: None,
+        healthy: None,
+        awaits_readiness: false,
+        stopping: None,
+        finished: Vec::new(),
+        chosen_addresses: BTreeMap::new(),
+        delegated_check: spec.delegated_check(),
+        reservation: None,
+    };
+    launch_info(&Launch {
+        id: InstanceId { app: app.clone(), uuid: Uuid::MIN },
+        instance,
+        spec: SharedSpec::new(spec.clone()),
+        resources: Resources::none(),
+        enforces_role: false,
+        first_version: Version::default(),
+        settings: settings.clone(),
+    })
 }

@@ -30,6 +30,7 @@ mod scheduler;
 mod secrets;
 mod service;
 mod tasks;
+mod teams;
 mod traffic;
 mod trial;
 mod upgrades;

@@ -10,7 +10,7 @@ use crate::scheduler::{Scheduler, cluster};
 
 /// A cluster whose agents have all features.
 pub fn able() -> Cluster {
-    Cluster { role: "*".to_owned(), default_network: None, networks: None, gpus: true }
+    Cluster { role: "*".to_owned(), gpus: true, ..Cluster::default() }
 }
 
 /// Each path in the response with its first error, which is Marathon's. Further errors add explanations.

@@ -45,18 +45,17 @@ async fn next_request(listener: &TcpListener) -> (TcpStream, Option<Call>) {
     (stream, (!head.starts_with("get ")).then(|| media::decode_body(FORMAT, &bytes[end..]).unwrap()))
 }
 
-/// Runs a master that lists one network and answers nothing else.
-fn list_networks(listener: TcpListener) {
+/// Runs a master that has one page and answers nothing else.
+fn serve_page(listener: TcpListener, path: &'static str, body: &'static str) {
     tokio::spawn(async move {
         let mut unanswered = Vec::new();
         while let Ok((mut stream, _)) = listener.accept().await {
             let mut head = [0; 1024];
             let length = stream.read(&mut head).await.unwrap_or_default();
-            if !head[..length].starts_with(b"GET /networks ") {
+            if !head[..length].starts_with(format!("GET {path} ").as_bytes()) {
                 unanswered.push(stream);
                 continue;
             }
-            let body = r#"{"networks": [{"name": "blue", "subnet": "10.0.0.0/24", "gateway": "10.0.0.1"}]}"#;
             let head =
                 format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\nConnection: close\r\n\r\n", body.len());
             stream.write_all(format!("{head}{body}").as_bytes()).await.unwrap();
@@ -107,7 +106,8 @@ async fn networks_are_checked_with_the_master() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let folder = std::env::temp_dir().join(format!("marathon-networks-{}", std::process::id()));
     let (marathon, api) = start(&listener, &folder).await;
-    list_networks(listener);
+    let body = r#"{"networks": [{"name": "blue", "subnet": "10.0.0.0/24", "gateway": "10.0.0.1"}]}"#;
+    serve_page(listener, "/networks", body);
     let client = HttpClient::new();
     for (name, status) in [("green", 422), ("blue", 201)] {
         let app = json!({"id": "/web", "cmd": "run 1", "networks": [{"name": name}]}).to_string();
@@ -117,6 +117,23 @@ async fn networks_are_checked_with_the_master() {
         let body: Value = serde_json::from_slice(&response.body).unwrap();
         assert!(status == 201 || body["details"][0]["path"] == "/networks", "{body}");
     }
+    marathon.stop().await.unwrap();
+    std::fs::remove_dir_all(folder).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_quota_is_known_before_the_first_instance_is_placed() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let folder = std::env::temp_dir().join(format!("marathon-quota-{}", std::process::id()));
+    let (marathon, api) = start(&listener, &folder).await;
+    serve_page(listener, "/roles", r#"{"roles": [{"name": "shop", "quota": {"limit": {"cpus": 0.5}}}]}"#);
+    let client = HttpClient::new();
+    let app = json!({"id": "/shop/web", "cmd": "run 1", "role": "shop"}).to_string();
+    let app = HttpRequest::post("/v2/apps", "application/json", app.into());
+    assert_eq!(client.send_request(&api, &app).await.unwrap().status, 201);
+    let overview = client.send_request(&api, &HttpRequest::get("/overview/apps?id=/shop/web")).await.unwrap();
+    let overview = String::from_utf8_lossy(&overview.body);
+    assert!(overview.contains("waits for quota"), "{overview}");
     marathon.stop().await.unwrap();
     std::fs::remove_dir_all(folder).unwrap();
 }

@@ -229,6 +229,28 @@ fn no_route_shows_or_changes_what_belongs_to_others() {
 
 #[test]
 #[ignore = "needs root"]
+fn a_quota_covers_the_apps_and_jobs_of_a_group_without_a_policy() {
+    needs!();
+    let teams = TeamCluster::start(gateway_addresses(), &[]);
+    let marathon = teams.marathon.address();
+    let master = teams.cluster.master();
+    let quota = json!({"role": "shop", "limits": {"cpus": {"value": 1}}});
+    let call = json!({"type": "UPDATE_QUOTA", "update_quota": {"quota_configs": [quota]}});
+    send("ops", master, "POST", "/api/v1", &call).expect(200);
+    send("ops", marathon, "POST", "/v2/groups", &json!({"id": "/shop", "enforceRole": true})).expect(201);
+    for method in ["PATCH", "PUT", "DELETE"] {
+        send("ben", marathon, method, "/v2/groups/shop", &json!({"enforceRole": false})).expect(403);
+    }
+    let job = json!({"name": "now", "group": "/shop", "command": "true", "disk": 1});
+    send("ben", teams.chronos.address(), "POST", "/scheduler/iso8601", &job).expect(204);
+    let role = eventually("the job has a task", || {
+        get("ben", master, "/tasks").json()["tasks"][0]["role"].as_str().map(str::to_owned)
+    });
+    assert_eq!(role, "shop");
+}
+
+#[test]
+#[ignore = "needs root"]
 fn editors_change_their_own_apps_and_jobs_also_without_a_master() {
     needs!();
     let mut teams = TeamCluster::start(gateway_addresses(), &[]);
@@ -245,7 +267,8 @@ fn editors_change_their_own_apps_and_jobs_also_without_a_master() {
         }
     }
     let refused = send("ben", marathon, "POST", "/v2/apps", &idle("/shopping")).expect(403).json();
-    assert_eq!(refused["message"], "ben is not allowed to edit_apps: this needs the role edit at /shopping");
+    let why = "ben is not allowed to edit_apps: this needs the role edit at /shopping";
+    assert_eq!(refused["message"], format!("{why}; ids that you may edit look like /shop/shopping"));
     send("ben", marathon, "PUT", "/v2/groups/shop", &json!({"apps": [idle("api")]})).expect(200);
 
     let put = |name: &str, job: &Value| send(name, chronos, "POST", "/scheduler/iso8601", job);

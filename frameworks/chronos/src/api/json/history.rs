@@ -69,15 +69,17 @@ impl View {
 /// Why the closest offer doesn't fit a job.
 fn mismatch_text(mismatch: Mismatch, job: &JobState) -> String {
     let task = &job.spec.task;
+    // Offers end at the limit of a role.
+    let quota = job.spec.role.as_ref().map(|role| format!(" within the quota of {role}")).unwrap_or_default();
     match mismatch {
         Mismatch::Constraint(place) => match task.constraints.get(place) {
             Some(constraint) => format!("no agent with room meets {}", constraint.items().join(" ")),
             None => "no agent with room meets its constraints".to_owned(),
         },
         Mismatch::Maintenance => "agents with room are in maintenance".to_owned(),
-        Mismatch::Cpus => format!("no agent has {} CPUs free", task.cpus),
-        Mismatch::Mem => format!("no agent has {} MB of memory free", task.mem),
-        Mismatch::Disk => format!("no agent has {} MB of disk free", task.disk),
+        Mismatch::Cpus => format!("no agent has {} CPUs free{quota}", task.cpus),
+        Mismatch::Mem => format!("no agent has {} MB of memory free{quota}", task.mem),
+        Mismatch::Disk => format!("no agent has {} MB of disk free{quota}", task.disk),
         Mismatch::Ports => "no agent has the ports free that it maps".to_owned(),
     }
 }

@@ -40,6 +40,7 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
         high_priority: flag("highPriority"),
         soft_error: flag("softError"),
         group: group(job),
+        role: None,
         task: task(job, defaults),
         about: About {
             owner: text("owner").trim().to_owned(),
@@ -74,7 +75,7 @@ fn refuse_unsupported(job: &Field<'_>) {
     }
 }
 
-fn name(job: &Field<'_>) -> Option<JobName> {
+pub(super) fn name(job: &Field<'_>) -> Option<JobName> {
     let field = job.get("name");
     match JobName::new(&field.loose_text().unwrap_or_default()) {
         Ok(name) => Some(name),

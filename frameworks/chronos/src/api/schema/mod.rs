@@ -48,6 +48,11 @@ pub fn read_job(body: &Value, defaults: &Defaults, now: Time) -> Result<(JobName
     }
 }
 
+/// The name in a job's definition, if it has a valid one.
+pub(super) fn read_name(body: &Value) -> Option<JobName> {
+    job::name(&json::Field::new(body, &Problems::default())).filter(|_| body.is_object())
+}
+
 /// Warnings about a job's fields that don't exist, and about values that have no effect here.
 pub fn ignored(body: &Value, defaults: &Defaults, now: Time) -> Vec<String> {
     let problems = Problems::default();

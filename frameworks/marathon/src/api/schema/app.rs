@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Milli;
+use security::access::{Grants, Path, WorkloadPolicy};
 use serde_json::Value;
 
 use super::fields::{Field, Problems, shortened};
@@ -28,6 +29,25 @@ pub struct Cluster {
     pub networks: Option<Arc<KnownNetworks>>,
     /// Whether agents offer GPUs.
     pub gpus: bool,
+    /// The grants, for their workload policies.
+    pub grants: Arc<Grants>,
+}
+
+impl Cluster {
+    pub(super) fn policy_at(&self, id: &PathId) -> Option<&WorkloadPolicy> {
+        Some(self.grants.restrictions_at(&Path::of(id.as_str()))?.policy)
+    }
+
+    /// The network that the app's workload policy gives it if it names none.
+    pub(in crate::api) fn team_network(&self, id: &PathId) -> Option<&String> {
+        self.policy_at(id)?.networks.first()
+    }
+
+    /// The cluster as an app sees it: the network of its team takes the place of the operator's default.
+    pub(super) fn seen_by(&self, id: &PathId) -> Cluster {
+        let default_network = self.team_network(id).or(self.default_network.as_ref()).cloned();
+        Cluster { default_network, ..self.clone() }
+    }
 }
 
 /// The definition of an app or a pod, with its path and its number of instances.
@@ -55,7 +75,7 @@ pub fn ignored_values(app: &Value, cluster: &Cluster) -> Vec<String> {
 pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> Definition {
     app.expect_object();
     let id = id(app, group);
-    let wiring = network::read(app, cluster);
+    let wiring = network::read(app, &id, &cluster.seen_by(&id));
     let default = Spec::default();
     let seconds = |name, default| {
         let given = app.get(name).whole::<u32>();

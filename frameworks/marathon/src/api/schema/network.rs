@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use super::app::{Cluster, Definition};
 use super::fields::{Field, shortened};
 use super::{container, interfaces, ports, rules};
+use crate::logic::PathId;
 use crate::logic::spec::{
     BRIDGE_NAME, ContainerType, IP_ADDRESS, Network, NetworkMode, PortDefinition, PortMapping,
 };
@@ -28,8 +29,16 @@ pub(super) struct NetworkSettings {
     pub require_ports: bool,
 }
 
-pub(super) fn read(app: &Field<'_>, cluster: &Cluster) -> NetworkSettings {
-    let networks = read_networks(app, cluster);
+pub(super) fn read(app: &Field<'_>, id: &PathId, cluster: &Cluster) -> NetworkSettings {
+    let implied = implied(id, cluster).filter(|_| !names_network(app));
+    let is_implied = implied.is_some();
+    let networks = implied.map_or_else(|| read_networks(app, cluster), |network| vec![network]);
+    let is_team_network = cluster.team_network(id).is_some()
+        && matches!(networks.as_slice(), [only] if only.mode == NetworkMode::Container);
+    if is_team_network && !ports::has_mappings(app) && (is_implied || ports::has_definitions(app)) {
+        let mappings = Some(ports::mapped_definitions(app));
+        return NetworkSettings { networks, definitions: None, mappings, require_ports: false };
+    }
     let on_host = networks.iter().all(|network| network.mode == NetworkMode::Host);
     let require_ports = app.get("requirePorts").boolean().unwrap_or(false) && on_host;
     let (definitions, mappings) = match on_host {
@@ -37,6 +46,19 @@ pub(super) fn read(app: &Field<'_>, cluster: &Cluster) -> NetworkSettings {
         false => (None, Some(ports::mappings(app, &networks))),
     };
     NetworkSettings { networks, definitions, mappings, require_ports }
+}
+
+/// The network of an app or a pod that names none, if its workload policy has one.
+pub(super) fn implied(id: &PathId, cluster: &Cluster) -> Option<Network> {
+    let name = cluster.team_network(id)?.clone();
+    Some(Network { mode: NetworkMode::Container, name: Some(name), ..Network::host() })
+}
+
+fn names_network(app: &Field<'_>) -> bool {
+    !app.get("networks").items().is_empty()
+        || app.get("ipAddress").is_given()
+        || app.get("container").get("docker").get("network").is_given()
+        || interfaces::list(app).is_some()
 }
 
 fn read_networks(app: &Field<'_>, cluster: &Cluster) -> Vec<Network> {

@@ -58,8 +58,13 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     pod.expect_object();
     let (scheduling, scaling) = (object(pod, "scheduling"), object(pod, "scaling"));
     let (backoff, placement) = (object(&scheduling, "backoff"), object(&scheduling, "placement"));
-    let (id, networks) = (id(pod, &PathId::root()), network::of_pod(pod, cluster));
-    let (parts, health_checks) = parts(pod, &Surroundings { networks: &networks, cluster });
+    let id = id(pod, &PathId::root());
+    let mut networks = network::of_pod(pod, &cluster.seen_by(&id));
+    let implied = network::implied(&id, cluster).filter(|_| networks.is_empty());
+    let is_network_implied = implied.is_some();
+    networks.extend(implied);
+    let (parts, health_checks) =
+        parts(pod, &Surroundings { networks: &networks, is_network_implied, cluster });
     let (total, default) = (parts.total(), Spec::default());
     let mut spec = Spec {
         user: pod.get("user").loose_text().filter(|user| !user.is_empty()),

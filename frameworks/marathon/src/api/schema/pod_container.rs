@@ -16,6 +16,8 @@ const MAX_NAME_LENGTH: usize = 63;
 /// What the definition of a container depends on.
 pub(super) struct Surroundings<'a> {
     pub networks: &'a [Network],
+    /// The pod names no network and gets that of its team. Its endpoints work as in the host's network.
+    pub is_network_implied: bool,
     pub cluster: &'a Cluster,
 }
 
@@ -165,8 +167,8 @@ fn endpoint(field: &Field<'_>, surroundings: &Surroundings<'_>) -> Endpoint {
     let given: Option<u16> = field.get("hostPort").whole();
     let endpoint = Endpoint {
         name: name(&field.get("name")),
-        container_port: field.get("containerPort").whole(),
-        host_port: if has_address { given } else { given.or(Some(0)) },
+        container_port: field.get("containerPort").whole().or(surroundings.is_network_implied.then_some(0)),
+        host_port: if has_address && !surroundings.is_network_implied { given } else { given.or(Some(0)) },
         protocol: field.get("protocol").texts().unwrap_or_default(),
         labels: field.get("labels").map(),
         network_names: field.get("networkNames").texts().unwrap_or_default(),

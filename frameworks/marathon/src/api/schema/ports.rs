@@ -66,6 +66,35 @@ pub(super) fn definitions(app: &Field<'_>) -> Vec<PortDefinition> {
     definitions
 }
 
+pub(super) fn has_definitions(app: &Field<'_>) -> bool {
+    app.get("portDefinitions").is_given() || app.get("ports").is_given()
+}
+
+/// Whether the app has ports in the form of other networks than the host's.
+pub(super) fn has_mappings(app: &Field<'_>) -> bool {
+    let container = app.get("container");
+    let discovered = app.get("ipAddress").get("discovery").get("ports");
+    let places = [container.get("portMappings"), container.get("docker").get("portMappings"), discovered];
+    places.iter().any(|place| !place.items().is_empty())
+        || places.iter().any(Field::is_given) && !has_definitions(app)
+}
+
+/// The port definitions of an app in its team's network. Each has the same number on the host and in the container, so
+/// that `$PORT0`, checks and labels mean what they do in the host's network.
+pub(super) fn mapped_definitions(app: &Field<'_>) -> Vec<PortMapping> {
+    let require_ports = app.get("requirePorts").boolean().unwrap_or(false);
+    let mapping = |definition: PortDefinition| PortMapping {
+        container_port: 0,
+        host_port: Some(if require_ports { definition.port } else { 0 }),
+        service_port: definition.port,
+        protocol: definition.protocol,
+        name: definition.name,
+        labels: definition.labels,
+        network_names: Vec::new(),
+    };
+    definitions(app).into_iter().map(mapping).collect()
+}
+
 fn old_ports(app: &Field<'_>) -> Option<Vec<u16>> {
     Some(app.get("ports").list()?.iter().filter_map(Field::whole).collect())
 }

@@ -120,6 +120,13 @@ fn check_single_instance(app: &Field<'_>, spec: &Spec, instances: Count) {
 
 /// Marathon: an app has the role of the scheduler, or that of its top-level group. `field` has the accepted roles.
 pub(super) fn check_roles(app: &Field<'_>, field: &Field<'_>, id: &PathId, spec: &Spec, cluster: &Cluster) {
+    // The admission checks the roles there, and only those of definitions that change.
+    if cluster.policy_at(id).is_some_and(|policy| policy.role.is_some()) {
+        if spec.accepted_resource_roles.as_ref().is_some_and(Vec::is_empty) {
+            field.refuse("must not be empty");
+        }
+        return;
+    }
     let group = id.top();
     let mut known = vec![cluster.role.as_str()];
     known.extend(group.as_ref().map(|group| &group.as_str()[1..]));

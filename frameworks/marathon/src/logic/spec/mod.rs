@@ -2,6 +2,7 @@
 //! API in this form, which is that of Marathon 1.5.
 
 mod checks;
+mod claims;
 mod constraint;
 mod container;
 mod count;
@@ -202,6 +203,18 @@ impl Spec {
         let mappings =
             self.container.iter_mut().flat_map(|container| container.port_mappings.iter_mut().flatten());
         definitions.map(|d| &mut d.port).chain(mappings.map(|m| &mut m.service_port))
+    }
+
+    /// Whether this definition is an accepted one again, but for the service ports and the role that Marathon assigns.
+    pub(crate) fn repeats(&self, accepted: &Spec) -> bool {
+        let mut completed = self.clone();
+        for (port, assigned) in completed.service_ports_mut().zip(accepted.service_ports()) {
+            if *port == 0 {
+                *port = assigned;
+            }
+        }
+        completed.role = completed.role.or_else(|| accepted.role.clone());
+        completed == *accepted
     }
 
     /// Whether the app has the port that a health check needs. Marathon: checks that agents run may name a port that

@@ -14,11 +14,17 @@ pub struct SharedSpec(Arc<Shared>);
 struct Shared {
     spec: Spec,
     text: OnceLock<Box<[u8]>>,
+    stored_size: OnceLock<usize>,
 }
 
 impl SharedSpec {
     pub fn new(spec: Spec) -> SharedSpec {
-        SharedSpec(Arc::new(Shared { spec, text: OnceLock::new() }))
+        SharedSpec(Arc::new(Shared { spec, text: OnceLock::new(), stored_size: OnceLock::new() }))
+    }
+
+    /// The size of its record in bytes.
+    pub(crate) fn stored_size(&self) -> usize {
+        *self.0.stored_size.get_or_init(|| scheduling::records::encode(&self.0.spec).len())
     }
 
     /// The cached JSON. `write` serializes it the first time.

@@ -1,0 +1,183 @@
+//! Admission of jobs: the defaults and checks of workload policies, and the limits of teams. No I/O.
+//!
+//! A job that is older than its policy can still be disabled and deleted.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::resources::{Amount, Ranges};
+use model::{AgentId, Resource, TaskId};
+use scheduling::records::encode;
+use scheduling::teams::{TeamUsage, editable_paths, limited_team};
+use scheduling::{Agent, LaunchInfo};
+use security::access::{Action, Grants, Object, Path, Rights};
+use serde_json::Value;
+
+use super::Refusal;
+use crate::logic::spec::{NamedNetwork, Network};
+use crate::logic::{Definition, JobName, JobState, Launch, RunId, Spec, Time, View};
+use crate::messages::task_info;
+
+/// Maximum number of requested runs that wait in the record of a team's job.
+const MAX_REQUESTED_RUNS: usize = 100;
+/// Maximum size of the arguments of such a run, in bytes.
+const MAX_RUN_ARGUMENTS: usize = 4096;
+/// Maximum number of owners of a team's job. Each gets its own notification, and all teams share their queue.
+const MAX_OWNERS: usize = 20;
+
+/// What the admission of a job depends on.
+pub struct Admission<'a> {
+    /// The whole state, also what the client may not see.
+    pub view: &'a View,
+    pub grants: &'a Grants,
+    pub rights: &'a Rights,
+}
+
+impl Admission<'_> {
+    /// The group of a definition without one: that of the job which it replaces, or else the client's only team.
+    pub fn default_group(&self, name: &JobName) -> Option<String> {
+        let may = |action, path: String| self.rights.may(action, &Object::at(Path::of(&path)));
+        if let Some(known) = self.view.jobs.get(name).filter(|job| may(Action::ViewApp, job.spec.path(name)))
+        {
+            return Some(known.spec.group.clone());
+        }
+        let paths = editable_paths(self.rights);
+        let [only] = paths.as_slice() else { return None };
+        let is_team =
+            self.grants.restrictions_at(only).is_some() && !may(Action::EditApp, format!("/{name}"));
+        is_team.then(|| only.to_string())
+    }
+
+    /// The role named after the job's top-level group, if that has its own editors and no policy names a role. The job
+    /// runs in this role if it has a quota.
+    pub fn team_role(&self, name: &JobName, spec: &Spec) -> Option<String> {
+        let path = Path::of(&spec.path(name));
+        let team = path.top_level();
+        let has_role = self.grants.restrictions_at(&path).is_some_and(|found| found.policy.role.is_some());
+        let has_members = self.grants.rows.iter().any(|row| team.covers(&row.path));
+        (!spec.group.is_empty() && has_members && !has_role).then(|| team.as_str()[1..].to_owned())
+    }
+
+    /// Gives a job the network and the role of its policy, and checks the result. `body` is what was sent.
+    pub fn admit(&self, name: &JobName, definition: &mut Definition, body: &Value) -> Result<(), Refusal> {
+        let spec = &mut definition.spec;
+        let path = Path::of(&spec.path(name));
+        let restrictions = self.grants.restrictions_at(&path);
+        // A disabled job launches nothing, and is checked when it is enabled again.
+        if let Some(known) = self.view.jobs.get(name).map(|job| &job.spec)
+            && definition.disabled
+            && known.group == spec.group
+            && self.check_policy(name, known).is_err()
+        {
+            spec.role.clone_from(&known.role);
+            return self.check_limits(name, spec);
+        }
+        if let Some(policy) = restrictions.map(|restrictions| restrictions.policy) {
+            spec.role = policy.role.clone().or(spec.role.take());
+            if let Some(network) = policy.networks.first() {
+                join_by_default(spec, network, body);
+            }
+        }
+        self.check_policy(name, spec)?;
+        self.check_limits(name, spec)
+    }
+
+    /// Checks the request to run a job now.
+    pub fn check_run(&self, name: &JobName, job: &JobState, arguments: &[String]) -> Result<(), Refusal> {
+        self.check_policy(name, &job.spec)?;
+        if limited_team(self.grants, self.rights, &Path::of(&job.spec.path(name))).is_none() {
+            return Ok(());
+        }
+        if job.record.requested.len() >= MAX_REQUESTED_RUNS {
+            return Err(Refusal::new(403, format!("{MAX_REQUESTED_RUNS} runs of {name} wait already")));
+        }
+        if encode(&arguments).len() > MAX_RUN_ARGUMENTS {
+            return Err(Refusal::bad(format!(
+                "the arguments of a run have at most {MAX_RUN_ARGUMENTS} bytes"
+            )));
+        }
+        Ok(())
+    }
+
+    fn check_policy(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
+        if self.grants.policies.is_empty() {
+            return Ok(());
+        }
+        let path = Path::of(&spec.path(name));
+        let refuse = |why: String| Refusal::new(403, format!("{path}: {why}"));
+        example_launch(name, spec).check_policy(self.grants, &path).map_err(|why| refuse(why.to_string()))?;
+        let Some(restrictions) = self.grants.restrictions_at(&path) else { return Ok(()) };
+        let role = self.view.settings.role_of(spec);
+        restrictions
+            .check_role(role)
+            .map_err(|why| refuse(format!("{why}. Submit the job again to get that role")))
+    }
+
+    fn check_limits(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
+        let Some(team) = limited_team(self.grants, self.rights, &Path::of(&spec.path(name))) else {
+            return Ok(());
+        };
+        let known = self.view.jobs.get(name).filter(|job| job.spec.group == spec.group);
+        if spec.about.owner.split(',').count() > MAX_OWNERS
+            && known.is_none_or(|job| job.spec.about != spec.about)
+        {
+            return Err(Refusal::bad(format!("owner: a job has at most {MAX_OWNERS} owners")));
+        }
+        let size = encode(spec).len();
+        if known.is_some_and(|job| size <= encode(&*job.spec).len()) {
+            return Ok(());
+        }
+        let mut usage = TeamUsage { definitions: 1, bytes: size, instances: 0 };
+        for (other, job) in self.view.jobs.iter().filter(|(other, _)| *other != name) {
+            if team.covers(&Path::of(&job.spec.path(other))) {
+                usage.definitions += 1;
+                usage.bytes += encode(&*job.spec).len();
+            }
+        }
+        usage.check(&team, "jobs").map_err(|limit| Refusal::new(403, limit.to_string()))
+    }
+}
+
+/// Puts a job that names no network, or one without a name, into this one. An explicit HOST or BRIDGE stays.
+fn join_by_default(spec: &mut Spec, network: &str, body: &Value) {
+    let has_mode = body.pointer("/container/network").is_some_and(|mode| !mode.is_null());
+    let container = spec.task.container.get_or_insert_default();
+    // Chronos: the mode means nothing for a container of type MESOS that has networks.
+    let is_ignored = !container.docker && !container.networks.is_empty();
+    if has_mode && container.network != Network::User && !is_ignored {
+        return;
+    }
+    container.network = Network::User;
+    if container.networks.is_empty() {
+        container.networks.push(NamedNetwork::default());
+    }
+    for nameless in container.networks.iter_mut().filter(|one| one.name.is_empty()) {
+        network.clone_into(&mut nameless.name);
+    }
+}
+
+/// The launch of a job on a made-up agent that has all ports.
+fn example_launch(name: &JobName, spec: &Spec) -> LaunchInfo {
+    let agent = Agent {
+        id: AgentId::new("example").into(),
+        host: String::new(),
+        region: None,
+        zone: None,
+        attributes: BTreeMap::new(),
+    };
+    let amount = Amount::Ranges(Ranges::one(1, u16::MAX.into()));
+    let ports = Resource { name: "ports".into(), amount, kind: Arc::default() };
+    let launch = Launch {
+        task: TaskId::new("example"),
+        job: name.clone(),
+        run: RunId::Requested(0),
+        due: Time::ZERO,
+        attempt: 0,
+        latest_start: Time::NEVER,
+        spec: Arc::new(spec.clone()),
+        arguments: None,
+        agent: Arc::new(agent),
+        resources: std::iter::once(ports).collect(),
+    };
+    task_info(&launch).into()
+}

@@ -1,0 +1,118 @@
+//! Tests the jobs of teams: workload policies and their defaults, roles, and limits.
+
+use chronos::api::admission::Admission;
+use chronos::api::schema::{Defaults, read_job};
+use chronos::logic::{Effect, Event, Request, Time};
+use chronos::messages::task_info;
+use scheduling::Offer;
+use scheduling::teams::MAX_TEAM_DEFINITIONS;
+use security::access::{Grant, Grants, Path, Policy, Role, Subject, Who, WorkloadPolicy};
+use serde_json::{Value, json};
+
+use crate::scheduler::{Scheduler, job, launches};
+
+/// Decides as the API does for `anna`, who edits `/shop`, which has the policy of a team.
+fn as_member<T>(chronos: &Scheduler, decide: impl FnOnce(&Admission<'_>) -> T) -> T {
+    let mut grants = Grants::default();
+    grants.rows[0].who = Who::Name("ops".to_owned());
+    grants.rows.push(Grant { who: Who::Name("anna".to_owned()), role: Role::Edit, path: Path::of("/shop") });
+    let policy = WorkloadPolicy {
+        networks: vec!["shop".to_owned()],
+        role: Some("shop".to_owned()),
+        ..WorkloadPolicy::default()
+    };
+    grants.policies.insert(Path::of("/shop"), policy);
+    let rights = Policy { acls: None, grants: grants.clone().into() }.rights(Subject::named("anna"));
+    decide(&Admission { view: &chronos.view(), grants: &grants, rights: &rights })
+}
+
+fn submit(chronos: &mut Scheduler, body: &Value) -> Result<Vec<Effect>, String> {
+    let (name, mut definition) =
+        read_job(body, &Defaults::default(), Time::from_millis(chronos.now)).unwrap();
+    as_member(chronos, |admission| admission.admit(&name, &mut definition, body))
+        .map_err(|why| why.message)?;
+    Ok(chronos.request(Request::Put(name, Box::new(definition))).1)
+}
+
+fn with_container(container: Value) -> Value {
+    json!({"name": "report", "group": "/shop", "command": "true", "container": container})
+}
+
+#[test]
+fn jobs_run_in_the_network_and_role_of_their_team() {
+    for container in [
+        json!({"image": "tools"}),
+        json!({"image": "tools", "network": "USER"}),
+        json!({"image": "tools", "type": "MESOS"}),
+        json!({"image": "tools", "networkInfos": [{"portMappings": [{"containerPort": 80}]}]}),
+    ] {
+        let mut chronos = Scheduler::new();
+        assert_eq!(as_member(&chronos, |anna| anna.default_group(&job("report"))).as_deref(), Some("/shop"));
+        let subscribes = |effects: &[Effect]| {
+            effects.iter().any(|one| matches!(one, Effect::UseRoles(roles) if *roles == ["*", "shop"]))
+        };
+        assert!(subscribes(&submit(&mut chronos, &with_container(container)).unwrap()));
+        let shown = chronos.show("report");
+        let before = chronos.job("report").spec.task.container.clone();
+        submit(&mut chronos, &shown).unwrap();
+        assert_eq!(chronos.job("report").spec.task.container, before);
+
+        assert!(subscribes(&chronos.fail_over()));
+        let effects = chronos.wait(2);
+        assert!(effects.iter().any(|one| matches!(one, Effect::ReviveRoles(roles) if *roles == ["shop"])));
+        assert!(chronos.offer().is_empty(), "the role * has no quota");
+        let offer = chronos.one_offer("S1", "cpus:1;mem:1000;disk:1000;ports:[8080-8081]");
+        let launched =
+            launches(&chronos.step(Event::Offers(vec![Offer { role: "shop".to_owned(), ..offer }])));
+        assert_eq!(task_info(&launched[0]).container.unwrap().network_infos[0].name(), "shop");
+    }
+}
+
+#[test]
+fn jobs_that_violate_their_policy_are_refused() {
+    let mut chronos = Scheduler::new();
+    for (container, rule) in [
+        (Value::Null, "no-image"),
+        (json!({"image": "tools", "network": "HOST"}), "host-network"),
+        (json!({"image": "tools", "network": "BRIDGE"}), "other-networks"),
+        (json!({"image": "tools", "networkName": "blue"}), "other-networks"),
+        (
+            json!({"image": "tools", "volumes": [{"hostPath": "/etc", "containerPath": "/host"}]}),
+            "host-paths",
+        ),
+    ] {
+        let why = submit(&mut chronos, &with_container(container)).map(drop).unwrap_err();
+        assert!(why.contains(&format!("tepui policy set /shop --allow={rule}")), "{why}");
+    }
+}
+
+#[test]
+fn a_job_older_than_its_policy_can_be_disabled_but_not_run_or_moved() {
+    let mut chronos = Scheduler::new();
+    chronos.put("old", json!({"group": "/shop", "schedule": "@daily"}));
+    let run = as_member(&chronos, |anna| anna.check_run(&job("old"), &chronos.job("old"), &[]));
+    assert!(run.unwrap_err().message.contains("rule no-image"));
+    let mut shown = chronos.show("old");
+    assert!(submit(&mut chronos, &shown).is_err());
+    shown["disabled"] = true.into();
+    submit(&mut chronos, &shown).unwrap();
+    shown["group"] = "/shop/nightly".into();
+    assert!(submit(&mut chronos, &shown).is_err());
+}
+
+#[test]
+fn a_team_cannot_fill_the_store_with_jobs_or_runs() {
+    let mut chronos = Scheduler::new();
+    let mut report = with_container(json!({"image": "tools"}));
+    submit(&mut chronos, &report).unwrap();
+    let run = |chronos: &Scheduler, argument: String| {
+        as_member(chronos, |anna| anna.check_run(&job("report"), &chronos.job("report"), &[argument])).is_ok()
+    };
+    assert!(run(&chronos, "a".repeat(4000)) && !run(&chronos, "a".repeat(5000)));
+    (0..100).for_each(|_| drop(chronos.request(Request::Run(job("report"), None))));
+    assert!(!run(&chronos, String::new()));
+    (1..MAX_TEAM_DEFINITIONS).for_each(|i| drop(chronos.put(&format!("j{i}"), json!({"group": "/shop"}))));
+    submit(&mut chronos, &report).unwrap();
+    report["name"] = "one-more".into();
+    assert!(submit(&mut chronos, &report).map(drop).unwrap_err().contains("more than 1000 jobs"));
+}

@@ -1,0 +1,176 @@
+//! Admission of changes: workload policies, the role whose quota covers a team, and the limits of teams. No I/O.
+//!
+//! Only what would be launched is checked. An app that is older than its policy can still be scaled down and deleted.
+
+use std::collections::BTreeSet;
+
+use scheduling::records::encode;
+use scheduling::teams::{Forbidden, TeamUsage, limited_team};
+use security::access::{Action, Grants, Object, Path, Rights, Rule};
+
+use super::Refusal;
+use crate::logic::{Change, Count, PathId, PortRequest, Quotas, Spec, Target, View};
+use crate::messages::example_launch;
+
+/// What the admission of a change depends on.
+pub struct Admission<'a> {
+    /// The whole state, also what the client may not see.
+    pub view: &'a View,
+    pub grants: &'a Grants,
+    pub rights: &'a Rights,
+    pub quotas: &'a Quotas,
+}
+
+impl Admission<'_> {
+    /// Gives the apps of a change the role that they must run in, and checks the result.
+    pub fn admit(&self, change: &mut Change) -> Result<(), Refusal> {
+        for (id, app) in &mut change.apps {
+            let Some(target) = &mut app.target else { continue };
+            let Some(role) = self.required_role(id) else { continue };
+            match self.reduced_spec(id, target) {
+                Some(current) => target.spec = current.clone(),
+                None => drop(target.spec.role.get_or_insert(role)),
+            }
+        }
+        self.check(change)
+    }
+
+    /// Checks a change as it is.
+    pub fn check(&self, change: &Change) -> Result<(), Refusal> {
+        check_enforced_roles(self.view, self.rights, change)?;
+        let mut growing = Vec::new();
+        for (id, app) in &change.apps {
+            let Some(target) = &app.target else { continue };
+            if self.reduced_spec(id, target).is_some() {
+                continue;
+            }
+            check_policy(self.view, self.grants, id, &target.spec)
+                .map_err(|forbidden| Refusal::new(403, format!("{id}: {forbidden}")))?;
+            self.check_role(id, &target.spec)?;
+            growing.push(id);
+        }
+        for (id, group) in &change.groups {
+            if group.is_some() && group.as_ref() != self.view.groups.get(id).map(|known| &**known) {
+                growing.push(id);
+            }
+        }
+        let team_of = |id: &PathId| limited_team(self.grants, self.rights, &Path::of(id.as_str()));
+        for team in growing.into_iter().filter_map(team_of).collect::<BTreeSet<_>>() {
+            let usage = self.usage_after(&PathId::new(team.as_str()), change);
+            usage
+                .check(&team, "apps, pods and groups")
+                .map_err(|limit| Refusal::new(403, limit.to_string()))?;
+        }
+        Ok(())
+    }
+
+    /// The app's current definition, if the target has the same one and no more instances.
+    fn reduced_spec(&self, id: &PathId, target: &Target) -> Option<&Spec> {
+        let (app, goal) = self.view.run_spec(id)?;
+        let has_no_more = match target.count {
+            Count::All => goal.count == Count::All,
+            Count::Number(count) => count <= goal.count.number().unwrap_or(app.agents),
+        };
+        (has_no_more && !target.restart && target.spec.repeats(&goal.spec)).then_some(&*goal.spec)
+    }
+
+    /// The role of the app's policy. Without one, that of a group with `enforceRole` and a quota: the logic lets apps
+    /// that are older than `enforceRole` keep their role, so members could grow them outside the quota.
+    fn required_role(&self, id: &PathId) -> Option<String> {
+        let restrictions = self.grants.restrictions_at(&Path::of(id.as_str()));
+        restrictions.and_then(|restrictions| restrictions.policy.role.clone()).or_else(|| {
+            let group =
+                id.top().filter(|top| self.view.groups.get(top).is_some_and(|one| one.enforce_role))?;
+            let role = group.as_str().trim_start_matches('/');
+            (self.quotas.contains_key(role) && !is_admin(self.rights)).then(|| role.to_owned())
+        })
+    }
+
+    /// Roles below the required one are refused too, since Marathon would subscribe to each that a member makes up.
+    fn check_role(&self, id: &PathId, spec: &Spec) -> Result<(), Refusal> {
+        let Some(required) = self.required_role(id) else { return Ok(()) };
+        let refuse = |field: &str, given: &str| {
+            let why = format!(
+                "{id} must run in the role {required}, whose quota covers it, and can't use '{}'; leave this field out",
+                scheduling::json::shortened(given)
+            );
+            Err(Refusal::rule(field, why))
+        };
+        let role = self.view.settings.role_of(spec);
+        if *role != required {
+            return refuse("/role", role);
+        }
+        match spec.accepted_resource_roles.iter().flatten().find(|role| *role != "*" && **role != required) {
+            Some(other) => refuse("/acceptedResourceRoles", other),
+            None => Ok(()),
+        }
+    }
+
+    fn usage_after(&self, team: &PathId, change: &Change) -> TeamUsage {
+        let is_own = |id: &PathId| team.contains(id);
+        let instances = |count: Count| u64::from(count.number().unwrap_or(1));
+        let mut usage = TeamUsage::default();
+        for (id, app) in self.view.apps.iter().filter(|(id, _)| is_own(id)) {
+            usage.bytes += app.specs.values().map(|spec| spec.stored_size()).sum::<usize>();
+            if let Some(goal) = app.record.desired.as_ref().filter(|_| !change.apps.contains_key(id)) {
+                usage.definitions += 1;
+                usage.instances += instances(goal.count);
+            }
+        }
+        let changed = change.apps.iter().filter(|(id, _)| is_own(id));
+        for target in changed.filter_map(|(_, app)| app.target.as_ref()) {
+            usage.definitions += 1;
+            usage.instances += instances(target.count);
+            usage.bytes += encode(&target.spec).len();
+        }
+        let kept = self.view.groups.iter().filter(|(id, _)| !change.groups.contains_key(*id));
+        let changed = change.groups.iter().filter_map(|(id, group)| Some((id, group.as_ref()?)));
+        for (_, group) in kept.map(|(id, group)| (id, &**group)).chain(changed).filter(|(id, _)| is_own(id)) {
+            usage.definitions += 1;
+            usage.bytes += encode(group).len();
+        }
+        usage
+    }
+}
+
+/// Checks a definition against the workload policies, on the messages that would launch it.
+pub fn check_policy(view: &View, grants: &Grants, id: &PathId, spec: &Spec) -> Result<(), Forbidden> {
+    if grants.policies.is_empty() {
+        return Ok(());
+    }
+    let path = Path::of(id.as_str());
+    example_launch(id, spec, &view.settings).check_policy(grants, &path)?;
+    let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };
+    // The master never sees the checks that Marathon makes. With `port` they go to that port of the agent's host.
+    let own_checks = spec.health_checks.iter().filter(|check| !spec.is_checked_by_agent(check));
+    for port in own_checks.filter_map(|check| check.port) {
+        if spec.host_ports().all(|own| own != PortRequest::Fixed(port)) {
+            let what = format_args!("a health check has the host's port {port} instead of a portIndex");
+            restrictions.require(Rule::AgentLoopback, what)?;
+        }
+    }
+    Ok(())
+}
+
+fn is_admin(rights: &Rights) -> bool {
+    rights.may(Action::UpdateQuota, &Object::cluster())
+}
+
+/// Only those who can change quotas may end `enforceRole`, which ties a group to the quota of its role.
+pub(super) fn check_enforced_roles(view: &View, rights: &Rights, change: &Change) -> Result<(), Refusal> {
+    let is_enforced = |id: &PathId| match view.groups.get(id) {
+        Some(group) => group.enforce_role,
+        None => view.settings.new_groups_enforce_role && id.segments().count() == 1 && !view.has_group(id),
+    };
+    let mut groups = change.groups.iter();
+    match groups.find(|(id, group)| group.as_ref().is_none_or(|new| !new.enforce_role) && is_enforced(id)) {
+        Some((id, _)) if !is_admin(rights) => Err(Refusal::new(
+            403,
+            format!(
+                "The group {id} has enforceRole, which ties its apps to a quota. Only an admin of the cluster may turn \
+                 that off or delete the group; its apps can be deleted one by one"
+            ),
+        )),
+        _ => Ok(()),
+    }
+}

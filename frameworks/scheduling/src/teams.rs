@@ -1,0 +1,89 @@
+//! What schedulers check when a team submits a workload: its workload policy, and the team's share of the store.
+
+use model::networks::wanted;
+use security::access::{Action, ForeignNetwork, Grants, Path, Rights, Role, Violation};
+
+use crate::LaunchInfo;
+
+/// Maximum number of apps, pods and groups that a team has in Marathon, and of its jobs in Chronos.
+pub const MAX_TEAM_DEFINITIONS: usize = 1000;
+/// Maximum size of these definitions with their earlier versions, in bytes.
+pub const MAX_TEAM_BYTES: usize = 32 << 20;
+/// Maximum number of instances of a team's apps and pods. Each has a record, however few resources it uses.
+pub const MAX_TEAM_INSTANCES: u64 = 10_000;
+
+/// Error: the master would refuse to launch a workload.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum Forbidden {
+    #[error(transparent)]
+    Rule(#[from] Violation),
+    #[error(transparent)]
+    Network(#[from] ForeignNetwork),
+}
+
+impl LaunchInfo {
+    /// Applies the checks of workload policies that the master makes when this is launched at a path.
+    pub fn check_policy(&self, grants: &Grants, path: &Path) -> Result<(), Forbidden> {
+        if let Some(restrictions) = grants.restrictions_at(path) {
+            match &self.executor {
+                Some(executor) => restrictions.check_group(executor, &self.tasks)?,
+                None => self.tasks.iter().try_for_each(|task| restrictions.check_task(task))?,
+            }
+        }
+        let of_executor = self.executor.iter().map(|executor| executor.container.as_ref());
+        let containers = of_executor.chain(self.tasks.iter().map(|task| task.container.as_ref()));
+        for interface in containers.flat_map(wanted) {
+            grants.check_network(path, &interface.network)?;
+        }
+        Ok(())
+    }
+}
+
+/// The paths at which a client has the role `edit` or `admin`, without those below others.
+pub fn editable_paths(rights: &Rights) -> Vec<Path> {
+    let roles = rights.roles().into_iter();
+    let mut paths: Vec<Path> = roles.filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
+    paths.sort();
+    paths.dedup();
+    let is_inner = |path: &Path| paths.iter().any(|other| other != path && other.covers(path));
+    paths.iter().filter(|path| !is_inner(path)).cloned().collect()
+}
+
+/// The path whose limits a client's workload counts against. There are none without a workload policy, and none for
+/// clients that may edit the whole cluster.
+pub fn limited_team(grants: &Grants, rights: &Rights, workload: &Path) -> Option<Path> {
+    let restrictions = grants.restrictions_at(workload).filter(|_| !rights.may_all(&[Action::EditApp]))?;
+    Some(if restrictions.path.is_root() { workload.top_level() } else { restrictions.path.clone() })
+}
+
+/// What a team would have in a scheduler's store after a change.
+#[derive(Clone, Copy, Default, Debug)]
+pub struct TeamUsage {
+    pub definitions: usize,
+    pub bytes: usize,
+    pub instances: u64,
+}
+
+/// Error: a team would exceed a limit of [`TeamUsage`].
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{team} would have more than {limit}, which is the limit of a team; delete some first")]
+pub struct TeamLimit {
+    team: Path,
+    limit: String,
+}
+
+impl TeamUsage {
+    /// Checks the limits. `kinds` names what the definitions are, such as `jobs`.
+    pub fn check(&self, team: &Path, kinds: &str) -> Result<(), TeamLimit> {
+        let limit = if self.definitions > MAX_TEAM_DEFINITIONS {
+            format!("{MAX_TEAM_DEFINITIONS} {kinds}")
+        } else if self.bytes > MAX_TEAM_BYTES {
+            format!("{} MiB of stored {kinds}", MAX_TEAM_BYTES >> 20)
+        } else if self.instances > MAX_TEAM_INSTANCES {
+            format!("{MAX_TEAM_INSTANCES} instances")
+        } else {
+            return Ok(());
+        };
+        Err(TeamLimit { team: team.clone(), limit })
+    }
+}
