@@ -91,6 +91,9 @@ pub struct JoinRequest {
     /// container that runs as root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
+    /// As [`crate::ContainerSpec::forbidden_users`]; also checked if `user` is `None`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forbidden_users: Vec<u32>,
     /// Size of a terminal that replaces the three pipes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub terminal: Option<WindowSize>,

@@ -114,6 +114,9 @@ pub struct ContainerSpec {
     /// `name`, `uid`, `name:group` or `uid:gid`. Names are looked up in the container's own
     /// `/etc/passwd` when it has an image, otherwise in the host's. `None`: root.
     pub user: Option<String>,
+    /// Uids that the command must not start with, whatever the image calls them. 0 also forbids the group 0.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub forbidden_users: Vec<u32>,
     pub rootfs: Rootfs,
     /// A host folder that the command sees and may write.
     pub sandbox: Option<SandboxMount>,
@@ -161,6 +164,14 @@ pub struct ContainerSpec {
     /// ipc and cgroup namespaces.
     #[serde(default)]
     pub user_namespace: Option<IdRange>,
+    /// With a user namespace: in the sandbox and in volumes, root's files are stored with the first id of the range
+    /// instead of 0, so that the container can't create a file of the host's root. Other ids are stored as they are.
+    #[serde(default)]
+    pub remaps_root: bool,
+    /// Directories among the host's volumes that hold only data of containers. With `remaps_root`, files that the
+    /// host's root owns there are given to the container's root. In other volumes they have no owner in the container.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub data_volumes: Vec<PathBuf>,
     /// The bounding set of capabilities. As root the command starts with all of them, as another user with none.
     pub capabilities: BTreeSet<Capability>,
     /// The capabilities that the command starts with instead, whatever its user is. Without `no_new_privileges` the
@@ -220,6 +231,7 @@ impl ContainerSpec {
             env: Vec::new(),
             cwd: PathBuf::from("/"),
             user: None,
+            forbidden_users: Vec::new(),
             rootfs: Rootfs::Host,
             sandbox: None,
             owns_sandbox_content: false,
@@ -237,6 +249,8 @@ impl ContainerSpec {
             shares_ipc_with: None,
             shares_limits_with: None,
             user_namespace: None,
+            remaps_root: false,
+            data_volumes: Vec::new(),
             capabilities: Capability::defaults(),
             effective: None,
             exposes_host: false,
@@ -249,6 +263,11 @@ impl ContainerSpec {
             health_check: None,
             check: None,
         }
+    }
+
+    /// The id with which files of the container's root are stored in the sandbox and in volumes.
+    pub(crate) fn root_on_disk(&self) -> u32 {
+        self.user_namespace.filter(|_| self.remaps_root).map_or(0, |ids| ids.base)
     }
 
     /// The containers whose network or IPC this one uses.
@@ -280,6 +299,8 @@ pub enum Rootfs {
     Directory(PathBuf),
     /// The host's own root filesystem, seen through a recursive bind mount.
     Host,
+    /// No files at all, for a container without a command.
+    Empty,
 }
 
 impl Rootfs {

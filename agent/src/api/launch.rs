@@ -3,12 +3,14 @@
 use std::sync::Arc;
 
 use http::{Response, StatusCode};
+use model::ContainerId;
 use security::Caller;
 use serving::server::ConnectionHandle;
 use wire::v1;
 use wire::v1::agent::call::LaunchContainer;
 
-use super::containers::{agent_ending, find, id_of, no_parent};
+use super::admission::{NewProcess, admit};
+use super::containers::{agent_ending, id_of, no_parent};
 use super::{Api, Body, ErrorResponse, bad_request, empty};
 use crate::logic::{ClientLaunch, ClientLaunchError, LaunchFailureKind};
 use crate::service::LaunchError;
@@ -27,7 +29,19 @@ pub(super) async fn launch(
         return Err(bad_request("The provided ContainerInfo is not supported"));
     }
     let id = id_of(&call.container_id);
-    let container = find(api, &caller, &id).await?;
+    let view = api.view(&caller).await?;
+    let container = view.resolve(&id);
+    let parent = container.as_str().rsplit_once('.').map(|(parent, _)| ContainerId::new(parent));
+    if parent.is_none() && call.container_id.parent.is_some() {
+        // It names a task of a group. If that ended just now, a launch would make it a standalone container.
+        return Ok(empty(StatusCode::ACCEPTED));
+    }
+    if parent.as_ref().is_some_and(|parent| !view.is_live(parent)) {
+        return Err(no_parent(&call.container_id));
+    }
+    let process = NewProcess { parent: parent.as_ref(), command: call.command.as_ref(), is_session: false };
+    admit(api, &view, &caller, &process)?;
+    drop(view);
     let task = Arc::new(describe(&call));
     let launched = tokio::select! {
         launched = api.context.reader.launch(ClientLaunch { container, task, caller }) => launched,

@@ -1,5 +1,6 @@
 //! The agent's HTTP API: routes requests, and does the checks that all routes share.
 
+mod admission;
 mod attached;
 mod checks;
 mod client;
@@ -164,6 +165,8 @@ impl Api {
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
         let found = serving::routes::find(ROUTES, PROCESS, request.uri().path());
         let route = found.as_ref().ok().map(|found| found.route);
+        // Requests through the master have no credentials. It watches them itself.
+        let revocation = serving::Revocation::of_credentials(self.guard.authenticator(), request.headers());
         let respond = |request: Request<RequestBody>| async {
             audit::set_is_change(route.is_some_and(|route| route.may_change(request.uri())));
             let response = match self.admit(&request, route, client, &connection) {
@@ -172,7 +175,8 @@ impl Api {
             };
             response.unwrap_or_else(Into::into)
         };
-        let response = self.audit.record(request, connection.peer().ip(), respond).await;
+        let response = std::pin::pin!(self.audit.record(request, connection.peer().ip(), respond));
+        let response = revocation.guard(response).await;
         finish(response, accepts_gzip, &self.budget, &connection).await
     }
 

@@ -181,15 +181,14 @@ fn hugetlb(text: &str) -> Result<HugetlbLimit, String> {
     Ok(HugetlbLimit { page_bytes, limit_bytes })
 }
 
-/// Reads `--user_namespace_ids`, if containers have user namespaces.
-pub(super) fn user_namespace(values: &FlagValues, isolators: &Isolators) -> Result<Option<IdRange>, BadFlag> {
+/// Reads `--user_namespace_ids`.
+pub(super) fn user_ids(values: &FlagValues) -> Result<IdRange, BadFlag> {
     let text = values.text("user_namespace_ids").unwrap_or_default();
     let numbers =
         text.split_once(':').and_then(|(base, length)| Some((base.parse().ok()?, length.parse().ok()?)));
     let ids = numbers.map(|(base, length)| IdRange { base, length }).filter(|ids| ids.is_usable());
     let why = "expected FIRST:COUNT such as 1879048192:65536, with ids of 1000 and above that nobody on this host has";
-    let ids = ids.ok_or_else(|| invalid_flag("user_namespace_ids", text, why))?;
-    Ok(isolators.users.then_some(ids))
+    ids.ok_or_else(|| invalid_flag("user_namespace_ids", text, why))
 }
 
 #[cfg(test)]

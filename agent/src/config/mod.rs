@@ -98,6 +98,8 @@ pub struct Config {
     pub isolation_of_v1: Vec<&'static str>,
     /// The host's ids of each container's user namespace, if containers have one.
     pub user_namespace: Option<runtime::IdRange>,
+    /// The same ids, for containers whose workload policy requires a user namespace.
+    pub user_ids: runtime::IdRange,
     /// Limits of every container, whatever its task requests.
     pub limits: runtime::Limits,
     /// Resources that containers get beyond their tasks' requests.
@@ -193,6 +195,7 @@ impl Config {
                 "--isolation: {name} is ignored: tasks that need it are refused, others don't need it"
             );
         }
+        let user_ids = container_limits::user_ids(values)?;
         let networks = networks::networks(values)?;
         if isolators.cni && networks.cni.is_none() {
             tracing::warn!(
@@ -219,7 +222,8 @@ impl Config {
             work_dir: seen_by_tasks(values, "work_dir")?,
             runtime_dir: absolute(values, "runtime_dir")?,
             keeper_command: (PathBuf::from("/proc/self/exe"), vec![OsString::from("supervise")]),
-            user_namespace: container_limits::user_namespace(values, &isolators)?,
+            user_namespace: isolators.users.then_some(user_ids),
+            user_ids,
             limits: container_limits::limits(values, &isolators)?,
             overhead: container_limits::overhead(values)?,
             disk_quota: disk_space::disk_quota(values, isolators.disk)?,

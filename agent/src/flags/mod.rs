@@ -72,8 +72,8 @@ pub const FLAGS: &[Flag] = &[
         "user_namespace_ids",
         Text,
         Some("1879048192:65536"),
-        "Host ids that users and groups in containers are mapped to (with namespaces/user), as \
-         FIRST:COUNT. Nothing else on the host may use them.",
+        "Host ids that users and groups in containers are mapped to (with namespaces/user or a workload \
+         policy), as FIRST:COUNT. Nothing else on the host may use them.",
     ),
     option(
         "cgroups_root",
@@ -174,7 +174,7 @@ pub const FLAGS: &[Flag] = &[
         "local_image_dirs",
         Text,
         "Comma-separated directories from which tasks may use local images (oci:, docker-archive:). \
-         Default: any directory.",
+         Default: any directory; none under a workload policy.",
     ),
     option(
         "image_gc_config",

@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use model::{ContainerId, Resources, Timestamp};
 use security::Caller;
+use security::access::Path;
 use wire::v1;
 
 use super::containers::{Container, Owner, outer_id, root_of, sandbox_of};
 use super::effect::{Effect, Launch, Program, RunId};
 use super::event::{ContainerExit, ContainerState, ExitStatus, KillCause, LaunchFailure, LaunchFailureKind};
 use super::kills::DEFAULT_GRACE;
-use super::state::{ContainerSize, State};
+use super::state::{ContainerSize, Executor, Framework, State};
 
 /// Most ended containers of API calls whose records are kept. Mesos: keeps all of them as long as the container around
 /// them lives.
@@ -85,7 +86,7 @@ impl State {
 
     /// Launches a container for an API call. Ignored if [`State::check_client_launch`] fails.
     pub(super) fn launch_client_container(&mut self, launch: ClientLaunch) {
-        let ClientLaunch { container: id, task, caller: _ } = launch;
+        let ClientLaunch { container: id, task, caller } = launch;
         if self.check_client_launch(&id).is_err() {
             return;
         }
@@ -94,9 +95,12 @@ impl State {
         self.take_from_garbage(&id);
         let (parent, run) = (outer_id(&id), Arc::new(RunId::of_client(id.clone())));
         let outer = parent.as_ref().and_then(|parent| sandbox_of(&self.containers, parent));
+        let around = self.executor_around(parent.as_ref());
         let launch = Launch {
             run: run.clone(),
-            framework: self.framework_around(parent.as_ref()),
+            framework: Arc::new(framework_of(around, caller)),
+            paths: around
+                .map_or_else(|| vec![Path::root()], |(executor, framework)| framework.paths_of(executor)),
             program: Program::Client { parent: outer, task: task.clone() },
             // Validated with the call.
             resources: Resources::from_wire(&task.resources).unwrap_or_default(),
@@ -108,21 +112,12 @@ impl State {
         self.effects.push(Effect::Launch(Box::new(launch)));
     }
 
-    /// The framework of the executor around a container, with the executor's user. Mesos: that is the default user of
-    /// all containers in it, and standalone ones have the agent's.
-    fn framework_around(&self, parent: Option<&ContainerId>) -> Arc<v1::FrameworkInfo> {
-        let root = parent.and_then(|parent| self.containers.get(parent));
-        let executor =
-            root.map(|parent| root_of(&self.containers, parent)).and_then(|root| match &root.owner {
-                Owner::Executor(run) => self.executor(run).zip(self.frameworks.get(&run.framework)),
-                _ => None,
-            });
-        let Some((executor, framework)) = executor else {
-            return Arc::new(v1::FrameworkInfo { user: OWN_USER.to_owned(), ..Default::default() });
+    /// The executor that a container belongs to, with its framework.
+    fn executor_around(&self, container: Option<&ContainerId>) -> Option<(&Executor, &Framework)> {
+        let Owner::Executor(run) = &root_of(&self.containers, self.containers.get(container?)?).owner else {
+            return None;
         };
-        let own = executor.kind.command().and_then(|command| command.user.as_deref());
-        let user = model::user::of_task(own, &framework.info.user).to_owned();
-        Arc::new(v1::FrameworkInfo { user, ..(*framework.info).clone() })
+        Some((self.executor(run)?, self.frameworks.get(&run.framework)?))
     }
 
     /// Whether and how a start ended that a client waits for; none while it is in progress.
@@ -276,6 +271,21 @@ impl State {
             }
         }
     }
+}
+
+/// The framework of the executor around a container, with the executor's user. Mesos: that is the default user of all
+/// containers in it, and standalone ones have the agent's. For these the caller stands in for the framework.
+fn framework_of(around: Option<(&Executor, &Framework)>, caller: Caller) -> v1::FrameworkInfo {
+    let Some((executor, framework)) = around else {
+        return v1::FrameworkInfo {
+            user: OWN_USER.to_owned(),
+            principal: caller.principal,
+            ..Default::default()
+        };
+    };
+    let own = executor.kind.command().and_then(|command| command.user.as_deref());
+    let user = model::user::of_task(own, &framework.info.user).to_owned();
+    v1::FrameworkInfo { user, ..(*framework.info).clone() }
 }
 
 /// The exit status of a container of an API call that could not be started. Mesos: as if its command had ended.

@@ -60,6 +60,7 @@ impl State {
         Some(Launch {
             run: task.run.clone(),
             framework: framework.info.clone(),
+            paths: vec![task.object(&framework.info).path],
             program: Program::Task(task.info.clone()),
             resources: task.resources.clone(),
             grace: kill_policy(&task.info).unwrap_or(DEFAULT_GRACE),
@@ -70,6 +71,7 @@ impl State {
     fn launch_of_executor(&mut self, run: &RunId) -> Option<Launch> {
         let (epoch, grace) = (self.epoch, self.settings.shutdown_grace);
         let framework = self.frameworks.get(&run.framework)?.info.clone();
+        let paths = self.frameworks.get(&run.framework)?.paths_of(self.executor(run)?);
         let (resources, _) = self.needed_size(run)?;
         let executor = self.executor_mut(run)?;
         // Limits above these resources are set with the first task.
@@ -83,7 +85,7 @@ impl State {
             ExecutorKind::Default(info) => Program::Shared(info.clone()),
         };
         let grace = executor.shutdown_grace(grace);
-        Some(Launch { run: executor.run.clone(), framework, program, resources, grace, epoch })
+        Some(Launch { run: executor.run.clone(), framework, paths, program, resources, grace, epoch })
     }
 
     /// Takes the front of the queue if it can be handed out. Tasks that have ended are left out. All others wait for the
@@ -168,6 +170,7 @@ impl State {
         };
         let launch = Launch {
             run: task.container_run(),
+            paths: vec![task.object(&framework).path],
             framework,
             program,
             resources: task.resources.clone(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::{AgentId, ContainerId, ExecutorId, FrameworkId, Resources, TaskId};
+use security::access::Path;
 use wire::{link, v1};
 
 use super::event::{ConnectionId, LinkId, Ticket};
@@ -126,6 +127,8 @@ pub enum Effect {
     /// Apply changes of the cluster's virtual addresses. After each registration the master sends all of them, if there
     /// are any.
     SetVirtualAddresses(Box<link::VirtualAddresses>),
+    /// Apply changes of what isolated containers may reach.
+    Isolate(Box<link::Isolation>),
     /// Delete the sandbox and the checkpoints of a run.
     Collect { run: Arc<RunId> },
     /// Forget the agent's id, so that the next start registers as a new agent.
@@ -196,6 +199,8 @@ pub struct Launch {
     /// Names the container and its folders. For an executor `task` is its id.
     pub run: Arc<RunId>,
     pub framework: Arc<v1::FrameworkInfo>,
+    /// The paths whose workload policy applies: that of the task, or those of the executor's tasks.
+    pub paths: Vec<Path>,
     pub program: Program,
     /// What the container gets: of a command task or a task in a group its own resources, of an executor those of
     /// itself and its first tasks.

@@ -59,7 +59,7 @@ pub use event::{
 pub use kills::DEFAULT_GRACE;
 pub use limits::{disk_quota, volume_quota};
 pub use operations::{SavedResources, VolumeChange};
-pub use permissions::ContainerOwner;
+pub use permissions::{ContainerOwner, Workload};
 pub use reconfiguration::Reconfiguration;
 pub use state::{
     Executor, ExecutorKind, ExecutorStage, Framework, LaunchId, LaunchKey, Settings, Stage, State, Task,

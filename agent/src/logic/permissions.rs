@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use model::resources::resources_of_operation;
 use model::{ContainerId, Resource, Role};
-use security::access::{Acls, Action, Object, Path, Policy, Rights, Subject};
+use security::access::{Acls, Action, Object, Path, Policy, Restrictions, Rights, Subject, Violation};
 use wire::v1;
 
-use super::containers::{outer_id, root_of};
-use super::state::{Executor, Framework, State, Task};
+use super::containers::{Container, Owner, outer_id, root_of};
+use super::state::{Executor, ExecutorKind, Framework, State, Task};
 use super::view::View;
 
 impl Task {
-    fn object(&self, framework: &v1::FrameworkInfo) -> Object {
+    pub(super) fn object(&self, framework: &v1::FrameworkInfo) -> Object {
         let role = self.resources.allocated_role().map_or("*", Role::as_str);
         let path = Path::of_task(self.info.labels.as_ref(), role, framework.principal.as_deref());
         Object::user(model::user::of_task(self.user.as_deref(), &framework.user), path)
@@ -32,12 +32,14 @@ impl Framework {
             container.and_then(|id| self.tasks_of(executor).find(|task| task.container.as_ref() == Some(id)));
         let own = executor.kind.command().and_then(|command| command.user.as_deref());
         let user = model::user::of_task(task.and_then(|task| task.user.as_deref()).or(own), &self.info.user);
-        let mut paths: BTreeSet<Path> =
+        self.paths_of(executor).into_iter().map(|path| Object::user(user, path)).collect()
+    }
+
+    /// The paths of an executor's tasks, or `/` if none is known.
+    pub(super) fn paths_of(&self, executor: &Executor) -> Vec<Path> {
+        let paths: BTreeSet<Path> =
             self.tasks_of(executor).map(|task| task.object(&self.info).path).collect();
-        if paths.is_empty() {
-            paths.insert(Path::root());
-        }
-        paths.into_iter().map(|path| Object::user(user, path)).collect()
+        if paths.is_empty() { vec![Path::root()] } else { paths.into_iter().collect() }
     }
 
     /// The framework with the executors that a client may see; none if it has no such executor.
@@ -76,7 +78,55 @@ pub enum ContainerOwner {
     Unknown,
 }
 
+/// The workload that a process belongs to if it is started in a container.
+#[derive(Debug)]
+pub struct Workload {
+    pub paths: Vec<Path>,
+    pub framework: Arc<v1::FrameworkInfo>,
+    /// Whether the container is that of a default executor, whose user no launch has checked.
+    pub is_default_executor: bool,
+}
+
 impl View {
+    fn executor_of(&self, container: &Container) -> Option<&Executor> {
+        let Owner::Executor(run) = &container.owner else { return None };
+        self.frameworks.get(&run.framework)?.executors.get(&run.key()).map(|executor| &**executor)
+    }
+
+    /// The workload of a running container; none if it is standalone, or within a standalone one.
+    pub fn workload_of(&self, id: &ContainerId) -> Option<Workload> {
+        let root = root_of(&self.containers, self.containers.get(id)?);
+        let executor = self.executor_of(root)?;
+        let framework = self.frameworks.get(&executor.run.framework)?;
+        Some(Workload {
+            paths: framework.paths_of(executor),
+            framework: framework.info.clone(),
+            is_default_executor: root.id == *id && executor.kind.is_default(),
+        })
+    }
+
+    /// Checks a running container and those around it against a policy, which may be newer than they are.
+    pub fn check_running(&self, id: &ContainerId, restrictions: Restrictions<'_>) -> Result<(), Violation> {
+        let Some(container) = self.containers.get(id) else { return Ok(()) };
+        let task = match &container.owner {
+            Owner::Task((framework, key)) => {
+                self.frameworks.get(framework).and_then(|row| row.tasks.get(key)).map(|task| &task.info)
+            }
+            Owner::Client(client) => client.task.as_ref(),
+            Owner::Executor(_) | Owner::Session => None,
+        };
+        let info = task.map(|task| task.container.as_ref());
+        if let Some(parent) = &container.parent {
+            info.map_or(Ok(()), |info| restrictions.check_nested(info, None))?;
+            return self.check_running(parent, restrictions);
+        }
+        match self.executor_of(container).map(|executor| &executor.kind) {
+            Some(ExecutorKind::Default(executor)) => restrictions.check_group(executor, &[]),
+            Some(kind) => restrictions.check_container(kind.container(), None),
+            None => info.map_or(Ok(()), |info| restrictions.check_container(info, None)),
+        }
+    }
+
     /// The owner of a container, which may have ended. An unknown one has the owner of the container around it.
     pub fn owner_of(&self, container: &ContainerId) -> ContainerOwner {
         let outer: Vec<ContainerId> = std::iter::successors(Some(container.clone()), outer_id).collect();

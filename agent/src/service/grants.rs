@@ -5,24 +5,33 @@ use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use security::access::{Acls, Grants, Policy};
+use security::access::{self, Acls, Grants, Policy};
 use tokio::sync::watch;
 
-use super::Paths;
+use super::{Confinement, Paths};
+use crate::config::Config;
 
 const FILE: &str = "grants.json";
+const MASTER_ACLS_FILE: &str = "master_acls.json";
 
 /// The agent's policy, with the file of its grants. Clones share the policy.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentPolicy {
     policy: watch::Sender<Policy>,
     file: PathBuf,
+    /// The `run_tasks` rules of the master's ACL file.
+    master_acls: watch::Sender<Option<Arc<Acls>>>,
+    /// Set while the master's grants can't be parsed, so that their workload policies are unknown.
+    is_unreadable: Arc<AtomicBool>,
+    /// Without `--switch_user` every process runs as the agent's user, whatever the ACL files say.
+    switch_user: bool,
 }
 
 impl AgentPolicy {
     /// Loads the copy. If it is damaged, no client has a role until the master sends the grants.
-    pub(crate) fn load(acls: Option<Arc<Acls>>, paths: &Paths) -> AgentPolicy {
+    pub(crate) fn load(config: &Config, paths: &Paths) -> AgentPolicy {
         let file = paths.meta().join(FILE);
         let grants = match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Grants::default()),
@@ -35,7 +44,43 @@ impl AgentPolicy {
             );
             no_grants()
         });
-        AgentPolicy { policy: watch::Sender::new(Policy { acls, grants: grants.into() }), file }
+        let master_acls = fs::read_to_string(file.with_file_name(MASTER_ACLS_FILE)).unwrap_or_default();
+        AgentPolicy {
+            policy: watch::Sender::new(Policy { acls: config.acls.clone(), grants: grants.into() }),
+            file,
+            master_acls: watch::Sender::new(parse_acls(&master_acls)),
+            is_unreadable: Arc::default(),
+            switch_user: config.switch_user,
+        }
+    }
+
+    /// The current rules for the processes of a workload.
+    pub(crate) fn confinement(
+        &self,
+        paths: &[access::Path],
+        principal: Option<&str>,
+    ) -> Result<Confinement, String> {
+        if self.is_unreadable.load(Ordering::Relaxed) {
+            return Err("This agent can't read the master's workload policies; upgrade the agent".to_owned());
+        }
+        let Policy { acls, grants } = self.now();
+        let acls = [acls, self.master_acls.borrow().clone()].into_iter().flatten();
+        Ok(Confinement::new(grants, acls.filter(|_| self.switch_user), paths, principal))
+    }
+
+    /// Applies and stores the `run_tasks` rules that the master has sent. They change only with a master's flags.
+    pub(crate) fn set_master_acls(&self, json: &str) {
+        let acls = parse_acls(json);
+        if self.master_acls.send_replace(acls.clone()) == acls {
+            return;
+        }
+        let file = self.file.with_file_name(MASTER_ACLS_FILE);
+        if let Err(error) = write(&file, json.as_bytes()) {
+            tracing::warn!(
+                "can't write {}: {error}; after a restart the earlier rules hold until the agent has registered",
+                file.display()
+            );
+        }
     }
 
     pub(crate) fn now(&self) -> Policy {
@@ -46,19 +91,28 @@ impl AgentPolicy {
         self.policy.subscribe()
     }
 
-    /// Applies the grants that the master has sent.
-    pub(crate) fn set_grants(&self, json: &[u8]) {
-        let grants = Grants::from_json(json).unwrap_or_else(|error| {
+    /// Applies the grants that the master has sent. Returns the agent's copy if it is newer: the master may need it.
+    pub(crate) fn set_grants(&self, json: &[u8]) -> Option<Arc<Grants>> {
+        let grants = Grants::from_json(json);
+        self.is_unreadable.store(grants.is_err(), Ordering::Relaxed);
+        let grants = grants.unwrap_or_else(|error| {
             tracing::error!(
                 "can't read the master's grants: {error}; requests are refused. Upgrade this agent"
             );
             no_grants()
         });
-        self.policy.send_if_modified(|policy| {
-            let is_new = *policy.grants != grants;
-            policy.grants = grants.into();
-            is_new
-        });
+        let copy = self.now().grants;
+        let is_ahead = copy.is_ahead_of(&grants);
+        if copy.overrides(&grants) {
+            tracing::error!(
+                "the master has lost its grants and workload policies, so this agent keeps its copy in {}. {}",
+                self.file.display(),
+                Grants::LOSS_REMEDY
+            );
+        } else if *copy != grants {
+            self.policy.send_modify(|policy| policy.grants = grants.into());
+        }
+        is_ahead.then_some(copy)
     }
 
     /// Writes the grants to disk whenever they change; never returns.
@@ -76,6 +130,11 @@ impl AgentPolicy {
             }
         }
     }
+}
+
+/// The text is empty if the master has no ACL file.
+fn parse_acls(json: &str) -> Option<Arc<Acls>> {
+    Acls::parse(json).ok().map(|(acls, _)| acls.into())
 }
 
 fn no_grants() -> Grants {

@@ -238,12 +238,18 @@ impl MasterLink {
         let (tunnels, tls, master) =
             (self.options.tunnels.clone(), self.options.tls.clone(), address.clone());
         let mut connection = TunnelConnection::default();
+        let answers = outbox.downgrade();
         let to_api = move |message| match (&tunnels, message) {
             (Some(tunnels), from_master::Body::OpenTunnel(request)) => {
                 let connecting = connect(master.clone(), CONNECT_TIMEOUT, tls.clone(), Some(WINDOW_SIZES));
                 tunnels.open(request, &mut connection, connecting);
             }
-            (Some(tunnels), from_master::Body::Grants(grants)) => tunnels.set_grants(&grants.json),
+            (Some(tunnels), from_master::Body::Grants(grants)) => {
+                if let Some((copy, outbox)) = tunnels.set_grants(&grants).zip(answers.upgrade()) {
+                    // A full queue ends the link, and the master sends its grants again on the next one.
+                    let _ = outbox.try_send(copy.into());
+                }
+            }
             _ => {}
         };
         let flags = (&has_received, &wants_heartbeats);

@@ -2,6 +2,7 @@
 
 pub(crate) mod checkpoint;
 mod collector;
+mod confinement;
 mod contain;
 mod disk;
 mod driver;
@@ -20,6 +21,7 @@ mod volume_folders;
 mod waiters;
 
 pub use checkpoint::{CheckpointError, CheckpointStore, FileStore, MemoryStore};
+pub(crate) use confinement::Confinement;
 pub(crate) use contain::join_request;
 pub(crate) use disk::DiskUsage;
 pub(crate) use driver::{Handle, LaunchError};

@@ -78,8 +78,15 @@ pub(crate) async fn start(
         &image_dir(&config, &paths),
         &paths.rootfs(&"trial".into()),
     )?;
-    let containers =
-        RuntimeContainerizer::new(runtime, images, config.clone(), paths.clone(), tokens.clone())?;
+    let policy = AgentPolicy::load(&config, &paths);
+    let containers = RuntimeContainerizer::new(
+        runtime,
+        images,
+        config.clone(),
+        paths.clone(),
+        tokens.clone(),
+        policy.clone(),
+    )?;
     let collection = config.images.collection.clone();
     // These background tasks end with the agent, like the locks on its folders.
     let collecting =
@@ -90,7 +97,7 @@ pub(crate) async fn start(
     let store = FileStore::new(paths, config.strict, boot_id);
     let parts = Parts { containers: Arc::new(containers), store: Box::new(store) };
     let held: Box<dyn Send> = Box::new((collecting, maintaining, protecting, runtime_dir, work_dir));
-    begin(config, detector, parts, port, tokens, held).await
+    begin(config, detector, parts, port, tokens, policy, held).await
 }
 
 /// Starts an agent with other components. Its work folder then contains only sandboxes.
@@ -101,7 +108,8 @@ pub async fn start_with(
 ) -> Result<Running, AgentError> {
     let port = listen(&mut config)?;
     let tokens = ExecutorTokens::load(&config.executors)?;
-    begin(config, detector, parts, port, tokens, Box::new(())).await
+    let policy = AgentPolicy::load(&config, &Paths::new(&config.work_dir));
+    begin(config, detector, parts, port, tokens, policy, Box::new(())).await
 }
 
 fn server_info(
@@ -128,6 +136,7 @@ async fn begin(
     parts: Parts,
     (listener, bound): (TcpListener, SocketAddr),
     tokens: Option<ExecutorTokens>,
+    policy: AgentPolicy,
     held: Box<dyn Send>,
 ) -> Result<Running, AgentError> {
     let clock = Clock::start();
@@ -149,7 +158,7 @@ async fn begin(
         master: master.subscribe(),
         containers: parts.containers.clone(),
         disk: DiskUsage::default(),
-        policy: AgentPolicy::load(config.acls.clone(), &paths),
+        policy,
         executors: executors.clone(),
         executor_access: ExecutorAccess::new(tokens, parts.containers.clone()),
     };

@@ -69,9 +69,11 @@ impl Tunnels {
         Tunnels { api, free, refusals }
     }
 
-    /// Applies the grants that the master has sent, before any later tunnel is opened.
-    pub(crate) fn set_grants(&self, json: &[u8]) {
-        self.api.policy().set_grants(json);
+    /// Applies the grants that the master has sent, before any later tunnel is opened. Returns the answer, if one is due.
+    pub(crate) fn set_grants(&self, grants: &wire::link::Grants) -> Option<wire::link::Grants> {
+        self.api.policy().set_master_acls(&grants.acls);
+        let newer = self.api.policy().set_grants(&grants.json)?;
+        Some(wire::link::Grants { json: newer.to_json().into(), ..Default::default() })
     }
 
     /// Opens a tunnel. `connecting` opens a connection to the master, if there is none yet.

@@ -17,6 +17,7 @@ mod fetch;
 mod image;
 mod isolation;
 mod lifecycle;
+mod policies;
 mod privileges;
 mod steps;
 mod threats;
@@ -46,6 +47,7 @@ fn main() {
         volumes::SCENARIOS,
         privileges::SCENARIOS,
         checks::SCENARIOS,
+        policies::SCENARIOS,
     ];
     let chosen = all.into_iter().flatten().filter(|(name, _)| {
         let fits =

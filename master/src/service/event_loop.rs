@@ -395,7 +395,8 @@ impl EventLoop {
         if self.grants.as_ref().is_some_and(|(published, _)| Arc::ptr_eq(published, grants)) {
             return;
         }
-        self.grants = Some((grants.clone(), link::Grants { json: grants.to_json().into() }));
+        let acls = self.state.policy.acls.as_ref().map(|acls| acls.run_tasks_json()).unwrap_or_default();
+        self.grants = Some((grants.clone(), link::Grants { json: grants.to_json().into(), acls }));
         self.handle.policy().send_replace(self.state.policy.clone());
         let links: Vec<LinkId> = self.state.agents.values().filter_map(|agent| agent.link).collect();
         links.into_iter().for_each(|link| self.send_grants(link));

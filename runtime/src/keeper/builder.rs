@@ -213,7 +213,8 @@ fn join_prepared(network: &Network) -> Result<CloneFlags, Failure> {
 /// Creates and joins the container's namespaces but for those that are `joined` already, and sets its host name.
 fn make_namespaces(spec: &ContainerSpec, joined: CloneFlags) -> Result<Option<UserNamespace>, Failure> {
     let kinds = namespaces::own(spec) - joined;
-    let users = spec.user_namespace.map(|ids| UserNamespace::new(ids, kinds)).transpose()?;
+    let users =
+        spec.user_namespace.map(|ids| UserNamespace::new(ids, kinds, spec.remaps_root)).transpose()?;
     if users.is_none() {
         unshare(kinds).or_failure(Stage::Build, "can't make the container's namespaces")?;
     }
@@ -228,7 +229,9 @@ fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Fail
     // Without an image, the container's files are the host's.
     let host = spec.rootfs.is_image().then(|| File::open("/")).transpose();
     let host = host.or_failure(Stage::User, "can't open the host's /")?;
-    user::resolve(root, host.as_ref().map(AsFd::as_fd), spec.user.as_deref())
+    let wanted = spec.user.as_deref();
+    let found = user::resolve(root, host.as_ref().map(AsFd::as_fd), wanted)?;
+    user::permit(found, wanted, &spec.forbidden_users)
 }
 
 /// Creates missing mount points of a root filesystem, and checks them.
@@ -238,7 +241,6 @@ fn create_mount_points(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<(),
     if spec.isolation.network != Network::None {
         host_files::prepare(root)?;
     }
-    volumes::make_mount_points(spec, root)?;
     spec.sandbox.as_ref().map_or(Ok(()), |sandbox| sandbox::folder(root, &sandbox.target).map(drop))
 }
 

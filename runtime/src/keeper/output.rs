@@ -21,12 +21,13 @@ pub(super) fn open(
     identity: &ExecUser,
     ends: StdioPipes,
 ) -> Result<[Option<OwnedFd>; 3], Failure> {
+    let owner = &ownership::on_disk(spec, identity);
     if let Some(sandbox) = &spec.sandbox {
-        own_folder(&sandbox.source, identity, spec.owns_sandbox_content)
+        own_folder(&sandbox.source, owner, spec.owns_sandbox_content)
             .map_err(|error| failed("give the sandbox to its user", &sandbox.source, &error))?;
     }
     for path in [&spec.stdout, &spec.stderr].into_iter().flatten() {
-        open_file(path, identity).map_err(|error| failed("open the output file", path, &error))?;
+        open_file(path, owner).map_err(|error| failed("open the output file", path, &error))?;
     }
     let files = [ends.stdin, ends.stdout, ends.stderr];
     give_pipes(spec, identity, files.iter().flatten())

@@ -1,7 +1,7 @@
 //! Gives the user of a command access to its sandbox and its persistent volumes.
 
 use std::collections::BTreeMap;
-use std::ffi::OsStr;
+use std::ffi::{CStr, OsStr};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use rustix::fs::{
-    AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, ResolveFlags, XattrFlags, fgetxattr, flock,
+    AtFlags, Dir, FileType, FlockOperation, Mode, OFlags, ResolveFlags, Stat, XattrFlags, fgetxattr, flock,
     fsetxattr, fstat, openat,
 };
 use rustix::io::Errno;
@@ -17,6 +17,7 @@ use rustix::io::Errno;
 use crate::kernel::{chown, openat2};
 use crate::liveness::wait_until;
 use crate::plan::ExecUser;
+use crate::spec::ContainerSpec;
 
 const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 const INSIDE: ResolveFlags =
@@ -37,14 +38,22 @@ const ACL_OTHER: u16 = 0x20;
 const ACL_UNDEFINED_ID: u32 = u32::MAX;
 const ACL_RWX: u16 = 0o7;
 
+/// The command's user with the ids that its files have in the sandbox and in volumes.
+pub(super) fn on_disk(spec: &ContainerSpec, user: &ExecUser) -> ExecUser {
+    let stored = |id: u32| if id == 0 { spec.root_on_disk() } else { id };
+    ExecUser { uid: stored(user.uid), gid: stored(user.gid), ..user.clone() }
+}
+
 /// Lets a user write to the directory of a volume without locking out its other users: the first user other than root
 /// becomes the owner, and later ones get an ACL entry.
 ///
 /// A directory that its owner has closed to others stays as it is. An ACL shows in the group bits of the mode, and
 /// databases refuse to start if those allow writing.
-pub(super) fn grant_volume(volume: &OwnedFd, user: &ExecUser) -> io::Result<()> {
+pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUser) -> io::Result<()> {
+    let is_root = user.uid == 0;
+    let user = on_disk(spec, user);
     let directory = openat(volume, ".", FOLDER, Mode::empty())?;
-    if user.uid != 0 && fstat(&directory)?.st_uid == user.uid {
+    if !is_root && fstat(&directory)?.st_uid == user.uid {
         return Ok(());
     }
     // The containers of a pod start at the same time.
@@ -52,7 +61,7 @@ pub(super) fn grant_volume(volume: &OwnedFd, user: &ExecUser) -> io::Result<()> 
         (flock(&directory, FlockOperation::NonBlockingLockExclusive) != Err(Errno::WOULDBLOCK)).then_some(())
     });
     let found = fstat(&directory)?;
-    if user.uid != 0 && [0, user.uid].contains(&found.st_uid) {
+    if !is_root && [spec.root_on_disk(), user.uid].contains(&found.st_uid) {
         return chown(&directory, "", (user.uid, user.gid));
     }
     if !Mode::from_raw_mode(found.st_mode).contains(Mode::XOTH) {
@@ -93,27 +102,52 @@ fn add_acl_entry(directory: &OwnedFd, mode: u32, uid: u32) -> Result<(), Errno> 
     fsetxattr(directory, ACL_ATTRIBUTE, &acl, XattrFlags::empty())
 }
 
-/// Gives the folder's content to the user, but not the folder itself, without following links or entering other mounts.
-/// Only one folder at a time is open, at any depth.
+/// Gives the folder's content to the user, but not the folder itself.
 pub(super) fn give_content(folder: &OwnedFd, user: &ExecUser) -> io::Result<()> {
+    walk(folder, |parent, name, _| chown(parent, name, (user.uid, user.gid)))
+}
+
+/// Replaces the uid and gid 0 by the id of the container's root in a directory tree, if the two differ. Containers
+/// without [`ContainerSpec::remaps_root`] may have written there at any time, so every start checks the whole tree.
+pub(super) fn remap_root(directory: &OwnedFd, spec: &ContainerSpec) -> io::Result<()> {
+    let root = spec.root_on_disk();
+    if root == 0 {
+        return Ok(());
+    }
+    let stored = |id: u32| if id == 0 { root } else { id };
+    let remap = |parent: &OwnedFd, name: &CStr, stat: &Stat| {
+        if stat.st_uid != 0 && stat.st_gid != 0 {
+            return Ok(());
+        }
+        chown(parent, name, (stored(stat.st_uid), stored(stat.st_gid)))
+    };
+    remap(directory, c"", &fstat(directory)?)?;
+    walk(directory, remap)
+}
+
+/// Visits all entries below a directory, without following links or entering other mounts. Only one directory at a time
+/// is open, at any depth. Entries that a running container moves or removes meanwhile are skipped.
+fn walk(top: &OwnedFd, visit: impl Fn(&OwnedFd, &CStr, &Stat) -> io::Result<()>) -> io::Result<()> {
     let mut waiting = vec![PathBuf::from(".")];
     while let Some(path) = waiting.pop() {
-        let inner = match openat2(folder, path.as_path(), FOLDER, Mode::empty(), INSIDE) {
-            // Other filesystems are left alone.
-            Err(Errno::XDEV) => continue,
+        let parent = match openat2(top, path.as_path(), FOLDER, Mode::empty(), INSIDE) {
+            Err(Errno::XDEV | Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG) => continue,
             other => other?,
         };
-        let mut entries = Dir::read_from(&inner)?;
+        let mut entries = Dir::read_from(&parent)?;
         while let Some(entry) = entries.read() {
             let entry = entry?;
             let name = entry.file_name();
             if matches!(name.to_bytes(), b"." | b"..") {
                 continue;
             }
-            chown(&inner, name, (user.uid, user.gid))?;
-            let stat = rustix::fs::statat(&inner, name, AtFlags::SYMLINK_NOFOLLOW)?;
-            if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
-                waiting.push(path.join(OsStr::from_bytes(name.to_bytes())));
+            let stat = rustix::fs::statat(&parent, name, AtFlags::SYMLINK_NOFOLLOW).map_err(io::Error::from);
+            match stat.and_then(|stat| visit(&parent, name, &stat).map(|()| stat)) {
+                Ok(stat) if FileType::from_raw_mode(stat.st_mode) == FileType::Directory => {
+                    waiting.push(path.join(OsStr::from_bytes(name.to_bytes())));
+                }
+                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+                _ => {}
             }
         }
     }

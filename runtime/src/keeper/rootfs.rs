@@ -65,6 +65,7 @@ impl RootfsMounter<'_> {
         let copy = match rootfs {
             Rootfs::Overlay { .. } => None,
             Rootfs::Directory(path) => Some(self.directory(path)?),
+            Rootfs::Empty => Some(mounts.tmpfs(0o755).map_err(|error| failed("make a tmpfs", error))?),
             Rootfs::Host => {
                 // The tmpfs also covers them, but a process that may unmount could uncover them.
                 mounts.unmount_tree(self.mount).map_err(|error| failed("hide the host's cgroups", error))?;
@@ -158,7 +159,7 @@ fn check_folders(rootfs: &Rootfs) -> Result<(), Failure> {
         }
         Rootfs::Overlay { lower, upper, work } => lower.iter().chain([upper, work]).collect(),
         Rootfs::Directory(path) => vec![path],
-        Rootfs::Host => Vec::new(),
+        Rootfs::Host | Rootfs::Empty => Vec::new(),
     };
     for folder in folders {
         let what = format_args!("can't open the folder {} of the root filesystem", folder.display());

@@ -33,7 +33,7 @@ pub(crate) fn bind(
     let mount = mounts.clone_tree(&sandbox.source).map_err(failed)?;
     mounts.restrict(mount.as_fd(), NO_DEVICES | NO_SETUID).map_err(failed)?;
     if let Some(users) = users {
-        users.map(mounts, mount.as_fd(), &sandbox.source)?;
+        users.map_data(mounts, mount.as_fd(), &sandbox.source)?;
     }
     mounts.attach(mount.as_fd(), target.as_fd()).map_err(failed)
 }

@@ -41,6 +41,29 @@ pub(crate) fn resolve(
     look_up(wanted, &passwd, &group).map_err(|why| refused(wanted, why))
 }
 
+/// Refuses a user with a forbidden uid, and the group 0 if root is forbidden. `wanted` is the name that was resolved.
+pub(crate) fn permit(
+    mut user: ExecUser,
+    wanted: Option<&str>,
+    forbidden: &[u32],
+) -> Result<ExecUser, Failure> {
+    let forbids_root = forbidden.contains(&0);
+    if forbids_root && user.groups == [0] && wanted == Some(&user.uid.to_string()) {
+        // A bare uid gets the group 0 without asking for it.
+        user.gid = user.uid;
+        user.groups = vec![user.uid];
+    }
+    let id = if forbidden.contains(&user.uid) {
+        format!("has the uid {}", user.uid)
+    } else if forbids_root && user.groups.contains(&0) {
+        "is in the group 0".to_owned()
+    } else {
+        return Ok(user);
+    };
+    let why = format!("it {id}, which run_tasks in the ACL file forbids; choose another user");
+    Err(refused(&wanted.map_or_else(|| user.uid.to_string(), str::to_owned), why))
+}
+
 /// Appends the host's entry of a name if the container has none. Only its name and ids are used, as the other fields
 /// don't apply inside.
 fn add_host_entry(own: &mut String, name: &str, host: impl FnOnce() -> String) {

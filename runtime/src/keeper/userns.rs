@@ -5,7 +5,9 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+use caps::CapSet;
 use nix::sched::CloneFlags;
+use nix::unistd::{Gid, Uid, setfsgid, setfsuid};
 use rustix::fs::CWD;
 
 use crate::kernel::{Mounts, chown, linux};
@@ -17,20 +19,24 @@ use crate::spec::IdRange;
 pub(crate) struct UserNamespace {
     ids: IdRange,
     namespace: OwnedFd,
+    /// The id map of the sandbox and of volumes, if it differs: see [`crate::ContainerSpec::remaps_root`].
+    data_map: Option<OwnedFd>,
 }
 
 impl UserNamespace {
     /// Creates the namespace. The calling process joins new namespaces of these kinds that belong to it.
-    pub(crate) fn new(ids: IdRange, kinds: CloneFlags) -> Result<Self, Failure> {
-        let namespace = linux::user_namespace(ids, kinds).map_err(|error| {
+    pub(crate) fn new(ids: IdRange, kinds: CloneFlags, remaps_root: bool) -> Result<Self, Failure> {
+        let failed = |error: io::Error| {
             let hint = match error.raw_os_error() {
                 Some(libc::ENOSPC) => " (a sysctl of user.max_*_namespaces is too low, or 0)",
                 Some(libc::EINVAL) => " (this kernel was built without CONFIG_USER_NS)",
                 _ => "",
             };
             Failure::host(Stage::Rootfs, format_args!("can't make a user namespace{hint}"), &error)
-        })?;
-        Ok(Self { ids, namespace })
+        };
+        let data_map = remaps_root.then(|| linux::id_map_without_root(ids)).transpose().map_err(failed)?;
+        let namespace = linux::user_namespace(ids, kinds).map_err(failed)?;
+        Ok(Self { ids, namespace, data_map })
     }
 
     /// Enters the namespace as its root, who has no privileges on the host.
@@ -40,15 +46,33 @@ impl UserNamespace {
 
     /// Maps the owners of files on a detached mount to the same ids inside the container.
     pub(crate) fn map(&self, mounts: &dyn Mounts, mount: BorrowedFd<'_>, at: &Path) -> Result<(), Failure> {
-        mounts.map_ids(mount, self.namespace.as_fd()).map_err(|error| {
-            let message = format!(
-                "the owners of the files in {} can't be mapped into the container's user namespace: {error}; \
-                 it takes a file system that knows idmapped mounts (ext4, xfs, btrfs; tmpfs since Linux 6.3; an \
-                 overlay itself never)",
-                at.display()
-            );
-            Failure::refused(Stage::Rootfs, message)
-        })
+        map_ids(mounts, mount, &self.namespace, at)
+    }
+
+    /// Like [`UserNamespace::map`], for the sandbox or a volume.
+    pub(crate) fn map_data(
+        &self,
+        mounts: &dyn Mounts,
+        mount: BorrowedFd<'_>,
+        at: &Path,
+    ) -> Result<(), Failure> {
+        map_ids(mounts, mount, self.data_map.as_ref().unwrap_or(&self.namespace), at)
+    }
+
+    /// Runs `act` with the file system ids of the container's root: root of the host has no id on idmapped mounts, so
+    /// it can't create files there.
+    pub(crate) fn as_root<T>(&self, act: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+        let switch = |id: u32| {
+            setfsgid(Gid::from_raw(id));
+            setfsuid(Uid::from_raw(id));
+            // Leaving the fsuid 0 clears the capabilities for files.
+            caps::read(None, CapSet::Permitted)
+                .and_then(|all| caps::set(None, CapSet::Effective, &all))
+                .or_failure(Stage::Rootfs, "can't act as the container's root")
+        };
+        switch(self.ids.base)?;
+        let result = act();
+        switch(0).and(result)
     }
 
     /// Gives the top of an overlay's writable layer to the same owner inside the container. Files that the container
@@ -62,6 +86,18 @@ impl UserNamespace {
         let what = format_args!("can't give {} to the container's root", upper.display());
         owned.or_failure(Stage::Rootfs, what)
     }
+}
+
+fn map_ids(mounts: &dyn Mounts, mount: BorrowedFd<'_>, map: &OwnedFd, at: &Path) -> Result<(), Failure> {
+    mounts.map_ids(mount, map.as_fd()).map_err(|error| {
+        let message = format!(
+            "the owners of the files in {} can't be mapped into the container's user namespace: {error}; \
+             it takes a file system that knows idmapped mounts (ext4, xfs, btrfs; tmpfs since Linux 6.3; an \
+             overlay itself never)",
+            at.display()
+        );
+        Failure::refused(Stage::Rootfs, message)
+    })
 }
 
 /// Refuses a user or group whose id isn't in the namespace.

@@ -72,24 +72,6 @@ fn protect_cgroups(mounts: &dyn Mounts) -> io::Result<()> {
     mounts.attach(cgroups.as_fd(), open_folder(Path::new(CGROUPS))?.as_fd())
 }
 
-/// Creates the mount points of volumes in an image with mapped owners, in which root of the host can't create files
-/// later.
-pub(super) fn make_mount_points(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<(), Failure> {
-    spec.volumes.iter().filter(|volume| volume.target.is_absolute()).try_for_each(|volume| {
-        let target = spec.volume_path(volume);
-        if lies_in(&target, Path::new("/dev")) {
-            return Ok(());
-        }
-        let is_folder = match (&volume.source, &spec.sandbox) {
-            (VolumeSource::Host(path), _) => path.is_dir(),
-            (VolumeSource::Sandbox(path), Some(sandbox)) => !sandbox.source.join(path).is_file(),
-            (VolumeSource::Secret(_), _) => false,
-            _ => true,
-        };
-        mount_point(Top::root(root), &target, is_folder, None).map(drop)
-    })
-}
-
 /// Mounts the volumes of one container.
 pub(super) struct VolumeMounter<'a> {
     pub mounts: &'a dyn Mounts,
@@ -113,6 +95,12 @@ impl VolumeMounter<'_> {
         let mut all = Vec::new();
         for (number, (volume, copy)) in self.spec.volumes.iter().zip(copies).enumerate() {
             all.push(self.prepare(number, volume, copy)?);
+        }
+        if let Some(sandbox) = &self.spec.sandbox {
+            // After `prepare`, which creates the missing sources of volumes there.
+            open_folder(&sandbox.source)
+                .and_then(|sandbox| ownership::remap_root(&sandbox, self.spec))
+                .or_failure(Stage::Rootfs, "can't give the sandbox to the container's root")?;
         }
         all.sort_by_key(|volume| volume.target.components().count());
         let is_device = |volume: &ReadyVolume| is_in_dev(&volume.target, DEVICES.map(|(name, ..)| name));
@@ -140,27 +128,23 @@ impl VolumeMounter<'_> {
             }
         };
         if let VolumeSource::Host(path) | VolumeSource::Sandbox(path) = &volume.source {
+            if self.spec.data_volumes.contains(path) {
+                ownership::remap_root(&mount, self.spec).map_err(failed)?;
+            }
             if self.spec.owned_volumes.contains(path) && !volume.read_only && !self.ignores_permissions() {
-                ownership::grant_volume(&mount, self.identity).map_err(failed)?;
+                ownership::grant_volume(&mount, self.spec, self.identity).map_err(failed)?;
             }
             if !self.spec.exposes_host {
                 self.mounts.restrict(mount.as_fd(), NO_DEVICES | NO_SETUID).map_err(failed)?;
             }
             if let Some(users) = self.users {
-                users.map(self.mounts, mount.as_fd(), path)?;
+                users.map_data(self.mounts, mount.as_fd(), path)?;
             }
         }
         if volume.read_only {
             self.mounts.restrict(mount.as_fd(), NO_WRITING).map_err(failed)?;
         }
         let is_folder = file_type(&mount).map_err(|errno| failed(errno.into()))? == FileType::Directory;
-        let inside = self.spec.sandbox_path().and_then(|sandbox| target.strip_prefix(sandbox).ok());
-        if let (Some(_), Some(sandbox), Some(inside)) = (self.users, &self.spec.sandbox, inside) {
-            // Root of the host can't create files through a mount with mapped owners, so the mount point is created in
-            // the source.
-            let sandbox = open_folder(&sandbox.source).map_err(failed)?;
-            mount_point(Top::folder(sandbox.as_fd()), inside, is_folder, None)?;
-        }
         Ok(ReadyVolume { target, is_folder, mount })
     }
 
@@ -215,25 +199,31 @@ impl VolumeMounter<'_> {
     }
 
     fn attach(&self, volume: &ReadyVolume) -> Result<(), Failure> {
+        let at = match self.users {
+            Some(users) => users.as_root(|| self.open_target(volume))?,
+            None => self.open_target(volume)?,
+        };
+        self.mounts.attach(volume.mount.as_fd(), at.as_fd()).map_err(|error| failed(&volume.target, &error))
+    }
+
+    /// Opens the mount point of a volume, and creates it if it is missing.
+    fn open_target(&self, volume: &ReadyVolume) -> Result<OwnedFd, Failure> {
         let target = &volume.target;
-        let owner = self.spec.user_namespace.and_then(|ids| ids.on_host(0));
         // The container's own /dev is discarded with it. Fetched files may contain links that lead out of the sandbox:
         // without an image, to the host's own files.
         let mut tops = [Some(Path::new("/dev")), self.spec.sandbox_path()].into_iter().flatten();
-        let at = if let Some((top, inside)) = tops.find_map(|top| Some((top, target.strip_prefix(top).ok()?)))
-        {
+        if let Some((top, inside)) = tops.find_map(|top| Some((top, target.strip_prefix(top).ok()?))) {
             let top = find(self.root, top, FOLDER).map_err(|errno| failed(target, &errno.into()))?;
-            mount_point(Top::folder(top.as_fd()), inside, volume.is_folder, owner)?
+            mount_point(Top::folder(top.as_fd()), inside, volume.is_folder)
         } else if self.spec.rootfs.is_image() {
-            mount_point(Top::root(self.root), target, volume.is_folder, owner)?
+            mount_point(Top::root(self.root), target, volume.is_folder)
         } else {
             match find(self.root, target, ANYTHING) {
                 // Mesos: nothing may be created in the host's own filesystem.
-                Err(Errno::NOENT) => return Err(missing(target)),
-                found => found.map_err(|errno| failed(target, &errno.into()))?,
+                Err(Errno::NOENT) => Err(missing(target)),
+                found => found.map_err(|errno| failed(target, &errno.into())),
             }
-        };
-        self.mounts.attach(volume.mount.as_fd(), at.as_fd()).map_err(|error| failed(target, &error))
+        }
     }
 }
 
@@ -247,9 +237,9 @@ fn missing(target: &Path) -> Failure {
 }
 
 /// The file or folder to mount on, created when missing.
-fn mount_point(top: Top<'_>, target: &Path, is_folder: bool, owner: Option<u32>) -> Result<OwnedFd, Failure> {
+fn mount_point(top: Top<'_>, target: &Path, is_folder: bool) -> Result<OwnedFd, Failure> {
     if is_folder {
-        return folders::mount_point(top, VOLUME, target, owner);
+        return folders::mount_point(top, VOLUME, target, None);
     }
     let failed = |errno: Errno| failed(target, &errno.into());
     let create = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
@@ -257,7 +247,7 @@ fn mount_point(top: Top<'_>, target: &Path, is_folder: bool, owner: Option<u32>)
     for _ in 0..=folders::MAX_LINKS {
         let (above, name) = (at.parent().unwrap_or(target), at.file_name().unwrap_or_default());
         let refused = |obstacle: folders::Obstacle| obstacle.failure(VOLUME, target);
-        let above = folders::make(top, above, owner).map_err(refused)?;
+        let above = folders::make(top, above, None).map_err(refused)?;
         let found = match openat(&above.folder, name, ANYTHING | OFlags::NOFOLLOW, Mode::empty()) {
             Err(Errno::NOENT) => openat(&above.folder, name, create, Mode::from_raw_mode(0o644)),
             found => found,
@@ -359,7 +349,7 @@ mod tests {
             fs::create_dir(dir.path().join("etc")).unwrap();
             symlink(target, dir.path().join("etc/localtime")).unwrap();
             let root = File::open(dir.path()).unwrap();
-            mount_point(Top::root(root.as_fd()), Path::new("/etc/localtime"), false, None).unwrap();
+            mount_point(Top::root(root.as_fd()), Path::new("/etc/localtime"), false).unwrap();
             assert!(dir.path().join("usr/share/zoneinfo/UTC").is_file(), "{target}");
         }
     }

@@ -76,6 +76,7 @@ fn golden_version_2() {
         env: vec![("A".into(), "b".into())],
         cwd: Some("/tmp".into()),
         user: Some("web".into()),
+        forbidden_users: Vec::new(),
         terminal: Some(WindowSize { rows: 24, columns: 80 }),
     };
     let commands = [

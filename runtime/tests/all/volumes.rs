@@ -233,6 +233,37 @@ fn volumes_keep_their_owners_in_a_user_namespace() {
 }
 
 #[test]
+#[ignore = "needs root, idmapped mounts"]
+fn a_remapped_root_uses_old_data_and_creates_no_file_of_the_hosts_root() {
+    let world = mapping_world();
+    let folder = folder(&world);
+    fs::set_permissions(folder.join("inner"), fs::Permissions::from_mode(0o700)).unwrap();
+    chown(folder.join("file"), Some(33), Some(0)).unwrap();
+    let host_path = world.path("host-path");
+    fs::create_dir(&host_path).unwrap();
+    symlink(&host_path, folder.join("link")).unwrap();
+    let script = "cd /data && stat -c %u:%g file && cat inner/file keys/key && mkdir db && chown 999:999 db && \
+        touch tool && chmod 6755 tool && ! touch /host/made 2>/dev/null";
+    let mut spec = world.script("remapped", script);
+    spec.user_namespace = Some(IDS);
+    spec.remaps_root = true;
+    spec.data_volumes = vec![folder.clone()];
+    spec.volumes = vec![
+        volume("/data", host(&folder), false),
+        volume("/data/keys/key", VolumeSource::Secret(Secret::new("hush")), true),
+        volume("/host", host(&host_path), false),
+    ];
+    assert_eq!(output(&world, &spec), "33:0\ninner\nhush");
+    let owner = |path: &Path| fs::metadata(path).map(|found| [found.uid(), found.gid()]).unwrap();
+    for name in [".", "inner", "inner/file", "tool", "keys"] {
+        assert_eq!(owner(&folder.join(name)), [IDS.base; 2], "{name}");
+    }
+    assert_eq!(owner(&folder.join("file")), [33, IDS.base]);
+    assert_eq!(owner(&folder.join("db")), [999, 999]);
+    assert_eq!(owner(&host_path), [0, 0]);
+}
+
+#[test]
 #[ignore = "needs root"]
 fn a_volume_keeps_its_first_owner_and_all_its_users_can_write() {
     let world = world();

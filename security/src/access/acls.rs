@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use serde_json::{Value, json};
+
 use super::{Action, ObjectKind, Reason};
 
 /// One half of a rule: its principals or its objects.
@@ -29,6 +31,23 @@ pub struct Acls {
 }
 
 impl Acls {
+    /// An ACL file with only the `run_tasks` rules of this one.
+    pub fn run_tasks_json(&self) -> String {
+        let rules = self.rules.get(&Action::RunTask).into_iter().flatten();
+        let to_json =
+            |rule: &Rule| json!({"principals": rule.principals.to_json(), "users": rule.objects.to_json()});
+        json!({"permissive": self.permissive, "run_tasks": rules.map(to_json).collect::<Vec<_>>()})
+            .to_string()
+    }
+
+    /// The users that the `run_tasks` rules name.
+    pub fn task_users(&self) -> impl Iterator<Item = &str> {
+        let rules = self.rules.get(&Action::RunTask).into_iter().flatten();
+        let names = rules
+            .flat_map(|rule| if let Entity::Some(names) = &rule.objects { names.as_slice() } else { &[] });
+        names.map(String::as_str)
+    }
+
     /// The reason why the file forbids an action, if it does. Mesos: the first rule that matches both the principal and
     /// the object decides.
     pub(super) fn forbids(
@@ -46,6 +65,12 @@ impl Acls {
             Some((index, rule)) => rule.forbids().then_some(Reason::Rule(index)),
             None => (!self.permissive).then_some(Reason::NotPermissive),
         }
+    }
+
+    /// Whether a rule lists this principal by name.
+    pub fn has_principal(&self, principal: &str) -> bool {
+        let is_listed = |rule: &Rule| matches!(&rule.principals, Entity::Some(all) if all.iter().any(|one| one == principal));
+        self.rules.values().flatten().any(is_listed)
     }
 
     /// Whether the file allows an action for every object.
@@ -72,6 +97,14 @@ impl Rule {
 }
 
 impl Entity {
+    fn to_json(&self) -> Value {
+        match self {
+            Entity::Some(values) => json!({"values": values}),
+            Entity::Any => json!({"type": "ANY"}),
+            Entity::None => json!({"type": "NONE"}),
+        }
+    }
+
     fn matches(&self, name: Option<&str>, kind: ObjectKind) -> bool {
         match (self, name) {
             (Entity::Any | Entity::None, _) => true,

@@ -17,6 +17,7 @@ use wire::query::Query;
 use wire::v1::CommandInfo;
 use wire::v1::agent::call;
 
+use super::super::admission::{NewProcess, admit};
 use super::super::containers::{self, unknown};
 use super::super::{Api, Body, ErrorResponse, bad_request, blocking, empty, required};
 use super::follow::{Offsets, TaskOutput, follow};
@@ -45,7 +46,11 @@ pub(in crate::api) async fn launch_session(
     }
     let format = media::agent_accept(headers, true)?;
     let command: CommandInfo = call.command.unwrap_or_default();
-    let command = join_request(&command, call.container.as_ref()).map_err(bad_request)?;
+    let process = NewProcess { parent: Some(&parent), command: Some(&command), is_session: true };
+    let confinement = admit(api, &view, caller, &process)?;
+    // A session can ask for nothing that a policy forbids: it has all else from its parent.
+    let mut command = join_request(&command, call.container.as_ref()).map_err(bad_request)?;
+    command.forbidden_users = confinement.forbidden_users();
     let output = api.context.sessions.run(&parent, &call.container_id.value, command).await;
     match output.map_err(|error| not_joined(&error))? {
         Some(output) => Ok(respond(api, format, output, connection)),

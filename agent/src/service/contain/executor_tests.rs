@@ -85,14 +85,20 @@ fn some_options_are_for_groups_and_some_are_not() {
     assert!(of(named).unwrap_err().contains("hostname"));
 }
 
-/// isolators.md: isolation that an operator sets is never dropped silently.
 #[test]
-fn groups_have_no_user_namespaces() {
-    let ids = IdRange { base: 200_000, length: 65_536 };
+fn groups_have_user_namespaces_and_none_of_the_hosts_files() {
+    let ids = runtime::IdRange { base: 200_000, length: 65_536 };
     let config = Config { user_namespace: Some(ids), ..defaults() };
-    let [shared, _] = group(task("cpus:1"));
-    let refused = spec(&config, &launch_of(shared, Resources::none()), &prepared(Network::Host));
-    assert!(refused.unwrap_err().contains("share the network of an executor"));
+    let of = |program: &Program, image| {
+        let prepared = Prepared { image, ..prepared(Network::Host) };
+        spec(&config, &launch_of(program.clone(), Resources::none()), &prepared)
+    };
+    let [shared, inner] = group(task("cpus:1"));
+    let pause = of(&shared, None).unwrap();
+    assert_eq!((pause.user_namespace, pause.rootfs), (Some(ids), Rootfs::Empty));
+    let image = (ImageConfig::default(), overlay());
+    assert_eq!(of(&inner, Some(&image)).unwrap().user_namespace, Some(ids));
+    assert!(of(&inner, None).unwrap_err().contains("no image"));
 }
 
 /// The variables of a program that are not the operator's.

@@ -12,7 +12,7 @@ use super::keeper::KeeperConnection;
 use super::network::is_of_network;
 use super::spec::{self, Prepared};
 use super::steps::{Start, Step};
-use super::{LOST, Shared, exit_of, failed, failure_of, invalid};
+use super::{LOST, Shared, exit_of, failed, failure_of, invalid, policy};
 use crate::containerizer::Pending;
 use crate::logic::{ContainerState, Event, LaunchFailure, Program};
 
@@ -41,6 +41,7 @@ impl Step for LaunchStep {
             let mut spec = spec_of(start).map_err(invalid)?;
             spec.volumes = std::mem::take(&mut start.volumes);
             spec.owned_volumes = std::mem::take(&mut start.owned_volumes);
+            spec.data_volumes = std::mem::take(&mut start.data_volumes);
             start.reports.send(Event::ContainerPrepared { container: start.container().clone() });
             let launched = start.containerizer.blocking(move |shared| shared.runtime.launch(&spec)).await?;
             let handle = launched.map_err(|error| match error {
@@ -79,7 +80,8 @@ fn spec_of(start: &Start) -> Result<ContainerSpec, String> {
         token: tokens.map(|tokens| tokens.issue(&launch.run)),
         sandboxes: shared.paths.sandboxes(),
     };
-    let mut spec = spec::spec(&shared.config, launch, &prepared)?;
+    let mut spec = spec::spec(&policy::config_for(&shared.config, &start.confinement), launch, &prepared)?;
+    policy::confine(&mut spec, &start.confinement)?;
     if let Network::Veth(_) | Network::Prepared(_) = prepared.network {
         // Mesos: a container with a network of its own has its id as the default host name.
         spec.hostname.get_or_insert_with(|| launch.run.container.to_string());

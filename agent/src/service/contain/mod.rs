@@ -5,6 +5,7 @@
 mod checks;
 mod command;
 mod environment;
+mod fence;
 mod fetch;
 mod follow;
 mod host_paths;
@@ -16,6 +17,7 @@ mod limits;
 mod network;
 mod outcome;
 mod parameters;
+mod policy;
 mod privileges;
 mod process;
 mod protect;
@@ -43,17 +45,19 @@ use tokio::task::spawn_blocking;
 use wire::{link, v1};
 
 use super::executors::ExecutorTokens;
+use super::grants::AgentPolicy;
 use super::paths::Paths;
 use crate::AgentError;
 use crate::config::Config;
 use crate::containerizer::{
-    ConnectedInterface, ContainerTally, Containerizer, EventSink, ExecutorSocket, ImagePull, Pending,
+    ConnectedInterface, ContainerTally, Containerizer, EventSink, ExecutorSocket, ImagePull,
+    IsolatedContainer, Pending,
 };
 use crate::joined::{InputEnd, JoinError, Joined};
 use crate::logic::{ContainerExit, ContainerState, Event, Launch, LaunchFailure, RunId};
 
 use fetch::FileFetcher;
-use network::{BuiltInNetwork, CniNetworks, NamedNetworks, VirtualAddresses};
+use network::{BuiltInNetwork, CniNetworks, NamedNetworks, NetworkIsolation, VirtualAddresses};
 use outcome::{LOST, exit_of, failed, failure_of, invalid, killed};
 pub(crate) use process::join_request;
 use pulls::Pulls;
@@ -93,11 +97,13 @@ struct Shared {
     /// Networks of plugins that the operator has configured.
     cni: Option<CniNetworks>,
     virtual_addresses: VirtualAddresses,
+    isolation: NetworkIsolation,
     fetcher: FileFetcher,
     paths: Paths,
     config: Config,
     /// Creates tokens of custom executors, if there is a key for them.
     tokens: Option<ExecutorTokens>,
+    policy: AgentPolicy,
     controls: Mutex<BTreeMap<ContainerId, ContainerControl>>,
     pulls: Pulls,
     removals: Removals,
@@ -126,6 +132,7 @@ impl RuntimeContainerizer {
         config: Config,
         paths: Paths,
         tokens: Option<ExecutorTokens>,
+        policy: AgentPolicy,
     ) -> Result<RuntimeContainerizer, AgentError> {
         let (runtime_dir, work_dir) = (&config.runtime_dir, &config.work_dir);
         let cni = config.networks.cni.as_ref().map(|cni| CniNetworks::new(cni, runtime_dir, work_dir));
@@ -138,10 +145,12 @@ impl RuntimeContainerizer {
             named,
             cni,
             virtual_addresses: VirtualAddresses::new(&config),
+            isolation: NetworkIsolation::new(&config),
             fetcher: FileFetcher::new(&config, &paths),
             paths,
             config,
             tokens,
+            policy,
             controls: Mutex::default(),
             pulls: Pulls::default(),
             removals: Removals::default(),
@@ -187,9 +196,17 @@ impl RuntimeContainerizer {
     async fn run_container(self, launch: Launch, kill: KillReceiver, removals: u64, reports: EventSink) {
         let container = launch.run.container.clone();
         self.0.removals.wait_for_earlier(removals, &container).await;
+        let confinement =
+            match self.0.policy.confinement(&launch.paths, launch.framework.principal.as_deref()) {
+                Ok(confinement) => confinement,
+                Err(why) => {
+                    self.0.controls().remove(&container);
+                    return reports.send(Event::ContainerFailed { container, failure: failed(why) });
+                }
+            };
         // Drops all that only the start needs.
         let (started, mut kill, keeper, _network) = {
-            let mut start = Start::new(self.clone(), launch, kill, reports.clone());
+            let mut start = Start::new(self.clone(), launch, confinement, kill, reports.clone());
             let started = start.run().await;
             (started, start.kill, start.keeper, start.held)
         };
@@ -370,6 +387,14 @@ impl Containerizer for RuntimeContainerizer {
         self.0.virtual_addresses.receive(addresses);
     }
 
+    fn isolate(&self, message: link::Isolation) {
+        self.0.isolation.receive(message);
+    }
+
+    fn isolation(&self, container: &ContainerId) -> Pending<'_, Option<IsolatedContainer>> {
+        Box::pin(self.isolation_of(container.clone()))
+    }
+
     fn interfaces(&self, container: &ContainerId) -> Pending<'_, Vec<ConnectedInterface>> {
         Box::pin(self.interfaces_of(container.clone()))
     }
@@ -409,6 +434,7 @@ impl Containerizer for RuntimeContainerizer {
             let leave = |shared: &Shared| {
                 shared.named.leave_unused(shared);
                 shared.network.leave_unused();
+                shared.isolation.leave_unused(shared);
                 shared.virtual_addresses.leave_unused(shared);
             };
             let _ = self.blocking(leave).await;

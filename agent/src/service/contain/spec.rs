@@ -8,7 +8,7 @@ use std::time::Duration;
 use images::ImageConfig;
 use model::{ContainerId, Milli};
 use runtime::protocol::JoinRequest;
-use runtime::{ContainerKind, ContainerSpec, IdRange, Isolation, Network, Rootfs, SandboxMount, Stdin};
+use runtime::{ContainerKind, ContainerSpec, Isolation, Network, Rootfs, SandboxMount, Stdin};
 use wire::v1;
 use wire::v1::linux_info::IpcMode;
 
@@ -94,7 +94,7 @@ pub(super) fn spec(
         share_limits(launch, task, parent.as_ref(), &mut spec)?;
     }
     privileges::grant(config, task, &mut spec)?;
-    spec.user_namespace = user_namespace(config, &launch.program, prepared.image.is_some())?;
+    add_user_namespace(config, &mut spec)?;
     spec.rlimits = rlimits(task)?;
     if let Some(bytes) = shm_bytes(config, task)? {
         spec.shm_bytes = bytes;
@@ -252,25 +252,25 @@ fn share_limits(
     Ok(())
 }
 
-/// The ids of the container's user namespace. It requires an image; a task without one is refused rather than run with
-/// less isolation.
-fn user_namespace(config: &Config, program: &Program, has_image: bool) -> Result<Option<IdRange>, String> {
-    match config.user_namespace {
-        Some(_) if matches!(program, Program::Shared(_)) => {
-            Err("This agent runs tasks in user namespaces (namespaces/user in --isolation), in which tasks can't share \
-                the network of an executor: launch them one by one, or on another agent"
-                .to_owned())
-        }
-        Some(_) if program.is_nested() => {
-            Err("This agent runs containers in user namespaces (namespaces/user in --isolation), in which others can't \
-                share their network: launch a session, or a standalone container"
-                .to_owned())
-        }
-        Some(_) if !has_image => Err("The task has no image, and this agent runs tasks in user namespaces \
-            (namespaces/user in --isolation), in which the host's files belong to nobody: give it an image"
-            .to_owned()),
-        ids => Ok(ids),
+/// Gives the container a user namespace if the configuration has one. That requires an image; a task without one is
+/// refused rather than run with less isolation.
+fn add_user_namespace(config: &Config, spec: &mut ContainerSpec) -> Result<(), String> {
+    spec.user_namespace = config.user_namespace;
+    if spec.user_namespace.is_none() || spec.rootfs.is_image() {
+        return Ok(());
     }
+    if spec.kind == ContainerKind::Command {
+        return Err(
+            "The task has no image, and this agent runs tasks in user namespaces (namespaces/user in \
+            --isolation), in which the host's files belong to nobody: give it an image"
+                .to_owned(),
+        );
+    }
+    // It only holds the namespaces that a group shares. Sessions in it must not see the host's files.
+    spec.rootfs = Rootfs::Empty;
+    spec.hidden = None;
+    spec.user = None;
+    Ok(())
 }
 
 /// Size of /dev/shm in bytes. Mesos: `shm_size` is in MB, and only allowed with a private IPC namespace.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use expect_test::expect;
 use model::Resources;
-use runtime::{Limits, WindowSize};
+use runtime::{IdRange, Limits, WindowSize};
 use wire::v1::container_info::Type as ContainerType;
 use wire::v1::r_limit_info::r_limit::Type as RlimitType;
 
@@ -55,6 +55,7 @@ pub(in crate::service::contain) fn launch_of(program: Program, resources: Resour
             checkpoint: Some(true),
             ..Default::default()
         }),
+        paths: Vec::new(),
         program,
         resources,
         grace: Duration::from_secs(3),

@@ -18,17 +18,18 @@ use super::fetch::FetchStep;
 use super::image::ImageStep;
 use super::keeper::KeeperConnection;
 use super::launch::LaunchStep;
-use super::network::{HeldNetwork, NetworkStep, is_of_network};
+use super::network::{HeldNetwork, IsolationStep, NetworkStep, is_of_network};
 use super::sandbox::SandboxStep;
 use super::volumes::VolumesStep;
-use super::{KillReceiver, RuntimeContainerizer, Shared, invalid, killed};
+use super::{KillReceiver, RuntimeContainerizer, Shared, failed, invalid, killed, policy};
 use crate::containerizer::{EventSink, Pending};
 use crate::logic::{Launch, LaunchFailure};
+use crate::service::Confinement;
 
 /// All steps in order. As in Mesos, the sandbox is created before the image is pulled, so that users find it while the
 /// task is staging.
 pub(super) const STEPS: &[&dyn Step] =
-    &[&SandboxStep, &ImageStep, &VolumesStep, &FetchStep, &NetworkStep, &LaunchStep];
+    &[&SandboxStep, &IsolationStep, &ImageStep, &VolumesStep, &FetchStep, &NetworkStep, &LaunchStep];
 
 /// All steps but the launch, whose undo removes the exit record.
 pub(super) const PREPARING_STEPS: &[&dyn Step] = match STEPS.split_last() {
@@ -69,6 +70,7 @@ pub(super) struct Start {
     pub(super) launch: Launch,
     /// The task whose container this is; for an executor, one with its command and container.
     pub(super) task: Arc<v1::TaskInfo>,
+    pub(super) confinement: Confinement,
     pub(super) kill: KillReceiver,
     pub(super) reports: EventSink,
     /// The sandbox on the host.
@@ -79,6 +81,8 @@ pub(super) struct Start {
     pub(super) volumes: Vec<Volume>,
     /// The sources among them that the user of the command gets.
     pub(super) owned_volumes: Vec<PathBuf>,
+    /// The sources among them that the agent manages, unlike host paths.
+    pub(super) data_volumes: Vec<PathBuf>,
     pub(super) network: Network,
     /// The container's address, unless it is the host's.
     pub(super) address: Option<IpAddr>,
@@ -94,6 +98,7 @@ impl Start {
     pub(super) fn new(
         containerizer: RuntimeContainerizer,
         launch: Launch,
+        confinement: Confinement,
         kill: KillReceiver,
         reports: EventSink,
     ) -> Start {
@@ -101,12 +106,14 @@ impl Start {
             containerizer,
             task: launch.task(),
             launch,
+            confinement,
             kill,
             reports,
             sandbox: PathBuf::new(),
             image: None,
             volumes: Vec::new(),
             owned_volumes: Vec::new(),
+            data_volumes: Vec::new(),
             network: Network::Host,
             address: None,
             agent_port: None,
@@ -121,6 +128,13 @@ impl Start {
 
     /// Runs all steps. After a failure only the sandbox is left.
     pub(super) async fn run(&mut self) -> Result<(), LaunchFailure> {
+        if let Some(restrictions) = self.confinement.restrictions() {
+            let Shared { config, runtime, .. } = &*self.containerizer.0;
+            policy::check_launch(restrictions, &self.launch.program)
+                .map_err(|why| invalid(policy::refusal(&why)))?;
+            policy::check_isolators(restrictions, &config.isolation, &runtime.host().missing)
+                .map_err(failed)?;
+        }
         STEPS.iter().try_for_each(|step| step.check(self)).map_err(invalid)?;
         for (before, step) in STEPS.iter().enumerate() {
             if self.kill.borrow().is_some() {

@@ -20,7 +20,7 @@ use super::host_paths::{HostPathError, find};
 use super::process::is_docker;
 use super::spec::unsupported;
 use super::steps::{Start, Step};
-use super::{failed, invalid};
+use super::{failed, invalid, policy};
 use crate::config::HostVolumes;
 use crate::containerizer::Pending;
 use crate::logic::{Launch, LaunchFailure, Program};
@@ -59,14 +59,18 @@ impl Step for VolumesStep {
             let volumes = parse::volumes(&start.task).map_err(invalid)?;
             if !volumes.is_empty() || persistent::has_any(&start.launch) {
                 let (launch, has_image) = (start.launch.clone(), start.image.is_some());
+                let confinement = start.confinement.clone();
                 let found = start.containerizer.blocking(move |shared| {
-                    let mut persistent = PersistentVolumes::find(&shared.paths, &launch, has_image)?;
-                    let allowed = &shared.config.host_volumes;
+                    let mut persistent = PersistentVolumes::find(shared, &launch, has_image)?;
+                    let allowed = &policy::config_for(&shared.config, &confinement).host_volumes;
                     let mut mounts = resolve(volumes, allowed, (&shared.paths, &mut persistent), &launch)?;
                     persistent.add_mounts(&mut mounts);
-                    Ok::<_, LaunchFailure>((mounts, persistent.owned))
+                    Ok::<_, LaunchFailure>((mounts, persistent))
                 });
-                (start.volumes, start.owned_volumes) = found.await??;
+                let (mounts, persistent) = found.await??;
+                start.volumes = mounts;
+                start.owned_volumes = persistent.owned;
+                start.data_volumes = persistent.managed;
             }
             Ok(())
         })
@@ -92,6 +96,7 @@ fn resolve(
         match (&mut volume.source, &parent) {
             (VolumeSource::Sandbox(path), Some(parent)) if is_in_parent => {
                 let folder = shared_folder(&paths.sandbox_of(parent), path).map_err(failed)?;
+                persistent.managed.push(folder.clone());
                 volume.source = VolumeSource::Host(folder);
             }
             (VolumeSource::Host(path), _) => {

@@ -93,13 +93,17 @@ impl Entry<'_> {
     /// inside have changed.
     fn identity(&self) -> Result<ExecUser, Failure> {
         let RunningContainer { pid, spec, identity: own, .. } = self.container;
-        let Some(wanted) = self.request.user.as_deref() else { return Ok(own.clone()) };
+        let forbidden = &self.request.forbidden_users;
+        let Some(wanted) = self.request.user.as_deref() else {
+            return user::permit(own.clone(), None, forbidden);
+        };
         let open = |path: &str| {
             File::open(path).or_failure(Stage::Build, "can't open the container's root filesystem")
         };
         let host = spec.rootfs.is_image().then(|| open("/")).transpose()?;
         let root = open(&format!("/proc/{pid}/root"))?;
         let identity = user::resolve(root.as_fd(), host.as_ref().map(AsFd::as_fd), Some(wanted))?;
+        let identity = user::permit(identity, Some(wanted), forbidden)?;
         userns::check(spec.user_namespace, &identity)?;
         if own.uid != 0 && (identity.uid, identity.gid) != (own.uid, own.gid) {
             let message = format!(

@@ -15,6 +15,23 @@ use crate::spec::IdRange;
 /// of the other `kinds` (at least one) that belong to it. So it can still mount the file systems of these namespaces.
 /// The process must have one thread.
 pub(crate) fn user_namespace(ids: IdRange, kinds: CloneFlags) -> io::Result<OwnedFd> {
+    create(&format!("0 {} {}", ids.base, ids.length), kinds)
+}
+
+/// Creates a user namespace that only serves as the id map of mounts. It maps ids as [`user_namespace`] does, except
+/// that the container's root is stored as the first id of the range, and that the id 0 on disk is unmapped.
+pub(crate) fn id_map_without_root(ids: IdRange) -> io::Result<OwnedFd> {
+    let IdRange { base, length } = ids;
+    let mut map = format!("{base} {base} 1");
+    // The ranges of a map must not overlap.
+    let others = length.min(base) - 1;
+    if others > 0 {
+        map.push_str(&format!("\n1 {} {others}", base + 1));
+    }
+    create(&map, CloneFlags::empty())
+}
+
+fn create(map: &str, kinds: CloneFlags) -> io::Result<OwnedFd> {
     let (mut ours, theirs) = UnixStream::pair()?;
     // SAFETY: one thread, so the child may use all of this process; it leaves by _exit.
     let child = check(unsafe { libc::fork() })?;
@@ -26,7 +43,7 @@ pub(crate) fn user_namespace(ids: IdRange, kinds: CloneFlags) -> io::Result<Owne
     }
     drop(theirs);
     let child = Pid::from_raw(child);
-    let joined = join_namespaces(&mut ours, child, ids, kinds);
+    let joined = join_namespaces(&mut ours, child, map, kinds);
     // The child exits now; the descriptor keeps the namespace alive.
     drop(ours);
     let _ = rustix::io::retry_on_intr(|| waitpid(child, WaitOptions::empty()));
@@ -48,15 +65,17 @@ fn create_namespaces(mut parent: UnixStream, kinds: CloneFlags) -> io::Result<()
 fn join_namespaces(
     child: &mut UnixStream,
     pid: Option<Pid>,
-    ids: IdRange,
+    map: &str,
     kinds: CloneFlags,
 ) -> io::Result<OwnedFd> {
     let number = receive_result(child)?;
-    let line = format!("0 {} {}", ids.base, ids.length);
-    for map in ["uid_map", "gid_map"] {
-        fs::write(format!("/proc/{number}/{map}"), &line)?;
+    for file in ["uid_map", "gid_map"] {
+        fs::write(format!("/proc/{number}/{file}"), map)?;
     }
     let users = File::open(format!("/proc/{number}/ns/user"))?;
+    if kinds.is_empty() {
+        return Ok(users.into());
+    }
     child.write_all(&[0])?;
     receive_result(child)?;
     let pid = pid.ok_or(io::ErrorKind::InvalidData)?;

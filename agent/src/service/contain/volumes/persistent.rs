@@ -13,10 +13,9 @@ use model::{Resource, Resources};
 use runtime::{Volume, VolumeSource};
 use wire::v1;
 
-use super::super::{failed, invalid};
+use super::super::{Shared, failed, invalid};
 use super::parse::WantedVolume;
 use crate::logic::{Launch, LaunchFailure, Program};
-use crate::service::paths::Paths;
 use crate::service::volume_folders::VolumeFolder;
 
 /// A persistent volume that exists.
@@ -38,6 +37,8 @@ pub(super) struct PersistentVolumes {
     of_parent: Vec<PersistentVolume>,
     /// Folders that are given to the user of the container's command.
     pub(super) owned: Vec<PathBuf>,
+    /// All directories that are mounted and that the agent manages, unlike host paths.
+    pub(super) managed: Vec<PathBuf>,
 }
 
 /// The resources of a container whose volumes it mounts, and those of its default executor.
@@ -58,9 +59,9 @@ pub(super) fn has_any(launch: &Launch) -> bool {
 
 impl PersistentVolumes {
     /// Finds the folders. Blocks.
-    pub(super) fn find(paths: &Paths, launch: &Launch, has_image: bool) -> Result<Self, LaunchFailure> {
+    pub(super) fn find(shared: &Shared, launch: &Launch, has_image: bool) -> Result<Self, LaunchFailure> {
         let find_all =
-            |all: Resources| all.volumes().map(|it| find(paths, it)).collect::<Result<Vec<_>, _>>();
+            |all: Resources| all.volumes().map(|it| find(shared, it)).collect::<Result<Vec<_>, _>>();
         let (own, of_parent) = resources_of(launch);
         let (own, of_parent) = (find_all(own)?, find_all(of_parent)?);
         if let Some(volume) = own.iter().find(|volume| volume.target.is_absolute() && !has_image) {
@@ -70,7 +71,7 @@ impl PersistentVolumes {
                 volume.target.display()
             )));
         }
-        Ok(PersistentVolumes { own, of_parent, owned: Vec::new() })
+        Ok(PersistentVolumes { own, of_parent, ..PersistentVolumes::default() })
     }
 
     /// Redirects a volume whose source is in a persistent one; none for other volumes. Blocks.
@@ -85,6 +86,7 @@ impl PersistentVolumes {
         let folder = folder_below(&persistent.folder, inner).map_err(|why| {
             failed(format!("Can't mount '{}' of a persistent volume: {why}", path.display()))
         })?;
+        self.managed.push(folder.clone());
         if !persistent.keeps_owner {
             self.owned.push(folder.clone());
         }
@@ -99,6 +101,7 @@ impl PersistentVolumes {
     /// Adds the mounts of the container's own persistent volumes.
     pub(super) fn add_mounts(&mut self, mounts: &mut Vec<Volume>) {
         for PersistentVolume { folder, target, read_only, keeps_owner } in self.own.drain(..) {
+            self.managed.push(folder.clone());
             self.owned.extend((!keeps_owner).then(|| folder.clone()));
             let source = VolumeSource::Host(folder);
             if !mounts.iter().any(|have| have.target == target && have.source == source) {
@@ -108,16 +111,21 @@ impl PersistentVolumes {
     }
 }
 
-fn find(paths: &Paths, volume: &Resource) -> Result<PersistentVolume, LaunchFailure> {
-    let folder = VolumeFolder::of(paths, volume).and_then(|folder| folder.find()).map_err(|error| {
-        let (id, why) = (volume.volume_id().unwrap_or_default(), error.chain());
-        failed(format!("The persistent volume '{id}' is missing: {why}. Restore it, or destroy the volume"))
-    })?;
+fn find(shared: &Shared, volume: &Resource) -> Result<PersistentVolume, LaunchFailure> {
+    let roots = [0, shared.config.user_ids.base];
+    let folder =
+        VolumeFolder::of(&shared.paths, volume).and_then(|folder| folder.find()).map_err(|error| {
+            let (id, why) = (volume.volume_id().unwrap_or_default(), error.chain());
+            failed(format!(
+                "The persistent volume '{id}' is missing: {why}. Restore it, or destroy the volume"
+            ))
+        })?;
     let mount = volume.kind.disk.as_ref().and_then(|disk| disk.volume.as_ref());
     Ok(PersistentVolume {
         target: without_dots(Path::new(mount.map_or("", |mount| &mount.container_path))),
         read_only: mount.is_some_and(|mount| mount.mode() == v1::volume::Mode::Ro),
-        keeps_owner: volume.kind.shared && fs::metadata(&folder).is_ok_and(|found| found.uid() != 0),
+        keeps_owner: volume.kind.shared
+            && fs::metadata(&folder).is_ok_and(|found| !roots.contains(&found.uid())),
         folder,
     })
 }

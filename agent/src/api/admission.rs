@@ -1,0 +1,70 @@
+//! Admission of exec sessions and of nested and standalone containers: the workload policy and `run_tasks`.
+//!
+//! A process in a task's container obeys the rules of the task's path and framework, whoever starts it. The start of a
+//! container checks the container itself, see `service/contain/policy.rs`.
+
+use std::fs;
+
+use http::StatusCode;
+use model::ContainerId;
+use security::Caller;
+use security::access::{Path, Restrictions, Rule};
+use wire::v1;
+
+use super::{Api, ErrorResponse, bad_request};
+use crate::logic::View;
+use crate::service::Confinement;
+
+/// A process that an API call starts.
+pub(super) struct NewProcess<'a> {
+    /// The running container around it; none for a standalone container.
+    pub(super) parent: Option<&'a ContainerId>,
+    pub(super) command: Option<&'a v1::CommandInfo>,
+    /// Whether it joins its parent, and so has the parent's user unless it names one.
+    pub(super) is_session: bool,
+}
+
+/// Checks a new process and the container around it, and returns the rules for it.
+pub(super) fn admit(
+    api: &Api,
+    view: &View,
+    caller: &Caller,
+    process: &NewProcess<'_>,
+) -> Result<Confinement, ErrorResponse> {
+    let workload = process.parent.and_then(|parent| view.workload_of(parent));
+    let confinement = match &workload {
+        Some(workload) => api.policy().confinement(&workload.paths, workload.framework.principal.as_deref()),
+        None => api.policy().confinement(&[Path::root()], caller.principal.as_deref()),
+    };
+    let confinement = confinement.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why))?;
+    let named = process.command.and_then(|command| command.user.as_deref()).filter(|user| !user.is_empty());
+    let unchecked = workload.as_ref().filter(|workload| process.is_session && workload.is_default_executor);
+    if let Some(user) = named.or(unchecked.map(|workload| workload.framework.user.as_str())) {
+        confinement.check_user(user).map_err(|why| ErrorResponse::new(StatusCode::FORBIDDEN, &why))?;
+    }
+    if let Some((parent, restrictions)) = process.parent.zip(confinement.restrictions()) {
+        check_parent(view, parent, restrictions)?;
+    }
+    Ok(confinement)
+}
+
+/// Refuses a parent that was started before its policy was set or tightened: a new process would share its privileges.
+fn check_parent(view: &View, id: &ContainerId, restrictions: Restrictions<'_>) -> Result<(), ErrorResponse> {
+    let running = view.containers.get(id).filter(|parent| parent.is_running());
+    let Some(pid) = running.and_then(|parent| parent.pid) else {
+        return Err(bad_request(format!("Parent container {id} is not running")));
+    };
+    let namespace = |process: &str| fs::read_link(format!("/proc/{process}/ns/user")).ok();
+    let has_own_users = namespace(&pid.to_string()).is_some_and(|own| Some(own) != namespace("self"));
+    let mut checked = view.check_running(id, restrictions);
+    if !has_own_users {
+        checked = checked
+            .and_then(|()| restrictions.require(Rule::HostUsers, "the container has the host's user ids"));
+    }
+    checked.map_err(|violation| {
+        let why = format!(
+            "Container {id} is older than its workload policy; restart its task. Until then {violation}"
+        );
+        ErrorResponse::new(StatusCode::FORBIDDEN, &why)
+    })
+}

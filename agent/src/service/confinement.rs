@@ -1,0 +1,73 @@
+//! The rules for a process that the agent starts: the workload policy of its path, and `run_tasks` in the ACL files of
+//! agent and master.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use runtime::HostUser;
+use security::access::{Acls, Action, Grants, Object, Path, Policy, Restrictions, Subject};
+
+/// A snapshot of the rules for the processes of one workload. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Confinement {
+    /// The workload's path; `/` for a standalone container.
+    pub(crate) path: Path,
+    grants: Arc<Grants>,
+    /// The ACL files that forbid root. Under the others a process could switch to any user itself.
+    acls: Vec<Arc<Acls>>,
+    principal: Option<String>,
+}
+
+impl Confinement {
+    /// `paths` are those of an executor's tasks, and `principal` is that of its framework.
+    pub(crate) fn new(
+        grants: Arc<Grants>,
+        acls: impl IntoIterator<Item = Arc<Acls>>,
+        paths: &[Path],
+        principal: Option<&str>,
+    ) -> Confinement {
+        let restricted = paths.iter().find(|path| grants.restrictions_at(path).is_some());
+        let path = restricted.or(paths.first()).cloned().unwrap_or_else(Path::root);
+        let acls = acls.into_iter().filter(|acls| check(acls, principal, "root").is_err()).collect();
+        Confinement { path, grants, acls, principal: principal.map(str::to_owned) }
+    }
+
+    /// The workload policy, if one applies.
+    pub(crate) fn restrictions(&self) -> Option<Restrictions<'_>> {
+        self.grants.restrictions_at(&self.path)
+    }
+
+    /// Checks a user by its name.
+    pub(crate) fn check_user(&self, user: &str) -> Result<(), String> {
+        self.acls.iter().try_for_each(|acls| check(acls, self.principal.as_deref(), user))
+    }
+
+    /// The uids that no name may resolve to: 0, and the host's uids of the other users that the rules forbid by name.
+    pub(crate) fn forbidden_users(&self) -> Vec<u32> {
+        if self.acls.is_empty() {
+            return Vec::new();
+        }
+        let uids = |is_allowed: bool| -> BTreeSet<u32> {
+            let names = self.acls.iter().flat_map(|acls| acls.task_users());
+            let names = names.filter(|name| self.check_user(name).is_ok() == is_allowed);
+            names.filter_map(HostUser::find).map(|user| user.uid).collect()
+        };
+        let mut forbidden = &uids(false) - &uids(true);
+        forbidden.insert(0);
+        forbidden.into_iter().collect()
+    }
+}
+
+fn check(acls: &Arc<Acls>, principal: Option<&str>, user: &str) -> Result<(), String> {
+    let subject = Subject { claimed: principal.map(str::to_owned), ..Subject::default() };
+    let policy = Policy { acls: Some(acls.clone()), ..Policy::default() };
+    let object = Object::user(user, Path::root());
+    policy.require(&subject, Action::RunTask, &object).map_err(|denied| {
+        format!(
+            "Principal '{}' may not run processes as user '{}': {}; set another user for the command",
+            principal.unwrap_or("ANY").escape_debug(),
+            user.escape_debug(),
+            policy.explain(denied.reason, Action::RunTask, &object)
+        )
+    })
+}

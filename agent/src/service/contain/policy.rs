@@ -1,0 +1,126 @@
+//! Applies a workload policy and the `run_tasks` rules to the start of a container. Does no I/O but user lookups.
+//!
+//! The master has checked tasks already, but it never sees containers of API calls, and only the agent knows the
+//! numeric ids of a user.
+
+use std::borrow::Cow;
+
+use runtime::{Capability, ContainerKind, ContainerSpec, Controller, Isolation, Missing};
+use security::access::{Restrictions, Rule, Violation};
+
+use crate::config::Config;
+use crate::logic::Program;
+use crate::service::Confinement;
+
+pub(super) fn refusal(violation: &Violation) -> String {
+    format!("The container is refused: {violation}")
+}
+
+/// Checks what a container asks for.
+pub(super) fn check_launch(restrictions: Restrictions<'_>, program: &Program) -> Result<(), Violation> {
+    match program {
+        Program::Executor(executor) | Program::Shared(executor) => restrictions.check_group(executor, &[]),
+        Program::Task(task) | Program::Client { parent: None, task } => {
+            restrictions.check_container(task.container.as_ref(), task.command.as_ref())
+        }
+        Program::GroupTask { task, .. } => {
+            restrictions.check_nested(task.container.as_ref(), task.command.as_ref())
+        }
+        Program::Client { parent: Some(_), task } => {
+            restrictions.check_nested(task.container.as_ref(), task.command.as_ref())?;
+            let linux = task.container.as_ref().and_then(|container| container.linux_info.as_ref());
+            if linux.is_none_or(|linux| linux.share_cgroups()) {
+                return Ok(());
+            }
+            // No offer and no quota would cover its resources.
+            restrictions.require(Rule::Privileged, "the nested container leaves its parent's cgroups")
+        }
+    }
+}
+
+/// Requires the isolators that a policy relies on. `missing` are those that the host lacks.
+pub(super) fn check_isolators(
+    restrictions: Restrictions<'_>,
+    isolation: &Isolation,
+    missing: &[Missing],
+) -> Result<(), String> {
+    if restrictions.allows(Rule::Privileged) && restrictions.allows(Rule::HostUsers) {
+        return Ok(());
+    }
+    let has = |controller| isolation.controllers.contains(&controller);
+    let needed = [
+        ("cgroups/cpu", has(Controller::Cpu)),
+        ("cgroups/mem", has(Controller::Memory)),
+        ("cgroups/pids", has(Controller::Pids)),
+        ("cgroups/devices", has(Controller::Devices)),
+        ("namespaces/pid", isolation.pid),
+        ("namespaces/ipc", isolation.ipc),
+        ("namespaces/uts", isolation.uts),
+        ("namespaces/cgroup", isolation.cgroup),
+        ("linux/seccomp", isolation.seccomp),
+        ("linux/capabilities", isolation.capabilities),
+        ("linux/nnp", isolation.no_new_privileges),
+    ];
+    let cant = format!("This agent can't enforce the workload policy of {}", restrictions.path);
+    let off: Vec<&str> = needed.iter().filter(|(_, is_on)| !is_on).map(|(name, _)| *name).collect();
+    if !off.is_empty() {
+        return Err(format!(
+            "{cant}: its --isolation lacks {}; start it with --isolation=cgroups,namespaces",
+            off.join(", ")
+        ));
+    }
+    // The runtime calls `cgroups/mem` by the kernel's name.
+    let is_needed = |name: &str| name == "cgroups/memory" || needed.iter().any(|(needed, _)| name == *needed);
+    match missing.iter().find(|missing| is_needed(&missing.name)) {
+        Some(missing) => Err(format!("{cant}: {missing}")),
+        None => Ok(()),
+    }
+}
+
+/// The agent's configuration as it applies to a container. Flags can narrow a policy, but never widen it.
+pub(super) fn config_for<'a>(config: &'a Config, confinement: &Confinement) -> Cow<'a, Config> {
+    let Some(restrictions) = confinement.restrictions() else { return Cow::Borrowed(config) };
+    let mut config = config.clone();
+    if !restrictions.allows(Rule::HostUsers) {
+        config.user_namespace = Some(config.user_ids);
+    }
+    if !restrictions.allows(Rule::Capabilities) {
+        let usual = Capability::defaults();
+        config.privileges.default.retain(|capability| usual.contains(capability));
+        config.privileges.bounding.retain(|capability| usual.contains(capability));
+    }
+    if !restrictions.allows(Rule::HostPaths) {
+        config.host_volumes.dirs.clear();
+        config.host_volumes.created_in.clear();
+    }
+    Cow::Owned(config)
+}
+
+/// Checks the user of a container's command, and adds to its spec what the runtime has to enforce.
+pub(super) fn confine(spec: &mut ContainerSpec, confinement: &Confinement) -> Result<(), String> {
+    spec.remaps_root = confinement.restrictions().is_some_and(|policy| !policy.allows(Rule::HostUsers));
+    // Without a command nothing of the workload runs as this user. Sessions in it are checked by themselves.
+    if spec.kind == ContainerKind::Command {
+        confinement.check_user(spec.user.as_deref().unwrap_or("root"))?;
+        spec.forbidden_users = confinement.forbidden_users();
+    }
+    if spec.forbidden_users.is_empty() { Ok(()) } else { keep_from_root(spec) }
+}
+
+/// Closes the ways in which a command that starts as another user gets root's privileges.
+fn keep_from_root(spec: &mut ContainerSpec) -> Result<(), String> {
+    // An image can bring its own set-uid programs.
+    spec.isolation.no_new_privileges |= spec.rootfs.is_image();
+    // Any task may request the usual capabilities for its user. Others are allowed by the operator.
+    let usual = Capability::defaults();
+    let is_harmless =
+        |one: &Capability| matches!(one.to_string().as_str(), "CAP_NET_BIND_SERVICE" | "CAP_AUDIT_WRITE");
+    let what = match spec.effective.iter().flatten().find(|one| usual.contains(one) && !is_harmless(one)) {
+        Some(capability) => format!("{capability} in linux_info.effective_capabilities"),
+        None if spec.exposes_host => "docker.privileged".to_owned(),
+        None => return Ok(()),
+    };
+    Err(format!(
+        "The task asks for {what}, which amounts to root, and run_tasks in the ACL file forbids root; leave it out"
+    ))
+}
