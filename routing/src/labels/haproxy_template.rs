@@ -30,7 +30,7 @@ pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result
             // The rest of the line may have a secret.
             let directive = words[..words.len().min(2)].join(" ");
             return Err(format!(
-                "line {} ('{} …') may restrict access, and the gateway can't enforce it; remove it, or use the labels \
+                "line {} ('{} ...') may restrict access, and the gateway can't enforce it; remove it, or use the labels \
                  BACKEND_NETWORK_ALLOWED_ACL and AUTH of this port",
                 number + 1,
                 directive.escape_default()

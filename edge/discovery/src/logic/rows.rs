@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use model::endpoints::Endpoint;
 use model::resources::Ranges;
 use model::{AgentId, FrameworkId, TaskId};
+use routing::claims::Standing;
 use serde::{Deserialize, Serialize};
 
 pub type TaskKey = (FrameworkId, TaskId);
@@ -25,6 +26,9 @@ pub struct Framework {
     pub port: Option<u16>,
     /// URL of its web page as registered; none if it has no page.
     pub webui_url: Option<String>,
+    /// The names that it doesn't own. Tasks have theirs among their labels.
+    #[serde(default)]
+    pub standing: Standing,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +93,7 @@ impl TaskAddresses {
 impl Task {
     /// Where other hosts reach the task's port with this index: the agent's address and the host port if there is one,
     /// otherwise the container's address. The index is that in the task's `DiscoveryInfo`, or among its host ports if that has
-    /// no ports.
+    /// no ports. A task of a team has only the host ports that are allocated to it.
     pub fn endpoint(&self, agent: &Agent, index: usize) -> Option<SocketAddr> {
         let host = agent.address.ip();
         let Some(discovery) = self.discovery.as_ref().filter(|discovery| !discovery.ports.is_empty()) else {
@@ -99,7 +103,10 @@ impl Task {
         let port = discovery.ports.get(index)?;
         let is_on_host = port.is_on_host || self.has_host_port(port.number);
         let ip = if is_on_host { host } else { self.addresses.first().unwrap_or(host) };
-        Some((ip, port.number).into())
+        // A scheduler can name any port, such as the agent's or another team's.
+        let is_foreign =
+            ip == host && !self.has_host_port(port.number) && Standing::read(&self.labels).team.is_some();
+        (!is_foreign).then(|| (ip, port.number).into())
     }
 
     /// Whether a port of the agent's host is allocated to the task.
@@ -160,5 +167,8 @@ mod tests {
         assert_eq!(endpoints(&task), "172.17.0.2:80 10.0.0.1:31007 10.0.0.1:9000 -");
         task.addresses.netinfo = vec!["fd00::2".parse().unwrap()];
         assert_eq!(endpoints(&task), "[fd00::2]:80 10.0.0.1:31007 10.0.0.1:9000 -");
+        let label = Standing { team: Some("/shop".to_owned()), ..Standing::default() }.to_label();
+        task.labels.insert(label.key.clone(), label.value().to_owned());
+        assert_eq!(endpoints(&task), "[fd00::2]:80 10.0.0.1:31007 - -");
     }
 }

@@ -350,3 +350,19 @@ async fn a_restriction_is_enforced_or_closes_its_route() {
     assert!(response.contains("\nx-role: guest\n") && !response.contains("admin"), "{response}");
     assert!(response.contains("\nx-frame-options: DENY\n"), "{response}");
 }
+
+#[tokio::test]
+async fn a_client_stays_with_the_instance_that_has_authenticated_it() {
+    let mut cluster = Cluster::start();
+    let apps = [App::start("one").await, App::start("two").await];
+    cluster.add("1", &apps[0], &[SHOP], 1).await;
+    cluster.add("2", &apps[1], &[SHOP], 2).await;
+    let mut client = TcpStream::connect(cluster.visitors.addresses()[0].unwrap()).await.unwrap();
+    let mut reached_first = Vec::new();
+    for header in ["Authorization: NTLM a\r\n", "Authorization: NTLM b\r\n", "", ""] {
+        let request = format!("GET /end HTTP/1.1\r\nHost: shop.example\r\n{header}\r\n");
+        client.write_all(request.as_bytes()).await.unwrap();
+        reached_first.push(read_until(&mut client, "/end").await.contains("one /end"));
+    }
+    assert_eq!(reached_first, [reached_first[0]; 4]);
+}

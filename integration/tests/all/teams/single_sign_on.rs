@@ -101,6 +101,9 @@ fn a_provider_that_is_down_is_named_and_stops_nothing_else() {
     fs::write(cluster.path("key"), KEY).or_fail("the key");
     let key = format!("--jwt_secret_key={}", cluster.path("key").display());
     cluster.options().master = [flags(&provider), vec![key]].concat();
+    // An issuer without TLS needs no CA certificates.
+    cluster.options().master_env =
+        ["SSL_CERT_FILE", "SSL_CERT_DIR"].map(|name| (name.to_owned(), "/dev/null".to_owned())).into();
     cluster.start_master();
     let error = login(&cluster);
     let expected = format!("Single sign-on with http://{} has failed", provider.socket(0));

@@ -10,6 +10,8 @@ use discovery::{Directory, DiscoveryPort, Task, TaskKey};
 use model::FrameworkId;
 use model::endpoints::{EndpointStatus, serving_status};
 use model::resources::Ranges;
+use routing::claims::{CREATED_LABEL, Claim as Name, Standing, TaskClaims};
+use security::access::{PATH_LABEL, Path};
 
 use super::RoutingTable;
 use super::claims::{AppClaims, Claim, Claims, Place};
@@ -18,9 +20,17 @@ use crate::visitors::labels::{self, EntryPoints, Exposure, Exposures, PortChoice
 
 /// How long an app without any task keeps its routes, whose visitors get 503: it may start again.
 const ABSENCE: Duration = Duration::from_secs(600);
+/// Most routes of all apps below a top-level path. The master limits their names, but many apps may repeat the same ones.
+const MAX_TEAM_ROUTES: usize = 20_000;
 
-/// Framework and name of an app.
-type AppId = (FrameworkId, String);
+/// The tasks that share their routes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct AppId {
+    framework: FrameworkId,
+    name: String,
+    /// Names and deployment groups join only tasks of one team.
+    team: Option<String>,
+}
 
 /// What is remembered of an app.
 #[derive(Debug)]
@@ -36,6 +46,8 @@ struct App {
 struct Version {
     labels: BTreeMap<String, String>,
     exposures: Exposures,
+    /// The names that the master has checked, and found to be the app's. No other gets a route.
+    owned: BTreeSet<Name>,
 }
 
 /// The tasks of an app.
@@ -83,15 +95,34 @@ impl TableBuilder {
         if self.last_hash.replace(hash) == Some(hash) && self.apps.len() == apps {
             return None;
         }
-        for (id, tasks) in &tasks {
+        // New apps are numbered in this order. The timestamps have a fixed width, so they sort as strings.
+        let mut oldest_first: Vec<_> = tasks.iter().collect();
+        oldest_first.sort_by_cached_key(|&(_, tasks)| {
+            tasks.iter().map(|(_, task)| task.labels.get(CREATED_LABEL)).min()
+        });
+        for (id, tasks) in oldest_first {
             self.update_app(id, tasks, now);
         }
         let former = std::mem::take(&mut self.instances);
         let (mut claims, mut instances) =
             (Claims::default(), InstanceTable { former, present: BTreeMap::new() });
-        for (id, app) in &self.apps {
+        let mut apps: Vec<(&AppId, &App)> = self.apps.iter().collect();
+        apps.sort_by_key(|(id, app)| (!tasks.contains_key(*id), app.number));
+        let mut used = BTreeMap::<Path, usize>::new();
+        for (id, app) in apps {
             let tasks = tasks.get(id).map(Vec::as_slice).unwrap_or_default();
-            claims.add(&id.1, app.number, app.claims(tasks, directory, &mut instances));
+            let team = app.top_level(id);
+            let used = used.entry(team.clone()).or_default();
+            let routes: usize = app.versions.iter().map(|version| version.exposures.routes()).sum();
+            if *used + routes > MAX_TEAM_ROUTES {
+                claims.conflicts.push(format!(
+                    "app '{}' has no routes: the apps below {team} may have {MAX_TEAM_ROUTES} in all; remove some",
+                    id.name
+                ));
+                continue;
+            }
+            *used += routes;
+            claims.add(&id.name, app.number, app.claims(tasks, directory, &mut instances));
         }
         self.instances = instances.present;
         let conflicts: BTreeSet<String> = std::mem::take(&mut claims.conflicts).into_iter().collect();
@@ -112,11 +143,22 @@ impl TableBuilder {
                 continue;
             }
             let mut exposures = labels::read(&task.labels, &self.group);
-            remove_forbidden_ports(&mut exposures, &self.allowed_ports, &id.1);
+            remove_forbidden_ports(&mut exposures, &self.allowed_ports, &id.name);
             for problem in &exposures.problems {
-                tracing::warn!(app = id.1, "a label has no effect, and its route is closed: {problem}");
+                tracing::warn!(app = id.name, "a label has no effect, and its route is closed: {problem}");
             }
-            app.versions.push(Version { labels: task.labels.clone(), exposures });
+            let standing = Standing::read(&task.labels);
+            let mut owned = TaskClaims::at_gateway(&task.labels).into_all();
+            owned.retain(|name| standing.owns(name));
+            exposures.tcp.retain(|exposure| owned.contains(&Name::port(exposure.listen)));
+            for name in &standing.unowned {
+                tracing::warn!(
+                    app = id.name,
+                    name,
+                    "an app doesn't own one of its names; see `tepui claim list`"
+                );
+            }
+            app.versions.push(Version { labels: task.labels.clone(), exposures, owned });
         }
     }
 }
@@ -137,8 +179,10 @@ fn remove_forbidden_ports(exposures: &mut Exposures, allowed: &Ranges, app: &str
 fn exposed_tasks(directory: &Directory) -> (BTreeMap<AppId, Tasks<'_>>, u64) {
     let (mut apps, mut hasher) = (BTreeMap::<AppId, Tasks<'_>>::new(), DefaultHasher::new());
     for (key, task) in directory.tasks().filter(|(_, task)| labels::has_any(&task.labels)) {
-        (key, directory.endpoint(task), task.addresses.first()).hash(&mut hasher);
-        apps.entry((key.0.clone(), app_name(task))).or_default().push((key, task));
+        let standing = Standing::read(&task.labels);
+        (key, directory.endpoint(task), task.addresses.first(), &standing).hash(&mut hasher);
+        let id = AppId { framework: key.0.clone(), name: app_name(task), team: standing.team };
+        apps.entry(id).or_default().push((key, task));
     }
     // Tasks on unreachable agents may be replaced long ago. Their labels count only while they are the fallback.
     for tasks in apps.values_mut() {
@@ -184,6 +228,11 @@ impl InstanceTable {
 }
 
 impl App {
+    fn top_level(&self, id: &AppId) -> Path {
+        let labelled = || self.versions.first()?.labels.get(PATH_LABEL);
+        Path::of(id.team.as_ref().or_else(labelled).map_or("/", String::as_str)).top_level()
+    }
+
     fn claims(
         &self,
         tasks: &[(&TaskKey, &Task)],
@@ -213,7 +262,7 @@ impl App {
             };
             for exposure in &version.exposures.http {
                 let claim = claim(&exposure.options, exposure.weight, instances_of(&exposure.port));
-                add_paths(&mut claims, number, exposure, claim);
+                add_paths(&mut claims, number, exposure, &version.owned, claim);
             }
             for exposure in &version.exposures.tcp {
                 let claim = claim(&exposure.options, exposure.is_named.into(), instances_of(&exposure.port));
@@ -224,8 +273,14 @@ impl App {
     }
 }
 
-/// Claims all combinations of hosts and paths, on the ports that the exposure is for.
-fn add_paths(claims: &mut AppClaims, labels: usize, exposure: &Exposure, claim: Claim) {
+/// Claims all combinations of hosts and paths that the app owns, on the ports that the exposure is for.
+fn add_paths(
+    claims: &mut AppClaims,
+    labels: usize,
+    exposure: &Exposure,
+    owned: &BTreeSet<Name>,
+    claim: Claim,
+) {
     let on_http = match exposure.entry_points {
         EntryPoints::All | EntryPoints::Http => claim.clone(),
         EntryPoints::Https => {
@@ -234,8 +289,8 @@ fn add_paths(claims: &mut AppClaims, labels: usize, exposure: &Exposure, claim: 
         }
     };
     let on_https = (exposure.entry_points != EntryPoints::Http).then_some(claim);
-    for host in &exposure.hosts {
-        for path in &exposure.paths {
+    for host in exposure.hosts.iter().filter(|host| owned.contains(&Name::host(host))) {
+        for path in exposure.paths.iter().filter(|path| owned.contains(&Name::path(host, path))) {
             claims.add(Place::Path(false, host.clone(), path.clone()), labels, &on_http);
             if let Some(claim) = &on_https {
                 claims.add(Place::Path(true, host.clone(), path.clone()), labels, claim);

@@ -286,3 +286,63 @@ fn service_ports_open_if_allowed_and_yield_to_named_ports() {
     cluster.add("2", task("cache", 2000, &[("HAPROXY_0_PORT", "10001")]));
     assert_eq!(owners(&cluster), ["10001 cache"]);
 }
+
+#[test]
+fn a_team_beyond_its_limit_of_routes_affects_no_other() {
+    let mut cluster = Cluster::new();
+    let paths = (0..999).map(|at| format!("/{at}")).collect::<Vec<_>>().join(" ");
+    for at in 0..21 {
+        let name = format!("many{at:02}");
+        let labels = [SHOP, ("HAPROXY_0_PATH", &paths), (security::access::PATH_LABEL, "/shop/many")];
+        cluster.step(Event::TaskAdded(key(&name), task(&name, 1000, &labels)));
+    }
+    let labels = [
+        ("HAPROXY_0_VHOST", "bank.example"),
+        (security::access::PATH_LABEL, "/bank/web"),
+        ("HAPROXY_0_PATH", &paths),
+    ];
+    cluster.add("1", task("web", 2000, &labels));
+    assert_eq!(cluster.found("bank.example/1"), "web 2000");
+    let refused: Vec<_> =
+        cluster.builder.conflicts.iter().filter(|line| line.contains("no routes")).collect();
+    assert!(
+        refused.len() == 1 && refused[0].contains("'many20'") && refused[0].contains("/shop"),
+        "{refused:?}"
+    );
+}
+
+#[test]
+fn names_that_an_app_does_not_own_get_no_route() {
+    let mut cluster = Cluster::new();
+    cluster.builder.allowed_ports = Ranges::one(10_000, 10_000);
+    let hosts = ("HAPROXY_0_VHOST", "shop.example,blog.example");
+    let port = ("HAPROXY_1_PORT", "10000");
+    cluster.add("1", task("blog", 1000, &[hosts, port, ("tepui.claims", r#"{"team": "/blog"}"#)]));
+    assert_eq!(cluster.found("shop.example/"), "blog 1000");
+    assert_eq!(cluster.table.tcp.len(), 1);
+    let standing = ("tepui.claims", r#"{"team": "/blog", "unowned": ["host:shop.example", "port:10000"]}"#);
+    cluster.add("1", task("blog", 1000, &[hosts, port, standing]));
+    assert_eq!([cluster.found("shop.example/"), cluster.found("blog.example/")], ["-", "blog 1000"]);
+    assert!(cluster.table.tcp.is_empty());
+}
+
+#[test]
+fn deployment_groups_join_only_apps_of_one_team() {
+    let mut cluster = Cluster::new();
+    let office = ("HAPROXY_0_BACKEND_NETWORK_ALLOWED_ACL", "192.168.7.0/24");
+    cluster.add("1", task("web.shop", 1000, &[SHOP, office, ("tepui.claims", r#"{"team": "/shop"}"#)]));
+    let group = ("HAPROXY_DEPLOYMENT_GROUP", "web.shop");
+    cluster.add("2", task("x.blog", 2000, &[SHOP, group, ("tepui.claims", r#"{"team": "/blog"}"#)]));
+    assert_eq!(cluster.found("shop.example/"), "web.shop 1000");
+    assert!(!cluster.route(true, "shop.example/").unwrap().options.allowed.is_empty());
+}
+
+#[test]
+fn the_older_app_keeps_its_route_when_the_gateway_restarts() {
+    let mut cluster = Cluster::new();
+    for (name, created) in [("a", "2026-02-01T00:00:00.000Z"), ("b", "2026-01-01T00:00:00.000Z")] {
+        cluster.step(Event::TaskAdded(key(name), task(name, 1000, &[SHOP, ("TEPUI_APP_CREATED", created)])));
+    }
+    cluster.build();
+    assert_eq!(cluster.found("shop.example/"), "b 1000");
+}
