@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::future::Future;
-use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,6 +16,24 @@ use wire::{link, v1};
 
 use crate::joined::{InputEnd, JoinError, Joined};
 use crate::logic::{ContainerState, Event, Launch, RunId};
+
+/// The network isolation of a container at one moment.
+#[derive(Clone, Debug)]
+pub struct IsolatedContainer {
+    /// Where its workload policy is set.
+    pub(crate) policy: security::access::Path,
+    pub(crate) team: String,
+    pub(crate) rules: runtime::IsolationRules,
+}
+
+impl IsolatedContainer {
+    /// Whether its TCP connections to a server outside of its overlay networks are rejected. It has no IPv6.
+    pub(crate) fn blocks(&self, server: SocketAddr) -> bool {
+        let IpAddr::V4(address) = server.ip().to_canonical() else { return true };
+        let to = runtime::VirtualService { address, protocol: runtime::Protocol::Tcp, port: server.port() };
+        self.rules.blocks(&self.team, to)
+    }
+}
 
 /// Sends events of containers to the agent's event loop.
 #[derive(Clone, Debug)]
@@ -201,6 +219,14 @@ pub trait Containerizer: Send + Sync {
 
     /// Applies changes of the cluster's virtual addresses.
     fn set_virtual_addresses(&self, _addresses: link::VirtualAddresses) {}
+
+    /// Applies changes of what isolated containers may reach.
+    fn isolate(&self, _message: link::Isolation) {}
+
+    /// What a container may reach, if its workload policy isolates it.
+    fn isolation(&self, _container: &ContainerId) -> Pending<'_, Option<IsolatedContainer>> {
+        Box::pin(async { None })
+    }
 
     /// The interfaces of a container; none if it uses the network of the host or of another container.
     fn interfaces(&self, _container: &ContainerId) -> Pending<'_, Vec<ConnectedInterface>> {

@@ -114,8 +114,7 @@ impl Election {
     /// The node has no valid address. Mesos: there is no known leader then until the node is gone.
     pub fn read(&mut self, node: &str, content: &[u8]) -> Result<(), BadContent> {
         let Some(first) = self.first.clone().filter(|first| first.name == node) else { return Ok(()) };
-        let parse = if node.starts_with(LABEL) { leader_in_json } else { leader_in_protobuf };
-        let leader = Some(content).filter(|content| content.len() <= MAX_CONTENT).and_then(parse);
+        let leader = parse_candidate(node, content);
         let is_known = leader.is_some();
         self.leader = Some((first, leader));
         if is_known { Ok(()) } else { Err(BadContent { node: node.to_owned() }) }
@@ -134,6 +133,12 @@ impl Election {
 )]
 pub struct BadContent {
     node: String,
+}
+
+/// The address in a candidate's node.
+pub(crate) fn parse_candidate(node: &str, content: &[u8]) -> Option<Leader> {
+    let parse = if node.starts_with(LABEL) { leader_in_json } else { leader_in_protobuf };
+    Some(content).filter(|content| content.len() <= MAX_CONTENT).and_then(parse)
 }
 
 fn leader_in_json(content: &[u8]) -> Option<Leader> {

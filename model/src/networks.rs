@@ -3,7 +3,9 @@
 mod address;
 
 use core::net::Ipv4Addr;
+use std::collections::BTreeSet;
 
+use serde::{Deserialize, Serialize};
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
@@ -28,6 +30,22 @@ const MAX_INTERFACE_NAME: usize = 15;
 const RESERVED_INTERFACES: [&str; 5] = [".", "..", "all", "default", "lo"];
 /// Most existing networks that an error lists.
 const MAX_LISTED: usize = 10;
+
+/// Route of the master that takes [`IngressPorts`].
+pub const INGRESS_PATH: &str = "/isolation/ingress";
+/// Most addresses of one host that network isolation takes into account.
+pub const MAX_HOST_ADDRESSES: usize = 256;
+
+/// The TCP ports at which a gateway serves apps. Isolated containers may reach them.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IngressPorts {
+    /// The main address of the gateway's host.
+    pub host: Ipv4Addr,
+    /// The addresses at which it listens.
+    pub addresses: BTreeSet<Ipv4Addr>,
+    /// The ports that it has opened at each of them.
+    pub ports: BTreeSet<u16>,
+}
 
 /// An interface that a task asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -11,6 +11,9 @@ use wire::v1;
 /// Domain of all named virtual addresses.
 pub const DOMAIN: &str = "l4lb.thisdcos.directory";
 
+/// Label of a port whose VIPs the containers of all teams may reach, with the value `true`.
+pub const SHARED_LABEL: &str = "VIP_SHARED";
+
 /// Start of the labels' keys, in any letter case.
 const LABEL: &str = "VIP";
 /// Start of the keys of older labels, which tasks have instead of their ports. The port's index follows.
@@ -65,6 +68,13 @@ impl From<&str> for VirtualName {
 /// Whether a port's labels name a virtual address (keys that begin with VIP, any letter case).
 pub fn is_label(key: &str) -> bool {
     strip_start(key, LABEL).is_some()
+}
+
+/// Whether a port has the [`SHARED_LABEL`].
+pub fn is_shared(port: &v1::Port) -> bool {
+    labels_of(port.labels.as_ref()).any(|(key, value)| {
+        key.eq_ignore_ascii_case(SHARED_LABEL) && value.trim().eq_ignore_ascii_case("true")
+    })
 }
 
 /// All virtual ports of a task, each with its own port in the task's discovery info (index into `ports`). Labels that

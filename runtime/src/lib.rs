@@ -89,9 +89,10 @@ pub use launch::{KeeperHandle, LaunchError, Runtime, Started};
 #[doc(hidden)]
 pub use liveness::mark_starting as announce_start;
 pub use network::{
-    DnsForwarder, HostAddresses, HostNetwork, HostState, Ipv4Range, NamedNetwork, NetworkError,
-    NetworkInterface, NetworkNamespace, NetworkSwitch, VirtualAddressChanges, VirtualAddressTable,
-    VirtualInstances, VirtualService, firewall_advice, interface_mtu, remove_stale_tables,
+    DnsForwarder, HostAddresses, HostNetwork, HostState, Ipv4Range, IsolatedTeam, IsolationRules,
+    NamedNetwork, NetworkError, NetworkInterface, NetworkNamespace, NetworkSwitch, VirtualAddressChanges,
+    VirtualAddressTable, VirtualInstances, VirtualService, firewall_advice, interface_mtu,
+    remove_stale_tables,
 };
 pub use outcome::{ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, KillReason, Shortage, Stage};
 pub use recover::{CleanupError, ContainerState, RecoveredContainer};

@@ -1,5 +1,6 @@
 //! The address and host name of a server: reads their flags, and finds those at which other hosts reach this one.
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
@@ -81,6 +82,22 @@ pub fn source_for(other: IpAddr) -> Option<IpAddr> {
 /// Whether an address is this host's own.
 pub fn is_own(ip: IpAddr) -> bool {
     ip.is_loopback() || source_for(ip) == Some(ip)
+}
+
+/// The IPv4 addresses of this host, without loopback addresses.
+pub fn own_addresses() -> BTreeSet<Ipv4Addr> {
+    let routes = std::fs::read_to_string("/proc/thread-self/net/fib_trie").unwrap_or_default();
+    let mut found = BTreeSet::new();
+    // A line with an address is followed by one for each of its routes.
+    let mut address: Option<Ipv4Addr> = None;
+    for line in routes.lines().map(str::trim) {
+        match line.strip_prefix("|-- ") {
+            Some(text) => address = text.parse().ok(),
+            None if line == "/32 host LOCAL" => found.extend(address.filter(|own| !own.is_loopback())),
+            None => {}
+        }
+    }
+    found
 }
 
 /// An address in each network of this host. Networks of bridges come last: they belong to containers on this host, and

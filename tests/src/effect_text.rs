@@ -34,6 +34,7 @@ pub fn change_text(change: &RegistryOperation) -> String {
             changes.iter().map(network_change_text).collect::<Vec<_>>().join(", ")
         }
         RegistryOperation::ChangeSecret(change) => format!("change secret {}", change.path),
+        RegistryOperation::ChangeClaims(changes) => format!("change {} claims", changes.len()),
         RegistryOperation::SetGrants(grants) => format!("set grants {}", grants.version),
         RegistryOperation::ChangeVirtualAddresses(changes) => {
             changes.iter().map(address_change_text).collect::<Vec<_>>().join(", ")
@@ -140,6 +141,7 @@ pub fn message_text(message: &Body) -> String {
         Body::AcknowledgeOperation(_) => "AcknowledgeOperation".to_owned(),
         Body::Drain(m) => if m.config.is_some() { "Drain" } else { "Drain is over" }.to_owned(),
         Body::Grants(_) => "Grants".to_owned(),
+        Body::Isolation(_) => "Isolation".to_owned(),
         Body::TellHistory(_) => "TellHistory".to_owned(),
         Body::OpenTunnel(_) => "OpenTunnel".to_owned(),
     }

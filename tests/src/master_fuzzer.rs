@@ -149,6 +149,7 @@ impl MasterFuzzer {
             is_located: self.chance(10),
             capabilities: Vec::new(),
             runs_executors: self.chance(90),
+            enforces_policies: true,
             proof: Default::default(),
             problem: self.chance(5).then(|| "full".to_owned()),
             incarnation: format!("{}", self.random.below(2)),
@@ -294,7 +295,7 @@ impl MasterFuzzer {
             sequence: self.random.below(5),
             networks: (0..self.random.below(3)).map(|_| need(self)).collect(),
             endpoint: format!("10.9.0.{}:4789", self.random.below(3)),
-            cni_networks: Vec::new(),
+            ..NetworkNeeds::default()
         }
     }
 

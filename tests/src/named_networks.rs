@@ -158,7 +158,7 @@ impl HostNetworks {
         let sequence = self.needs.as_ref().map_or(1, |needs| needs.sequence + 1);
         let endpoint = format!("10.9.0.{index}:4789");
         self.is_answered = false;
-        self.needs = Some(NetworkNeeds { sequence, networks, endpoint, cni_networks: Vec::new() });
+        self.needs = Some(NetworkNeeds { sequence, networks, endpoint, ..NetworkNeeds::default() });
         self.needs.clone()
     }
 

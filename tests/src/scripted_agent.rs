@@ -125,7 +125,7 @@ impl Scenario {
                     sequence: sequence.parse().expect("a number"),
                     networks: networks.iter().map(|text| network_need(text)).collect(),
                     endpoint: self.agents[name].address.replace(":5051", ":4789"),
-                    cni_networks: Vec::new(),
+                    ..NetworkNeeds::default()
                 };
                 self.step(Event::NetworkNeeds { link, needs: Box::new(needs) });
             }
@@ -245,6 +245,7 @@ impl Scenario {
             is_located: false,
             capabilities: ["TASK_RESOURCE_LIMITS", "AGENT_OPERATION_FEEDBACK"].map(str::to_owned).into(),
             runs_executors: !agent.is_older,
+            enforces_policies: !agent.is_older,
             incarnation: option(options, "incarnation").unwrap_or("1").to_owned(),
             proof: proof(options),
             problem: None,

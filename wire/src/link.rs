@@ -135,9 +135,10 @@ macro_rules! bodies {
 }
 
 bodies!(from_agent: Register, Reregister, Status, Pong, Unregister, History, Heartbeat, OperationDone);
+bodies!(from_agent: Grants);
 bodies!(from_master: Registered, Refused, RunTask, KillTask, Acknowledge, Ping);
 bodies!(from_master: UpdateFramework, ShutdownFramework, ReconcileTasks, Shutdown, TellHistory, OpenTunnel);
-bodies!(from_master: ApplyOperation, AcknowledgeOperation, Drain, Grants);
+bodies!(from_master: ApplyOperation, AcknowledgeOperation, Drain, Isolation, Grants);
 
 impl<B: Into<from_agent::Body>> From<B> for FromAgent {
     fn from(body: B) -> Self {

@@ -41,6 +41,8 @@ pub(super) const MAX_CONCURRENT: usize = 4;
 const PREPARE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Longest `/etc/resolv.conf` in bytes that is read.
 const MAX_RESOLV_CONF: u64 = 64 << 10;
+/// Why the ways to host and master are not tested.
+const ISOLATED: &str = "it blocks the hosts of agents and masters, and other teams (rule cluster-access)";
 /// Default of `--vxlan_port`.
 const VXLAN_PORT: u16 = 4789;
 
@@ -74,8 +76,12 @@ pub(super) async fn handle(
     let containerizer = &*api.context.containers;
     let interfaces = containerizer.interfaces(&owner).await;
     let namespace = containerizer.network_namespace(&owner).await;
+    let isolation = containerizer.isolation(&owner).await.filter(|_| !interfaces.is_empty());
     let mut probes = Vec::new();
-    if !interfaces.is_empty() {
+    if let Some(isolation) = &isolation {
+        let target = format!("workload policy of {}", isolation.policy);
+        probes.push(Probe::untested("host", target, ISOLATED));
+    } else if !interfaces.is_empty() {
         probes.extend(gateways(&view, &interfaces));
         probes.push(host(api, &view));
         probes.push(master(api).await);
@@ -84,7 +90,9 @@ pub(super) async fn handle(
         let resolv_conf = read_resolv_conf(containerizer, &container).await;
         let ranges = flag(api, "container_network_ranges").unwrap_or_default().split(',');
         let built_in: Vec<Ipv4Range> = ranges.filter_map(|range| range.trim().parse().ok()).collect();
-        probes.push(Probe::new("name", server.to_string(), move || server.test(resolv_conf, &built_in)));
+        probes.push(Probe::new("name", server.to_string(), move || {
+            server.test(resolv_conf, &built_in, isolation.as_ref())
+        }));
     }
     let vxlan_port = flag(api, "vxlan_port").and_then(|port| port.parse().ok()).unwrap_or(VXLAN_PORT);
     let tested = blocking(move || {

@@ -103,6 +103,7 @@ impl State {
             Body::VirtualAddresses(message) => {
                 self.effects.push(Effect::SetVirtualAddresses(Box::new(message)));
             }
+            Body::Isolation(message) => self.effects.push(Effect::Isolate(message)),
             Body::ApplyOperation(message) => self.apply_operation(*message),
             Body::AcknowledgeOperation(message) => self.acknowledge_operation(&message),
             Body::TellHistory(_) => self.send_history(),
@@ -212,6 +213,7 @@ impl State {
                 protocol: link::PROTOCOL_VERSION,
                 problem: self.problem.clone(),
                 runs_executors: true,
+                enforces_policies: true,
             }
             .into();
         };
@@ -235,6 +237,7 @@ impl State {
             completed,
             problem: self.problem.clone(),
             runs_executors: true,
+            enforces_policies: true,
             executors: executors.filter_map(|executor| reported_executor(executor)).collect(),
             launch_ids: tasks().map(|task| task.launch.as_str().to_owned()).collect(),
             completed_launch_ids,

@@ -297,6 +297,7 @@ impl EventLoop {
                 Effect::DeleteSandbox { container } => self.containers.delete_sandbox(&container),
                 Effect::AssignNetworks(assignments) => self.containers.assign_networks(*assignments),
                 Effect::SetVirtualAddresses(addresses) => self.containers.set_virtual_addresses(*addresses),
+                Effect::Isolate(message) => self.containers.isolate(*message),
                 Effect::Collect { run } => self.collector.collect(run),
                 Effect::Warn(text) => tracing::warn!("{text}"),
                 Effect::Exit { clean, why } => return Some(End::Exit { clean, why }),

@@ -120,6 +120,19 @@ impl Session {
         found.sort_unstable();
         Ok(found.iter().map(|candidate| candidate.name().to_owned()).collect())
     }
+
+    /// The addresses of all candidates.
+    pub async fn candidate_addresses(&self) -> Result<Vec<crate::Leader>, NoSession> {
+        let mut found = Vec::new();
+        for node in self.candidates().await? {
+            match self.client.get_data(&format!("{}/{node}", self.path())).await {
+                Ok((content, _)) => found.extend(crate::election::parse_candidate(&node, &content)),
+                Err(Error::NoNode) => {}
+                Err(source) => return Err(NoSession { url: self.url.clone(), source }),
+            }
+        }
+        Ok(found)
+    }
 }
 
 /// The ensemble can't be reached, or refused a request.

@@ -61,10 +61,12 @@ impl Route {
             Route::Networks => {
                 by_method(Check::Gate(&[Action::ViewCluster]), Check::Gate(&[Action::ChangeNetworks]))
             }
+            Route::Claims => by_method(Check::Filter(&[Action::ViewApp]), Check::Objects(&[Action::EditApp])),
             Route::Secrets => {
                 by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))
             }
             Route::AcmeChallenges => Check::Gate(&[Action::ShareChallenges]),
+            Route::Ingress => Check::Gate(&[Action::ViewServers]),
             Route::VirtualAddresses => TASKS,
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Maintenance(page) => call_check(match page {

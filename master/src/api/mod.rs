@@ -8,11 +8,14 @@ mod audit;
 mod cached;
 mod calls;
 mod checks;
+mod claims;
 mod drivers;
 pub mod endpoint_stream;
 mod event_filter;
 mod events;
+mod followers;
 mod index;
+mod ingress;
 mod legacy;
 mod maintenance;
 mod messages;
@@ -98,8 +101,10 @@ pub struct Api {
     audit: AuditLog,
     limits: ClientLimits,
     standby_grants: StandbyGrants,
+    followers: followers::Followers,
     tunnels: Tunnels,
     challenges: watch::Sender<acme::Challenges>,
+    pub gateways: crate::service::Gateways,
 }
 
 impl Api {
@@ -130,8 +135,10 @@ impl Api {
             metrics_rate,
             guard,
             standby_grants: StandbyGrants::default(),
+            followers: followers::Followers::default(),
             tunnels,
             challenges: watch::Sender::default(),
+            gateways: Default::default(),
         })
     }
 
@@ -166,13 +173,21 @@ impl Api {
     ) -> Result<Response<Body>, ErrorResponse> {
         let (found, peer) = (routes::find(request.uri().path()), connection.peer().ip());
         audit::describe_route(found.ok(), request.uri());
-        let caller = Caller::of(self.admit(&request, found.ok())?, peer);
+        let principal = self.admit(&request, found.ok())?;
+        let revocation = match principal {
+            Some(_) => serving::Revocation::of_credentials(self.guard.authenticator(), request.headers()),
+            None => serving::Revocation::default(),
+        };
+        let caller = Caller::of(principal, peer);
         serving::audit::set_caller(&caller);
         // Schedulers can't repeat their calls, and the console's own requests for a page are counted.
         if !matches!(found, Ok(Route::Scheduler | Route::Health | Route::Console)) {
             self.limits.admit(caller.principal.as_deref(), peer)?;
         }
-        self.dispatch(found, request, caller, connection.clone()).await
+        let response = std::pin::pin!(async {
+            self.dispatch(found, request, caller, connection.clone()).await.unwrap_or_else(Into::into)
+        });
+        Ok(revocation.guard(response).await)
     }
 
     async fn dispatch(
@@ -207,6 +222,8 @@ impl Api {
             Ok(Route::Weights) => quota::weights(self, request, caller).await,
             Ok(Route::Offers) => overview::explain(self, request.uri(), caller).await,
             Ok(Route::AcmeChallenges) => Box::pin(acme::handle(self, request, &connection)).await,
+            Ok(Route::Ingress) => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
+            Ok(Route::Claims) => claims::handle(self, request, caller).await,
             Ok(Route::Secrets) => secrets::handle(self, request, caller).await,
             Ok(Route::Networks) => networks::handle(self, request, caller).await,
             Ok(Route::VirtualAddresses) => virtual_addresses::handle(self, request, caller).await,
@@ -258,7 +275,7 @@ impl Api {
             {
                 None
             }
-            Some(Route::Secrets | Route::Networks | Route::Access(_))
+            Some(Route::Secrets | Route::Claims | Route::Networks | Route::Access(_))
                 if !networks::is_read(request.method()) =>
             {
                 Some(READWRITE)

@@ -48,8 +48,12 @@ pub enum Route {
     Networks,
     /// `/secrets` and `/secrets/{path}`
     Secrets,
+    /// `/claims`
+    Claims,
     /// `/acme/challenges`
     AcmeChallenges,
+    /// `/isolation/ingress`
+    Ingress,
     /// `/virtual_addresses`
     VirtualAddresses,
     /// `/access`
@@ -100,7 +104,7 @@ impl Route {
             Route::Agent { may_write: false } => Some(READONLY),
             // Mesos: also for reading.
             Route::Quota | Route::Weights => Some(READWRITE),
-            Route::AcmeChallenges => Some(READWRITE),
+            Route::AcmeChallenges | Route::Ingress => Some(READWRITE),
             Route::Offers => Some(READONLY),
             Route::Scheduler => Some(SCHEDULER),
             Route::Legacy(_)
@@ -109,6 +113,7 @@ impl Route {
             | Route::Audit
             | Route::Networks
             | Route::Secrets
+            | Route::Claims
             | Route::Access(_)
             | Route::VirtualAddresses
             | Route::Overview(_) => Some(READONLY),
@@ -126,6 +131,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("api/v1", Route::Operator),
     ("api/v1/scheduler", Route::Scheduler),
     ("audit", Route::Audit),
+    ("claims", Route::Claims),
     ("create-volumes", Route::Operation(operation::Type::Create)),
     ("destroy-volumes", Route::Operation(operation::Type::Destroy)),
     ("files/browse", Route::Process(ProcessPage::Browse)),
@@ -135,6 +141,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("flags", Route::Process(ProcessPage::Flags)),
     ("frameworks", Route::Legacy(LegacyEndpoint::Frameworks)),
     ("health", Route::Health),
+    ("isolation/ingress", Route::Ingress),
     ("logging/toggle", Route::Process(ProcessPage::Logging)),
     ("machine/down", Route::Maintenance(MaintenancePage::MachineDown)),
     ("machine/up", Route::Maintenance(MaintenancePage::MachineUp)),

@@ -28,7 +28,9 @@ const LINK_TAKEN: &str = "this link is another agent's";
 /// Handles the registration of an agent without an id.
 pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegistration) {
     state.counters.increment(CounterName::RegisterAgent);
-    if let Err(why) = check(&state.settings, &registration) {
+    if let Err(why) =
+        check(&state.settings, &registration).and_then(|()| check_right(state, None, &registration))
+    {
         return refuse(state, link, why);
     }
     if link_conflict(state, link, &registration) {
@@ -82,6 +84,7 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
         .check()
         .map_err(|bad| bad.to_string())
         .and_then(|()| check(&state.settings, &report.registration))
+        .and_then(|()| check_right(state, Some(&agent), &report.registration))
     {
         return refuse(state, link, why);
     }
@@ -135,6 +138,18 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
         let write_id = state.persist(&agent, admission(&agent, info, owner), pending);
         state.registering_links.insert(link, write_id);
     }
+}
+
+/// Requires the right to register agents. Hosts that share credentials with a registered agent have it, too.
+fn check_right(
+    state: &State,
+    agent: Option<&AgentId>,
+    registration: &AgentRegistration,
+) -> Result<(), String> {
+    let proof = &registration.proof;
+    // The agent's own record comes first, so that a failover doesn't search all records for each agent.
+    let mut owners = agent.and_then(|agent| state.owners.get(agent)).into_iter().chain(state.owners.values());
+    proof.require_agent_right(&state.policy, || owners.any(|owner| proof.is_owner(owner)))
 }
 
 /// Explains why an agent id belongs to another login or certificate; none if it doesn't.
@@ -308,6 +323,7 @@ pub(super) fn send_registered(state: &mut State, agent: &AgentId) {
     };
     state.send_to_agent(agent, message);
     virtual_addresses::on_registered(state, agent);
+    super::networks::isolation::on_agent_changed(state, agent);
     maintenance::on_registered(state, agent);
 }
 
@@ -382,6 +398,7 @@ fn facts(registration: &AgentRegistration, agent: &AgentId) -> AgentFacts {
         version: registration.version.clone(),
         capabilities: registration.capabilities.clone(),
         runs_executors: registration.runs_executors,
+        enforces_policies: registration.enforces_policies,
     }
 }
 

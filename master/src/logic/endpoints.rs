@@ -10,6 +10,7 @@ use model::endpoints::{Endpoint, READINESS_GATE, Reachability, ReadinessReport, 
 use model::{AgentId, CowMap, FrameworkId, TaskState, Timestamp};
 use wire::v1;
 
+use super::networks::isolation::Source;
 use super::state::{Agent, LostAgent, State, Task, TaskKey};
 use super::watch::OperatorEvent;
 
@@ -73,6 +74,7 @@ impl State {
     /// Has a task's endpoint evaluated again at the end of this step.
     pub(super) fn touch_endpoint(&mut self, key: &TaskKey) {
         self.update_virtual_ports(key);
+        self.isolation.touch(|| Source::Task(key.clone()));
         if !self.operator_subscribers.is_empty() {
             self.touched_endpoints.insert(key.clone());
         }
@@ -139,6 +141,7 @@ pub(super) fn finish_step(state: &mut State) {
                 Some(task) => OperatorEvent::EndpointChanged(
                     task.clone(),
                     task.endpoint(&state.agents, &state.unreachable),
+                    state.frameworks.get(&key.0).and_then(|row| state.claims.standing_of(row, task)),
                 ),
                 None => OperatorEvent::EndpointRemoved(key.0.clone(), key.1.clone()),
             })

@@ -18,6 +18,7 @@ use super::grants::GrantsRequest;
 use super::launch_id::LaunchId;
 use super::maintenance::MaintenanceAction;
 use super::networks::NetworkAction;
+use super::networks::isolation::ClusterServers;
 use super::registry::RegistryState;
 use super::report::{AgentRegistration, AgentReport, ReportedTask};
 use super::roles::RoleAction;
@@ -84,6 +85,10 @@ pub enum Event {
     },
     /// An agent states everything that it needs in named networks.
     NetworkNeeds { link: LinkId, needs: Box<NetworkNeeds> },
+    /// An agent has newer grants than this master has sent.
+    GrantsCopy { link: LinkId, copy: Box<security::access::Grants> },
+    /// The masters, ZooKeeper servers or gateways have changed.
+    ClusterServers(Box<ClusterServers>),
     /// An agent answered a ping, or reports a changed problem.
     Pong {
         link: LinkId,
@@ -256,6 +261,8 @@ pub enum OperatorAction {
     Network(NetworkAction),
     /// Set or delete a secret.
     Secret(SecretChange),
+    /// Check, declare, share or release claims.
+    Claims(Box<super::ClaimAction>),
     /// Change the grants.
     Grants(Box<GrantsRequest>),
 }
@@ -270,4 +277,6 @@ pub struct Offer {
     pub role: Role,
     /// Offered resources, allocated to that role.
     pub resources: Resources,
+    /// Set if the offer is for a team's own framework.
+    pub lease: Option<super::team_limits::OfferLease>,
 }

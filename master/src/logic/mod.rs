@@ -7,9 +7,11 @@
 mod accept;
 mod accounting;
 mod agent_removal;
+mod agent_right;
 mod agents;
 mod call_error;
 mod calls;
+mod claims;
 mod counters;
 mod effect;
 mod endpoints;
@@ -24,6 +26,7 @@ mod identity;
 mod invariants;
 mod launch;
 mod launch_id;
+mod lost_grants;
 mod maintenance;
 mod networks;
 mod offers;
@@ -31,6 +34,7 @@ mod operations;
 mod pending_writes;
 mod permissions;
 mod pings;
+mod policies;
 mod problems;
 mod reconcile;
 mod recovery;
@@ -44,6 +48,7 @@ mod status;
 mod subscription;
 mod task_log;
 mod tasks;
+mod team_limits;
 mod timers;
 mod unreachable_queue;
 mod update_framework_info;
@@ -59,6 +64,7 @@ use model::{TaskId, Timestamp};
 use crate::allocator::Allocator;
 pub(crate) use accounting::tasks_of;
 pub use call_error::CallError;
+pub use claims::{ClaimAction, ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
 pub use counters::{CounterName, FrameworkCounters, MasterCounters};
 pub use effect::{Effect, OfferOut, SchedulerEvent};
 pub use event::{CallId, Event, LinkId, Offer, OperatorAction, SchedulerAction, StreamId, WriteId};
@@ -72,6 +78,7 @@ pub use maintenance::{
     MaintenanceAction, MaintenanceChange, MaintenanceRecords, MaintenanceTables, Schedule,
 };
 pub use model::CowMap;
+pub use networks::isolation::{ClusterServers, GatewayPorts};
 pub use networks::{
     AgentNeeds, Network, NetworkAction, NetworkChange, NetworkMember, NetworkTable, NewNetwork,
 };
@@ -124,6 +131,8 @@ impl State {
             maintenance: Default::default(),
             virtual_addresses: Default::default(),
             secrets: Default::default(),
+            claims: Default::default(),
+            claim_state: Default::default(),
             virtual_ports: CowMap::new(),
             policy: Default::default(),
             access: Default::default(),
@@ -161,6 +170,7 @@ impl State {
             orphan_tasks: Default::default(),
             history_requests: Default::default(),
             network_queue: Default::default(),
+            isolation: Default::default(),
             maintenance_queue: Default::default(),
             virtual_queue: Default::default(),
             changed_agents: Default::default(),
@@ -225,7 +235,9 @@ impl State {
             Event::AgentHistory { link, agent, completed } => {
                 history::on_history(self, link, &agent, completed);
             }
+            Event::GrantsCopy { link, copy } => lost_grants::on_copy(self, link, *copy),
             Event::NetworkNeeds { link, needs } => networks::on_needs(self, link, *needs),
+            Event::ClusterServers(servers) => networks::isolation::on_servers(self, *servers),
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
             Event::LinkSilence { link, since } => problems::on_link_silence(self, link, since),
             Event::LinkLost { link } => pings::on_link_lost(self, link),
@@ -269,10 +281,12 @@ impl State {
                 Timer::Prune => {
                     recovery::prune(self);
                     virtual_addresses::prune(self);
+                    claims::prune(self);
                 }
                 Timer::Removal => unreachable_queue::on_timer(self),
                 Timer::Histories => history::send_requests(self),
                 Timer::Maintenance => maintenance::on_timer(self),
+                Timer::Isolation => networks::isolation::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
                 Timer::VirtualAddresses => virtual_addresses::on_timer(self),
                 Timer::OperatorHeartbeat(stream) => watch::heartbeat(self, stream),
@@ -288,7 +302,9 @@ impl State {
     pub(crate) fn finish_step(&mut self) {
         let before = self.effects.len();
         maintenance::finish_step(self);
+        claims::finish_step(self);
         virtual_addresses::finish_step(self);
+        networks::isolation::finish_step(self);
         endpoints::finish_step(self);
         self.update_accounts();
         if self.allocator.is_urgent() {

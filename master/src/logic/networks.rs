@@ -6,6 +6,7 @@
 //! have.
 
 mod addresses;
+pub(super) mod isolation;
 mod settings;
 mod table;
 
@@ -126,6 +127,7 @@ pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNe
     let is_confirmed = before.is_some_and(|before| before.is_confirmed);
     let needs = AgentNeeds { message, link, is_answered: false, is_confirmed, refusals };
     state.network_needs.insert(agent.clone(), needs);
+    isolation::on_needs(state, &agent);
     state.network_queue.agents.insert(agent);
     proceed(state);
 }
@@ -145,6 +147,7 @@ pub(super) fn on_timer(state: &mut State) {
 
 /// Takes everything from agents that the registry has removed or marked gone.
 pub(super) fn on_agents_removed(state: &mut State, agents: &[AgentId]) {
+    agents.iter().for_each(|agent| isolation::on_agent_changed(state, agent));
     let removed: BTreeSet<&AgentId> = agents.iter().collect();
     let is_removed = |agent: &AgentId| removed.contains(agent);
     let networks = networks_with(state, is_removed);

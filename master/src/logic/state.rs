@@ -13,6 +13,7 @@ use model::{AgentId, CowMap, FrameworkId, MasterId, OfferId, Resources, Role, Ta
 use security::access::Policy;
 use wire::v1;
 
+use super::claims::{ClaimState, ClaimTable};
 use super::counters::MasterCounters;
 use super::effect::Effect;
 use super::event::{LinkId, Offer, StreamId, WriteId};
@@ -22,6 +23,7 @@ use super::history::{HistoryRequests, OrphanTasks};
 use super::identity::Identity;
 use super::launch_id::{LaunchId, LaunchKey};
 use super::maintenance::{Deactivation, MaintenanceQueue, MaintenanceTables};
+use super::networks::isolation::Isolation;
 use super::networks::{AgentNeeds, NetworkQueue, NetworkTable};
 use super::operations::{Operation, OperationKey};
 use super::pending_writes::PendingWrite;
@@ -102,6 +104,8 @@ pub struct AgentFacts {
     pub capabilities: Vec<String>,
     /// Whether the agent's version supports executors of frameworks, and launch ids.
     pub runs_executors: bool,
+    /// Whether the agent enforces workload policies.
+    pub enforces_policies: bool,
 }
 
 /// A registered agent.
@@ -261,6 +265,9 @@ pub struct State {
     pub virtual_addresses: Arc<VirtualAddressTable>,
     /// Stored secrets, encrypted, with this master's keys.
     pub secrets: Secrets,
+    /// The names that belong to top-level paths.
+    pub claims: ClaimTable,
+    pub(super) claim_state: ClaimState,
     /// Ports of virtual addresses, with the tasks behind them.
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
     /// The ACL file, which the service sets, and the grants as the registry has them.
@@ -334,6 +341,7 @@ pub struct State {
     pub(super) history_requests: HistoryRequests,
     /// Work on named networks that waits.
     pub(super) network_queue: NetworkQueue,
+    pub(super) isolation: Isolation,
     /// Work on maintenance that waits.
     pub(super) maintenance_queue: MaintenanceQueue,
     /// Work on virtual addresses that waits.

@@ -26,7 +26,7 @@ pub enum Timer {
     DisconnectGrace(AgentId, Timestamp),
     /// The time has ended that agents of the registry have to come back after an election.
     RecoveryOver,
-    /// An offer was not used for `offer_timeout`.
+    /// An offer was not used for `offer_timeout`, or until its deadline.
     OfferExpires(OfferId),
     /// Answer the operator who waits for an operation, or send its status again.
     Operation(super::OperationKey),
@@ -46,6 +46,8 @@ pub enum Timer {
     Networks,
     /// Send the next changes of virtual addresses.
     VirtualAddresses,
+    /// Send the next changes of network isolation.
+    Isolation,
     /// The next heartbeat of an operator's stream.
     OperatorHeartbeat(StreamId),
 }

@@ -18,10 +18,12 @@ use std::time::Duration;
 use model::virtual_addresses::{VirtualPort, may_have_labels};
 use model::{AgentId, FrameworkId, TaskId, Timestamp};
 
+use super::networks::isolation::Source;
 use super::state::{State, Task, TaskKey};
 use super::timers::Timer;
 
 pub(super) use addresses::{on_written, prune};
+pub(super) use instances::mappings_of;
 pub(super) use messages::on_registered;
 pub(crate) use table::address_in;
 pub use table::{AddressOwner, KeptAddress, PortInstances, VirtualAddressChange, VirtualAddressTable};
@@ -31,7 +33,7 @@ use messages::Messages;
 use table::Instance;
 
 /// Longest time after an election for which agents keep what they have while others are still away.
-const RECOVERY_PAUSE: Duration = Duration::from_secs(30);
+pub(super) const RECOVERY_PAUSE: Duration = Duration::from_secs(30);
 
 /// Watched tasks, and work on virtual addresses that waits.
 #[derive(Clone, Debug, Default)]
@@ -183,6 +185,7 @@ fn update_instance(state: &mut State, port: &VirtualPort, key: &TaskKey, instanc
     row.unused_since = row.instances.is_empty().then_some(state.now);
     state.virtual_queue.decisions.reconsider(&port.name);
     state.virtual_queue.messages.add_change(port);
+    state.isolation.touch(|| Source::Vip(port.clone()));
 }
 
 #[cfg(test)]

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use model::networks::MAX_HOST_ADDRESSES;
 use model::{AgentId, ExecutorId, FrameworkId, TaskState};
+use security::access::Grants;
 use wire::link;
 use wire::link::from_agent::Body;
 
@@ -14,6 +16,8 @@ use crate::logic::{Event, LaunchId, LinkId, MAX_NETWORKS};
 const MAX_NAME: usize = 255;
 /// Most chosen addresses of an agent in one network.
 const MAX_CHOSEN: usize = 10_000;
+/// Most teams with isolated containers on one agent.
+const MAX_TEAMS: usize = 10_000;
 
 /// Converts a message. None if it needs no event; the error says why the message is invalid.
 pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> {
@@ -43,6 +47,11 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> 
             let status = registration::operation_status(done.status.unwrap_or_default())?;
             Event::OperationDone { link, uuid, status: Box::new(status) }
         }
+        Some(Body::Grants(copy)) => {
+            let copy =
+                Grants::from_json(&copy.json).map_err(|why| format!("its copy of the grants: {why}"))?;
+            Event::GrantsCopy { link, copy: copy.into() }
+        }
         Some(Body::Register(_) | Body::Reregister(_) | Body::Heartbeat(_)) => return Ok(None),
         None => return Err("a message of an unknown kind".to_owned()),
     }))
@@ -62,6 +71,14 @@ fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
     }
     if needs.networks.iter().any(|need| need.chosen.len() > MAX_CHOSEN) {
         return Err(format!("more than {MAX_CHOSEN} chosen addresses in a network"));
+    }
+    if let Some(isolation) = &needs.isolation {
+        if isolation.addresses.len() > MAX_HOST_ADDRESSES || isolation.teams.len() > MAX_TEAMS {
+            return Err(format!("more than {MAX_HOST_ADDRESSES} addresses or {MAX_TEAMS} teams"));
+        }
+        if !isolation.teams.iter().all(|team| team.starts_with('/')) {
+            return Err("a team that is not a path".to_owned());
+        }
     }
     if !needs.networks.is_empty() && needs.endpoint.parse::<SocketAddr>().is_err() {
         return Err(format!("'{}' is no ip:port", needs.endpoint.escape_default()));

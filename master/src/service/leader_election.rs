@@ -9,6 +9,7 @@ use model::MasterId;
 use serving::audit::AuditLog;
 use tokio::sync::{oneshot, watch};
 
+use super::cluster_servers::{self, Gateways};
 use super::event_loop::{EventLoop, TermEnd};
 use super::handle::{EventSources, Handle};
 use super::registrar;
@@ -26,6 +27,7 @@ const CONTEND_PAUSE: Duration = Duration::from_secs(2);
 /// Inputs for the terms of a leader.
 pub struct LeaderContext {
     pub audit: AuditLog,
+    pub gateways: Gateways,
     /// The election.
     pub coordination: Arc<dyn Coordination>,
     pub about: Arc<ServerInfo>,
@@ -155,7 +157,14 @@ async fn run_term(
     );
     event_loop.elected(contents);
     context.leading.send_replace(true);
+    let reporter = tokio::spawn(cluster_servers::report(
+        context.about.clone(),
+        context.handle.clone(),
+        context.gateways.clone(),
+        term.session.clone(),
+    ));
     let end = event_loop.run(leadership, stop).await;
+    reporter.abort();
     context.leading.send_replace(false);
     context.handle.set_epoch(0);
     let lost = matches!(end, TermEnd::Lost(_));

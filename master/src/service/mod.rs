@@ -1,16 +1,19 @@
 //! Service of the master: starts its parts, runs the leader election and the event loop, and stops the parts in order.
 
 mod agent_messages;
+mod cluster_servers;
 mod event_loop;
 mod handle;
 mod idle_tunnels;
 mod launch_log;
 mod leader_election;
+mod link_watch;
 mod links;
 mod operator_stream;
 mod outbox;
 mod registrar;
 mod registration;
+mod registry_claims;
 mod registry_format1;
 mod registry_grants;
 mod registry_maintenance;
@@ -39,6 +42,7 @@ use serving::metrics::RateLimiter;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
+pub use cluster_servers::Gateways;
 pub use handle::{Handle, LINK_LIMITS, STREAM_LIMITS, Stopped, StreamReceiver, WATCH_LIMITS};
 pub use operator_stream::OperatorStreamItem;
 pub use outbox::Limits;
@@ -88,6 +92,7 @@ pub async fn start(
     // Dropping the set aborts its tasks.
     let mut files = JoinSet::new();
     files.spawn(agents.watch_files());
+    files.spawn(agents.watch_links(tls.clone(), &handle));
     let links = links::server(handle.clone(), agents, about.clone(), is_leading.clone(), leader.clone());
     files.spawn(guard.watch_files());
     files.spawn(standby_secrets::watch_key(
@@ -103,8 +108,15 @@ pub async fn start(
     let (stop, stopped) = oneshot::channel();
     let service_metrics = handle.service_metrics().clone();
     tracing::info!(%address, master_id=%id, "listening");
-    let context =
-        LeaderContext { audit: api.audit_log(), coordination, about: about.clone(), store, handle, leading };
+    let context = LeaderContext {
+        audit: api.audit_log(),
+        gateways: api.gateways.clone(),
+        coordination,
+        about: about.clone(),
+        store,
+        handle,
+        leading,
+    };
     let task = tokio::spawn(async move {
         let _files = files;
         Box::pin(supervise(context, sources, (listener, tls), (api, drivers, links), stopped)).await

@@ -11,6 +11,7 @@ use super::access::VxlanAccess;
 use super::devices::Device;
 use super::error::{NetworkError, lacks_nftables};
 use super::forwarding::{self, Forwarding};
+use super::isolation::{IsolationRules, IsolationTable};
 use super::namespace::NetworkNamespace;
 use super::netlink::Netlink;
 use super::nftables::{self, INET};
@@ -33,6 +34,7 @@ pub struct HostNetwork {
     separated: Mutex<Option<Forwarding>>,
     /// The agents that may send VXLAN packets, if that is restricted.
     access: Mutex<Option<VxlanAccess>>,
+    isolation: Mutex<IsolationTable>,
 }
 
 /// For messages.
@@ -40,6 +42,8 @@ const FORWARD: &str = "turn on forwarding";
 
 /// Name prefix of the tables of all agents.
 pub(super) const TABLES: &str = "tepui-";
+/// Name suffix of their tables for isolation.
+pub(super) const ISOLATION: &str = "-isolation";
 
 /// State of a host's network.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,7 +55,14 @@ pub struct HostState {
 
 impl HostNetwork {
     fn new(range: Ipv4Range, mtu: u32) -> Self {
-        Self { range, mtu, handle: Mutex::new(None), separated: Mutex::new(None), access: Mutex::new(None) }
+        Self {
+            range,
+            mtu,
+            handle: Mutex::new(None),
+            separated: Mutex::new(None),
+            access: Mutex::new(None),
+            isolation: Mutex::new(IsolationTable::new(format!("{TABLES}{}{ISOLATION}", range.address(0)))),
+        }
     }
 
     /// Reserves a free part of these ranges. `mtu` is the maximum packet size; by default that of the external
@@ -176,6 +187,12 @@ impl HostNetwork {
         }
     }
 
+    /// Sets what the isolated containers of this network may reach. Their interfaces need not exist yet.
+    pub fn isolate(&self, rules: IsolationRules) -> Result<(), NetworkError> {
+        let open = || Netlink::netfilter().map_err(NetworkError::of_nftables);
+        self.isolation.lock().unwrap_or_else(PoisonError::into_inner).write(open, None, rules)
+    }
+
     /// A network for one more container, without IPv6 and name servers. `None` if all addresses are `taken`. `last` is
     /// the most recently assigned address.
     #[must_use]
@@ -233,7 +250,13 @@ impl HostNetwork {
 
     /// Removes table and routes, when no container is left.
     pub fn release(&self) -> Result<(), NetworkError> {
-        let deleted = Netlink::netfilter().and_then(|filter| table::delete(&filter, &self.table()));
+        let deleted = Netlink::netfilter().and_then(|filter| {
+            let isolation = self.table() + ISOLATION;
+            if nftables::has_table(&filter, INET, &isolation)? {
+                table::delete(&filter, &isolation)?;
+            }
+            table::delete(&filter, &self.table())
+        });
         match deleted {
             Err(errno) if !lacks_nftables(errno) => {
                 return Err(NetworkError::of("remove a table of nftables")(errno));

@@ -12,6 +12,8 @@
 //!
 //! A named network spans several hosts. On each it has a namespace, which is that of a container as above. The caller
 //! connects other containers to it before they start ([`NetworkSwitch`]).
+//!
+//! Both kinds of networks can keep containers away from the cluster's hosts ([`IsolationRules`]).
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
@@ -30,6 +32,7 @@ mod firewalls;
 mod forwarding;
 mod host;
 mod host_addresses;
+mod isolation;
 mod links;
 mod namespace;
 mod netlink;
@@ -47,6 +50,7 @@ pub use error::NetworkError;
 pub use firewalls::firewall_advice;
 pub use host::{HostNetwork, HostState, interface_mtu};
 pub use host_addresses::HostAddresses;
+pub use isolation::{IsolatedTeam, IsolationRules};
 pub use namespace::NetworkNamespace;
 use netlink::Netlink;
 pub use range::Ipv4Range;

@@ -33,6 +33,8 @@ const END: u16 = 17;
 pub(super) const INET: u8 = 1;
 pub(super) const IPV4: u8 = 2;
 pub(super) const IPV6: u8 = 10;
+/// `NFPROTO_BRIDGE`: frames on a bridge.
+pub(super) const BRIDGE: u8 = 7;
 
 /// Flags of sets: `NFT_SET_ANONYMOUS | NFT_SET_CONSTANT`, and `NFT_SET_MAP`.
 const ANONYMOUS: u32 = 3;
@@ -51,6 +53,7 @@ pub(super) enum Part {
     Ipv6Address = 8,
     Protocol = 12,
     Port = 13,
+    InterfaceName = 41,
     /// Only as data, and without other parts.
     Verdict = 0xffff_ff00,
 }
@@ -247,6 +250,9 @@ impl<'a> Transaction<'a> {
             if !data.is_empty() {
                 set.big(6, joined(data)).big(7, length(data));
             }
+            if matches!(key, [Part::InterfaceName]) {
+                set.bytes(13, &native_keys());
+            }
         });
     }
 
@@ -262,8 +268,7 @@ impl<'a> Transaction<'a> {
             set.text(2, NAME).big(3, ANONYMOUS | MAP).big(10, id);
             set.big(4, joined(&[Part::Number])).big(5, length(&[Part::Number]));
             set.big(6, joined(&data)).big(7, length(&data));
-            // Lets `nft list` read the keys in native byte order.
-            set.bytes(13, &[&[0, 4_u8][..], &1_u32.to_ne_bytes()].concat());
+            set.bytes(13, &native_keys());
         });
         let numbered: Vec<(u32, &SocketAddrV4)> = (0..).zip(receivers).collect();
         for part in numbered.chunks(MAX_ELEMENTS) {
@@ -316,12 +321,20 @@ fn write_element(list: &mut Attributes<'_>, key: &[u8], data: impl FnOnce(&mut A
     });
 }
 
+/// User data of a set that lets `nft list` read its keys in native byte order.
+fn native_keys() -> Vec<u8> {
+    [&[0, 4_u8][..], &1_u32.to_ne_bytes()].concat()
+}
+
 fn joined(parts: &[Part]) -> u32 {
     parts.iter().fold(0, |all, part| (all << 6) | *part as u32)
 }
 
 fn length(parts: &[Part]) -> u32 {
-    parts.iter().map(|part| if matches!(part, Part::Ipv6Address) { 16 } else { 4 }).sum()
+    parts
+        .iter()
+        .map(|part| if matches!(part, Part::Ipv6Address | Part::InterfaceName) { 16 } else { 4 })
+        .sum()
 }
 
 /// An address with a port, each padded to a multiple of four bytes.

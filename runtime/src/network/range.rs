@@ -13,7 +13,7 @@ const LONGEST_PREFIX: u8 = 29;
 const SHORTEST_PREFIX: u8 = 8;
 
 /// A range of IPv4 addresses, such as `10.215.0.0/16`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Ipv4Range {
     first: u32,

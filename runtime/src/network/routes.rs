@@ -23,12 +23,15 @@ const UNICAST: u8 = 1;
 const SCOPE_LINK: u8 = 253;
 /// `RT_TABLE_MAIN`
 const MAIN: u8 = 254;
+/// `RT_TABLE_LOCAL`: the host's own addresses and its broadcast addresses.
+const LOCAL: u8 = 255;
 /// Marks tepui's routes in `ip route`. No other program is known to use this number.
 pub(super) const PROTOCOL: u8 = 215;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Route {
     to: Ipv4Range,
+    table: u8,
     protocol: u8,
     gateway: Option<Ipv4Addr>,
     /// The outgoing interface.
@@ -41,6 +44,11 @@ impl Route {
     /// Whether it leads to virtual addresses.
     pub(super) fn is_virtual(&self) -> bool {
         self.protocol == PROTOCOL && self.device == Some(LOOPBACK)
+    }
+
+    /// Its destination, if that is the host itself, the containers of one of its agents, or VIPs.
+    pub(super) fn ends_on_host(&self) -> Option<Ipv4Range> {
+        (self.table == LOCAL || self.protocol == PROTOCOL).then_some(self.to)
     }
 
     /// Whether it reserves the range that begins at this address for the containers of an agent.
@@ -62,6 +70,7 @@ pub(super) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
             let address = |kind| find(attributes, kind)?.first_chunk::<4>().copied().map(Ipv4Addr::from);
             Some(Route {
                 to: Ipv4Range::around(address(1).unwrap_or(Ipv4Addr::UNSPECIFIED), message[1]),
+                table: message[4],
                 protocol: message[5],
                 gateway: address(5),
                 device: find(attributes, 4).and_then(native),

@@ -25,7 +25,8 @@ fn remove(own: &VirtualAddressTable) -> Result<(), Errno> {
     let vip_tables = nftables::tables(&filter, IPV4)?;
     let routes = routes::all(&Netlink::route()?)?;
     for name in port_tables {
-        let first = name.strip_prefix(host::TABLES).and_then(|address| address.parse().ok());
+        let address = name.trim_end_matches(host::ISOLATION).strip_prefix(host::TABLES);
+        let first = address.and_then(|address| address.parse().ok());
         if first.is_some_and(|first| !routes.iter().any(|route| route.reserves(first))) {
             table::delete(&filter, &name)?;
         }

@@ -24,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use super::devices::Device;
 use super::error::NetworkError;
+use super::isolation::{IsolationRules, IsolationTable};
 use super::links::{self, GATEWAY_MAC, NEW_LINK, Pair, UP, link_header};
 use super::namespace::NetworkNamespace;
 use super::netlink::{Batch, CREATE, EXCLUSIVE, Netlink};
@@ -37,6 +38,7 @@ use crate::spec::{PortMapping, Published, device_name, mac_address};
 const BRIDGE: &str = "tepui-bridge";
 /// Name of the nftables table in the network's namespace.
 const TABLE: &str = "tepui";
+const ISOLATION_TABLE: &str = "tepui-isolation";
 
 /// Settings of the network's namespace, below `/proc/sys/net`. Those for IPv6 and `br_netfilter` may not exist.
 const SETTINGS: [(&str, &str); 4] = [
@@ -95,13 +97,25 @@ impl NetworkInterface {
 #[derive(Debug)]
 pub struct NetworkSwitch {
     namespace: NetworkNamespace,
+    isolation: IsolationTable,
 }
 
 impl NetworkSwitch {
     /// Uses the namespace of the network's own container, which has an address of the built-in network.
     #[must_use]
     pub fn new(namespace: NetworkNamespace) -> Self {
-        Self { namespace }
+        Self { namespace, isolation: IsolationTable::new(ISOLATION_TABLE.to_owned()) }
+    }
+
+    /// Sets what the isolated containers of this network may reach. Their interfaces need not exist yet.
+    pub fn isolate(&mut self, network: &NamedNetwork, rules: IsolationRules) -> Result<(), NetworkError> {
+        let open = || {
+            let opened = self.namespace.run(Netlink::netfilter);
+            opened
+                .map_err(NetworkError::of("enter the namespace of a network"))?
+                .map_err(NetworkError::of_nftables)
+        };
+        self.isolation.write(open, Some(network.subnet), rules)
     }
 
     /// Calls a function in the network's namespace.

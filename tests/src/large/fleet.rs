@@ -140,7 +140,7 @@ impl Member {
             }
             Effect::ToMaster { link, body } if self.link == Some(link) => effects.messages.push((link, body)),
             // No task asks for a named network or a virtual address.
-            Effect::AssignNetworks(_) | Effect::SetVirtualAddresses(_) => {}
+            Effect::AssignNetworks(_) | Effect::SetVirtualAddresses(_) | Effect::Isolate(_) => {}
             // These agents only get command tasks.
             Effect::Resize { .. } | Effect::ToExecutor { .. } | Effect::CloseExecutor { .. } => {}
             Effect::Release { .. } | Effect::DeleteSandbox { .. } => {}

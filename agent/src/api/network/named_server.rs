@@ -3,10 +3,12 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
+use model::virtual_addresses::SHARED_LABEL;
 use runtime::Ipv4Range;
 
 use super::probe::{Outcome, connect, side_by_side};
 use super::resolver::{ResolvConf, ResolveError};
+use crate::containerizer::IsolatedContainer;
 
 /// Longest name in DNS.
 const MAX_NAME: usize = 253;
@@ -47,7 +49,12 @@ impl NamedServer {
 
     /// Resolves the name, and connects to the port if there is one. `resolv_conf` is the container's, or the reason why
     /// it can't be read. `built_in` has the address ranges of the built-in network.
-    pub(super) fn test(&self, resolv_conf: Result<String, String>, built_in: &[Ipv4Range]) -> Outcome {
+    pub(super) fn test(
+        &self,
+        resolv_conf: Result<String, String>,
+        built_in: &[Ipv4Range],
+        isolation: Option<&IsolatedContainer>,
+    ) -> Outcome {
         let resolved = match resolv_conf {
             Ok(text) => ResolvConf::parse(&text).resolve(&self.name),
             Err(why) => {
@@ -58,7 +65,12 @@ impl NamedServer {
             }
         };
         match resolved {
-            Ok(addresses) => self.connect(&addresses, built_in),
+            Ok(addresses) => match self.connect(&addresses, built_in) {
+                works @ (Outcome::Works(_) | Outcome::Untested(_)) => works,
+                failure => {
+                    isolation.and_then(|rules| self.explain_isolation(&addresses, rules)).unwrap_or(failure)
+                }
+            },
             Err(ResolveError::UnknownName) => Outcome::failed(
                 format!("the name servers of the container know no address of {}", self.name),
                 "Check that the app runs and has a name such as web.marathon.mesos, and that --dns of the agents names \
@@ -72,6 +84,22 @@ impl NamedServer {
                 Outcome::Lost(format!("no name server of the container answers ({why})"))
             }
         }
+    }
+
+    /// Explains a failure by the container's workload policy, if that blocks all addresses of the server.
+    fn explain_isolation(&self, addresses: &[IpAddr], isolation: &IsolatedContainer) -> Option<Outcome> {
+        let port = self.port?;
+        let policy = &isolation.policy;
+        addresses.iter().all(|address| isolation.blocks(SocketAddr::new(*address, port))).then(|| {
+            Outcome::failed(
+                format!("the workload policy of {policy} blocks {self} (rule cluster-access)"),
+                format!(
+                    "Another team's app is reached through the gateway, or by a VIP whose port has the label \
+                     {SHARED_LABEL}=true. An admin of the cluster can lift the isolation: tepui policy set {policy} \
+                     --allow=cluster-access"
+                ),
+            )
+        })
     }
 
     fn connect(&self, addresses: &[IpAddr], built_in: &[Ipv4Range]) -> Outcome {
@@ -177,7 +205,7 @@ mod tests {
     #[test]
     fn names_need_a_name_server() {
         let test =
-            |resolv_conf| failure(NamedServer::parse("web").unwrap().test(resolv_conf, &[]))[0].clone();
+            |resolv_conf| failure(NamedServer::parse("web").unwrap().test(resolv_conf, &[], None))[0].clone();
         assert!(test(Err("it has ended".to_owned())).ends_with("can't be read: it has ended"));
         assert!(test(Ok("search example\n".to_owned())).ends_with("names no name server"));
     }

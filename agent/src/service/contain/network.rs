@@ -6,6 +6,7 @@ mod built_in;
 mod cni;
 mod devices;
 mod dns;
+mod isolation;
 mod named;
 mod ports;
 mod prepared;
@@ -26,7 +27,7 @@ use wire::v1::network_info::{IpAddress, PortMapping, Protocol};
 use super::process::is_docker;
 use super::steps::{Start, Step};
 use super::{RuntimeContainerizer, Shared, failed, invalid, killed};
-use crate::config::{BUILT_IN_NETWORK, Config};
+use crate::config::BUILT_IN_NETWORK;
 use crate::containerizer::{ConnectedInterface, EventSink, Pending};
 use crate::logic::{Event, LaunchFailure, Program};
 
@@ -34,6 +35,8 @@ pub(crate) use built_in::BuiltInNetwork;
 use built_in::Member;
 pub(crate) use cni::CniNetworks;
 pub(super) use devices::is_of_network;
+pub(super) use isolation::IsolationStep;
+pub(crate) use isolation::NetworkIsolation;
 pub(crate) use named::NamedNetworks;
 use ports::{ports_by_network, wanted_ports};
 pub(super) use prepared::HeldNetwork;
@@ -161,7 +164,8 @@ async fn connect(start: &mut Start) -> Result<VethNetwork, LaunchFailure> {
     let connected = start.containerizer.blocking(move |shared| {
         let wanted = task.container.as_ref();
         let ports = wanted_ports(wanted, &resources)?;
-        shared.network.connect(&shared.runtime, &container, ports, is_docker(wanted), is_named).map_err(|why| {
+        let network = shared.network.connect(&shared.runtime, &container, ports, is_docker(wanted), is_named);
+        network.and_then(|network| shared.network.isolate(shared).map(|()| network)).map_err(|why| {
             format!("This agent can't give the task a network of its own (docker.network BRIDGE, port mappings): {why}")
         })
     });
@@ -194,7 +198,7 @@ async fn join(start: &mut Start, wanted: &[WantedInterface]) -> Result<(), Launc
         container,
         interfaces: interfaces.collect(),
         is_docker: is_docker(info),
-        needs_socket: needs_socket(&containerizer.0.config, &start.launch.program),
+        needs_socket: needs_socket(start),
     };
     let connected = containerizer.blocking(move |shared| shared.named.connect(shared, request));
     let prepared = connected.await?.map_err(refused)?;
@@ -211,9 +215,13 @@ fn network_info(container: Option<&v1::ContainerInfo>, name: &str) -> v1::Networ
 }
 
 /// Whether an executor needs a socket in its own network to reach the agent. Containers in a named network have the
-/// same address for the agent, so without tokens it could not tell one from the other.
-fn needs_socket(config: &Config, program: &Program) -> bool {
-    matches!(program, Program::Executor(_)) && (!config.executors.needs_token || config.ip.is_loopback())
+/// same address for the agent, so without tokens it could not tell one from the other. A workload policy may
+/// block the agent's port, now or later.
+fn needs_socket(start: &Start) -> bool {
+    let config = &start.containerizer.0.config;
+    let has_policy = start.confinement.restrictions().is_some();
+    matches!(start.launch.program, Program::Executor(_))
+        && (!config.executors.needs_token || config.ip.is_loopback() || has_policy)
 }
 
 /// Lets a container use the network of the one around it.
@@ -314,6 +322,7 @@ impl RuntimeContainerizer {
         tokio::select! {
             () = self.repair_networks() => {}
             () = self.maintain_virtual_addresses() => {}
+            () = self.maintain_isolation() => {}
             () = self.clean_up_cni(), if self.0.cni.is_some() => {}
         }
     }
@@ -346,6 +355,7 @@ impl Shared {
     pub(super) fn maintain_networks(&self) {
         self.network.maintain(&self.runtime);
         self.named.maintain(self);
+        self.isolation.maintain(self);
     }
 }
 

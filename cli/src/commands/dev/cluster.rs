@@ -168,6 +168,10 @@ impl Cluster {
             chronos: chronos.address(),
             dns: dns.http,
             ensemble: ensemble.as_ref().and_then(Ensemble::http_address),
+            host: host_addresses
+                .as_ref()
+                .and(plans.first())
+                .map(|plan| HostAddresses::address(plan.ip_number())),
         };
         let gateway = start_gateway(flags, work, &servers)?;
         let for_visitors = *visitors.get_or_init(|| gateway.visitors()[0].unwrap_or(gateway.address()));
@@ -439,6 +443,7 @@ fn agent_values(flags: &Flags, work: &Path, port: u16, (plan, host): (&AgentPlan
         "docker_registry",
         "docker_config",
         "insecure_registries",
+        "local_image_dirs",
         "registry_ca_file",
         "image_user",
         "bounding_capabilities",

@@ -64,6 +64,8 @@ pub struct Servers<'a> {
     pub dns: SocketAddr,
     /// HTTP API of the ZooKeeper server.
     pub ensemble: Option<SocketAddr>,
+    /// An address of this host that containers reach.
+    pub host: Option<Ipv4Addr>,
 }
 
 /// Starts the gateway with a port for visitors of apps.
@@ -89,7 +91,10 @@ pub fn start_gateway(flags: &Flags, work: &Path, servers: &Servers<'_>) -> Resul
         if let Some(cluster) = flags.values.text("cluster") {
             set("cluster", &cluster);
         }
-        let config = gateway::Config::from_flags(&values, HttpClient::new())?;
+        let mut config = gateway::Config::from_flags(&values, HttpClient::new())?;
+        if let Some(host) = servers.host {
+            config.serve_containers_at(host.into());
+        }
         let started = Gateway::start(console::with_gateway_console(config, &values)?);
         started.map_err(|error| {
             let index = usize::from(matches!(error, gateway::GatewayError::Visitors(_)));

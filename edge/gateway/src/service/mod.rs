@@ -101,7 +101,11 @@ impl Gateway {
         let mut visitors = VisitorsPorts::default();
         if let Some(settings) = config.visitors.take() {
             proxies.push(("apps", apps.clone()));
-            visitors = VisitorsPorts::new(Visitors::start(settings, apps, relay, directory.directory())?);
+            let started = Visitors::start(settings, apps, relay.clone(), directory.directory())?;
+            if let Some(ChallengeRelay { client, leader }) = relay {
+                watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
+            }
+            visitors = VisitorsPorts::new(started);
         }
         let metrics = Metrics {
             started: Instant::now(),
@@ -112,6 +116,7 @@ impl Gateway {
         let parts = Parts {
             guard,
             tokens,
+            audit: serving::audit::AuditLog::open(&config.audit).map_err(ServerError::from)?,
             grants,
             directory: directory.directory(),
             servers,

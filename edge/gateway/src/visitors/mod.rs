@@ -12,14 +12,13 @@
 //! requests, and finishes those that it has.
 
 mod acme;
+mod announce;
 mod certificates;
 mod flags;
 mod handler;
 mod instances;
-mod labels;
 mod load;
 mod login;
-mod paths;
 mod routes;
 mod servers;
 mod settings;
@@ -37,6 +36,7 @@ use std::time::{Duration, Instant};
 
 use discovery::Directory;
 use instant_acme::ChallengeType;
+use routing::labels;
 use security::ServerTls;
 use serving::metrics::{Descriptions, Snapshot};
 use serving::server::{ProxyProtocol, listen_for_browsers};
@@ -54,6 +54,7 @@ use servers::Servers;
 use tcp::TcpPorts;
 
 pub(crate) use acme::ChallengeRelay;
+pub(crate) use announce::Listeners;
 pub(crate) use flags::FLAGS;
 pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
@@ -99,6 +100,8 @@ pub enum VisitorsError {
 pub(crate) struct Visitors {
     /// For HTTP and HTTPS.
     addresses: [Option<SocketAddr>; 2],
+    /// The ports that containers can reach.
+    pub(crate) listeners: Listeners,
     routes: watch::Receiver<Arc<RoutingTable>>,
     counters: Arc<Counters>,
     /// Dropping them ends the servers.
@@ -153,14 +156,27 @@ impl Visitors {
         let mut servers = JoinSet::new();
         let (end, ended) = oneshot::channel();
         let mut ends = vec![end];
-        servers.spawn(TcpPorts::new(settings.ip, shared.clone()).run(ended));
-        let ports = [(http, None), (https, tls.map(|tls| tls.server))];
+        let tcp = TcpPorts::new(settings.ip, shared.clone());
+        let fixed = addresses.iter().flatten().map(SocketAddr::port).collect();
+        let mut listeners = Listeners { ip: settings.ip, fixed, of_apps: tcp.open_ports() };
+        servers.spawn(tcp.run(ended));
+        let mut second = None;
+        if let Some(ip) = settings.second_ip {
+            second = addresses[0].map(|first| open("visitors_http_port", ip, first.port())).transpose()?;
+            let tcp = TcpPorts::new(ip, shared.clone());
+            let fixed = second.iter().map(|(_, address)| address.port()).collect();
+            listeners = Listeners { ip, fixed, of_apps: tcp.open_ports() };
+            let (end, ended) = oneshot::channel();
+            ends.push(end);
+            servers.spawn(tcp.run(ended));
+        }
+        let ports = [(http, None), (second, None), (https, tls.map(|tls| tls.server))];
         for (listener, tls) in ports.into_iter().filter_map(|(port, tls)| Some((port?.0, tls))) {
             let (end, ended) = oneshot::channel();
             ends.push(end);
             servers.spawn(shared.clone().serve(listener, tls, None, ended));
         }
-        Ok(Visitors { addresses, routes, counters, ends, servers, parts, proxy, drain_timeout })
+        Ok(Visitors { addresses, listeners, routes, counters, ends, servers, parts, proxy, drain_timeout })
     }
 
     /// The bound addresses for HTTP and HTTPS, with their actual ports.

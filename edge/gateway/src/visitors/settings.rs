@@ -14,6 +14,8 @@ use super::acme::{AcmeSettings, ExternalAccount};
 #[derive(Clone, Debug, PartialEq)]
 pub struct VisitorsSettings {
     pub(super) ip: IpAddr,
+    /// Another address for HTTP and the ports of apps, at which containers reach a gateway on the loopback address.
+    pub(crate) second_ip: Option<IpAddr>,
     /// Port for HTTP; 0 for any free one, none for no such port.
     pub(super) http_port: Option<u16>,
     pub(super) https_port: Option<u16>,
@@ -35,6 +37,7 @@ impl VisitorsSettings {
         let path = |name: &str| values.non_empty(name).map(PathBuf::from);
         let settings = VisitorsSettings {
             ip: ip_flag(values, "visitors_address")?,
+            second_ip: None,
             http_port: values.number("visitors_http_port")?,
             https_port: values.number("visitors_https_port")?,
             tcp_ports: tcp_ports(values)?,

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serving::server::{ProxyProtocol, listen_for_browsers};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -35,6 +35,8 @@ pub(super) struct TcpPorts {
     /// Ports that can't be opened. Each is logged once.
     refused: BTreeSet<u16>,
     listeners: JoinSet<()>,
+    /// The keys of `open`.
+    numbers: watch::Sender<BTreeSet<u16>>,
 }
 
 struct OpenPort {
@@ -48,7 +50,18 @@ type Accepted = (u16, TcpStream, SocketAddr);
 
 impl TcpPorts {
     pub(super) fn new(ip: IpAddr, servers: Servers) -> TcpPorts {
-        TcpPorts { ip, servers, open: BTreeMap::new(), refused: BTreeSet::new(), listeners: JoinSet::new() }
+        TcpPorts {
+            ip,
+            servers,
+            open: BTreeMap::new(),
+            refused: BTreeSet::new(),
+            listeners: JoinSet::new(),
+            numbers: watch::Sender::default(),
+        }
+    }
+
+    pub(super) fn open_ports(&self) -> watch::Receiver<BTreeSet<u16>> {
+        self.numbers.subscribe()
     }
 
     /// Opens and closes ports as apps come and go, until the sender of `end` is dropped. Connections outlive their port.
@@ -77,6 +90,9 @@ impl TcpPorts {
             }
             let table = routes.borrow_and_update().clone();
             self.update(&table, &sender);
+            if !self.numbers.borrow().iter().eq(self.open.keys()) {
+                self.numbers.send_replace(self.open.keys().copied().collect());
+            }
         }
         self.open.clear();
         drop(accepted);

@@ -3,6 +3,7 @@
 mod across_hosts;
 mod cni;
 mod firewalls;
+mod isolation;
 mod refusals;
 
 use std::net::{Ipv4Addr, SocketAddr};

@@ -107,7 +107,7 @@ impl Cluster {
     /// The agent on this link states its needs.
     fn needs(&mut self, link: u64, sequence: u64, networks: Vec<NetworkNeed>) {
         let endpoint = format!("10.9.0.{}:4789", link % 100);
-        let needs = NetworkNeeds { sequence, networks, endpoint, cni_networks: Vec::new() }.into();
+        let needs = NetworkNeeds { sequence, networks, endpoint, ..NetworkNeeds::default() }.into();
         self.step(Event::NetworkNeeds { link: LinkId(link), needs });
     }
 

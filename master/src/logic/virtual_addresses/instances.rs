@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::ExecutorId;
 use model::endpoints::{Endpoint, EndpointStatus};
 use model::virtual_addresses::{self, VirtualPort, may_have_labels};
+use routing::claims::Claim;
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
@@ -30,8 +31,13 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
     let ports = ports.map(|ports| ports.ports.as_slice()).unwrap_or_default();
     let mut found: BTreeMap<VirtualPort, Instance> = BTreeMap::new();
     for (port, index) in virtual_addresses::of_task(&framework.info.name, discovery, labels) {
+        if !state.claims.admits(framework, task, &Claim::vip(&port.name)) {
+            continue;
+        }
         if let Some(number) = ports.get(index).and_then(|own| network.host_port(own, port.is_udp)) {
-            let new = || Instance { host, ports: BTreeSet::new(), role: task.role().cloned(), status };
+            let is_shared = ports.get(index).is_some_and(virtual_addresses::is_shared);
+            let new =
+                || Instance { is_shared, host, ports: BTreeSet::new(), role: task.role().cloned(), status };
             found.entry(port).or_insert_with(new).ports.insert(number);
         }
     }
@@ -84,7 +90,13 @@ impl TaskNetwork<'_> {
                 let is_host_port = |mapping: &Mapping| scope.is_none() && mapping.host_port == port.number;
                 mapped.or_else(|| same_protocol().find(is_host_port))?.host_port
             }
-            _ => port.number,
+            // Any other port of the host is another server's, which an isolated task could reach through its own VIP.
+            TaskNetwork::Container(container) => {
+                mappings(container)
+                    .find(|mapping| mapping.host_port == port.number && mapping.is_udp == is_udp)?
+                    .host_port
+            }
+            TaskNetwork::Host => port.number,
         };
         u16::try_from(number).ok().filter(|number| *number > 0)
     }
@@ -100,10 +112,22 @@ fn has_own_network(container: &v1::ContainerInfo) -> bool {
 }
 
 /// A port of the host that leads to one of a container.
-struct Mapping {
-    host_port: u32,
+pub(in crate::logic) struct Mapping {
+    pub(in crate::logic) host_port: u32,
     container_port: u32,
-    is_udp: bool,
+    pub(in crate::logic) is_udp: bool,
+}
+
+/// The port mappings of a task, or of its executor.
+pub(in crate::logic) fn mappings_of<'a>(
+    state: &'a State,
+    task: &'a Task,
+) -> impl Iterator<Item = Mapping> + 'a {
+    let container = match TaskNetwork::of(state, task) {
+        Some(TaskNetwork::Container(container)) => Some(container),
+        Some(TaskNetwork::Host) | None => None,
+    };
+    container.into_iter().flat_map(mappings)
 }
 
 /// The port mappings of a container. Mesos has two fields for them: one for Docker containers, one for others.

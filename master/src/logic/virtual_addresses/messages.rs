@@ -14,6 +14,7 @@ use wire::link::from_master::Body;
 
 use super::table::address_in;
 use super::wake_up;
+use crate::logic::networks::isolation::Source;
 use crate::logic::state::State;
 
 /// Shortest time between the beginnings of two rounds.
@@ -102,6 +103,7 @@ fn begin_round(state: &mut State) {
     let messages = &mut state.virtual_queue.messages;
     let (changed, registered) = (take(&mut messages.changed), take(&mut messages.registered));
     changed.iter().for_each(|port| log_problems(state, port));
+    changed.iter().for_each(|port| state.isolation.touch(|| Source::Vip(port.clone())));
     let changes = message(state, changed.iter(), false);
     let everything = if registered.is_empty() {
         link::VirtualAddresses::default()

@@ -101,6 +101,20 @@ impl PortInstances {
         !self.instances.is_empty() && self.instances.keys().all(is_among)
     }
 
+    /// The tasks that may be behind an address.
+    pub(in crate::logic) fn admitted<'a>(
+        &'a self,
+        kept: &'a KeptAddress,
+    ) -> impl Iterator<Item = &'a TaskKey> {
+        self.instances.iter().filter(|(task, one)| kept.refusal(&task.0, one).is_none()).map(|(task, _)| task)
+    }
+
+    /// Whether there are such tasks, and all of them share the port with other teams.
+    pub(in crate::logic) fn is_shared(&self, kept: &KeptAddress) -> bool {
+        let mut instances = self.admitted(kept).filter_map(|task| self.instances.get(task)).peekable();
+        instances.peek().is_some() && instances.all(|instance| instance.is_shared)
+    }
+
     /// `ip:port` of the instances behind an address: those that get new connections, and those that only keep theirs.
     pub fn backends(&self, port: &VirtualPort, kept: &KeptAddress) -> (Vec<String>, Vec<String>) {
         let (mut open, mut draining) = (BTreeSet::new(), BTreeSet::new());
@@ -134,6 +148,8 @@ pub(super) struct Instance {
     /// Role of the task's resources.
     pub(super) role: Option<Role>,
     pub(super) status: EndpointStatus,
+    /// Whether the isolated containers of other teams may connect.
+    pub(super) is_shared: bool,
 }
 
 impl Instance {

@@ -17,6 +17,7 @@ use crate::logic::{
 };
 
 mod endpoints;
+mod isolation;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const SECOND: Duration = Duration::from_secs(1);
@@ -33,6 +34,7 @@ struct Cluster {
     tables: BTreeMap<u64, BTreeMap<String, String>>,
     /// Number of messages about virtual addresses.
     sent: usize,
+    isolation: Vec<(LinkId, link::Isolation)>,
 }
 
 fn settings() -> Settings {
@@ -95,6 +97,7 @@ impl Cluster {
             writes: VecDeque::new(),
             tables: BTreeMap::new(),
             sent: 0,
+            isolation: Vec::new(),
         };
         cluster.step(Event::Elected(Box::default()));
         for number in 1..=agents {
@@ -114,6 +117,7 @@ impl Cluster {
                 Effect::ToAgent { link, message } => match *message {
                     Body::Ping(_) => pings.push(link),
                     Body::VirtualAddresses(message) => self.apply(link, message),
+                    Body::Isolation(message) => self.isolation.push((link, *message)),
                     _ => {}
                 },
                 _ => {}

@@ -50,6 +50,36 @@ impl Expressions<'_, '_> {
         self.meta(6, 1).compare(false, format!("{device}\0").as_bytes())
     }
 
+    /// Matches packets that came in through an interface in a set of names.
+    pub(in crate::network) fn received_by_any(&mut self, set: &str) -> &mut Self {
+        self.meta(6, 1).push("lookup", |to| _ = to.text(1, set).big(2, 1))
+    }
+
+    /// Matches IPv4 packets whose incoming interface and sender are an element of a set.
+    pub(in crate::network) fn has_interface_and_sender(&mut self, set: &str) -> &mut Self {
+        self.meta(6, 1).payload(1, 12, 4, 2).push("lookup", |to| _ = to.text(1, set).big(2, 1))
+    }
+
+    /// Matches frames with this EtherType.
+    pub(in crate::network) fn carries(&mut self, ethertype: u16) -> &mut Self {
+        self.meta(1, 1).compare(false, &ethertype.to_be_bytes())
+    }
+
+    /// Matches frames to a MAC address.
+    pub(in crate::network) fn sent_to_mac(&mut self, mac: [u8; 6]) -> &mut Self {
+        self.payload(0, 0, 6, 1).compare(false, &mac)
+    }
+
+    /// Matches broadcast and multicast frames.
+    pub(in crate::network) fn sent_to_mac_group(&mut self) -> &mut Self {
+        self.payload(0, 0, 6, 1).mask(&[1, 0, 0, 0, 0, 0]).compare(true, &[0; 6])
+    }
+
+    /// Matches IPv4 packets whose header has options.
+    pub(in crate::network) fn has_ip_options(&mut self) -> &mut Self {
+        self.family(IPV4).payload(1, 0, 1, 1).mask(&[0x0f]).compare(true, &[5])
+    }
+
     /// Matches packets that go out through this interface.
     pub(in crate::network) fn sent_by(&mut self, device: &str) -> &mut Self {
         self.meta(7, 1).compare(false, format!("{device}\0").as_bytes())
@@ -128,6 +158,11 @@ impl Expressions<'_, '_> {
         self.push("lookup", |to| _ = to.text(1, set).big(2, 1))
     }
 
+    /// Matches packets whose sender is in a set of IPv4 addresses.
+    pub(in crate::network) fn sent_by_any(&mut self, set: &str) -> &mut Self {
+        self.family(IPV4).payload(1, 12, 4, 1).push("lookup", |to| _ = to.text(1, set).big(2, 1))
+    }
+
     /// Matches packets whose sender isn't in a set of IPv4 addresses.
     pub(in crate::network) fn sent_by_none(&mut self, set: &str) -> &mut Self {
         self.family(IPV4).payload(1, 12, 4, 1);
@@ -135,7 +170,7 @@ impl Expressions<'_, '_> {
         self.push("lookup", |to| _ = to.text(1, set).big(2, 1).big(5, 1))
     }
 
-    /// Matches packets to a range of addresses. Only in tables of IPv4.
+    /// Matches packets to a range of addresses. Only for IPv4 packets.
     pub(in crate::network) fn sent_to_range(&mut self, range: Ipv4Range) -> &mut Self {
         self.payload(1, 16, 4, 1).mask(&range.mask().octets()).compare(false, &range.address(0).octets())
     }
@@ -150,12 +185,12 @@ impl Expressions<'_, '_> {
         self.uses(Protocol::Udp).payload(2, 2, 2, 1).compare(false, &port.to_be_bytes())
     }
 
-    /// Loads the receiver's address, protocol and port into register 1. Only in tables of IPv4.
+    /// Loads the receiver's address, protocol and port into register 1. Only for IPv4 packets.
     fn receiver(&mut self) -> &mut Self {
         self.payload(1, 16, 4, 1).meta(16, 9).payload(2, 2, 2, 10)
     }
 
-    /// Matches packets whose receiver's address, protocol and port are in a set. Only in tables of IPv4.
+    /// Matches packets whose receiver's address, protocol and port are in a set. Only for IPv4 packets.
     pub(in crate::network) fn sent_to_service(&mut self, set: &str) -> &mut Self {
         self.receiver().push("lookup", |to| _ = to.text(1, set).big(2, 1))
     }
@@ -183,6 +218,11 @@ impl Expressions<'_, '_> {
         self.push("reject", |to| _ = to.big(1, 0).bytes(2, &[3]));
     }
 
+    /// Refuses packets of any protocol as administratively prohibited. Only in tables of both families.
+    pub(in crate::network) fn prohibit(&mut self) {
+        self.push("reject", |to| _ = to.big(1, 2).bytes(2, &[3]));
+    }
+
     /// Replaces the sender by an address of the host.
     pub(in crate::network) fn masquerade(&mut self) {
         self.push("masq", |_| ());
@@ -199,6 +239,18 @@ impl Expressions<'_, '_> {
         self.connection(0, 2 | 4)
     }
 
+    /// Matches packets of connections that have had no reply.
+    pub(in crate::network) fn begins_connection(&mut self) -> &mut Self {
+        // `ct state`: new.
+        self.connection(0, 8)
+    }
+
+    /// Matches packets to the side that began their connection.
+    pub(in crate::network) fn replies(&mut self) -> &mut Self {
+        // `ct direction`: reply.
+        self.push("ct", |to| _ = to.big(1, 1).big(2, 1)).compare(false, &[1])
+    }
+
     /// Matches packets of connections that were redirected to another receiver (DNAT).
     pub(in crate::network) fn translated(&mut self) -> &mut Self {
         // `ct status`: dnat.
@@ -210,10 +262,11 @@ impl Expressions<'_, '_> {
     }
 
     /// Clears the other bits of register 1.
-    fn mask(&mut self, bits: &[u8; 4]) -> &mut Self {
+    fn mask(&mut self, bits: &[u8]) -> &mut Self {
+        let zeros = vec![0; bits.len()];
         self.push("bitwise", |to| {
-            to.big(1, 1).big(2, 1).big(3, 4);
-            to.nest(4, |mask| _ = mask.bytes(1, bits)).nest(5, |xor| _ = xor.bytes(1, &[0; 4]));
+            to.big(1, 1).big(2, 1).big(3, u32::try_from(bits.len()).unwrap_or(u32::MAX));
+            to.nest(4, |mask| _ = mask.bytes(1, bits)).nest(5, |xor| _ = xor.bytes(1, &zeros));
         })
     }
 

@@ -9,6 +9,8 @@ use crate::network::{
 };
 use crate::spec::{Protocol, PublishedPorts};
 
+mod isolation;
+
 const MTU: u32 = 1500;
 
 /// Runs `ip` with these arguments.

@@ -176,7 +176,7 @@ fn chain_name(service: VirtualService) -> String {
     format!("{}-{}-{}", service.protocol.as_str(), service.address, service.port)
 }
 
-fn key(virtual_service: VirtualService) -> Vec<u8> {
+pub(in crate::network) fn key(virtual_service: VirtualService) -> Vec<u8> {
     let VirtualService { address, protocol, port } = virtual_service;
     [&octets(address.into())[..], &service(protocol, port)].concat()
 }

@@ -28,6 +28,8 @@ pub(super) struct AgentNetworks {
     /// Those of them that an operator has created as named networks.
     created: BTreeSet<String>,
     networks: BTreeMap<String, Network>,
+    /// Sent along with the needs.
+    pub(super) isolation: Option<link::IsolationNeeds>,
     /// The last needs that were sent, with sequence 0 before the first ones.
     sent: link::NetworkNeeds,
     is_answered: bool,
@@ -80,6 +82,7 @@ impl AgentNetworks {
             cni_networks: Vec::new(),
             created: BTreeSet::new(),
             networks: BTreeMap::new(),
+            isolation: None,
             sent: link::NetworkNeeds::default(),
             is_answered: true,
         }
@@ -178,6 +181,7 @@ impl AgentNetworks {
             networks: needs.into_values().collect(),
             endpoint: self.endpoint.to_string(),
             cni_networks: self.cni_networks.clone(),
+            isolation: self.isolation.clone().map(Box::new),
         };
         if needs == self.sent {
             return None;

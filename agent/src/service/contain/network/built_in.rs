@@ -18,6 +18,7 @@ use tokio::sync::{Mutex, watch};
 use super::records::RecordFolder;
 use super::{devices, dns};
 use crate::config::{ContainerNetworks, Dns};
+use crate::service::contain::Shared;
 use crate::service::isolate::warn_once;
 
 /// File with the address range. No container has such an id.
@@ -224,6 +225,14 @@ impl BuiltInNetwork {
         let state = self.state.blocking_lock();
         let Some(host) = &state.host else { return Ok(()) };
         host.restrict_vxlan(self.settings.vxlan_port, peers).map_err(|error| error_chain(&error))
+    }
+
+    /// Updates the isolation rules of the containers in this network. Blocks.
+    pub(super) fn isolate(&self, shared: &Shared) -> Result<(), String> {
+        let state = self.state.blocking_lock();
+        let Some(host) = &state.host else { return Ok(()) };
+        let containers = state.containers.iter().map(|(id, member)| (id, member.network.address));
+        host.isolate(shared.isolation.rules(shared, containers)?).map_err(|error| error_chain(&error))
     }
 
     /// Releases a container's address and ports. Ignores containers without an address. Blocks.

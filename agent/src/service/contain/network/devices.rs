@@ -54,6 +54,9 @@ struct Devices {
     interfaces: BTreeMap<ContainerId, NetworkInterface>,
 }
 
+/// A container that is being connected, with its address.
+type Starting<'a> = Option<(&'a ContainerId, Ipv4Addr)>;
+
 struct OpenNetwork {
     switch: NetworkSwitch,
     mtu: u32,
@@ -98,7 +101,9 @@ impl NetworkDevices {
             // A former container with this address may have left something.
             made.map(|()| open.address).inspect_err(|_| disconnect(open, &interface))
         };
+        let starting = Some((container, interface.address));
         // With the network in place this is all.
+        devices.isolate(shared, network, starting)?;
         let connected = devices.open.as_ref().map(connect);
         let address = match connected {
             Some(Ok(address)) => address,
@@ -106,7 +111,7 @@ impl NetworkDevices {
                 if let Some(Err(error)) = failed {
                     tracing::debug!(%container, "repairing network {}: {}", network.name, error_chain(&error));
                 }
-                connect(devices.repair(shared, network)?).map_err(|error| error_chain(&error))?
+                connect(devices.repair(shared, network, starting)?).map_err(|error| error_chain(&error))?
             }
         };
         devices.interfaces.insert(container.clone(), interface);
@@ -131,7 +136,7 @@ impl NetworkDevices {
         if !devices.exists && devices.interfaces.is_empty() {
             return Ok(());
         }
-        devices.repair(shared, network)?;
+        devices.repair(shared, network, None)?;
         let Devices { open: Some(open), interfaces, .. } = &*devices else { return Ok(()) };
         let lost = interfaces.iter().filter(|(_, interface)| !open.switch.is_connected(interface));
         for (container, interface) in lost {
@@ -146,6 +151,11 @@ impl NetworkDevices {
             }
         }
         Ok(())
+    }
+
+    /// Updates the isolation rules of a network. Blocks.
+    pub(super) fn isolate(&self, shared: &Shared, network: &NamedNetwork) -> Result<(), String> {
+        lock(&self.of(network.vni)).isolate(shared, network, None)
     }
 
     /// Removes networks without containers that the agent has left. Blocks.
@@ -183,8 +193,26 @@ fn disconnect(open: &OpenNetwork, interface: &NetworkInterface) {
 }
 
 impl Devices {
+    /// Writes the isolation rules for the network's containers, and for one that is about to get an interface.
+    fn isolate(
+        &mut self,
+        shared: &Shared,
+        network: &NamedNetwork,
+        starting: Starting<'_>,
+    ) -> Result<(), String> {
+        let Some(open) = &mut self.open else { return Ok(()) };
+        let containers = self.interfaces.iter().map(|(id, interface)| (id, interface.address));
+        let rules = shared.isolation.rules(shared, containers.chain(starting))?;
+        open.switch.isolate(network, rules).map_err(|error| error_chain(&error))
+    }
+
     /// Creates what is missing of a network: its container, devices and rules.
-    fn repair(&mut self, shared: &Shared, network: &NamedNetwork) -> Result<&OpenNetwork, String> {
+    fn repair(
+        &mut self,
+        shared: &Shared,
+        network: &NamedNetwork,
+        starting: Starting<'_>,
+    ) -> Result<&OpenNetwork, String> {
         let vni = network.vni;
         let id = runtime_id(vni)?;
         let known = shared.network.find(&container_of(vni));
@@ -214,8 +242,11 @@ impl Devices {
         };
         let interfaces: Vec<NetworkInterface> = self.interfaces.values().cloned().collect();
         let maintained = open.switch.maintain(network, open.mtu, &interfaces);
-        let open = self.open.insert(open);
-        maintained.map(|()| &*open).map_err(|error| error_chain(&error))
+        self.open = Some(open);
+        // Before any container is connected to a new namespace.
+        self.isolate(shared, network, starting)?;
+        maintained.map_err(|error| error_chain(&error))?;
+        self.open.as_ref().ok_or_else(|| "it is gone".to_owned())
     }
 }
 

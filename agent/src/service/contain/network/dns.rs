@@ -1,10 +1,10 @@
-//! Creates `/etc/resolv.conf` of containers with a network of their own. Does no I/O except in [`of_host`] and
-//! [`of_gateway`].
+//! Creates `/etc/resolv.conf` of containers with a network of their own. Does no I/O except in [`of_host`],
+//! [`of_gateway`] and [`name_servers`].
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::config::Dns;
+use crate::config::{ContainerNetworks, Dns};
 
 /// The host's own file, and the one with the upstream servers of systemd-resolved, which itself listens on 127.0.0.53.
 const HOST_FILE: &str = "/etc/resolv.conf";
@@ -46,6 +46,17 @@ fn by_gateway(gateway: Ipv4Addr, host: &str) -> String {
     let others = host.lines().map(str::trim);
     let others = others.filter(|line| line.starts_with("search") || line.starts_with("options"));
     format!("nameserver {gateway}\n{}", others.map(|line| format!("{line}\n")).collect::<String>())
+}
+
+/// The IPv4 name servers that containers may be given. `gateway` is that of the bridge network.
+pub(super) fn name_servers(settings: &ContainerNetworks, gateway: Option<Ipv4Addr>) -> Vec<Ipv4Addr> {
+    let named = settings.dns_of_named.iter().map(|network| &network.dns);
+    let configured = named.chain(&settings.dns_of_mesos).chain(&settings.dns_of_docker);
+    let text: String = configured.map(of_operator).chain([of_host().0]).collect();
+    let listed = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("nameserver")?.split_whitespace().next()?.parse().ok());
+    listed.chain(gateway.filter(|_| !settings.dns.is_empty())).collect()
 }
 
 /// The operator's settings. Mesos: `--default_container_dns`.

@@ -152,6 +152,20 @@ impl NamedNetworks {
         }
     }
 
+    /// Sets the agent's part in network isolation, and sends it if it has changed.
+    pub(super) fn set_isolation_needs(&self, needs: Option<link::IsolationNeeds>) {
+        self.addresses().networks.isolation = needs;
+        self.report_needs();
+    }
+
+    /// Updates the isolation rules of all networks. Blocks.
+    pub(super) fn isolate(&self, shared: &Shared) -> Result<(), String> {
+        // An error of one network must not prevent the others.
+        let all: Vec<_> =
+            self.networks().iter().map(|network| self.devices.isolate(shared, network)).collect();
+        all.into_iter().collect()
+    }
+
     /// Applies a message of the master.
     pub(crate) fn assign(&self, assignments: link::NetworkAssignments) {
         let mut addresses = self.addresses();

@@ -100,7 +100,9 @@ fn an_endpoint_is_published_with_its_running_status() {
         let mut out = Vec::new();
         cluster.state.step(cluster.now, update, &mut out);
         let published = out.iter().find_map(|effect| match effect {
-            Effect::ToOperators(OperatorEvent::EndpointChanged(_, Endpoint { status, .. })) => Some(*status),
+            Effect::ToOperators(OperatorEvent::EndpointChanged(_, Endpoint { status, .. }, _)) => {
+                Some(*status)
+            }
             _ => None,
         });
         assert_eq!(published, Some(expected));

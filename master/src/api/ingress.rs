@@ -1,0 +1,59 @@
+//! `/isolation/ingress`: gateways announce their ingress ports, which isolated containers may reach.
+//!
+//! The master holds the request open, and the ports count as long as it lasts. So they are closed when their gateway
+//! exits, and the gateway notices at once when it has to tell another leader.
+//!
+//! Gateways face the internet and have only the role `view`. With it they open ports of no host but their own.
+
+use std::time::Duration;
+
+use http::{Method, Request, Response, StatusCode};
+use model::networks::{IngressPorts, MAX_HOST_ADDRESSES};
+use security::Caller;
+use security::access::{Action, Object};
+use serving::server::{ConnectionHandle, RequestBody};
+
+use super::networks::not_allowed;
+use super::{Api, Body, ErrorResponse, bad_request, empty};
+use crate::logic::GatewayPorts;
+
+/// Time after which a gateway has to repeat its request, in case its host has failed.
+const LIFETIME: Duration = Duration::from_secs(300);
+/// Most combinations of address and port of one gateway.
+const MAX_ENTRIES: usize = 100_000;
+
+pub async fn handle(
+    api: &Api,
+    request: Request<RequestBody>,
+    caller: &Caller,
+    connection: &ConnectionHandle,
+) -> Result<Response<Body>, ErrorResponse> {
+    api.need_leader(request.uri())?;
+    if request.method() != Method::POST {
+        return Err(not_allowed(request.method(), "POST"));
+    }
+    let sender = match api.policy().require(&caller.subject(), Action::ChangeNetworks, &Object::cluster()) {
+        Ok(()) => None,
+        // A user's request that a gateway passes on comes from the gateway's host, too.
+        Err(denied) if request.headers().contains_key("x-forwarded-for") => return Err(denied.into()),
+        Err(_) => Some(connection.peer().ip().to_canonical()),
+    };
+    let ingress: IngressPorts = serde_json::from_slice(&api.bodies.read(request).await?)
+        .map_err(|why| bad_request(format!("Expecting JSON with host, addresses and ports: {why}")))?;
+    if ingress.addresses.len() > MAX_HOST_ADDRESSES
+        || ingress.addresses.len() * ingress.ports.len() > MAX_ENTRIES
+    {
+        return Err(bad_request(format!(
+            "A gateway has at most {MAX_HOST_ADDRESSES} addresses, and {MAX_ENTRIES} ports at all of them together; \
+             choose one address with --visitors_address"
+        )));
+    }
+    let _announced = api.gateways.announce(GatewayPorts { ingress, sender });
+    let mut leading = api.leading.clone();
+    tokio::select! {
+        () = tokio::time::sleep(LIFETIME) => {}
+        _ = leading.wait_for(|is_leading| !is_leading) => {}
+        () = connection.server_ends() => {}
+    }
+    Ok(empty(StatusCode::OK))
+}

@@ -1,0 +1,228 @@
+//! Network isolation: tells agents with isolated containers which addresses to block, and which ports stay open.
+//!
+//! Agents, tasks, VIPs and servers each contribute entries to one [`Table`]. An agent names the teams of its isolated
+//! containers, gets a snapshot, and then the changes that concern these teams. Nothing happens in a cluster whose
+//! policies isolate nobody.
+//!
+//! A new leader knows a host's addresses and a task's ports only when the agent is back. So agents unblock an address
+//! only when they are told to, and close unlisted ports only once the leader has recovered.
+
+mod sources;
+mod table;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::time::Duration;
+
+use model::{AgentId, Timestamp};
+use security::access::Rule;
+use wire::link;
+
+pub(in crate::logic) use sources::Source;
+pub use sources::{ClusterServers, GatewayPorts};
+use table::Table;
+
+use crate::logic::state::State;
+use crate::logic::timers::Timer;
+use crate::logic::virtual_addresses::RECOVERY_PAUSE;
+
+/// Shortest time between the beginnings of two rounds of messages.
+const ROUND_INTERVAL: Duration = Duration::from_millis(100);
+/// Most work in one step, in entries of messages. Each message counts as some more.
+const MAX_STEP_ENTRIES: usize = 20_000;
+const MESSAGE_ENTRIES: usize = 60;
+/// Pause before a round continues with the next agents.
+const STEP_PAUSE: Duration = Duration::from_millis(5);
+/// Time that gateways have to announce their ports to a new leader.
+const GATEWAY_PAUSE: Duration = Duration::from_secs(5);
+
+/// The master's state of network isolation.
+#[derive(Clone, Debug, Default)]
+pub(in crate::logic) struct Isolation {
+    /// None until the service has reported them. No agent gets a snapshot without them.
+    servers: Option<ClusterServers>,
+    /// None while no policy isolates containers.
+    active: Option<Box<Active>>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Active {
+    table: Table,
+    /// Sources whose entries may have changed since the round began.
+    touched: BTreeSet<Source>,
+    /// Agents with isolated containers, with what they have asked for on their present link.
+    subscribers: BTreeMap<AgentId, Subscription>,
+    /// Subscribers that get a snapshot in the next round.
+    waiting: BTreeSet<AgentId>,
+    /// The agents that still get a message of this round, and whether it is a snapshot.
+    recipients: BTreeMap<AgentId, bool>,
+    /// The changes of this round, by team.
+    changes: BTreeMap<String, link::Isolation>,
+    /// Whether this leader knows all open ports.
+    is_recovered: bool,
+    /// Earliest time of the next round, and of the next message.
+    next_round: Timestamp,
+    due: Timestamp,
+    timer: Option<Timestamp>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Subscription {
+    teams: BTreeSet<String>,
+    generation: u64,
+}
+
+impl Isolation {
+    /// Has the entries of a source computed again.
+    pub(in crate::logic) fn touch(&mut self, source: impl FnOnce() -> Source) {
+        if let Some(active) = &mut self.active {
+            active.touched.insert(source());
+        }
+    }
+}
+
+/// Handles the service's report of masters, ZooKeeper servers and gateways.
+pub(in crate::logic) fn on_servers(state: &mut State, mut servers: ClusterServers) {
+    // A master that is down for a moment still has its host.
+    servers.hosts.extend(state.isolation.servers.take().into_iter().flat_map(|before| before.hosts));
+    state.isolation.servers = Some(servers);
+    state.isolation.touch(|| Source::Servers);
+}
+
+/// Handles an agent that has registered or was removed. What it has asked for on an earlier link is void.
+pub(in crate::logic) fn on_agent_changed(state: &mut State, agent: &AgentId) {
+    if let Some(active) = &mut state.isolation.active {
+        active.subscribers.remove(agent);
+        active.touched.insert(Source::Agent(agent.clone()));
+    }
+}
+
+/// Handles the latest needs of an agent.
+pub(super) fn on_needs(state: &mut State, agent: &AgentId) {
+    if state.isolation.active.is_none() {
+        return;
+    }
+    let wanted = sources::stated_needs(state, agent).filter(|needs| !needs.teams.is_empty()).map(|needs| {
+        Subscription { teams: needs.teams.iter().cloned().collect(), generation: needs.generation }
+    });
+    let Some(active) = &mut state.isolation.active else { return };
+    active.touched.insert(Source::Agent(agent.clone()));
+    let before = active.subscribers.remove(agent);
+    if let Some(wanted) = wanted {
+        if before.as_ref() != Some(&wanted) {
+            active.waiting.insert(agent.clone());
+        }
+        active.subscribers.insert(agent.clone(), wanted);
+    }
+}
+
+/// Handles the end of a timer. The end of the step does the rest.
+pub(in crate::logic) fn on_timer(state: &mut State) {
+    if let Some(active) = &mut state.isolation.active {
+        active.timer.take_if(|due| *due <= state.now);
+    }
+}
+
+/// Follows the policies, and sends agents what is due.
+pub(in crate::logic) fn finish_step(state: &mut State) {
+    let mut policies = state.policy.grants.policies.values();
+    if state.stepped_down || policies.all(|policy| policy.allow.contains(&Rule::ClusterAccess)) {
+        state.isolation.active = None;
+        return;
+    }
+    if state.isolation.active.is_none() {
+        state.isolation.active = Some(Box::new(Active { touched: sources::all(state), ..Active::default() }));
+        let agents: Vec<AgentId> = state.network_needs.keys().cloned().collect();
+        agents.iter().for_each(|agent| on_needs(state, agent));
+    }
+    if state.isolation.servers.is_some()
+        && let Some(mut active) = state.isolation.active.take()
+    {
+        active.proceed(state);
+        state.isolation.active = Some(active);
+    }
+}
+
+impl Active {
+    fn proceed(&mut self, state: &mut State) {
+        let recovery_end =
+            state.elected + if state.recovered.is_empty() { GATEWAY_PAUSE } else { RECOVERY_PAUSE };
+        if !self.is_recovered && recovery_end <= state.now {
+            self.is_recovered = true;
+            self.waiting.extend(self.subscribers.keys().cloned());
+        }
+        if !self.is_idle() && self.due <= state.now {
+            if self.recipients.is_empty() {
+                self.begin_round(state);
+            }
+            self.send_some(state);
+        }
+        let next = [(!self.is_idle()).then_some(self.due), (!self.is_recovered).then_some(recovery_end)];
+        if let Some(due) = next.into_iter().flatten().min()
+            && self.timer.is_none_or(|timer| due < timer)
+        {
+            self.timer = Some(due);
+            state.timers.set(due, Timer::Isolation);
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        self.touched.is_empty() && self.waiting.is_empty() && self.recipients.is_empty()
+    }
+
+    fn begin_round(&mut self, state: &State) {
+        // The ports of a gateway depend on the addresses of the agent on its host.
+        if self.touched.iter().any(|source| matches!(source, Source::Agent(_))) {
+            self.touched.insert(Source::Servers);
+        }
+        for source in take(&mut self.touched) {
+            let entries = sources::entries(state, &source, self.table.entries_of(&source));
+            self.table.set(source, entries);
+        }
+        self.changes = self.table.take_changes();
+        if !self.changes.is_empty() {
+            let is_for_all = self.changes.contains_key(table::ALL_TEAMS);
+            let concerned = self.subscribers.iter().filter(|(_, subscription)| {
+                is_for_all || subscription.teams.iter().any(|team| self.changes.contains_key(team))
+            });
+            self.recipients = concerned.map(|(agent, _)| (agent.clone(), false)).collect();
+        }
+        self.recipients.extend(take(&mut self.waiting).into_iter().map(|agent| (agent, true)));
+        self.next_round = state.now + ROUND_INTERVAL;
+    }
+
+    /// Sends the messages of the round to the next agents.
+    fn send_some(&mut self, state: &mut State) {
+        let mut rest = MAX_STEP_ENTRIES;
+        while rest > 0 {
+            let Some((agent, is_snapshot)) = self.recipients.pop_first() else { break };
+            let Some(Subscription { teams, .. }) = self.subscribers.get(&agent) else { continue };
+            let message = match is_snapshot {
+                true => link::Isolation {
+                    replaces_ports: self.is_recovered,
+                    vip_range: state
+                        .settings
+                        .virtual_addresses
+                        .map(|range| range.to_string())
+                        .unwrap_or_default(),
+                    ..self.table.snapshot(teams)
+                },
+                false => self.changes_for(teams),
+            };
+            let size =
+                message.blocked.len() + message.unblocked.len() + message.opened.len() + message.closed.len();
+            rest = rest.saturating_sub(MESSAGE_ENTRIES + size);
+            state.send_to_agent(&agent, message);
+        }
+        self.due = if self.recipients.is_empty() { self.next_round } else { state.now + STEP_PAUSE };
+    }
+
+    fn changes_for(&self, teams: &BTreeSet<String>) -> link::Isolation {
+        let mut message = self.changes.get(table::ALL_TEAMS).cloned().unwrap_or_default();
+        for own in teams.iter().filter_map(|team| self.changes.get(team)) {
+            message.opened.extend_from_slice(&own.opened);
+            message.closed.extend_from_slice(&own.closed);
+        }
+        message
+    }
+}

@@ -1,0 +1,164 @@
+//! The addresses that agents, tasks, VIPs and servers have blocked, and the ports that they open.
+
+use core::net::{IpAddr, Ipv4Addr};
+use std::collections::BTreeSet;
+
+use model::AgentId;
+use model::endpoints::EndpointStatus;
+use model::networks::IngressPorts;
+use model::virtual_addresses::VirtualPort;
+use wire::link;
+
+use super::table::{ALL_TEAMS, Entry, OpenPort};
+use crate::logic::state::{State, TaskKey};
+use crate::logic::virtual_addresses::{address_in, mappings_of};
+
+/// The cluster's servers other than agents.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterServers {
+    /// Addresses of masters and ZooKeeper servers.
+    pub hosts: BTreeSet<Ipv4Addr>,
+    /// Those of this master's host.
+    pub own: BTreeSet<Ipv4Addr>,
+    pub gateways: Vec<GatewayPorts>,
+}
+
+/// The ports that a gateway has announced.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GatewayPorts {
+    pub ingress: IngressPorts,
+    /// The source address of its request, if it may open only ports of the host that has this address.
+    pub sender: Option<IpAddr>,
+}
+
+/// Something that contributes entries.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::logic) enum Source {
+    Servers,
+    Agent(AgentId),
+    Task(TaskKey),
+    Vip(VirtualPort),
+}
+
+pub(super) fn all(state: &State) -> BTreeSet<Source> {
+    let agents = state.agents.keys().chain(state.recovered.keys()).chain(state.unreachable.keys());
+    let agents = agents.cloned().map(Source::Agent);
+    let tasks = state.tasks.keys().cloned().map(Source::Task);
+    let vips = state.virtual_ports.keys().cloned().map(Source::Vip);
+    [Source::Servers].into_iter().chain(agents).chain(tasks).chain(vips).collect()
+}
+
+/// The present entries of a source, which had those `before`.
+pub(super) fn entries(state: &State, source: &Source, before: Option<&BTreeSet<Entry>>) -> BTreeSet<Entry> {
+    let found = match source {
+        Source::Servers => state.isolation.servers.as_ref().map(|servers| of_servers(state, servers)),
+        Source::Agent(agent) => of_agent(state, agent, before),
+        Source::Task(key) => of_task(state, key),
+        Source::Vip(port) => of_vip(state, port),
+    };
+    found.unwrap_or_default()
+}
+
+/// What an agent has stated on its present link.
+pub(super) fn stated_needs<'a>(state: &'a State, agent: &AgentId) -> Option<&'a link::IsolationNeeds> {
+    let link = state.agents.get(agent)?.link?;
+    state.network_needs.get(agent).filter(|needs| needs.link == link)?.message.isolation.as_deref()
+}
+
+fn of_servers(state: &State, servers: &ClusterServers) -> BTreeSet<Entry> {
+    let mut entries: BTreeSet<Entry> = servers.hosts.iter().copied().map(Entry::Blocked).collect();
+    for GatewayPorts { ingress: IngressPorts { host, addresses, ports }, sender } in &servers.gateways {
+        let allowed = sender.map(|sender| addresses_of_host(state, servers, sender));
+        for address in allowed.as_ref().unwrap_or(addresses).intersection(addresses) {
+            let open =
+                OpenPort { address: address.to_bits(), gateway: host.to_bits(), ..OpenPort::default() };
+            entries.extend(ports.iter().map(|&port| Entry::Open(OpenPort { port, ..open.clone() })));
+        }
+    }
+    entries
+}
+
+/// All known addresses of the host that has this one.
+fn addresses_of_host(state: &State, servers: &ClusterServers, address: IpAddr) -> BTreeSet<Ipv4Addr> {
+    if address.is_loopback() || ipv4(address).is_some_and(|address| servers.own.contains(&address)) {
+        return servers.own.clone();
+    }
+    let Some(address) = ipv4(address) else { return BTreeSet::new() };
+    let stated = state.network_needs.values().filter_map(|needs| needs.message.isolation.as_ref());
+    let same_host = stated.filter(|needs| needs.addresses.contains(&address.to_bits()));
+    same_host
+        .flat_map(|needs| &needs.addresses)
+        .map(|bits| Ipv4Addr::from_bits(*bits))
+        .chain([address])
+        .collect()
+}
+
+fn of_agent(state: &State, agent: &AgentId, before: Option<&BTreeSet<Entry>>) -> Option<BTreeSet<Entry>> {
+    let registered = state.agents.get(agent).map(|row| vec![&row.facts.address, &row.facts.info.hostname]);
+    let lost = || state.unreachable.get(agent).map(|row| vec![&row.address, &row.hostname]);
+    let recovered = || state.recovered.get(agent).map(|info| vec![&info.hostname]);
+    let mut names = registered.or_else(lost).or_else(recovered)?;
+    let stated = stated_needs(state, agent);
+    let mut entries = BTreeSet::new();
+    if stated.is_none() {
+        entries.extend(before.into_iter().flatten().cloned());
+        // The registry has no address of an agent, but those of its VXLAN devices.
+        let members = state.networks.values().filter_map(|network| network.agents.get(agent));
+        names.extend(members.map(|member| &member.endpoint));
+    }
+    let named = names.iter().filter_map(|name| name.split(':').next()?.parse::<Ipv4Addr>().ok());
+    let stated = stated.iter().flat_map(|needs| &needs.addresses).map(|bits| Ipv4Addr::from_bits(*bits));
+    let usable = named.chain(stated).filter(|address| !address.is_loopback() && !address.is_unspecified());
+    entries.extend(usable.map(Entry::Blocked));
+    Some(entries)
+}
+
+/// The mapped ports of a task. Only while it runs does its keeper hold them, so that no other server can have them.
+fn of_task(state: &State, key: &TaskKey) -> Option<BTreeSet<Entry>> {
+    let task = state.tasks.get(key)?;
+    let mut mappings = mappings_of(state, task).peekable();
+    mappings.peek()?;
+    let endpoint = task.endpoint(&state.agents, &state.unreachable);
+    let address = ipv4(endpoint.host).filter(|_| endpoint.status != EndpointStatus::Down)?.to_bits();
+    let team = team_of(state, key)?;
+    let entries = mappings.filter_map(|mapping| {
+        let port = u16::try_from(mapping.host_port).ok()?;
+        Some(Entry::Open(OpenPort { team: team.clone(), address, port, is_udp: mapping.is_udp, gateway: 0 }))
+    });
+    Some(entries.collect())
+}
+
+/// A VIP is open to the teams of its instances, and to all teams if all of its instances share it.
+fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
+    let range = state.settings.virtual_addresses?;
+    let kept = address_in(&state.virtual_addresses, Some(range), &port.name)?;
+    let address = ipv4(kept.address)?;
+    let row = state.virtual_ports.get(port)?;
+    let teams: BTreeSet<String> = match row.is_shared(kept) {
+        true => [ALL_TEAMS.to_owned()].into(),
+        false => row.admitted(kept).filter_map(|key| team_of(state, key)).collect(),
+    };
+    let open = teams.into_iter().map(|team| {
+        Entry::Open(OpenPort {
+            team,
+            address: address.to_bits(),
+            port: port.port,
+            is_udp: port.is_udp,
+            gateway: 0,
+        })
+    });
+    // Agents block the whole range.
+    Some(open.chain((!range.contains(address)).then_some(Entry::Blocked(address))).collect())
+}
+
+fn team_of(state: &State, key: &TaskKey) -> Option<String> {
+    let task = state.tasks.get(key).or_else(|| state.unreachable_tasks.get(key))?;
+    Some(task.object(&state.frameworks.get(&key.0)?.info).path.top_level().to_string())
+}
+
+fn ipv4(address: IpAddr) -> Option<Ipv4Addr> {
+    match address {
+        IpAddr::V4(address) => Some(address),
+        IpAddr::V6(_) => None,
+    }
+}

@@ -1,0 +1,172 @@
+//! The nftables tables of network isolation. Each function creates its table if `before` is none, and else changes only
+//! the elements of its sets.
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use rustix::io::Errno;
+
+use super::{IsolatedTeam, IsolationRules};
+use crate::network::links::GATEWAY_MAC;
+use crate::network::netlink::Netlink;
+use crate::network::nftables::{BRIDGE, Hook, INET, IPV4, Part, Transaction, Verdict};
+use crate::network::range::Ipv4Range;
+use crate::network::virtual_addresses::rules::key as service_key;
+use crate::spec::device_name;
+
+/// After connection tracking, and before the DNAT of VIPs and mapped ports.
+const PRIORITY: i32 = -150;
+const SERVICE: [Part; 3] = [Part::Ipv4Address, Part::Protocol, Part::Port];
+const ETHERTYPE_IPV4: u16 = 0x0800;
+const ETHERTYPE_ARP: u16 = 0x0806;
+
+/// Writes the table for packets that the namespace routes or receives.
+pub(super) fn write_routed(
+    filter: &Netlink,
+    table: &str,
+    subnet: Option<Ipv4Range>,
+    before: Option<&IsolationRules>,
+    after: &IsolationRules,
+) -> Result<(), Errno> {
+    let mut all = Transaction::new(INET, table);
+    match before {
+        None => create_routed(&mut all, subnet, after),
+        // The chain exists. Older kernels don't answer an empty transaction.
+        Some(_) => all.chain("refuse"),
+    }
+    let nothing = IsolationRules::default();
+    let before = before.unwrap_or(&nothing);
+    let address_key = |address: Ipv4Addr| address.octets().to_vec();
+    change_set(&mut all, "hosts", &before.hosts, &after.hosts, address_key);
+    change_set(&mut all, "open", &before.open, &after.open, service_key);
+    change_set(&mut all, "interfaces", &containers(before), &containers(after), interface_key);
+    let new_team = IsolatedTeam::default();
+    let former = before.teams.values().chain(std::iter::repeat(&new_team));
+    for (number, (new, old)) in after.teams.values().zip(former).enumerate() {
+        change_set(&mut all, &format!("containers-{number}"), &old.containers, &new.containers, address_key);
+        change_set(&mut all, &format!("open-{number}"), &old.open, &new.open, service_key);
+    }
+    all.commit(filter)
+}
+
+fn create_routed(all: &mut Transaction<'_>, subnet: Option<Ipv4Range>, rules: &IsolationRules) {
+    all.create_table();
+    all.set("hosts", &[Part::Ipv4Address], &[]);
+    all.set("open", &SERVICE, &[]);
+    all.set("interfaces", &[Part::InterfaceName], &[]);
+
+    all.chain("refuse");
+    // A reply that connection tracking finds invalid gets here, too. A reset would abort its connection.
+    all.rule("refuse", |rule| rule.begins_connection().reset());
+    all.rule("refuse", |rule| rule.begins_connection().prohibit());
+    all.rule("refuse", |rule| rule.end(Verdict::Drop));
+
+    all.chain("outside");
+    all.rule("outside", |rule| rule.sent_to_host().end(Verdict::Goto("refuse")));
+    all.rule("outside", |rule| rule.sent_to_any("hosts").end(Verdict::Goto("refuse")));
+    for range in &rules.ranges {
+        all.rule("outside", |rule| rule.family(IPV4).sent_to_range(*range).end(Verdict::Goto("refuse")));
+    }
+    all.rule("outside", |rule| rule.end(Verdict::Accept));
+
+    all.base_chain("egress", "filter", Hook::Prerouting, PRIORITY);
+    all.rule("egress", |rule| rule.replies().end(Verdict::Accept));
+    for (number, team) in rules.teams.values().enumerate() {
+        let chain = format!("team-{number}");
+        let containers = format!("containers-{number}");
+        let open = format!("open-{number}");
+        all.set(&containers, &[Part::Ipv4Address], &[]);
+        all.set(&open, &SERVICE, &[]);
+        all.chain(&chain);
+        // A source route would replace the destination after this check.
+        all.rule(&chain, |rule| rule.has_ip_options().end(Verdict::Drop));
+        if let Some(subnet) = subnet {
+            all.rule(&chain, |rule| rule.family(IPV4).sent_to_range(subnet).end(Verdict::Accept));
+        }
+        for set in ["open", &open] {
+            all.rule(&chain, |rule| rule.family(IPV4).sent_to_service(set).end(Verdict::Accept));
+        }
+        let rest = if team.reaches_outside { "outside" } else { "refuse" };
+        all.rule(&chain, |rule| rule.end(Verdict::Goto(rest)));
+        all.rule("egress", |rule| {
+            rule.sent_by_container().sent_by_any(&containers).end(Verdict::Goto(&chain));
+        });
+    }
+    // IPv6 in the bridge network.
+    all.rule("egress", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("refuse")));
+}
+
+/// Writes the table for the bridge of an overlay network. The routed table knows containers only by their addresses,
+/// which this one verifies.
+pub(super) fn write_switched(
+    filter: &Netlink,
+    table: &str,
+    subnet: Ipv4Range,
+    before: Option<&IsolationRules>,
+    after: &IsolationRules,
+) -> Result<(), Errno> {
+    let old = before.map(containers).unwrap_or_default();
+    let new = containers(after);
+    if old == new {
+        return Ok(());
+    }
+    let mut all = Transaction::new(BRIDGE, table);
+    if before.is_none() {
+        create_switched(&mut all, subnet);
+    }
+    change_set(&mut all, "interfaces", &old, &new, interface_key);
+    change_set(&mut all, "senders", &old, &new, |address| {
+        [&interface_key(address)[..], &address.octets()].concat()
+    });
+    all.commit(filter)
+}
+
+fn create_switched(all: &mut Transaction<'_>, subnet: Ipv4Range) {
+    all.create_table();
+    all.set("interfaces", &[Part::InterfaceName], &[]);
+    all.set("senders", &[Part::InterfaceName, Part::Ipv4Address], &[]);
+
+    // Another host would route a frame that is addressed to a device of its bridge, and it has no rules for this sender.
+    all.chain("verified");
+    all.rule("verified", |rule| rule.sent_to_mac(GATEWAY_MAC).end(Verdict::Accept));
+    all.rule("verified", |rule| rule.carries(ETHERTYPE_IPV4).sent_to_range(subnet).end(Verdict::Accept));
+    all.rule("verified", |rule| rule.sent_to_mac_group().end(Verdict::Accept));
+    all.rule("verified", |rule| rule.end(Verdict::Drop));
+
+    all.chain("isolated");
+    all.rule("isolated", |rule| rule.carries(ETHERTYPE_ARP).end(Verdict::Accept));
+    all.rule("isolated", |rule| {
+        rule.carries(ETHERTYPE_IPV4).has_interface_and_sender("senders").end(Verdict::Goto("verified"));
+    });
+    all.rule("isolated", |rule| rule.end(Verdict::Drop));
+
+    all.base_chain("ports", "filter", Hook::Prerouting, PRIORITY);
+    all.rule("ports", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("isolated")));
+}
+
+pub(super) fn delete(filter: &Netlink, family: u8, table: &str) -> Result<(), Errno> {
+    let mut all = Transaction::new(family, table);
+    all.delete_table();
+    all.commit(filter)
+}
+
+fn containers(rules: &IsolationRules) -> BTreeSet<Ipv4Addr> {
+    rules.teams.values().flat_map(|team| &team.containers).copied().collect()
+}
+
+/// The name of the outer end of a container's interface, padded to `IFNAMSIZ`.
+fn interface_key(container: Ipv4Addr) -> Vec<u8> {
+    let mut name = device_name(container).into_bytes();
+    name.resize(16, 0);
+    name
+}
+
+fn change_set<T: Copy + Ord>(
+    all: &mut Transaction<'_>,
+    set: &str,
+    before: &BTreeSet<T>,
+    after: &BTreeSet<T>,
+    key: impl Fn(T) -> Vec<u8>,
+) {
+    before.difference(after).for_each(|old| all.delete_element(set, &key(*old)));
+    after.difference(before).for_each(|new| all.add_element(set, &key(*new), &[]));
+}
