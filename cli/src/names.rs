@@ -23,10 +23,12 @@ const LISTED: &[&str] = &[
     "images",
     "jobs",
     "networks",
+    "policies",
     "quotas",
     "reservations",
     "roles",
     "tasks",
+    "teams",
     "volumes",
 ];
 const HELP: [&str; 4] = ["-h", "--help", "-V", "--version"];
@@ -42,7 +44,10 @@ pub fn command(name: &'static str) -> Command {
         "reservation" => "reservations",
         "volume" => "volumes",
         "quota" => "quotas",
+        "claim" => "claims",
         "role" => "roles",
+        "team" => "teams",
+        "policy" => "policies",
         "frameworks" => "framework",
         "list" => "ls",
         "remove" | "delete" => "rm",

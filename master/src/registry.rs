@@ -128,7 +128,10 @@ pub async fn reset_access(at: &RegistryLocation) -> Result<(), RegistryTransferE
     };
     let mut store = open_without_masters(at).await?;
     store.read().await?.ok_or(RegistryTransferError::None(location))?;
-    let grants = store.lead(0).await?.grants.reopened();
+    let mut grants = store.lead(0).await?.grants.reopened();
+    // Agents and schedulers open only for a version above that of their copy, which a lost registry doesn't know.
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
+    grants.version = grants.version.max(now.as_secs());
     Ok(store.apply(&[RegistryOperation::SetGrants(grants.into())]).await?)
 }
 
@@ -175,6 +178,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "maintenance": maintenance::to_json(&contents.maintenance),
         "roles": roles::to_json(&contents.roles),
         "networks": networks::to_json(&contents.networks),
+        "claims": contents.claims.values().collect::<Vec<_>>(),
         "secrets": secrets::to_json(&contents.secrets),
         "virtual_addresses": virtual_addresses::to_json(&contents.virtual_addresses),
     });
@@ -237,6 +241,11 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     // Exports of earlier versions have no grants.
     if let Some(grants) = all.get("access") {
         contents.grants = Arc::new(Grants::deserialize(grants).map_err(|why| format!("its grants: {why}"))?);
+    }
+    // Exports of earlier versions have no claims.
+    if let Some(claims) = all.get("claims") {
+        let rows = Vec::deserialize(claims).map_err(|why| format!("its claims: {why}"))?;
+        contents.claims = (1..).zip(rows).collect();
     }
     contents.maintenance = maintenance::from_json(&all["maintenance"])?;
     contents.roles = roles::from_json(&all["roles"])?;
@@ -318,6 +327,7 @@ mod tests {
             networks: [("vnet1".to_owned(), Arc::new(network()))].into(),
             virtual_addresses: virtual_addresses(),
             secrets: Default::default(),
+            claims: Default::default(),
         }
     }
 

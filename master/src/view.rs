@@ -15,8 +15,8 @@ use wire::v1;
 pub use visible::Visibility;
 
 use crate::logic::{
-    Agent, AgentNeeds, Executor, ExecutorKey, Framework, LostAgent, MaintenanceTables, MasterCounters,
-    NetworkTable, Offer, PortInstances, RoleConfig, Secrets, SharingSettings, State, Task,
+    Agent, AgentNeeds, ClaimTable, Executor, ExecutorKey, Framework, LostAgent, MaintenanceTables,
+    MasterCounters, NetworkTable, Offer, PortInstances, RoleConfig, Secrets, SharingSettings, State, Task,
     VirtualAddressTable,
 };
 
@@ -41,6 +41,7 @@ pub struct View {
     pub network_needs: CowMap<AgentId, AgentNeeds>,
     pub virtual_addresses: Arc<VirtualAddressTable>,
     pub secrets: Secrets,
+    pub claims: ClaimTable,
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
     pub counters: MasterCounters,
     /// Number of offer filters by role.
@@ -73,6 +74,7 @@ impl View {
             network_needs: state.network_needs.clone(),
             virtual_addresses: state.virtual_addresses.clone(),
             secrets: state.secrets.clone(),
+            claims: state.claims.clone(),
             virtual_ports: state.virtual_ports.clone(),
             counters: state.counters.clone(),
             refusals: state.allocator.filters_by_role(),
@@ -103,6 +105,7 @@ impl View {
             network_needs,
             virtual_addresses,
             secrets,
+            claims,
             virtual_ports,
             counters: _,
             refusals: _,
@@ -129,6 +132,7 @@ impl View {
             && network_needs.is_same(&state.network_needs)
             && Arc::ptr_eq(virtual_addresses, &state.virtual_addresses)
             && Arc::ptr_eq(&secrets.table, &state.secrets.table)
+            && claims.is_same(&state.claims)
             && virtual_ports.is_same(&state.virtual_ports)
     }
 

@@ -6,6 +6,7 @@ mod agents;
 mod app;
 mod ca;
 mod chronos;
+mod claim;
 mod completion;
 mod dev;
 mod dns;
@@ -23,6 +24,7 @@ mod logs;
 mod marathon;
 mod master;
 mod network;
+mod policy;
 mod quota;
 mod registry;
 mod reservation;
@@ -33,6 +35,7 @@ mod secret;
 mod service;
 mod supervise;
 mod task;
+mod team;
 mod volume;
 
 use std::ffi::OsString;
@@ -67,6 +70,9 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "secret", describe: secret::describe, run: secret::run },
     Entry { name: "network", describe: network::describe, run: network::run },
     Entry { name: "access", describe: access::describe, run: access::run },
+    Entry { name: "claim", describe: claim::describe, run: claim::run },
+    Entry { name: "team", describe: team::describe, run: team::run },
+    Entry { name: "policy", describe: policy::describe, run: policy::run },
     Entry { name: "reservation", describe: reservation::describe, run: reservation::run },
     Entry { name: "volume", describe: volume::describe, run: volume::run },
     Entry { name: "frameworks", describe: frameworks::describe, run: frameworks::run },

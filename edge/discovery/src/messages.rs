@@ -7,6 +7,8 @@ use http::Uri;
 use model::endpoints::{ENDPOINT_LABEL, Endpoint, host_address};
 use model::resources::Ranges;
 use model::{AgentId, FrameworkId, TaskState};
+use routing::claims::Standing;
+use security::access::PATH_LABEL;
 use wire::v1;
 use wire::v1::master::response::{GetAgents, GetMaster, GetState, get_agents};
 
@@ -103,7 +105,8 @@ fn framework(info: &v1::FrameworkInfo) -> Option<(FrameworkId, Framework)> {
     });
     let host = info.hostname.as_deref().filter(|name| !name.is_empty()).unwrap_or(host).to_owned();
     let webui_url = info.webui_url.clone();
-    Some((info.id.as_ref()?.into(), Framework { name: info.name.clone(), host, port, webui_url }))
+    let standing = Standing::read(&labels(info.labels.as_ref()));
+    Some((info.id.as_ref()?.into(), Framework { name: info.name.clone(), host, port, webui_url, standing }))
 }
 
 fn task(task: &v1::Task) -> (TaskKey, Task) {
@@ -114,6 +117,9 @@ fn task(task: &v1::Task) -> (TaskKey, Task) {
     let ports = ports.flat_map(|resource| &resource.ranges).flat_map(|ranges| &ranges.range);
     let state = TaskState::from(task.state());
     let mut labels = labels(task.labels.as_ref());
+    // Of several paths, the master has checked only the first.
+    let path = task.labels.iter().flat_map(|all| &all.labels).find(|label| label.key == PATH_LABEL);
+    labels.extend(path.map(|label| (label.key.clone(), label.value().to_owned())));
     let published = labels.remove(ENDPOINT_LABEL).as_deref().and_then(Endpoint::from_label);
     let row = Task {
         published,
@@ -233,6 +239,13 @@ mod tests {
     }
 
     #[test]
+    fn the_first_path_of_a_task_counts() {
+        let label = |path: &str| v1::Label { key: PATH_LABEL.to_owned(), value: Some(path.to_owned()) };
+        let labels = Some(v1::Labels { labels: vec![label("/shop"), label("/bank")] });
+        assert_eq!(task(&v1::Task { labels, ..Default::default() }).1.labels[PATH_LABEL], "/shop");
+    }
+
+    #[test]
     fn schedulers_are_found_by_their_host_or_page() {
         for (hostname, url, host, port) in [
             (None, None, "", None),
@@ -250,7 +263,7 @@ mod tests {
                 ..v1::FrameworkInfo::default()
             };
             let (name, webui_url) = ("x".to_owned(), url.map(str::to_owned));
-            let expected = Framework { name, host: host.to_owned(), port, webui_url };
+            let expected = Framework { name, host: host.to_owned(), port, webui_url, ..Framework::default() };
             assert_eq!(framework(&info), Some(("F".into(), expected)), "{url:?}");
         }
     }

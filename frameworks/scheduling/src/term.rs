@@ -48,6 +48,11 @@ pub struct TermParts<L: SchedulerLogic> {
 }
 
 impl Term {
+    /// The copy of the cluster's grants.
+    pub fn grants(&self) -> GrantsCopy {
+        self.grants.clone()
+    }
+
     /// A seed for random choices, which must differ from that of any other leader.
     pub fn seed(&self) -> Result<u64, TermEnd> {
         getrandom::u64().map_err(|why| TermEnd::Failed(SchedulerError::Random(why.to_string())))

@@ -57,6 +57,7 @@ pages! {
     console: "docs/console.md",
     security: "docs/security.md",
     permissions: "docs/permissions.md",
+    teams: "docs/teams.md",
     single_sign_on: "docs/single-sign-on.md",
     high_availability: "docs/high-availability.md",
     certificates: "docs/certificates.md",
@@ -111,6 +112,9 @@ pub(crate) const COMMANDS: &[&str] = &[
     "network inspect",
     "network remove",
     "network explain",
+    "claim list",
+    "claim share",
+    "claim release",
     "reservation list",
     "reservation release",
     "volume list",
@@ -171,6 +175,14 @@ pub(crate) const COMMANDS: &[&str] = &[
     "access check",
     "access team",
     "access token",
+    "team list",
+    "team create",
+    "team show",
+    "team update",
+    "team delete",
+    "policy list",
+    "policy set",
+    "policy remove",
 ];
 
 fn documents() -> Vec<Page> {

@@ -51,7 +51,7 @@ impl EventFilter {
             OperatorEvent::EndpointRemoved(framework, task) => {
                 self.shown_tasks.remove(&(framework.clone(), task.clone())).then(whole).into_iter().collect()
             }
-            OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, _) => {
+            OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, ..) => {
                 let key = (task.framework.clone(), task.id.clone());
                 let Some(row) = self.frameworks.get(&task.framework).filter(|row| visible.task(row, task))
                 else {

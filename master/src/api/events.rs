@@ -49,6 +49,8 @@ pub struct OperatorEventStream {
     /// None if the client sees everything.
     filter: Option<EventFilter>,
     pub extensions: StreamExtensions,
+    /// Counts the stream among the followers without credentials.
+    pub follower: Option<Arc<()>>,
 }
 
 /// What a subscriber asks for beyond Mesos' events.
@@ -117,6 +119,7 @@ impl OperatorEventStream {
             rights,
             filter: None,
             extensions: StreamExtensions::default(),
+            follower: None,
         }
     }
 
@@ -239,8 +242,8 @@ pub fn message(event: &OperatorEvent, view: Option<&View>) -> Event {
             };
             Event { task_updated: Some(updated), ..of(Type::TaskUpdated) }
         }
-        OperatorEvent::EndpointChanged(row, endpoint) => {
-            let labels = Some(messages::labels_with_endpoint(row, *endpoint));
+        OperatorEvent::EndpointChanged(row, endpoint, standing) => {
+            let labels = Some(messages::labels_with_endpoint(row, *endpoint, standing.as_ref()));
             let task = wire::v1::Task { labels, ..messages::task(row) };
             Event { task_added: Some(TaskAdded { task }), ..of(Type::TaskAdded) }
         }

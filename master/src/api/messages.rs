@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 
 use model::endpoints::{ENDPOINT_LABEL, Endpoint};
 use model::{ExecutorId, Resource, Resources};
+use routing::claims::Standing;
 use wire::v1;
 use wire::v1::master::response::{get_agents, get_executors, get_frameworks};
 
@@ -135,8 +136,12 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
             view.maintenance.schedule.machine_of(&agent.facts).map(|machine| machine.unavailability);
         Some(v1::Offer { unavailability, ..offer(out, &agent.facts, &executors, shape) })
     });
+    let mut framework_info = (*framework.info).clone();
+    if let Some(standing) = view.claims.standing_of_framework(framework) {
+        framework_info.labels.get_or_insert_default().labels.push(standing.to_label());
+    }
     get_frameworks::Framework {
-        framework_info: (*framework.info).clone(),
+        framework_info,
         active: framework.active,
         connected: framework.stream.is_some(),
         recovered: framework.recovered,
@@ -164,9 +169,10 @@ pub fn executor((_, agent, _): &ExecutorKey, executor: &Executor) -> get_executo
 }
 
 /// The labels of a task, followed by its endpoint. Readers take the last label of a name, so a task can't forge it.
-pub fn labels_with_endpoint(task: &Task, endpoint: Endpoint) -> v1::Labels {
+pub fn labels_with_endpoint(task: &Task, endpoint: Endpoint, standing: Option<&Standing>) -> v1::Labels {
     let mut labels = task.info.labels.clone().unwrap_or_default();
     labels.labels.push(v1::Label { key: ENDPOINT_LABEL.to_owned(), value: Some(endpoint.to_label()) });
+    labels.labels.extend(standing.map(Standing::to_label));
     labels
 }
 

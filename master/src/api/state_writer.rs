@@ -34,7 +34,10 @@ pub fn subscribed(out: &mut MessageWriter<'_>, view: &View, heartbeat_seconds: f
 /// The same for a subscriber that asks for endpoints. It gets no executors and completed tasks.
 pub fn subscribed_to_endpoints(out: &mut MessageWriter<'_>, view: &View, heartbeat_seconds: f64) {
     let row = |out: &mut MessageWriter<'_>, task: &Task| {
-        let labels = messages::labels_with_endpoint(task, task.endpoint(&view.agents, &view.unreachable));
+        let endpoint = task.endpoint(&view.agents, &view.unreachable);
+        let standing =
+            view.frameworks.get(&task.framework).and_then(|row| view.claims.standing_of(row, task));
+        let labels = messages::labels_with_endpoint(task, endpoint, standing.as_ref());
         labelled_task(out, task, Some(&labels));
     };
     out.enum_value((1, "type"), event::Type::Subscribed);

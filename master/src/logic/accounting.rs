@@ -119,6 +119,7 @@ impl State {
     /// Adds a task; its resources count as used unless it has ended.
     pub(super) fn add_task(&mut self, task: Task) {
         let (agent, mut unindexed) = (task.agent.clone(), UnindexedTasks::default());
+        self.claim_names(&task);
         self.watch_virtual_ports(&task);
         self.touch_endpoint(&(task.framework.clone(), task.id.clone()));
         self.tasks.insert(unindexed.add(&task), task);
@@ -127,6 +128,7 @@ impl State {
 
     /// Adds a task at a free position of the table. Call [`State::index_tasks`] afterwards.
     pub(super) fn add_task_at(&mut self, vacant: VacantEntry, task: Task, unindexed: &mut UnindexedTasks) {
+        self.claim_names(&task);
         self.watch_virtual_ports(&task);
         self.touch_endpoint(&(task.framework.clone(), task.id.clone()));
         self.tasks.fill(vacant, unindexed.add(&task), task);
@@ -239,6 +241,9 @@ impl State {
         }
         remove_from(&mut self.offers_of_framework, &offer.framework, id);
         self.allocator.release(&offer.framework, &offer.resources);
+        if let Some(lease) = offer.lease {
+            self.allocator.count_held_offer(&offer.agent, &offer.role, lease.start, self.now);
+        }
         self.changed_agents.insert(offer.agent.clone());
         Some(offer)
     }

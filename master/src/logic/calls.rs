@@ -177,6 +177,7 @@ pub(super) fn operator(state: &mut State, (call, caller): (CallId, &Caller), act
         }
         OperatorAction::Grants(request) => super::grants::on_call(state, (call, caller), &request),
         OperatorAction::Maintenance(action) => maintenance::on_call(state, (call, caller), action),
+        OperatorAction::Claims(action) => super::claims::on_call(state, call, caller, *action),
         OperatorAction::Secret(change) => super::secrets::on_call(state, (call, caller), change),
         OperatorAction::Network(action) => networks::on_call(state, (call, caller), action),
     }

@@ -21,7 +21,7 @@ use super::state::{Framework, State, Task, TaskKey};
 use super::subscription::{self, ValidSubscription};
 use super::timers::Timer;
 use super::watch::OperatorEvent;
-use super::{history, offers, operations, permissions};
+use super::{claims, history, offers, operations, permissions};
 
 impl Framework {
     /// Whether the framework has a capability.
@@ -68,6 +68,7 @@ pub(super) fn subscribe(
         add(state, &id, valid);
     }
     state.record_subscriber(&id, caller);
+    claims::on_framework(state, &id);
     connect(state, &id, stream, token);
     state.counters.framework(&id, |counters| *counters.calls.entry(call::Type::Subscribe).or_default() += 1);
     let event = if known { OperatorEvent::FrameworkUpdated } else { OperatorEvent::FrameworkAdded };
@@ -192,6 +193,18 @@ pub(super) fn on_stream_lost(state: &mut State, stream: StreamId) {
     state.failovers.insert(id, key);
 }
 
+/// Closes the stream of a framework that has lost its rights. Its tasks keep running beyond its failover timeout, so
+/// that a wrong change of the grants can be undone.
+pub(super) fn revoke_subscription(state: &mut State, id: &FrameworkId) {
+    let Some(stream) = state.frameworks.get(id).and_then(|row| row.stream) else { return };
+    tracing::warn!(framework_id = %id, "closing the subscription of a framework that has lost its rights");
+    state.effects.push(Effect::CloseStream { stream });
+    on_stream_lost(state, stream);
+    if !state.agents_of(id).is_empty() {
+        cancel_failover_timer(state, id);
+    }
+}
+
 /// Stops offers to a framework that stays connected.
 pub(super) fn deactivate(state: &mut State, id: &FrameworkId) {
     offers::stop_offers(state, id);
@@ -242,6 +255,7 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
     let row = Arc::new(row);
     state.counters.frameworks.remove(id);
     state.publish(|_| Some(OperatorEvent::FrameworkRemoved(row.clone())));
+    claims::on_framework_removed(state, id);
     state.completed_frameworks.push_back(row);
     while state.completed_frameworks.len() > state.settings.max_completed_frameworks {
         state.completed_frameworks.pop_front();
@@ -281,6 +295,7 @@ pub(super) fn recover_framework(state: &mut State, agent: &AgentId, info: &v1::F
         let roles = subscription::valid_roles(info);
         let row = disconnected_framework(state.now, &id, info.clone(), roles, Vec::new());
         insert(state, Framework { recovered: true, ..row });
+        claims::on_framework(state, &id);
         state.publish_framework(&id, OperatorEvent::FrameworkAdded);
     }
 }

@@ -11,10 +11,12 @@ use wire::v1::offer::operation::LaunchGroup;
 use wire::v1::task_status::Reason;
 
 use super::accept::fail_task;
+use super::claims;
 use super::event::Offer;
 use super::executors::Executor;
 use super::launch_id::{LaunchId, launch_field};
 use super::permissions::check_launch;
+use super::policies::{self, Workload};
 use super::secrets::Resolver;
 use super::state::{State, Task};
 use super::status::StatusUpdate;
@@ -40,7 +42,13 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         // Mesos: only LAUNCH_GROUP requires that schedulers set this field.
         executor.framework_id.get_or_insert_with(|| framework.into());
     }
-    if let Err(why) = check_launch(state, row, offer, &info) {
+    let tasks = std::slice::from_ref(&info);
+    let workload =
+        Workload { framework: row, agent: &agent.facts, offer, executor: info.executor.as_ref(), tasks };
+    if let Err(why) = check_launch(state, row, offer, &info)
+        .and_then(|()| policies::check_launch(state, &workload))
+        .and_then(|()| claims::check_launch(state, row, offer, &info))
+    {
         tracing::info!(framework_id = %framework, "task refused: {}", why.escape_debug());
         return fail_task(state, framework, &info, (TaskState::Error, Reason::TaskUnauthorized, why));
     }
@@ -87,6 +95,12 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
         task.executor.get_or_insert_with(|| launch.executor.clone());
     }
     let allowed = launch.task_group.tasks.iter().try_for_each(|task| check_launch(state, row, offer, task));
+    let tasks = &launch.task_group.tasks;
+    let workload =
+        Workload { framework: row, agent: &agent.facts, offer, executor: Some(&launch.executor), tasks };
+    let allowed = allowed.and_then(|()| policies::check_launch(state, &workload));
+    let allowed = allowed
+        .and_then(|()| tasks.iter().try_for_each(|task| claims::check_launch(state, row, offer, task)));
     let valid = allowed.map_err(|why| (Reason::TaskGroupUnauthorized, why)).and_then(|()| {
         validate::group(state, row, &agent.facts, offer, &launch)
             .map_err(|why| (Reason::TaskGroupInvalid, why))
@@ -96,7 +110,6 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
         Err((reason, why)) => {
             tracing::info!(framework_id = %framework, "task group refused: {why}");
             let update = (TaskState::Error, reason, why);
-            let tasks = &launch.task_group.tasks;
             return tasks.iter().for_each(|info| fail_task(state, framework, info, update.clone()));
         }
     };
@@ -141,7 +154,9 @@ fn into_executor(
         take(offer, &resources);
         let key = (framework.clone(), offer.agent.clone(), ExecutorId::from(&info.executor_id));
         let launched_over = state.agents.get(&offer.agent).and_then(|row| row.link);
-        state.add_executor(key, Executor { launched_over, ..Executor::new(info.clone(), resources) });
+        let labels = tasks.first().and_then(|(task, _)| task.labels.as_ref());
+        let path = Some(Path::of_task(labels, offer.role.as_str(), framework_info.principal.as_deref()));
+        state.add_executor(key, Executor { launched_over, path, ..Executor::new(info.clone(), resources) });
     }
     let (mut rows, mut infos, mut launch_ids) = (Vec::new(), Vec::new(), Vec::new());
     for (mut task, resources) in tasks {

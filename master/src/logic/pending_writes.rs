@@ -59,7 +59,7 @@ pub enum PendingWrite {
         gone: Vec<AgentId>,
     },
     /// Replace the grants, and answer the call.
-    Grants { grants: Arc<Grants>, call: CallId },
+    Grants { grants: Arc<Grants>, call: Option<CallId> },
     /// Change the maintenance schedule, or the deactivation of an agent.
     Maintenance {
         change: MaintenanceChange,
@@ -70,6 +70,8 @@ pub enum PendingWrite {
     Roles(RoleWrite),
     /// Set or delete a secret, and answer the call.
     Secret { change: SecretChange, call: CallId },
+    /// Change claims, and answer a call if one waits.
+    Claims(Option<super::claims::ClaimAnswer>),
     /// Change named networks.
     Networks(Box<NetworkRound>),
     /// Change virtual addresses.

@@ -73,9 +73,11 @@ pub(super) fn check_subscription(
     let subject = scheduler_subject(caller, &valid.info);
     let known = valid.info.id.as_ref().and_then(|id| state.frameworks.get(&FrameworkId::from(id)));
     let checked = require_roles(state, &subject, &valid).and_then(|()| {
-        known.map_or(Ok(()), |known| require_control(state, &state.policy.rights(subject), known))
+        known.map_or(Ok(()), |known| require_control(state, &state.policy.rights(subject.clone()), known))
     });
-    let Err(denied) = checked else { return Ok(valid) };
+    let Err(denied) = checked else {
+        return super::team_limits::check_frameworks(state, &subject, &valid).map(|()| valid);
+    };
     // Mesos: this text.
     let id = valid.info.id.as_ref().map_or("", |id| &id.value);
     let roles = valid.roles.iter().map(Role::as_str).collect::<Vec<_>>().join(", ");
@@ -178,6 +180,8 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         }),
         // `operations/permissions.rs` checks its resources when they are parsed.
         OperatorAction::Operation { .. } => in_cluster(Action::ViewCluster),
+        // `claims/calls.rs` checks each path.
+        OperatorAction::Claims(_) => in_cluster(Action::ViewCluster),
         OperatorAction::Secret(change) => {
             rights.require(Action::ChangeSecret, &Object::at(Path::of(change.path.folder())))
         }

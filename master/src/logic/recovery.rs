@@ -38,6 +38,7 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
     }
     state.networks = contents.networks.into();
     state.virtual_addresses = contents.virtual_addresses.into();
+    super::claims::on_elected(state, contents.claims);
     maintenance::on_elected(state, contents.maintenance);
     state.recovered_at_first = state.recovered.len();
     let timers = &mut state.timers;
@@ -133,6 +134,7 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Maintenance { change, call } => maintenance::on_written(state, change, call),
         PendingWrite::Roles(write) => super::roles::on_written(state, write),
         PendingWrite::Secret { change, call } => super::secrets::on_written(state, &change, call),
+        PendingWrite::Claims(answer) => super::claims::on_written(state, answer),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
         PendingWrite::VirtualAddresses(changes) => virtual_addresses::on_written(state, &changes),
     }
@@ -187,6 +189,7 @@ impl PendingWrite {
             | PendingWrite::Maintenance { .. }
             | PendingWrite::Roles(_)
             | PendingWrite::Secret { .. }
+            | PendingWrite::Claims(_)
             | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
@@ -204,6 +207,7 @@ impl PendingWrite {
             | PendingWrite::Grants { .. }
             | PendingWrite::Maintenance { .. }
             | PendingWrite::Secret { .. }
+            | PendingWrite::Claims(_)
             | PendingWrite::Networks(_)
             | PendingWrite::VirtualAddresses(_) => None,
         }
@@ -221,6 +225,7 @@ impl PendingWrite {
             PendingWrite::Grants { .. } => "a change of permissions".to_owned(),
             PendingWrite::Maintenance { .. } => "a change of maintenance".to_owned(),
             PendingWrite::Secret { change, .. } => format!("a change of the secret {}", change.path),
+            PendingWrite::Claims(_) => "a change of claims".to_owned(),
             PendingWrite::Networks(_) => "a change of named networks".to_owned(),
             PendingWrite::VirtualAddresses(_) => "a change of virtual addresses".to_owned(),
         }

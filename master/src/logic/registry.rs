@@ -7,6 +7,7 @@ use model::{AgentId, Timestamp};
 use security::access::Grants;
 use wire::v1;
 
+use super::claims::{ClaimChanges, ClaimRecords};
 use super::identity::Identity;
 use super::maintenance::{MaintenanceChange, MaintenanceRecords};
 use super::networks::{NetworkChange, NetworkTable, remove_agents};
@@ -40,6 +41,8 @@ pub struct RegistryState {
     pub virtual_addresses: VirtualAddressTable,
     /// Secrets, encrypted.
     pub secrets: SecretTable,
+    /// The names that belong to top-level paths.
+    pub claims: ClaimRecords,
 }
 
 /// One change of the registry, small enough for a transaction.
@@ -68,6 +71,8 @@ pub enum RegistryOperation {
     ChangeRoles(Vec<RoleChange>),
     /// Sets or deletes a secret.
     ChangeSecret(SecretChange),
+    /// Adds and removes claims.
+    ChangeClaims(ClaimChanges),
     /// Changes named networks.
     ChangeNetworks(Vec<NetworkChange>),
     /// Changes virtual addresses.
@@ -126,6 +131,12 @@ impl RegistryState {
             }
             RegistryOperation::ChangeRoles(changes) => apply_role_changes(&mut self.roles, changes),
             RegistryOperation::ChangeSecret(change) => change.apply(&mut self.secrets),
+            RegistryOperation::ChangeClaims(changes) => {
+                for (number, row) in changes {
+                    self.claims.remove(number);
+                    self.claims.extend(row.clone().map(|row| (*number, row)));
+                }
+            }
             RegistryOperation::ChangeNetworks(changes) => {
                 let (admitted, unreachable) = (&self.admitted, &self.unreachable);
                 let is_known =

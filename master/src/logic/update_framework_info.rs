@@ -25,7 +25,9 @@ pub(super) fn update_framework_info(
     unchanged(&row.info, &info).map_err(|why| invalid("FrameworkInfo update", why))?;
     let valid = subscription::check(state, info, suppressed);
     let valid = valid.map_err(|why| invalid("Supplied FrameworkInfo", why))?;
-    super::permissions::require_roles(state, &state.subject_of(&row), &valid)?;
+    let subject = state.subject_of(&row);
+    super::permissions::require_roles(state, &subject, &valid)?;
+    super::team_limits::check_frameworks(state, &subject, &valid).map_err(CallError::Invalid)?;
     let valid = valid.with_constraints(state, constraints).map_err(|why| {
         CallError::Invalid(format!("'UpdateFramework.offer_constraints' are not valid: {why}"))
     })?;
@@ -62,6 +64,7 @@ fn apply(state: &mut State, id: &FrameworkId, before: &Framework, valid: ValidSu
     offers::start_offers(state, id);
     // Mesos: agents and operators get the new description only if it really changed.
     if before.info != info {
+        super::claims::on_framework(state, id);
         state.update_virtual_ports_of(id);
         for agent in state.agents_of(id) {
             state.update_framework_on(&agent, &info);

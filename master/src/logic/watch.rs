@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use model::endpoints::Endpoint;
 use model::{AgentId, FrameworkId, TaskId, TaskState};
+use routing::claims::Standing;
 use security::Caller;
 use wire::v1;
 use wire::v1::task_status::Reason;
@@ -46,8 +47,8 @@ pub enum OperatorEvent {
     FrameworkRemoved(Arc<Framework>),
     /// A registered agent's description changed, such as its address.
     AgentChanged(Arc<Agent>),
-    /// A task is new, or its row or endpoint may have changed.
-    EndpointChanged(Arc<Task>, Endpoint),
+    /// A task is new, or its row, endpoint or claims may have changed.
+    EndpointChanged(Arc<Task>, Endpoint, Option<Standing>),
     /// A task is no longer in the tables.
     EndpointRemoved(FrameworkId, TaskId),
 }

@@ -115,7 +115,7 @@ fn size(event: &OperatorEvent) -> usize {
         | OperatorEvent::AgentRemoved(_)
         | OperatorEvent::AgentLost(_)
         | OperatorEvent::EndpointRemoved(..) => 0,
-        OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, _) => task.info.encoded_len(),
+        OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, ..) => task.info.encoded_len(),
         OperatorEvent::TaskUpdated { status, .. } => status.encoded_len(),
         OperatorEvent::AgentAdded(agent) | OperatorEvent::AgentChanged(agent) => {
             agent.facts.info.encoded_len() * 2

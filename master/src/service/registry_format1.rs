@@ -120,6 +120,7 @@ mod tests {
             networks: Default::default(),
             virtual_addresses: Default::default(),
             secrets: Default::default(),
+            claims: Default::default(),
         };
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), &state);

@@ -11,6 +11,7 @@ use coordination::{
 use model::{AgentId, Timestamp};
 use wire::v1;
 
+use super::registry_claims;
 use super::registry_format1::old_tables;
 use super::registry_grants;
 use super::registry_maintenance::{self, DeactivationRecord, ScheduleRecord};
@@ -167,6 +168,7 @@ impl RegistryStore {
         let addresses = registry_virtual_addresses::changes(operations, &self.state.virtual_addresses);
         let mut changes: Vec<_> =
             agents.chain(networks).chain(addresses).chain(registry_secrets::changes(operations)).collect();
+        changes.extend(registry_claims::changes(operations, &self.state.claims));
         let has_grants =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
         changes.extend(has_grants.then(|| registry_grants::change(&self.state.grants)));
@@ -189,6 +191,7 @@ impl RegistryStore {
         kept.insert(registry_maintenance::KEY.to_owned());
         kept.insert(registry_roles::KEY.to_owned());
         kept.extend(state.secrets.keys().map(registry_secrets::key_of));
+        kept.extend(state.claims.keys().map(registry_claims::key_of));
         kept.extend(registry_networks::keys(&state.networks));
         kept.extend(registry_virtual_addresses::keys(&state.virtual_addresses));
         kept.insert(registry_grants::KEY.to_owned());
@@ -199,6 +202,7 @@ impl RegistryStore {
         let written = agents.iter().map(|agent| change_of(state, agent)).chain(networks);
         let written = written.chain([registry_maintenance::change_of(&state.maintenance.schedule)]);
         let written = written.chain([registry_roles::change_of(&state.roles)]);
+        let written = written.chain(registry_claims::all(&state.claims));
         let written = written.chain(registry_secrets::all(&state.secrets));
         let written = written.chain(registry_virtual_addresses::all(&state.virtual_addresses));
         let written = written.chain([registry_grants::change(&state.grants)]);
@@ -224,6 +228,7 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         RegistryOperation::Prune { unreachable, gone } => unreachable.iter().chain(gone).collect(),
         RegistryOperation::SetGrants(_)
         | RegistryOperation::ChangeSecret(_)
+        | RegistryOperation::ChangeClaims(_)
         | RegistryOperation::ChangeNetworks(_)
         | RegistryOperation::ChangeVirtualAddresses(_) => Vec::new(),
     }
@@ -263,6 +268,13 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
     for (key, value) in contents.records {
         if key == registry_grants::KEY {
             state.grants = registry_grants::decode(&value)?.into();
+            continue;
+        }
+        if let Some(number) = registry_claims::number_in(&key) {
+            match registry_claims::decode(&value) {
+                Some(row) => drop(state.claims.insert(number, row)),
+                None => tracing::warn!(key, "ignoring a claim in the registry that this version can't read"),
+            }
             continue;
         }
         let record: AgentRecord = prost::Message::decode(&*value)

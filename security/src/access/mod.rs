@@ -6,11 +6,14 @@
 mod acl_file;
 mod acls;
 mod actions;
+mod admission;
+mod copies;
 mod decide;
 mod grants;
 mod path;
 mod rights;
 mod subject;
+mod team_paths;
 #[cfg(test)]
 mod tests;
 mod workload;
@@ -23,7 +26,7 @@ pub use grants::{Change, Grant, Grants, Role, Who};
 pub use path::{PATH_LABEL, Path};
 pub use rights::Rights;
 pub use subject::{Subject, TokenScope};
-pub use workload::{Restrictions, Rule, Violation, WorkloadPolicy};
+pub use workload::{ForeignNetwork, PathPolicy, Restrictions, Rule, Violation, WorkloadPolicy, WrongRole};
 
 /// Header of a response 401 or 403 with its reason, where the body has Mesos' text.
 pub const REASON_HEADER: http::HeaderName = http::HeaderName::from_static("tepui-reason");

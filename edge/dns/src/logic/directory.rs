@@ -3,9 +3,10 @@
 use core::net::IpAddr;
 use std::sync::Arc;
 
-use discovery::{Directory as Tables, Task, TaskKey};
+use discovery::{Directory as Tables, Framework, Task, TaskKey};
 use model::endpoints::EndpointStatus;
 use model::{AgentId, CowMap, FrameworkId, TaskId};
+use routing::claims::{Kind, Standing};
 
 use super::records;
 use super::rules::Rules;
@@ -140,6 +141,11 @@ impl Directory {
         self.try_records(row).unwrap_or_default()
     }
 
+    /// A framework, if its name is its own.
+    fn named_framework(&self, id: &FrameworkId) -> Option<&Framework> {
+        self.tables.framework(id).filter(|framework| framework.standing.owns_all(Kind::Framework))
+    }
+
     fn try_records(&self, row: &Row) -> Option<Vec<Record>> {
         let tables = &self.tables;
         Some(match row {
@@ -149,12 +155,13 @@ impl Directory {
             }
             Row::Agent(id) => records::of_agent(&self.rules, tables.agent(id)?),
             Row::Framework(id) => {
-                let framework = tables.framework(id)?;
+                let framework = self.named_framework(id)?;
                 records::of_framework(&self.rules, framework, &self.addresses_of(&framework.host))
             }
             Row::Task(key) => {
                 let task = tables.task(key).filter(|task| self.rank_of(task).is_some())?;
-                let framework = tables.framework(&key.0)?;
+                let owns_names = Standing::read(&task.labels).owns_all(Kind::Dns);
+                let framework = self.named_framework(&key.0).filter(|_| owns_names)?;
                 records::of_task(&self.rules, &key.1, task, &framework.name, tables.endpoint(task).host)
             }
         })

@@ -2,7 +2,6 @@
 
 mod dcos_names;
 mod directory;
-mod labels;
 mod records;
 mod responder;
 mod rules;
@@ -12,8 +11,8 @@ mod zone;
 pub use directory::{Directory, NamedTask};
 pub use discovery::Agent;
 pub use discovery::logic::{Event, Snapshot};
-pub use labels::LabelRule;
 pub use responder::{Authority, Outcome, Responder, failure};
+pub use routing::dns_labels::LabelRule;
 pub use rules::{IpSource, Rules};
 pub use state::State;
 pub use zone::{Data, Node, Record, Zone};

@@ -7,8 +7,8 @@ use discovery::{Agent, Framework, Task};
 use model::virtual_addresses::DOMAIN;
 use model::{AgentId, TaskId};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
+use routing::dns_labels::{MAX_LABEL, is_server_name};
 
-use super::labels::{MAX_LABEL, verbatim};
 use super::rules::{IpSource, Rules};
 use super::zone::{Data, Record};
 
@@ -72,6 +72,9 @@ pub(super) fn of_agent(rules: &Rules, agent: &Agent) -> Vec<Record> {
 pub(super) fn of_framework(rules: &Rules, framework: &Framework, addresses: &[IpAddr]) -> Vec<Record> {
     let mut all = Collector::new(rules);
     let name = rules.labels.labels(&framework.name);
+    if is_server_name(&name) {
+        return Vec::new();
+    }
     addresses.iter().for_each(|address| all.address(&name, *address));
     if let Some(port) = framework.port.filter(|_| !addresses.is_empty()) {
         let target = all.name(&name);
@@ -135,7 +138,8 @@ pub(super) fn of_task(
     let framework = rules.labels.labels(framework);
     let suffix = format!("-{}-{}", short_hash(id), tail(&task.agent));
     let addresses = addresses(rules, task, agent);
-    for name in names(rules, task) {
+    let wanted = task.discovery.as_ref().map(|discovery| discovery.name.as_str());
+    for name in rules.labels.task_names(&task.name, wanted) {
         let hosts = [format!("{name}.{framework}"), format!("{}.{framework}", unique(&name, &suffix))];
         for host in &hosts {
             addresses.iter().for_each(|address| all.address(host, *address));
@@ -166,16 +170,6 @@ pub(super) fn of_task(
         }
     }
     all.finish()
-}
-
-/// The parts of a task's names before its framework's name. Mesos-DNS: the name in its `DiscoveryInfo` is also taken
-/// unchanged, so that `pg.db.prod` is `pg.db.prod.marathon.mesos` and `pg-db-prod.marathon.mesos`.
-fn names(rules: &Rules, task: &Task) -> Vec<String> {
-    let wanted = task.discovery.as_ref().map(|discovery| discovery.name.as_str());
-    let mut names = vec![rules.labels.label(wanted.unwrap_or(&task.name))];
-    names.extend(wanted.and_then(verbatim));
-    names.dedup();
-    names
 }
 
 /// Makes a name unique with a suffix. The name is cut so that the label keeps its maximum length; dots can't be moved.

@@ -2,7 +2,7 @@
 
 use core::net::IpAddr;
 
-use super::labels::LabelRule;
+use routing::dns_labels::LabelRule;
 
 /// Source of the addresses of tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

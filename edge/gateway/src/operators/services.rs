@@ -9,6 +9,7 @@ use coordination::HostPort;
 use discovery::{Directory, Framework, Task};
 use http::{StatusCode, Uri};
 use model::endpoints::{EndpointStatus, serving_status};
+use routing::claims::{Claim, Kind, SCHEDULER_NAMES, Standing, service_name};
 use security::access::{PATH_LABEL, Path};
 use serving::ErrorResponse;
 use tokio::sync::watch;
@@ -22,8 +23,6 @@ use crate::visitors::UpstreamLoad;
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// DC/OS: most segments of a path that may be the name of a service.
 const MAX_SEGMENTS: usize = 10;
-/// DC/OS: names that no app can take by its label.
-const RESERVED: [&str; 3] = ["chronos", "marathon", "metronome"];
 /// Name of the framework whose tasks are named like others.
 const MARATHON: &str = "marathon";
 
@@ -58,14 +57,14 @@ impl Services {
     fn new(directory: &Directory, former: &Services) -> Services {
         let mut services = Services::default();
         for (_, task) in directory.tasks() {
-            let name = task.labels.get("DCOS_SERVICE_NAME").map(|name| name.trim_matches('/'));
-            if let Some(name) = name.filter(|name| !name.is_empty() && !RESERVED.contains(name)) {
+            let name = service_name(&task.labels).filter(|name| !SCHEDULER_NAMES.contains(name));
+            if let Some(name) = name.filter(|name| owns(&Standing::read(&task.labels), name)) {
                 services.add_task(name, task, directory, former);
             }
         }
         for (id, framework) in directory.frameworks() {
             for name in [id.as_str(), framework.name.as_str()] {
-                if !name.is_empty() && !services.by_name.contains_key(name) {
+                if owns(&framework.standing, name) && !services.by_name.contains_key(name) {
                     services.add_framework(name, framework, directory, former);
                 }
             }
@@ -105,9 +104,11 @@ impl Services {
         match framework.webui_url.as_deref() {
             None => {}
             Some("") => {
-                let schedulers = directory.frameworks().filter(|(_, other)| other.name == MARATHON);
+                let schedulers = directory
+                    .frameworks()
+                    .filter(|(_, other)| other.name == MARATHON && other.standing.owns_all(Kind::Framework));
                 let tasks = schedulers.flat_map(|(id, _)| directory.tasks_of(id)).map(|(_, task)| task);
-                for task in tasks.filter(|task| task.name == framework.name) {
+                for task in tasks.filter(|task| task.name == framework.name && !is_team_pod(task)) {
                     self.add_task(name, task, directory, former);
                 }
             }
@@ -129,6 +130,16 @@ impl Services {
         let mut names = ends.take(MAX_SEGMENTS).map(|end| &path[..end]);
         names.find_map(|name| Some((self.by_name.get(name)?, name)))
     }
+}
+
+/// Whether a task is a container of a team's pod. Unlike an app's name, a container's is free to choose.
+fn is_team_pod(task: &Task) -> bool {
+    task.discovery.as_ref().is_some_and(|discovery| discovery.name != task.name)
+        && Standing::read(&task.labels).team.is_some()
+}
+
+fn owns(standing: &Standing, name: &str) -> bool {
+    Claim::service(name).is_some_and(|claim| standing.owns(&claim))
 }
 
 impl Service {
@@ -261,6 +272,18 @@ mod tests {
         for other in ["team", "team/ab", "marathon", "", "/"] {
             assert_eq!(found(&services, other).await, "-", "{other}");
         }
+    }
+
+    #[tokio::test]
+    async fn only_the_owner_of_a_name_is_behind_it() {
+        let name = ("DCOS_SERVICE_NAME", "ledger");
+        let unowned = ("tepui.claims", r#"{"unowned": ["service:ledger"]}"#);
+        let mut page = framework("kafka", Some("http://10.0.0.2/"));
+        page.standing.unowned.insert("service:kafka".to_owned());
+        let services =
+            services(vec![task("x", 31_002, &[name, unowned]), task("a", 31_000, &[name])], vec![page]);
+        assert_eq!(found(&services, "ledger").await, "ledger: 10.0.0.1:31000");
+        assert_eq!(found(&services, "kafka").await, "-");
     }
 
     #[tokio::test]

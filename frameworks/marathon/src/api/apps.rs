@@ -95,6 +95,7 @@ impl Api {
             let with_id = |value| if apps.len() == 1 { value } else { format!("{id}: {value}") };
             ignored.extend(values.into_iter().map(with_id));
         }
+        ignored.extend(super::claims::warnings(view, apps));
         ignored
     }
 }

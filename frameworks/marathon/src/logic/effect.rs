@@ -22,6 +22,8 @@ pub struct Launch {
     pub resources: Resources,
     /// Whether the app's top-level group gives its own role to its apps.
     pub enforces_role: bool,
+    /// The oldest version of the app that is still known.
+    pub first_version: Version,
     pub settings: Arc<Settings>,
 }
 

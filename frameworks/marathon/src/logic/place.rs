@@ -400,7 +400,17 @@ impl State {
         self.hold_addresses(&id, &record);
         let enforces_role =
             app.top().and_then(|group| self.groups.get(&group)).is_some_and(|g| g.enforce_role);
-        Launch { id, instance: record, spec, resources, enforces_role, settings: self.settings.clone() }
+        let oldest = self.apps.get(app).and_then(|app| app.record.versions.last());
+        let first_version = oldest.map_or(record.config, |past| past.version);
+        Launch {
+            id,
+            instance: record,
+            spec,
+            resources,
+            enforces_role,
+            first_version,
+            settings: self.settings.clone(),
+        }
     }
 }
 

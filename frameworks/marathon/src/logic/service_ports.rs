@@ -3,9 +3,19 @@
 
 use std::collections::BTreeSet;
 
+use routing::labels;
+
 use super::RequestError;
 use super::spec::Spec;
 use super::state::{Goal, State};
+
+/// The service ports of an app, and those that its labels name instead.
+fn ingress_ports(spec: &Spec) -> impl Iterator<Item = u16> {
+    let tasks = spec.pod.iter().flat_map(|pod| &pod.containers).map(|container| &container.labels);
+    let labelled = tasks.chain([&spec.labels]).filter(|labels| labels::has_any(labels));
+    let named = labelled.flat_map(|labels| labels::read(labels, "*").tcp).map(|exposure| exposure.listen);
+    spec.service_ports().chain(named)
+}
 
 impl State {
     /// Replaces service ports of 0, at first by those that the app had before, so that sending the same definition
@@ -45,10 +55,10 @@ impl State {
 
     /// Updates the count of used service ports when an app's desired goal changes.
     pub(super) fn count_service_ports(&mut self, previous: Option<&Goal>, next: Option<&Goal>) {
-        for port in next.into_iter().flat_map(|goal| goal.spec.service_ports()) {
+        for port in next.into_iter().flat_map(|goal| ingress_ports(&goal.spec)) {
             *self.service_ports.entry(port).or_default() += 1;
         }
-        for port in previous.into_iter().flat_map(|goal| goal.spec.service_ports()) {
+        for port in previous.into_iter().flat_map(|goal| ingress_ports(&goal.spec)) {
             if let Some(count) = self.service_ports.get_mut(&port) {
                 *count -= 1;
                 if *count == 0 {

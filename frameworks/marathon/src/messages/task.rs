@@ -2,6 +2,7 @@
 
 use model::docker::RunOptions;
 use model::endpoints::READINESS_GATE;
+use routing::claims::CREATED_LABEL;
 use scheduling::task_labels;
 use sdk::launch::{Command, CommandTask, TaskDescription, labels};
 use wire::v1;
@@ -45,7 +46,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         uris: spec.fetch.iter().map(uri).collect(),
         options,
         container: container(launch, &ports),
-        labels: app_labels(launch, &ports),
+        labels: app_labels(launch),
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),
     };
@@ -54,18 +55,12 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     task
 }
 
-/// The labels of an app's task. Gateways see only tasks, so those with marathon-lb's labels get a list of the service ports.
-fn app_labels(launch: &Launch, ports: &[Port<'_>]) -> Vec<(String, String)> {
-    const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
-    let mut labels = task_labels(&launch.spec.labels, launch.id.app.as_str());
-    if labels.iter().any(|(key, _)| key.starts_with("HAPROXY_")) {
-        let numbers = launch.spec.service_ports().zip(ports);
-        let numbers = numbers.map(|(number, port)| if port.protocols.contains(&"tcp") { number } else { 0 });
-        labels.retain(|(key, _)| key != SERVICE_PORTS);
-        labels.push((
-            SERVICE_PORTS.to_owned(),
-            numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(","),
-        ));
+/// The labels of an app's task.
+fn app_labels(launch: &Launch) -> Vec<(String, String)> {
+    let mut labels = task_labels(&launch.spec.labels_with_service_ports(), launch.id.app.as_str());
+    if routing::labels::has_any(&launch.spec.labels) {
+        labels.retain(|(key, _)| key != CREATED_LABEL);
+        labels.push((CREATED_LABEL.to_owned(), launch.first_version.to_string()));
     }
     // Nothing would ever open a gate that the definition sets.
     labels.retain(|(key, _)| key != READINESS_GATE);

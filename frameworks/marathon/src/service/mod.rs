@@ -4,6 +4,7 @@
 //! this process loses leadership; the next term begins with the stored records.
 
 mod checker;
+mod claims;
 mod config;
 mod effects;
 mod flags;
@@ -25,6 +26,7 @@ use tokio::task::JoinSet;
 use crate::api::{Api, publish};
 use crate::logic::{State, StoredState};
 
+pub(crate) use claims::AppClaims;
 pub use config::Config;
 pub use flags::{FLAGS, HTTP_FLAGS, IGNORED};
 
@@ -48,6 +50,7 @@ pub async fn start(config: Config) -> Result<SchedulerProcess, SchedulerError> {
 pub(crate) struct LeaderHandle {
     pub(crate) event_loop: LoopHandle<State>,
     pub(crate) events: EventHub,
+    pub(crate) claims: Arc<claims::ClaimClient>,
     /// When this process became leader.
     pub(crate) since: Timestamp,
 }
@@ -79,14 +82,24 @@ impl Service for MarathonService {
         let moves_tasks = wire::v1::Label { key: MOVES_TASKS.to_owned(), value: Some("true".to_owned()) };
         info.labels.get_or_insert_default().labels.push(moves_tasks);
         let master = term.master();
+        let grants = term.grants();
         let logic = State::new(config.settings.clone(), term.seed()?);
         let (events, clock) = (EventHub::new(HEARTBEAT_INTERVAL), SchedulerClock::Steady(self.clock));
         let hub = events.clone();
         let publish = Box::new(move |notice| publish(&hub, &notice));
         let (event_loop, mut parts) = term.start(TermParts { logic, stored, info, clock, publish })?;
         parts.spawn(checker::run(event_loop.views(), event_loop.inputs(), config.max_health_checks));
+        let claims = Arc::new(claims::ClaimClient {
+            event_loop: event_loop.clone(),
+            client: config.service.client.clone(),
+            master: master.clone(),
+            grants,
+            framework_name: config.service.framework_name.clone(),
+            declared: Default::default(),
+        });
+        parts.spawn(claims.clone().run());
         parts.spawn(quotas::run(event_loop.clone(), config.service.client.clone(), master));
-        Ok((LeaderHandle { event_loop, events, since: self.clock.now() }, parts))
+        Ok((LeaderHandle { event_loop, events, claims, since: self.clock.now() }, parts))
     }
 
     fn event_loop(handle: &LeaderHandle) -> &LoopHandle<State> {

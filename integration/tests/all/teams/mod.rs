@@ -1,8 +1,11 @@
 //! Several teams on one cluster: permissions in Marathon, Chronos and the gateway, and single sign-on.
 
+mod downloads;
+mod claims;
 mod name_server;
 mod schedulers;
 mod single_sign_on;
+mod threat_model;
 
 use std::fs;
 use std::net::SocketAddr;

@@ -6,7 +6,7 @@ use discovery::{Discovery, DiscoveryPort, TaskAddresses};
 use model::resources::Ranges;
 
 use super::*;
-use crate::logic::labels::LabelRule;
+use crate::logic::LabelRule;
 
 const AGENT: IpAddr = IpAddr::V4(core::net::Ipv4Addr::new(10, 0, 0, 1));
 
@@ -223,7 +223,7 @@ fn agents_and_frameworks_have_names() {
     check(&agent("10.0.0.1:5051"), &["slave.mesos. A 10.0.0.1", "_slave._tcp.mesos. SRV slave.mesos. 5051"]);
     check(&agent("[fd00::1]:1"), &["slave.mesos. AAAA fd00::1", "_slave._tcp.mesos. SRV slave.mesos. 1"]);
     let (name, host) = ("Marathon.Prod".to_owned(), "m1".to_owned());
-    let framework = Framework { name, host, port: Some(8080), webui_url: None };
+    let framework = Framework { name, host, port: Some(8080), ..Framework::default() };
     check(
         &of_framework(&rules(), &framework, &[AGENT]),
         &[

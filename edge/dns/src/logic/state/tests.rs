@@ -9,7 +9,7 @@ use model::{AgentId, FrameworkId, TaskState};
 use proptest::prelude::*;
 
 use super::*;
-use crate::logic::labels::LabelRule;
+use crate::logic::LabelRule;
 use crate::logic::rules::IpSource;
 use crate::logic::zone::Data;
 
@@ -40,7 +40,7 @@ fn agent(number: u8) -> (AgentId, Agent) {
 
 fn framework(name: &str) -> (FrameworkId, Framework) {
     let host = "10.0.0.200".to_owned();
-    (name.into(), Framework { name: name.to_owned(), host, port: Some(8080), webui_url: None })
+    (name.into(), Framework { name: name.to_owned(), host, port: Some(8080), ..Framework::default() })
 }
 
 fn task(id: &str, on: u8) -> (TaskKey, Task) {
@@ -333,4 +333,24 @@ proptest! {
             prop_assert_eq!(names(&directory.zone), names(&expected));
         }
     }
+}
+
+#[test]
+fn names_lead_only_to_their_owners() {
+    let mut state = new();
+    state.step(at(9), snapshot(&[1, 2], &[("web.1", 1)], &[]));
+    let (key, mut other) = task("web.2", 2);
+    other.labels.insert("tepui.claims".to_owned(), r#"{"unowned": ["dns:web.marathon"]}"#.to_owned());
+    state.step(at(9), Event::TaskAdded(key, other));
+    let (_, mut namesake) = framework("marathon");
+    namesake.host = "10.0.0.66".to_owned();
+    namesake.standing.unowned.insert("framework:marathon".to_owned());
+    state.step(at(9), Event::FrameworkAdded("other".into(), namesake));
+    state.step(at(9), Event::TaskAdded(("other".into(), "web.3".into()), task("web.3", 2).1));
+    for name in ["Leader", "master0", "slave"] {
+        let (id, framework) = framework(name);
+        state.step(at(9), Event::FrameworkAdded(id, framework));
+    }
+    let names = [WEB, "marathon.mesos.", "leader.mesos.", "master0.mesos.", "slave.mesos."];
+    assert_eq!(names.map(|name| ips(&state, name)), [&[1][..], &[200], &[100], &[100], &[1, 2]]);
 }

@@ -8,7 +8,6 @@ use model::overview::VirtualAddresses;
 use model::virtual_addresses::{self, DOMAIN, VirtualName, VirtualPort};
 use sdk::launch;
 use serde_json::{Value, json};
-use wire::v1;
 
 use crate::logic::spec::Spec;
 
@@ -23,7 +22,8 @@ pub fn addresses(
     gateway: Option<SocketAddr>,
     known: &VirtualAddresses,
 ) -> Value {
-    let hosts = tasks(spec).into_iter().flat_map(|(labels, _)| host_names(labels));
+    let tasks = spec.named_tasks();
+    let hosts = tasks.iter().flat_map(|task| host_names(&task.labels));
     let mut all: Vec<Value> = hosts.map(|(host, path)| host_name(host, path, gateway)).collect();
     all.extend(virtual_ports(spec, framework).iter().map(|port| virtual_address(port, known)));
     json!({ "addresses": all })
@@ -31,33 +31,10 @@ pub fn addresses(
 
 /// The ports of virtual addresses that lead to an app.
 pub fn virtual_ports(spec: &Spec, framework: &str) -> BTreeSet<VirtualPort> {
-    let of_task = |(labels, ports): (&Labels, Vec<v1::Port>)| {
-        let discovery =
-            v1::DiscoveryInfo { ports: Some(v1::Ports { ports }), ..v1::DiscoveryInfo::default() };
-        virtual_addresses::of_task(framework, Some(&discovery), launch::labels(labels).as_ref())
-    };
-    tasks(spec).into_iter().flat_map(of_task).map(|(port, _)| port).collect()
-}
-
-/// The labels and ports of each task of an instance.
-fn tasks(spec: &Spec) -> Vec<(&Labels, Vec<v1::Port>)> {
-    let port = |protocol: &str, labels: &Labels| v1::Port {
-        protocol: Some(protocol.to_owned()),
-        labels: launch::labels(labels),
-        ..v1::Port::default()
-    };
-    let Some(pod) = &spec.pod else {
-        let definitions = spec.port_definitions.iter().flatten();
-        let definitions = definitions.map(|definition| port(&definition.protocol, &definition.labels));
-        let mappings = spec.port_mappings().iter().map(|mapping| port(&mapping.protocol, &mapping.labels));
-        return vec![(&spec.labels, definitions.chain(mappings).collect())];
-    };
-    let containers = pod.containers.iter().map(|container| {
-        let ports = container.endpoints.iter();
-        let ports = ports.map(|endpoint| port(&endpoint.protocol.join(","), &endpoint.labels));
-        (&container.labels, ports.collect())
+    let ports = spec.named_tasks().into_iter().flat_map(|task| {
+        virtual_addresses::of_task(framework, Some(&task.discovery()), launch::labels(&task.labels).as_ref())
     });
-    containers.collect()
+    ports.map(|(port, _)| port).collect()
 }
 
 fn virtual_address(port: &VirtualPort, known: &VirtualAddresses) -> Value {

@@ -1,7 +1,7 @@
 //! Converts names of tasks and frameworks to DNS labels, by the rules of Mesos-DNS.
 
 /// Longest label in bytes.
-pub(super) const MAX_LABEL: usize = 63;
+pub const MAX_LABEL: usize = 63;
 
 /// The standard that labels follow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -36,6 +36,21 @@ impl LabelRule {
         let labels = name.split('.').map(|part| self.label(part)).filter(|label| !label.is_empty());
         labels.collect::<Vec<_>>().join(".")
     }
+
+    /// The parts of a task's names before its framework's name. Mesos-DNS: the name in its `DiscoveryInfo` is also taken
+    /// unchanged, so that `pg.db.prod` is `pg.db.prod.marathon.mesos` and `pg-db-prod.marathon.mesos`.
+    pub fn task_names(self, task: &str, discovery: Option<&str>) -> Vec<String> {
+        let mut names = vec![self.label(discovery.unwrap_or(task))];
+        names.extend(discovery.and_then(verbatim));
+        names.dedup();
+        names
+    }
+}
+
+/// Whether a label names the cluster's own servers: `leader`, `master`, `master0`, `slave` or `ns1`.
+pub fn is_server_name(label: &str) -> bool {
+    ["leader", "slave", "ns1"].contains(&label)
+        || label.trim_end_matches(|c: char| c.is_ascii_digit()) == "master"
 }
 
 fn allowed(character: char) -> Option<char> {
@@ -47,7 +62,7 @@ fn allowed(character: char) -> Option<char> {
 }
 
 /// The name in lower case with its dots; none if it has a character that can't be queried.
-pub(super) fn verbatim(name: &str) -> Option<String> {
+fn verbatim(name: &str) -> Option<String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     name.chars().all(is_allowed).then(|| name.to_ascii_lowercase())
 }

@@ -1,0 +1,148 @@
+//! Checks the names that a change claims: host names, paths, ports, VIPs, service and DNS names.
+
+use std::collections::BTreeMap;
+
+use routing::claims::{Claim, Kind, TaskClaims};
+use routing::dns_labels::LabelRule;
+use routing::labels;
+
+use super::Refusal;
+use super::server::{Api, ApiRequest};
+use crate::logic::{Change, PathId, Spec, View};
+use crate::service::AppClaims;
+
+/// marathon-lb: apps with the same value share their routes.
+const DEPLOYMENT_GROUP: &str = "HAPROXY_DEPLOYMENT_GROUP";
+
+impl Api {
+    /// Refuses a change that exceeds the limits of an app, or adds a name that its team can't have. Names that an app has
+    /// already aren't checked, so it can always be scaled and repaired.
+    pub(super) async fn check_claims(
+        &self,
+        request: &ApiRequest,
+        view: &View,
+        change: &Change,
+    ) -> Result<(), Refusal> {
+        let framework = &self.config.service.framework_name;
+        let client = &request.leader.claims;
+        let is_active = client.is_active();
+        let mut added = AppClaims::new();
+        for (id, app) in &change.apps {
+            let before = view.run_spec(id).map(|(_, goal)| &*goal.spec);
+            let Some(target) = app.target.as_ref().filter(|target| before != Some(&target.spec)) else {
+                continue;
+            };
+            if let Some(excess) = target.spec.label_claims(framework).excess {
+                return Err(Refusal::rule("/labels", format!("{id}: {excess}")));
+            }
+            if is_active {
+                let held = before.map(|spec| spec.claims(id, framework)).unwrap_or_default();
+                added.insert(id.clone(), &target.spec.claims(id, framework) - &held);
+            }
+        }
+        added.retain(|_, claims| !claims.is_empty());
+        if added.is_empty() {
+            return Ok(());
+        }
+        request.check_change(change)?;
+        client.refusal(&added).await.map_or(Ok(()), |why| Err(Refusal::rule("/", why)))
+    }
+}
+
+/// The routes, ports and service names of an app.
+fn gateway_claims(spec: &Spec) -> Vec<Claim> {
+    let tasks = spec.named_tasks().into_iter().map(|task| TaskClaims::at_gateway(&task.labels));
+    let all = tasks.fold(TaskClaims::default(), TaskClaims::merge).into_all();
+    all.into_iter().filter(|claim| claim.kind() != Kind::Host).collect()
+}
+
+/// Warns if another app has the same DNS name, as `/web-shop` and `/shop/web` do.
+fn dns_warning(view: &View, id: &PathId) -> Option<String> {
+    let label = |id: &PathId| LabelRule::default().label(&id.task_name());
+    // Only separators can differ, and the sum is much cheaper than the name.
+    let sum =
+        |id: &PathId| id.as_str().bytes().filter(u8::is_ascii_alphanumeric).map(usize::from).sum::<usize>();
+    let own_sum = sum(id);
+    let name = label(id);
+    let mut others = view.run_specs_below(&PathId::root()).map(|(other, ..)| other);
+    let other = others.find(|other| sum(other) == own_sum && *other != id && label(other) == name)?;
+    Some(format!("{id} and {other} have the same DNS name {name}: it leads to the instances of both"))
+}
+
+/// Warns about labels of some apps that close a route, and about names that another app in the view has, too.
+pub(super) fn warnings(view: &View, apps: &[PathId]) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if let [id] = apps {
+        warnings.extend(dns_warning(view, id));
+    }
+    let mut wanted = BTreeMap::<Claim, Vec<(&PathId, &Spec)>>::new();
+    for id in apps {
+        let Some((_, goal)) = view.run_spec(id) else { continue };
+        let problems =
+            goal.spec.named_tasks().into_iter().flat_map(|task| labels::read(&task.labels, "*").problems);
+        warnings.extend(problems.map(|problem| format!("the gateway closes a route of {id}: {problem}")));
+        for claim in gateway_claims(&goal.spec) {
+            wanted.entry(claim).or_default().push((id, &goal.spec));
+        }
+    }
+    if wanted.is_empty() {
+        return warnings;
+    }
+    for (other, _, goal) in view.run_specs_below(&PathId::root()) {
+        let group = goal.spec.labels.get(DEPLOYMENT_GROUP);
+        let is_rival = |(id, spec): &&(&PathId, &Spec)| {
+            *id != other && (group.is_none() || spec.labels.get(DEPLOYMENT_GROUP) != group)
+        };
+        let conflict = gateway_claims(&goal.spec).into_iter().find_map(|claim| {
+            let (id, _) = wanted.get(&claim)?.iter().find(is_rival)?;
+            let effect = match claim.kind() {
+                Kind::Service => "requests go to either app",
+                _ => "only the app with the larger weight, or else the older one, gets the traffic",
+            };
+            Some(format!("{id} and {other} both claim {claim}: {effect}"))
+        });
+        warnings.extend(conflict);
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::api::change::update_group;
+    use crate::api::schema::Cluster;
+    use crate::logic::{Event, Request, Settings, State, StoredState};
+
+    #[test]
+    fn conflicts_without_teams_are_warnings() {
+        let now = model::Timestamp::from_micros(1_500_000_000_000_000);
+        let mut state = State::new(Settings::default(), 1);
+        state.step(
+            now,
+            Event::Elected(Box::new(StoredState { epoch: 1, ..StoredState::default() })),
+            &mut Vec::new(),
+        );
+        let blue_green = json!({"HAPROXY_0_VHOST": "blog.example", DEPLOYMENT_GROUP: "blog"});
+        let apps = [
+            ("web", json!({"HAPROXY_0_VHOST": "shop.example"})),
+            ("canary", json!({"traefik.frontend.rule": "Host:Shop.Example"})),
+            ("api", json!({"HAPROXY_0_VHOST": "shop.example", "HAPROXY_0_PATH": "/api"})),
+            ("blue", blue_green.clone()),
+            ("green", blue_green),
+            ("a.b", json!({})),
+            ("a-b", json!({})),
+            ("bad", json!({"HAPROXY_0_VHOST": "a b"})),
+        ];
+        let apps = apps.map(|(id, labels)| json!({"id": id, "cmd": "run 1", "labels": labels}));
+        let cluster = Cluster { role: "*".to_owned(), ..Cluster::default() };
+        let change = update_group(&state.view(), &cluster, None, &json!({"id": "/g", "apps": apps})).unwrap();
+        state.step(now, Event::Request(1, Request::Change(change)), &mut Vec::new());
+        let of = |id: &str| warnings(&state.view(), &[PathId::new(id)]).join("\n");
+        assert!(of("/g/canary").contains("/g/canary and /g/web both claim path:shop.example/:"));
+        assert!(of("/g/a-b").contains("/g/a.b have the same DNS name a-b-g"));
+        assert!(of("/g/bad").contains("closes a route of /g/bad: HAPROXY_0_VHOST"));
+        assert_eq!([of("/g/api"), of("/g/green")], ["", ""]);
+    }
+}

@@ -1,0 +1,91 @@
+//! The names that the tasks of an app claim.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use routing::claims::{self, Claim, TaskClaims};
+use wire::v1;
+
+use super::Spec;
+use crate::logic::PathId;
+
+type Labels = BTreeMap<String, String>;
+
+/// Label of a task with the service ports of its app.
+const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
+
+fn to_wire(labels: &Labels) -> Option<v1::Labels> {
+    let label = |(key, value): (&String, &String)| v1::Label { key: key.clone(), value: Some(value.clone()) };
+    Some(v1::Labels { labels: labels.iter().map(label).collect() })
+}
+
+/// A task of an instance, as far as its names depend on it.
+pub(crate) struct NamedTask {
+    pub labels: Labels,
+    ports: Vec<v1::Port>,
+}
+
+impl NamedTask {
+    pub(crate) fn discovery(&self) -> v1::DiscoveryInfo {
+        v1::DiscoveryInfo {
+            ports: Some(v1::Ports { ports: self.ports.clone() }),
+            ..v1::DiscoveryInfo::default()
+        }
+    }
+}
+
+impl Spec {
+    /// The labels of an app's task. Gateways see only tasks, so those with marathon-lb's labels get a list of the service
+    /// ports.
+    pub(crate) fn labels_with_service_ports(&self) -> Labels {
+        let mut labels = self.labels.clone();
+        if labels.keys().any(|key| key.starts_with("HAPROXY_")) {
+            let number = |(number, port): (u16, v1::Port)| {
+                let has_tcp = port.protocol().split(',').any(|protocol| protocol == "tcp");
+                (if has_tcp { number } else { 0 }).to_string()
+            };
+            let numbers: Vec<String> = self.service_ports().zip(self.app_ports()).map(number).collect();
+            labels.insert(SERVICE_PORTS.to_owned(), numbers.join(","));
+        }
+        labels
+    }
+
+    fn app_ports(&self) -> impl Iterator<Item = v1::Port> {
+        let definitions = self.port_definitions.iter().flatten().map(|one| port(&one.protocol, &one.labels));
+        definitions.chain(self.port_mappings().iter().map(|one| port(&one.protocol, &one.labels)))
+    }
+
+    /// Each task of an instance.
+    pub(crate) fn named_tasks(&self) -> Vec<NamedTask> {
+        let Some(pod) = &self.pod else {
+            return vec![NamedTask {
+                labels: self.labels_with_service_ports(),
+                ports: self.app_ports().collect(),
+            }];
+        };
+        let containers = pod.containers.iter().map(|container| {
+            let ports = container.endpoints.iter().map(|one| port(&one.protocol.join(","), &one.labels));
+            NamedTask { labels: container.labels.clone(), ports: ports.collect() }
+        });
+        containers.collect()
+    }
+
+    /// The claims in the labels of all tasks. `framework` is the name of this scheduler.
+    pub(crate) fn label_claims(&self, framework: &str) -> TaskClaims {
+        let of_task = |task: NamedTask| {
+            TaskClaims::of(framework, to_wire(&task.labels).as_ref(), Some(&task.discovery()))
+        };
+        self.named_tasks().into_iter().map(of_task).fold(TaskClaims::default(), TaskClaims::merge)
+    }
+
+    /// All claims of the app with this id, including its DNS names.
+    pub(crate) fn claims(&self, id: &PathId, framework: &str) -> BTreeSet<Claim> {
+        let name = id.task_name();
+        let mut all = self.label_claims(framework).into_all();
+        all.extend(claims::of_dns_names(framework, &name, Some(&name)));
+        all
+    }
+}
+
+fn port(protocol: &str, labels: &Labels) -> v1::Port {
+    v1::Port { protocol: Some(protocol.to_owned()), labels: to_wire(labels), ..v1::Port::default() }
+}

@@ -1,0 +1,190 @@
+//! Keeps the master's claims in step with the apps, in a cluster that has teams. An app holds its names while it is
+//! suspended, and those of an earlier definition until the last instance with it is gone.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordination::Leader;
+use http::StatusCode;
+use model::FrameworkId;
+use routing::claims::Claim;
+use scheduling::{LoopHandle, TermEnd};
+use sdk::grants::GrantsCopy;
+use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::logic::{AppState, PathId, SharedSpec, State, View};
+
+const PATH: &str = "/claims";
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the master's claims are read again. They may have been restored from a backup.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
+/// The interval while the master refuses a claim.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long an API request waits for the master. After that it is accepted, and the master checks the launches.
+const SUBMISSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// A declaration takes no further apps once it has this many claims.
+const BATCH_SIZE: usize = 2000;
+
+/// Claims by app.
+pub(crate) type AppClaims = BTreeMap<PathId, BTreeSet<Claim>>;
+
+/// The client of the master's claims during one term.
+#[derive(Debug)]
+pub(crate) struct ClaimClient {
+    pub(super) event_loop: LoopHandle<State>,
+    pub(super) client: HttpClient,
+    pub(super) master: watch::Receiver<Option<Leader>>,
+    pub(super) grants: GrantsCopy,
+    pub(super) framework_name: String,
+    pub(super) declared: Mutex<Option<Declared>>,
+}
+
+/// What the master has of this framework.
+#[derive(Debug)]
+pub(super) struct Declared {
+    framework: FrameworkId,
+    apps: BTreeMap<PathId, DeclaredApp>,
+    /// When it is read again.
+    valid_until: Instant,
+}
+
+#[derive(Debug, Default)]
+struct DeclaredApp {
+    /// The definitions from which the claims were derived; none if they were read from the master.
+    specs: Vec<SharedSpec>,
+    claims: BTreeSet<Claim>,
+}
+
+/// The definitions of an app that a goal or an instance has.
+fn specs_in_use(view: &View, id: &PathId, app: &AppState) -> Vec<SharedSpec> {
+    let goals = app.record.desired.iter().chain(&app.record.active).map(|goal| (goal.config, &goal.spec));
+    let instances = view.instances_of(id).map(|(_, instance)| (instance.record.config, &instance.spec));
+    goals.chain(instances).collect::<BTreeMap<_, _>>().into_values().cloned().collect()
+}
+
+impl ClaimClient {
+    /// Runs until the term ends.
+    pub(super) async fn run(self: Arc<Self>) -> TermEnd {
+        let mut last_problem = None;
+        loop {
+            sleep(SYNC_INTERVAL).await;
+            let problem = self.sync().await.err();
+            if let Some(why) = problem.as_ref().filter(|_| problem != last_problem) {
+                tracing::warn!(why, "failed to store the claims of apps in the master; retrying");
+            }
+            last_problem = problem;
+        }
+    }
+
+    /// The framework's id, if the cluster has teams.
+    fn framework(&self) -> Option<FrameworkId> {
+        self.grants.current().ok().filter(|policy| !policy.grants.team_paths().is_empty())?;
+        self.event_loop.view().framework.clone()
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.framework().is_some()
+    }
+
+    /// The master's reason why some apps can't have further claims; none if they can, or if it doesn't answer.
+    pub(crate) async fn refusal(&self, apps: &AppClaims) -> Option<String> {
+        let body = json!({"check": {"framework": self.framework()?, "apps": apps}});
+        // An app that was just deleted must not be in the way.
+        self.flush().await;
+        let response = timeout(SUBMISSION_TIMEOUT, self.post(&body)).await.ok()?.ok()?;
+        (response.status == StatusCode::CONFLICT).then(|| response.message())
+    }
+
+    /// Stores the claims of the present apps now. [`ClaimClient::run`] retries, and reports failures.
+    pub(crate) async fn flush(&self) {
+        let _ = timeout(SUBMISSION_TIMEOUT, self.sync()).await;
+    }
+
+    async fn sync(&self) -> Result<(), String> {
+        let mut known = self.declared.lock().await;
+        // It stays empty if this call fails or is cancelled, since it is then unknown what the master has.
+        let before = known.take();
+        let Some(framework) = self.framework() else { return Ok(()) };
+        let mut declared = match before {
+            Some(before) if before.framework == framework && Instant::now() < before.valid_until => before,
+            _ => self.read(framework).await?,
+        };
+        let mut changes = declared.update(&self.event_loop.view(), &self.framework_name);
+        while !changes.is_empty() {
+            let mut batch = AppClaims::new();
+            let mut size = 0;
+            while size < BATCH_SIZE
+                && let Some((id, claims)) = changes.pop_first()
+            {
+                size += claims.len() + 1;
+                batch.insert(id, claims);
+            }
+            let response =
+                self.post(&json!({"declare": {"framework": declared.framework, "apps": batch}})).await?;
+            if response.status == StatusCode::CONFLICT {
+                tracing::warn!("an app can't have one of its names: {}", response.message());
+                declared.valid_until = declared.valid_until.min(Instant::now() + RETRY_INTERVAL);
+            }
+        }
+        *known = Some(declared);
+        Ok(())
+    }
+
+    async fn read(&self, framework: FrameworkId) -> Result<Declared, String> {
+        let response = self.send(HttpRequest::get(PATH)).await?;
+        let answer: Value = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
+        let mut apps = BTreeMap::<PathId, DeclaredApp>::new();
+        for row in answer["claims"].as_array().into_iter().flatten() {
+            if row["source"] == "app" && row["framework"] == framework.as_str() {
+                let app = apps.entry(PathId::new(row["path"].as_str().unwrap_or_default())).or_default();
+                app.claims.extend(row["name"].as_str().and_then(|name| name.parse().ok()));
+            }
+        }
+        Ok(Declared { framework, apps, valid_until: Instant::now() + REFRESH_INTERVAL })
+    }
+
+    async fn post(&self, body: &Value) -> Result<HttpResponse, String> {
+        self.send(HttpRequest::post(PATH, wire::media::JSON, body.to_string().into())).await
+    }
+
+    /// Returns a success, or the refusal of a claim.
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, String> {
+        let master =
+            self.master.borrow().as_ref().map(|leader| leader.address.clone()).ok_or("no master leads")?;
+        let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..request };
+        let response = self.client.send_request(&master, &request).await;
+        let response = response.map_err(|error| model::error_chain(&error))?;
+        match response.status {
+            status if status.is_success() || status == StatusCode::CONFLICT => Ok(response),
+            StatusCode::NOT_FOUND => Err("the master has no claims; upgrade it".to_owned()),
+            status => Err(format!("{status} {}", response.message())),
+        }
+    }
+}
+
+impl Declared {
+    /// Follows the apps, and returns those whose claims have changed.
+    fn update(&mut self, view: &View, framework_name: &str) -> AppClaims {
+        let deleted = self.apps.extract_if(.., |id, _| !view.apps.contains(id));
+        let mut changes: AppClaims = deleted.map(|(id, _)| (id, BTreeSet::new())).collect();
+        for (id, app) in view.apps.iter() {
+            let specs = specs_in_use(view, id, app);
+            let known = self.apps.entry(id.clone()).or_default();
+            if !specs.is_empty() && specs == known.specs {
+                continue;
+            }
+            let claims: BTreeSet<Claim> =
+                specs.iter().flat_map(|spec| spec.claims(id, framework_name)).collect();
+            if claims != known.claims {
+                changes.insert(id.clone(), claims.clone());
+            }
+            *known = DeclaredApp { specs, claims };
+        }
+        changes
+    }
+}

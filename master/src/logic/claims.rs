@@ -1,0 +1,254 @@
+//! Claims: host names, ports, VIPs, service and DNS names belong to the top-level path that asked for them first.
+//!
+//! Nothing is recorded or enforced in a cluster without teams. A claim counts at once, and is written at the end of the
+//! step; only calls wait for the registry. If a leader fails in between, the next one records the claim again when the
+//! task is reported.
+//!
+//! A framework's name covers the DNS names of its tasks. Only schedulers of the whole cluster, such as Marathon, run
+//! tasks of several teams under one name, so only their tasks claim DNS names one by one.
+
+mod calls;
+mod frameworks;
+mod table;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::sync::Arc;
+
+use model::Timestamp;
+use routing::claims::{self, Claim, Standing, TaskClaims};
+use security::access::{Grants, PATH_LABEL, Path};
+use wire::v1;
+
+use super::call_error::CallError;
+use super::effect::Effect;
+use super::event::{CallId, Offer};
+use super::pending_writes::PendingWrite;
+use super::registry::RegistryOperation;
+use super::state::{Framework, State, Task};
+
+pub use calls::ClaimAction;
+pub(super) use calls::on_call;
+pub(super) use frameworks::{on_framework, on_framework_removed};
+pub use table::{ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
+
+use table::{Holder, Source, Vips};
+
+/// The master's data about claims, besides their table.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ClaimState {
+    /// The grants from which the table has its teams.
+    grants: Arc<Grants>,
+    /// Until then reported tasks keep their names despite conflicts, since they may be older than the table.
+    adopts_until: Option<Timestamp>,
+    /// Rows that nothing has used since the last pruning.
+    idle: BTreeSet<ClaimRow>,
+}
+
+/// The answer to a call, which waits for the registry.
+#[derive(Clone, Debug)]
+pub struct ClaimAnswer {
+    call: CallId,
+    outcome: Result<(), CallError>,
+}
+
+impl ClaimTable {
+    /// All claims of a task.
+    fn wanted_by(&self, framework: &Framework, task: &v1::Task) -> BTreeSet<Claim> {
+        let name = &framework.info.name;
+        let discovery = task.discovery.as_deref();
+        let mut wanted = TaskClaims::of(name, task.labels.as_ref(), discovery).into_all();
+        let has_path = task.labels.iter().flat_map(|all| &all.labels).any(|label| label.key == PATH_LABEL);
+        if has_path && self.is_named_by_cluster(&framework.id) {
+            wanted.extend(claims::of_dns_names(
+                name,
+                &task.name,
+                discovery.and_then(|info| info.name.as_deref()),
+            ));
+        }
+        wanted
+    }
+
+    /// The decision about a task's claims; none in a cluster without teams.
+    pub fn standing_of(&self, framework: &Framework, task: &Task) -> Option<Standing> {
+        if !self.has_teams() {
+            return None;
+        }
+        let owner = task.object(&framework.info).path.top_level();
+        let wanted = self.wanted_by(framework, &task.info);
+        let unowned = wanted.iter().filter(|name| !self.owns(&owner, name)).map(Claim::to_string).collect();
+        Some(Standing { team: self.teams.get(&owner).map(Path::to_string), unowned })
+    }
+
+    /// Whether a task may use a name.
+    pub(super) fn admits(&self, framework: &Framework, task: &Task, name: &Claim) -> bool {
+        !self.has_teams() || self.owns(&task.object(&framework.info).path.top_level(), name)
+    }
+
+    /// Whether the app of a row from tasks holds the name already.
+    fn is_declared(&self, row: &ClaimRow) -> bool {
+        self.contains(&ClaimRow {
+            holder: Holder { source: Source::App, ..row.holder.clone() },
+            ..row.clone()
+        })
+    }
+
+    /// The rows that a task needs besides those of its app.
+    fn rows_for(&self, framework: &Framework, task: &Task) -> Vec<ClaimRow> {
+        let path = task.object(&framework.info).path;
+        let holder = Holder { framework: framework.id.clone(), source: Source::Task, path };
+        let rows = self.wanted_by(framework, &task.info).into_iter();
+        rows.map(|name| ClaimRow { holder: holder.clone(), name })
+            .filter(|row| !self.is_declared(row))
+            .collect()
+    }
+}
+
+/// Checks the names that a task asks for. The error is the message of its status.
+pub(super) fn check_launch(
+    state: &State,
+    framework: &Framework,
+    offer: &Offer,
+    task: &v1::TaskInfo,
+) -> Result<(), String> {
+    let table = &state.claims;
+    if !table.has_teams() {
+        return Ok(());
+    }
+    let info = &framework.info;
+    let wanted = TaskClaims::of(&info.name, task.labels.as_ref(), task.discovery.as_ref());
+    if let Some(excess) = wanted.excess {
+        return Err(excess);
+    }
+    let owner =
+        Path::of_task(task.labels.as_ref(), offer.role.as_str(), info.principal.as_deref()).top_level();
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    let new: Vec<&Claim> = wanted.explicit.iter().filter(|name| !table.owns(&owner, name)).collect();
+    let has_room = table.check_room(&owner, new.len());
+    has_room
+        .and_then(|()| new.iter().try_for_each(|name| table.check(&owner, name, vips)))
+        .map_err(|refused| refused.to_string())
+}
+
+impl State {
+    /// Records the claims of a task that is added to the table.
+    pub(super) fn claim_names(&mut self, task: &Task) {
+        let is_older = task.is_reported && self.claim_state.adopts_until.is_some_and(|end| self.now < end);
+        record_task(self, task, is_older);
+    }
+}
+
+/// Records the claims of a task: those that it can have or, if it `is_older` than the table, all of them.
+fn record_task(state: &mut State, task: &Task, is_older: bool) {
+    if !state.claims.has_teams() || task.latest_state.is_terminal() {
+        return;
+    }
+    let Some(framework) = state.frameworks.get(&task.framework) else { return };
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    for row in state.claims.rows_for(framework, task) {
+        state.claim_state.idle.remove(&row);
+        if is_older {
+            state.claims.insert(row);
+        } else if let Err(refused) = state.claims.acquire(row, vips) {
+            let task = task.id.as_str().escape_default();
+            tracing::info!(framework_id = %framework.id, %task, "task runs without one of its names: {refused}");
+        }
+    }
+}
+
+/// Has VIPs and subscribers reconsider the tasks at some paths.
+fn touch_tasks(state: &mut State, is_concerned: impl Fn(&Path) -> bool) {
+    let tasks = state.tasks.iter().chain(state.unreachable_tasks.iter()).filter(|(key, task)| {
+        state.frameworks.get(&key.0).is_some_and(|framework| is_concerned(&task.object(&framework.info).path))
+    });
+    for key in tasks.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+        state.touch_endpoint(&key);
+    }
+}
+
+/// Loads the claims of the registry, after its grants.
+pub(super) fn on_elected(state: &mut State, records: ClaimRecords) {
+    // After an upgrade there are teams, but no claims yet.
+    let end = state.now + state.settings.agent_reregister_timeout;
+    state.claim_state.adopts_until = records.is_empty().then_some(end);
+    state.claim_state.grants = state.policy.grants.clone();
+    state.claims = ClaimTable::load(records);
+    state.claims.teams = state.policy.grants.team_paths().into();
+}
+
+/// Follows a change of the grants, and writes the changes of this step.
+pub(super) fn finish_step(state: &mut State) {
+    if !Arc::ptr_eq(&state.claim_state.grants, &state.policy.grants) {
+        state.claim_state.grants = state.policy.grants.clone();
+        follow_teams(state);
+    }
+    write(state, None);
+}
+
+fn follow_teams(state: &mut State) {
+    let teams = Arc::new(state.policy.grants.team_paths());
+    let table = state.claims.clone();
+    let before = std::mem::replace(&mut state.claims.teams, teams.clone());
+    let is_switched = before.is_empty() != teams.is_empty();
+    frameworks::reconsider_all(state);
+    frameworks::publish_changes(state, &table);
+    // The first team: whatever runs keeps its names.
+    if is_switched && before.is_empty() {
+        state.claim_state.adopts_until = Some(state.now + state.settings.agent_reregister_timeout);
+        let tasks: Vec<Arc<Task>> =
+            state.tasks.values().chain(state.unreachable_tasks.values()).cloned().collect();
+        tasks.iter().for_each(|task| record_task(state, task, true));
+    }
+    if before != teams {
+        let has_changed = |owner: Path| before.contains(&owner) != teams.contains(&owner);
+        touch_tasks(state, |path| is_switched || has_changed(path.top_level()));
+    }
+}
+
+/// Writes the changes of the table. An answer is sent when they are stored.
+fn write(state: &mut State, answer: Option<ClaimAnswer>) {
+    if state.claims.unwritten.is_empty() || state.stepped_down {
+        return on_written(state, answer);
+    }
+    let change = RegistryOperation::ChangeClaims(take(&mut state.claims.unwritten));
+    let write_id = state.next_write_id();
+    state.pending_writes.insert(write_id, PendingWrite::Claims(answer));
+    state.effects.push(Effect::Persist { write_id, change });
+}
+
+pub(super) fn on_written(state: &mut State, answer: Option<ClaimAnswer>) {
+    state.effects.extend(answer.map(|ClaimAnswer { call, outcome }| Effect::Answer { call, outcome }));
+}
+
+/// Releases the claims of tasks and frameworks that have been gone for a whole interval between two prunings.
+pub(super) fn prune(state: &mut State) {
+    // Tasks on agents that are still away may use them.
+    if !state.recovered.is_empty() {
+        return;
+    }
+    let is_candidate = |row: &&ClaimRow| match row.holder.source {
+        Source::Task => true,
+        Source::Framework => !state.frameworks.contains(&row.holder.framework),
+        Source::App | Source::Shared => false,
+    };
+    let mut unused: BTreeSet<ClaimRow> = state.claims.rows().filter(is_candidate).cloned().collect();
+    let holders: BTreeSet<_> = unused.iter().map(|row| row.holder.framework.clone()).collect();
+    for framework in holders.iter().filter_map(|id| state.frameworks.get(id)) {
+        for task in frameworks::tasks(state, &framework.id) {
+            for row in state.claims.rows_for(framework, &task) {
+                unused.remove(&row);
+            }
+        }
+    }
+    let (old, idle): (BTreeSet<_>, _) =
+        unused.into_iter().partition(|row| state.claim_state.idle.contains(row));
+    state.claim_state.idle = idle;
+    if !old.is_empty() {
+        let before = state.claims.clone();
+        old.iter().for_each(|row| state.claims.remove(row));
+        frameworks::reconsider_all(state);
+        frameworks::publish_changes(state, &before);
+    }
+}

@@ -1,0 +1,164 @@
+//! `POST /claims`: schedulers declare the claims of their apps, and operators share and release names.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::FrameworkId;
+use routing::claims::{Claim, Kind};
+use security::Caller;
+use security::access::{Action, Denied, Object, Path, Rights};
+use serde::Deserialize;
+
+use super::table::{ClaimRow, Holder, Source, Vips};
+use super::{ClaimAnswer, frameworks, touch_tasks, write};
+use crate::logic::call_error::CallError;
+use crate::logic::event::CallId;
+use crate::logic::permissions::require_control;
+use crate::logic::state::State;
+
+/// The body of the request.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(rename_all = "lowercase", deny_unknown_fields)]
+pub enum ClaimAction {
+    /// Answers whether some apps can have further claims. Changes nothing.
+    Check(Declaration),
+    /// Replaces the claims of some apps. If one is refused, the others are still recorded.
+    Declare(Declaration),
+    /// Gives a name to a top-level path, besides its present owners.
+    Share { name: Claim, path: Path },
+    /// Takes a name from one top-level path, or from all that the client may edit.
+    Release { name: Claim, path: Option<Path> },
+}
+
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Declaration {
+    pub framework: FrameworkId,
+    pub apps: BTreeMap<Path, BTreeSet<Claim>>,
+}
+
+/// Handles a call. It is answered when its changes are stored.
+pub(in crate::logic) fn on_call(state: &mut State, call: CallId, caller: &Caller, action: ClaimAction) {
+    let rights = state.policy.rights(caller.subject());
+    let outcome = match action {
+        ClaimAction::Check(declaration) => check(state, &rights, declaration),
+        ClaimAction::Declare(declaration) => declare(state, &rights, declaration),
+        ClaimAction::Share { name, path } => share(state, &rights, name, &path),
+        ClaimAction::Release { name, path } => release(state, &rights, &name, path.as_ref()),
+    };
+    write(state, Some(ClaimAnswer { call, outcome }));
+}
+
+fn require_edit(rights: &Rights, path: &Path) -> Result<(), Denied> {
+    rights.require(Action::EditApp, &Object::at(path.clone()))
+}
+
+/// The rows of each app of a declaration.
+fn rows_in(
+    state: &State,
+    rights: &Rights,
+    declaration: Declaration,
+) -> Result<BTreeMap<Holder, BTreeSet<ClaimRow>>, CallError> {
+    let framework = state.frameworks.get(&declaration.framework).ok_or(CallError::UnknownFramework)?;
+    require_control(state, rights, framework)?;
+    // The DNS names of a team's own scheduler are covered by its name.
+    let is_for_cluster = require_edit(rights, &Path::root()).is_ok();
+    let is_declarable =
+        |name: &Claim| name.kind() != Kind::Framework && (is_for_cluster || name.kind() != Kind::Dns);
+    let mut apps = BTreeMap::new();
+    for (path, names) in declaration.apps {
+        require_edit(rights, &path)?;
+        let holder = Holder { framework: framework.id.clone(), source: Source::App, path };
+        let rows =
+            names.into_iter().filter(is_declarable).map(|name| ClaimRow { holder: holder.clone(), name });
+        apps.insert(holder.clone(), rows.collect());
+    }
+    Ok(apps)
+}
+
+fn check(state: &State, rights: &Rights, declaration: Declaration) -> Result<(), CallError> {
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    // The apps may conflict with each other, too.
+    let mut trial = state.claims.clone();
+    for (holder, rows) in rows_in(state, rights, declaration)? {
+        let acquired = rows.into_iter().try_for_each(|row| trial.acquire(row, vips));
+        acquired.map_err(|refused| CallError::Conflict(format!("{}: {refused}", holder.path)))?;
+    }
+    Ok(())
+}
+
+fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Result<(), CallError> {
+    let apps = rows_in(state, rights, declaration)?;
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    let table = &mut state.claims;
+    let mut outcome = Ok(());
+    for (holder, rows) in &apps {
+        for row in rows {
+            if let Err(refused) = table.acquire(row.clone(), vips) {
+                outcome = outcome.and(Err(CallError::Conflict(format!("{}: {refused}", holder.path))));
+            }
+        }
+        // The declaration also replaces what launches have recorded for the app. They go last, so that a name that it
+        // has despite a conflict stays its own.
+        let of_tasks = Holder { source: Source::Task, ..holder.clone() };
+        let is_outdated =
+            |row: &&ClaimRow| !rows.contains(&ClaimRow { holder: holder.clone(), name: row.name.clone() });
+        let outdated = table.rows_held_by(holder).chain(table.rows_held_by(&of_tasks)).filter(is_outdated);
+        let replaced = table.rows_held_by(&of_tasks).filter(|row| table.is_declared(row));
+        for row in outdated.chain(replaced).cloned().collect::<Vec<_>>() {
+            table.remove(&row);
+        }
+    }
+    if !table.unwritten.is_empty() {
+        let paths: BTreeSet<&Path> = apps.keys().map(|holder| &holder.path).collect();
+        touch_tasks(state, |path| paths.contains(path));
+    }
+    outcome
+}
+
+/// Sharing needs the role `edit` at the path that gets the name, and at all that have it.
+fn share(state: &mut State, rights: &Rights, name: Claim, path: &Path) -> Result<(), CallError> {
+    let owner = path.top_level();
+    if owner != *path {
+        return Err(CallError::Invalid(format!(
+            "names belong to top-level paths; give {owner} instead of {path}"
+        )));
+    }
+    require_edit(rights, &owner)?;
+    let table = &state.claims;
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    if name.kind() == Kind::Dns || table.check_privileged(&owner, &name, vips).is_err() {
+        require_edit(rights, &Path::root())?;
+    }
+    for rival in table.rivals(&owner, &name) {
+        require_edit(rights, rival).map_err(Denied::without_path)?;
+    }
+    table.check_room(&owner, 1).map_err(|refused| CallError::Conflict(refused.to_string()))?;
+    let holder = Holder { framework: FrameworkId::from(""), source: Source::Shared, path: owner.clone() };
+    let before = table.clone();
+    state.claims.insert(ClaimRow { holder, name });
+    frameworks::reconsider_all(state);
+    frameworks::publish_changes(state, &before);
+    touch_tasks(state, |path| path.top_level() == owner);
+    Ok(())
+}
+
+fn release(state: &mut State, rights: &Rights, name: &Claim, path: Option<&Path>) -> Result<(), CallError> {
+    path.into_iter().try_for_each(|path| require_edit(rights, path))?;
+    let is_meant = |row: &&ClaimRow| {
+        let at = &row.holder.path;
+        row.name == *name && path.is_none_or(|path| path.covers(at)) && require_edit(rights, at).is_ok()
+    };
+    let rows: Vec<ClaimRow> = state.claims.rows().filter(is_meant).cloned().collect();
+    if rows.is_empty() {
+        let name = name.to_string();
+        let why =
+            format!("there is no claim {} that you may release; see `tepui claim list`", name.escape_debug());
+        return Err(CallError::Invalid(why));
+    }
+    let before = state.claims.clone();
+    rows.iter().for_each(|row| state.claims.remove(row));
+    frameworks::publish_changes(state, &before);
+    let owners: BTreeSet<Path> = rows.iter().map(|row| row.holder.path.top_level()).collect();
+    touch_tasks(state, |path| owners.contains(&path.top_level()));
+    Ok(())
+}

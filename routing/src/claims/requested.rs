@@ -1,0 +1,110 @@
+//! Derives the claims of tasks and frameworks from their descriptions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use model::virtual_addresses;
+use wire::v1;
+
+use super::{Claim, Kind};
+use crate::dns_labels::LabelRule;
+use crate::labels;
+
+/// Most claims of one app.
+pub const MAX_PER_APP: usize = 2500;
+
+/// DC/OS: the label with an app's name below `/service/`.
+const SERVICE_NAME: &str = "DCOS_SERVICE_NAME";
+
+/// The claims in the labels of a task.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TaskClaims {
+    /// Names that a label asks for. A task is refused if it can't have one.
+    pub explicit: BTreeSet<Claim>,
+    /// Names that follow from others, such as service ports. A task runs without those that it can't have.
+    pub implied: BTreeSet<Claim>,
+    /// The limit that the labels exceed, as a message.
+    pub excess: Option<String>,
+}
+
+impl TaskClaims {
+    /// The claims at the gateway. They count whichever group of gateways the labels name.
+    pub fn at_gateway(labels: &BTreeMap<String, String>) -> TaskClaims {
+        let mut claims = TaskClaims::default();
+        claims.explicit.extend(service_name(labels).and_then(Claim::service));
+        if !labels::has_any(labels) {
+            return claims;
+        }
+        let exposures = labels::read(labels, "*");
+        for exposure in &exposures.http {
+            for host in &exposure.hosts {
+                claims.explicit.insert(Claim::host(host));
+                claims.explicit.extend(exposure.paths.iter().map(|path| Claim::path(host, path)));
+            }
+        }
+        for exposure in &exposures.tcp {
+            let list = if exposure.is_named { &mut claims.explicit } else { &mut claims.implied };
+            list.insert(Claim::port(exposure.listen));
+        }
+        TaskClaims { excess: exposures.excess, ..claims }
+    }
+
+    /// The claims at the gateway and the VIPs of a task of the framework with this name.
+    pub fn of(
+        framework: &str,
+        labels: Option<&v1::Labels>,
+        discovery: Option<&v1::DiscoveryInfo>,
+    ) -> TaskClaims {
+        // As for the gateway, the last of several labels with the same key counts.
+        let all = labels.into_iter().flat_map(|labels| &labels.labels);
+        let by_key = all.map(|label| (label.key.clone(), label.value().to_owned())).collect();
+        let mut claims = TaskClaims::at_gateway(&by_key);
+        let ports = virtual_addresses::of_task(framework, discovery, labels);
+        claims.explicit.extend(ports.iter().map(|(port, _)| Claim::vip(&port.name)));
+        claims.with_limit()
+    }
+
+    /// Adds the claims of another task of the same pod.
+    #[must_use]
+    pub fn merge(mut self, other: TaskClaims) -> TaskClaims {
+        self.explicit.extend(other.explicit);
+        self.implied.extend(other.implied);
+        self.excess = self.excess.or(other.excess);
+        self.with_limit()
+    }
+
+    fn with_limit(mut self) -> TaskClaims {
+        let count = self.explicit.len() + self.implied.len();
+        if count > MAX_PER_APP && self.excess.is_none() {
+            self.excess = Some(format!(
+                "the labels claim {count} host names, paths, ports and VIPs, and the limit is {MAX_PER_APP} per app; \
+                 use wildcards and path prefixes, or split the app"
+            ));
+        }
+        self
+    }
+
+    pub fn into_all(self) -> BTreeSet<Claim> {
+        self.explicit.into_iter().chain(self.implied).collect()
+    }
+}
+
+/// The name below `/service/` in the labels of a task.
+pub fn service_name(labels: &BTreeMap<String, String>) -> Option<&str> {
+    labels.get(SERVICE_NAME).map(|name| name.trim_matches('/')).filter(|name| !name.is_empty())
+}
+
+/// The DNS names of a task. `discovery` is the name in its `DiscoveryInfo`.
+pub fn of_dns_names(framework: &str, task: &str, discovery: Option<&str>) -> Vec<Claim> {
+    let rule = LabelRule::default();
+    let framework = rule.labels(framework);
+    let names = rule.task_names(task, discovery.filter(|name| !name.is_empty()));
+    names.iter().filter_map(|name| Claim::in_dns(Kind::Dns, format!("{name}.{framework}"))).collect()
+}
+
+/// The DNS name of a framework and, if it has a web page, its names below `/service/`.
+pub fn of_framework(info: &v1::FrameworkInfo) -> BTreeSet<Claim> {
+    let id = info.id.as_ref().map_or("", |id| id.value.as_str());
+    let services = [id, info.name.as_str()].into_iter().filter(|_| info.webui_url.is_some());
+    let in_dns = Claim::in_dns(Kind::Framework, LabelRule::default().labels(&info.name));
+    services.filter_map(Claim::service).chain(in_dns).collect()
+}

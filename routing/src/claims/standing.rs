@@ -1,0 +1,42 @@
+//! The master's decision about the claims of a task or framework. It travels as a label of the row itself, so gateway and
+//! DNS server never know the one without the other.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use wire::v1;
+
+use super::{Claim, Kind};
+
+const LABEL: &str = "tepui.claims";
+
+/// What a task or framework may not use. The default, as in a cluster without teams, restricts nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Standing {
+    /// The top-level path of a task, if that belongs to a team.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub team: Option<String>,
+    /// Claims that it doesn't own. They are texts, since a newer master may know more kinds.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unowned: BTreeSet<String>,
+}
+
+impl Standing {
+    pub fn read(labels: &BTreeMap<String, String>) -> Standing {
+        labels.get(LABEL).and_then(|json| serde_json::from_str(json).ok()).unwrap_or_default()
+    }
+
+    /// The label that [`Standing::read`] reads. It must come last, to override one that a scheduler has set.
+    pub fn to_label(&self) -> v1::Label {
+        v1::Label { key: LABEL.to_owned(), value: serde_json::to_string(self).ok() }
+    }
+
+    pub fn owns(&self, claim: &Claim) -> bool {
+        self.unowned.is_empty() || !self.unowned.contains(&claim.to_string())
+    }
+
+    pub fn owns_all(&self, kind: Kind) -> bool {
+        !self.unowned.iter().any(|claim| claim.split(':').next() == Some(kind.as_str()))
+    }
+}

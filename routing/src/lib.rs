@@ -1,0 +1,9 @@
+//! The names by which clients reach tasks: ingress routes from labels, DNS names, and the claims that they amount to.
+//!
+//! Master, Marathon, gateway and DNS server all read them here, so that what is checked is what is routed. No I/O.
+
+#![forbid(unsafe_code)]
+
+pub mod claims;
+pub mod dns_labels;
+pub mod labels;

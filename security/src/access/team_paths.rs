@@ -1,0 +1,15 @@
+//! The top-level paths that belong to teams.
+
+use std::collections::BTreeSet;
+
+use super::{Grants, Path, Role};
+
+impl Grants {
+    /// The top-level paths at or below which there is a workload policy, or a grant to edit that has an effect. All
+    /// other paths are in the hands of those who may edit the whole cluster.
+    pub fn team_paths(&self) -> BTreeSet<Path> {
+        let is_closed = !self.is_open();
+        let granted = self.rows.iter().filter(|row| is_closed && row.role >= Role::Edit).map(|row| &row.path);
+        granted.chain(self.policies.keys()).filter(|path| !path.is_root()).map(Path::top_level).collect()
+    }
+}
