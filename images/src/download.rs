@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::header::{CONTENT_RANGE, ETAG, HeaderName, HeaderValue, IF_RANGE, LAST_MODIFIED, RANGE};
-use reqwest::{Client, ClientBuilder, Response, StatusCode, Url, redirect};
+use reqwest::{Client, Response, StatusCode, Url, redirect};
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::time::timeout;
 
 use crate::BUFFER_SIZE;
+use crate::fence::{Fence, Fenced};
 use crate::limits::Limits;
 use crate::registry::{
     Backoff, GuardedResolver, RETRY_RESET_BYTES, RateWindow, SLOW_FAILURE_COST, ip_literal, is_forbidden,
@@ -57,6 +58,9 @@ pub enum DownloadError {
         /// The rule that forbids it.
         why: &'static str,
     },
+    /// The server, or one that it redirects to, is behind the fence.
+    #[error(transparent)]
+    Fenced(#[from] Fenced),
     /// The server sends too slowly or not at all.
     #[error("{host} sent nothing more for {seconds} s after {got} bytes")]
     Stalled { host: String, seconds: u64, got: u64 },
@@ -121,6 +125,7 @@ pub type DownloadListener<'a> = &'a (dyn Fn(DownloadEvent<'_>) + Send + Sync);
 #[derive(Debug)]
 pub struct Downloader {
     limits: Limits,
+    fence: Option<Fence>,
     /// For servers on this machine and link-local addresses: uses no proxy.
     local_client: OnceLock<Client>,
     /// For the server in the original URL.
@@ -134,10 +139,16 @@ impl Downloader {
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
+            fence: None,
             local_client: OnceLock::new(),
             origin_client: OnceLock::new(),
             redirect_client: OnceLock::new(),
         }
+    }
+
+    /// A downloader with the same limits that connects only within a fence. It shares no connections with this one.
+    pub fn within(&self, fence: Fence) -> Self {
+        Self { fence: Some(fence), ..Self::new(self.limits.clone()) }
     }
 
     /// Downloads a file of at most `max_size` bytes and returns its size. A login in the URL is sent only to that
@@ -164,25 +175,24 @@ impl Downloader {
 
     /// The client whose rules apply to the URL.
     fn client(&self, first: &Url, url: &Url) -> Result<&Client, DownloadError> {
-        let (slot, rules): (_, fn(ClientBuilder) -> ClientBuilder) = if is_local(url) {
-            (&self.local_client, ClientBuilder::no_proxy)
-        } else if url.host_str() == first.host_str() {
-            (&self.origin_client, |builder| builder)
-        } else {
-            (&self.redirect_client, |builder| {
-                builder.dns_resolver(GuardedResolver { loopback_allowed: false })
-            })
+        let is_origin = url.host_str() == first.host_str();
+        let resolver = GuardedResolver { loopback_allowed: is_origin, fence: self.fence.clone() };
+        let (slot, builder) = match (is_local(url), is_origin) {
+            (true, _) => (&self.local_client, Client::builder().no_proxy()),
+            (false, true) if self.fence.is_none() => (&self.origin_client, Client::builder()),
+            (false, true) => (&self.origin_client, Client::builder().dns_resolver(resolver)),
+            (false, false) => (&self.redirect_client, Client::builder().dns_resolver(resolver)),
         };
         if let Some(client) = slot.get() {
             return Ok(client);
         }
-        let builder = Client::builder()
+        let builder = builder
             .user_agent(concat!("tepui/", env!("CARGO_PKG_VERSION")))
             .redirect(redirect::Policy::none())
             .referer(false)
             .connect_timeout(self.limits.connect_timeout)
             .tls_backend_preconfigured(tls_config());
-        let client = rules(builder).build().map_err(DownloadError::Client)?;
+        let client = builder.build().map_err(DownloadError::Client)?;
         Ok(slot.get_or_init(|| client))
     }
 }
@@ -285,6 +295,9 @@ impl Download<'_> {
         let limits = &self.downloader.limits;
         let mut url = self.url.clone();
         for _ in 0..=MAX_REDIRECTS {
+            if let Some(fence) = &self.downloader.fence {
+                fence.check(&url).await?;
+            }
             let mut request = self.downloader.client(&self.url, &url)?.get(url.clone());
             if self.got > 0 {
                 request = request.header(RANGE, format!("bytes={}-", self.got));
@@ -300,7 +313,15 @@ impl Download<'_> {
             })?;
             match next_url(&url, &response) {
                 None => return Ok(response),
-                Some(next) => url = follow(&self.url, &url, next)?,
+                Some(next) => {
+                    // First, so that the refusal names the rule of the fence.
+                    if let (Some(fence), Some(next)) = (&self.downloader.fence, &next)
+                        && is_local(next)
+                    {
+                        fence.check(next).await?;
+                    }
+                    url = follow(&self.url, &url, next)?;
+                }
             }
         }
         Err(refused(&url, &url, "there are more than 20 redirects"))

@@ -78,7 +78,7 @@ pub fn archive(file: &Path) {
         let limits = Limits { image_bytes: 64 << 20, ..Limits::default() };
         let scratch = || Ok(rustix::fs::memfd_create("archive", rustix::fs::MemfdFlags::CLOEXEC)?.into());
         let options = crate::local::DecompressOptions { scratch: &scratch, known: None };
-        let _ = crate::local::ArchiveSource::open(&name, &limits, None, &options);
+        let _ = crate::local::ArchiveSource::open(&name, &limits, &Default::default(), &options);
     }
 }
 

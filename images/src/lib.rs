@@ -24,6 +24,7 @@
 mod compression;
 mod digest;
 mod download;
+mod fence;
 #[doc(hidden)]
 pub mod fuzzing;
 mod limits;
@@ -41,6 +42,7 @@ mod unpack;
 
 pub use digest::{Algorithm, Digest, DigestError, Hasher};
 pub use download::{DownloadError, DownloadEvent, DownloadListener, Downloader};
+pub use fence::{Fence, Fenced, is_host_address};
 pub use limits::Limits;
 pub use local::{ArchiveError, LayoutError, host_files};
 pub use manifest::{ConfigError, HistoryEntry, ImageConfig, ManifestError};

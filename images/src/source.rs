@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
 use crate::local::{ArchiveError, LayoutError};
@@ -72,12 +73,39 @@ pub(crate) struct FetchOptions {
     pub(crate) waiting: RetryListener,
 }
 
+/// A repository of a registry, or a local image.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Origin {
+    /// None for a local image.
+    pub(crate) registry: Option<String>,
+    /// For a local image its path.
+    pub(crate) repository: String,
+}
+
+impl Origin {
+    pub(crate) fn local(path: &std::path::Path) -> Origin {
+        Origin { registry: None, repository: path.to_string_lossy().into_owned() }
+    }
+}
+
 /// Provides documents and blobs of one repository. The caller verifies digests.
 pub(crate) trait BlobSource: Send + Sync + 'static {
     type Body: BlobBody;
 
     /// Whether a partly received blob is saved for a later pull.
     const RESUMES: bool = false;
+
+    fn repository(&self) -> Origin;
+
+    /// Whether other tasks may lack access to what it has sent so far: it is local, or needed the task's credentials.
+    fn is_private(&self) -> bool {
+        true
+    }
+
+    /// Whether the registry confirms that the repository has a blob.
+    fn has_blob(&self, _: &Descriptor) -> impl Future<Output = bool> + Send {
+        std::future::ready(false)
+    }
 
     /// The document that the image's name refers to.
     fn root_document(&self) -> impl Future<Output = Result<RawDocument, SourceError>> + Send;

@@ -116,6 +116,7 @@ const FLAGS: &[Flag] = &[
     DOCKER_REGISTRY,
     DOCKER_CONFIG,
     INSECURE_REGISTRIES,
+    option("local_image_dirs", FlagType::Text, "Directories with local images, see `tepui agent --help`."),
     option(
         "registry_ca_file",
         FlagType::Path,

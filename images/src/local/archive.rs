@@ -55,7 +55,7 @@ impl ArchiveSource {
     pub(crate) fn open(
         reference: &ArchiveRef,
         limits: &Limits,
-        folders: Option<&[PathBuf]>,
+        folders: &host_files::AllowedDirs,
         options: &DecompressOptions<'_>,
     ) -> Result<Option<Self>, ArchiveError> {
         let Some(archive) = Archive::open(&reference.file, limits, folders, options)? else {
@@ -94,12 +94,12 @@ impl<'a> Archive<'a> {
     fn open(
         path: &'a Path,
         limits: &'a Limits,
-        folders: Option<&[PathBuf]>,
+        folders: &host_files::AllowedDirs,
         options: &DecompressOptions<'_>,
     ) -> Result<Option<Self>, ArchiveError> {
         let failed = |source| ArchiveError::Read { path: path.into(), source };
         let found = host_files::open_path(path).map_err(failed)?;
-        if !host_files::is_below(&found, folders).map_err(failed)? {
+        if !folders.contains(&found).map_err(failed)? {
             return Err(ArchiveError::Outside { path: path.into() });
         }
         let file = host_files::open_regular(&found).map_err(failed)?;
@@ -277,6 +277,10 @@ fn hash(file: &File, path: &Path, span: Span) -> Result<Digest, ArchiveError> {
 
 impl BlobSource for ArchiveSource {
     type Body = FileBody;
+
+    fn repository(&self) -> crate::source::Origin {
+        crate::source::Origin::local(&self.path)
+    }
 
     async fn root_document(&self) -> Result<RawDocument, SourceError> {
         Ok(self.top.clone())

@@ -29,12 +29,12 @@ impl LayoutSource {
     pub(crate) fn open(
         reference: &LayoutRef,
         limits: &Limits,
-        folders: Option<&[PathBuf]>,
+        folders: &host_files::AllowedDirs,
     ) -> Result<Self, LayoutError> {
         let LayoutRef { dir, tag } = reference.located();
         let failed = |source| LayoutError::Read { path: dir.clone(), source };
         let root = host_files::open_path(&dir).map_err(failed)?;
-        if !host_files::is_below(&root, folders).map_err(failed)? {
+        if !folders.contains(&root).map_err(failed)? {
             return Err(LayoutError::Outside { path: dir });
         }
         let layout = Layout { dir: &dir, root: &root };
@@ -104,6 +104,10 @@ fn blob_path(digest: &Digest) -> String {
 
 impl BlobSource for LayoutSource {
     type Body = FileBody;
+
+    fn repository(&self) -> crate::source::Origin {
+        crate::source::Origin::local(&self.dir)
+    }
 
     async fn root_document(&self) -> Result<RawDocument, SourceError> {
         Ok(self.document(&self.entry).await?)

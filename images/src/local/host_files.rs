@@ -27,6 +27,20 @@ pub fn is_below(found: &OwnedFd, folders: Option<&[PathBuf]>) -> io::Result<bool
     Ok(folders.iter().any(below))
 }
 
+/// The directories that local images may be in; by default all.
+#[derive(Debug, Default)]
+pub(crate) struct AllowedDirs {
+    pub(crate) included: Option<Vec<PathBuf>>,
+    pub(crate) excluded: Vec<PathBuf>,
+}
+
+impl AllowedDirs {
+    pub(crate) fn contains(&self, found: &OwnedFd) -> io::Result<bool> {
+        let is_excluded = !self.excluded.is_empty() && is_below(found, Some(&self.excluded))?;
+        Ok(!is_excluded && is_below(found, self.included.as_deref())?)
+    }
+}
+
 /// Opens the file for reading and returns it with its size in bytes; none if it is not a regular file.
 pub fn open_regular(found: impl AsFd) -> io::Result<Option<(File, u64)>> {
     let stat = rustix::fs::fstat(&found)?;

@@ -15,8 +15,26 @@ use crate::store::{Image, LayerLease, LoginFingerprint};
 /// All pulls in progress of one store.
 #[derive(Default)]
 pub(crate) struct InFlightPulls {
-    pub(super) images: SingleFlight<(ImageName, bool, Option<LoginFingerprint>), Result<Image, PullError>>,
-    pub(super) layers: SingleFlight<Digest, Result<Arc<LayerLease>, Arc<LayerError>>>,
+    pub(super) images: SingleFlight<ImageKey, Result<Image, PullError>>,
+    pub(super) layers: SingleFlight<LayerKey, Result<Arc<LayerLease>, Arc<LayerError>>>,
+}
+
+/// Pulls are merged only if their options are the same.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct ImageKey {
+    pub(super) name: ImageName,
+    pub(super) force: bool,
+    pub(super) grant: Option<LoginFingerprint>,
+    pub(super) fence: Option<String>,
+    pub(super) excluded_dirs: Vec<std::path::PathBuf>,
+}
+
+/// Downloads are merged only within a registry, so that one which stalls can't hold up the pulls from others.
+#[derive(PartialEq, Eq, Hash)]
+pub(super) struct LayerKey {
+    pub(super) diff_id: Digest,
+    pub(super) blob: Digest,
+    pub(super) registry: Option<String>,
 }
 
 type Work<T> = BoxFuture<'static, T>;

@@ -20,10 +20,10 @@ use super::error::LayerError;
 use super::inflate::Inflater;
 use super::pipe::{self, Flow, TarReader};
 use super::plan::PlannedLayer;
-use crate::digest::{Digest, Hasher};
+use crate::digest::{Algorithm, Digest, Hasher};
 use crate::progress::{Fanout, LayerEvent, Progress as _};
 use crate::source::{BlobBody, BlobSource, FetchOptions};
-use crate::store::{LayerLease, LayerRecord, Partial, StagedLayer, StoreState};
+use crate::store::{LayerAccess, LayerLease, LayerOrigin, LayerRecord, Partial, StagedLayer, StoreState};
 use crate::unpack::{UnpackLimits, Unpacked, unpack_below};
 
 /// Bytes between two progress events.
@@ -33,6 +33,7 @@ const PROGRESS_STEP: u64 = 512 << 10;
 pub(super) struct LayerPull {
     pub(super) store: Arc<StoreState>,
     pub(super) layer: PlannedLayer,
+    pub(super) origin: LayerOrigin,
     /// Uncompressed bytes that remain of the image's limit.
     pub(super) budget: Arc<AtomicU64>,
     pub(super) fanout: Arc<Fanout>,
@@ -40,17 +41,15 @@ pub(super) struct LayerPull {
     pub(super) _working: mpsc::Sender<()>,
 }
 
-/// Leases the layer, downloading it if it is not in the store.
+/// Leases the layer, downloading it if it is not in the store, or if its repository must show that it has it.
 pub(super) async fn pull_layer<S: BlobSource>(
     job: LayerPull,
     source: Arc<S>,
 ) -> Result<Arc<LayerLease>, Arc<LayerError>> {
-    let (store, diff_id) = (job.store.clone(), job.layer.diff_id.clone());
+    let job = Arc::new(job);
     let digest = job.layer.blob.digest.clone();
     let fanout = job.fanout.clone();
-    if let Some(lease) =
-        blocking(move || store.lease(&diff_id)).await.map_err(|e| Arc::new(LayerError::from(e)))?
-    {
+    if let Some(lease) = lease_stored(&job, &*source).await.map_err(Arc::new)? {
         fanout.layer(&digest, LayerEvent::Cached);
         return Ok(lease);
     }
@@ -59,18 +58,42 @@ pub(super) async fn pull_layer<S: BlobSource>(
     Ok(lease)
 }
 
+/// Leases the layer if it is in the store and the source may have it.
+async fn lease_stored(
+    job: &Arc<LayerPull>,
+    source: &impl BlobSource,
+) -> Result<Option<Arc<LayerLease>>, LayerError> {
+    let own = job.clone();
+    let Some(lease) = blocking(move || own.store.lease(&own.layer.diff_id)).await? else { return Ok(None) };
+    let own = job.clone();
+    match blocking(move || own.store.layer_access(&own.layer.diff_id, &own.origin)).await? {
+        LayerAccess::Granted => {}
+        LayerAccess::Confirm if source.has_blob(&job.layer.blob).await => {
+            let origin = source.is_private().then(|| job.origin.clone());
+            let own = job.clone();
+            blocking(move || own.store.add_origin(&own.layer.diff_id, origin)).await?;
+        }
+        LayerAccess::Confirm | LayerAccess::Download => return Ok(None),
+    }
+    Ok(Some(lease))
+}
+
 /// Downloads the layer, at most twice: wrong content may come from the saved part or from a mirror.
-async fn fetch<S: BlobSource>(job: LayerPull, source: Arc<S>) -> Result<Arc<LayerLease>, LayerError> {
+async fn fetch<S: BlobSource>(job: Arc<LayerPull>, source: Arc<S>) -> Result<Arc<LayerLease>, LayerError> {
     let digest = job_digest(&job);
-    let job = Arc::new(job);
+    // A saved part may be the whole blob, so only its own repository continues a private one.
+    let saved_as = match source.is_private() {
+        true => Digest::of(Algorithm::Sha256, format!("{:?}", job.origin).as_bytes()),
+        false => digest.clone(),
+    };
     let partial = match S::RESUMES {
         true => {
-            let (store, of, size) = (job.store.clone(), digest.clone(), job.layer.blob.size);
+            let (store, of, size) = (job.store.clone(), saved_as.clone(), job.layer.blob.size);
             blocking(move || store.partial(&of, size)).await
         }
         false => None,
     };
-    let first = Attempt::new(&job, partial.as_ref().is_some_and(|partial| partial.len() > 0));
+    let first = Attempt::new(&job, &saved_as, partial.as_ref().is_some_and(|partial| partial.len() > 0));
     let error = match first.run(&*source, partial).await {
         Ok(lease) => return Ok(lease),
         Err(error) => error,
@@ -83,7 +106,7 @@ async fn fetch<S: BlobSource>(job: LayerPull, source: Arc<S>) -> Result<Arc<Laye
         return Err(error);
     }
     tracing::warn!(layer = %digest, %error, "fetching the layer once more, in one piece");
-    Attempt::new(&job, false).run(&*origin.unwrap_or(source), None).await
+    Attempt::new(&job, &saved_as, false).run(&*origin.unwrap_or(source), None).await
 }
 
 fn job_digest(job: &LayerPull) -> Digest {
@@ -93,6 +116,8 @@ fn job_digest(job: &LayerPull) -> Digest {
 /// One attempt to download and unpack the layer.
 struct Attempt {
     job: Arc<LayerPull>,
+    /// Name of the saved part.
+    saved_as: Digest,
     /// Whether the blob was put together from several responses.
     is_resumed: AtomicBool,
     /// Uncompressed bytes taken from the image's limit.
@@ -100,8 +125,13 @@ struct Attempt {
 }
 
 impl Attempt {
-    fn new(job: &Arc<LayerPull>, is_resumed: bool) -> Self {
-        Self { job: job.clone(), is_resumed: AtomicBool::new(is_resumed), spent: Arc::default() }
+    fn new(job: &Arc<LayerPull>, saved_as: &Digest, is_resumed: bool) -> Self {
+        Self {
+            job: job.clone(),
+            saved_as: saved_as.clone(),
+            is_resumed: AtomicBool::new(is_resumed),
+            spent: Arc::default(),
+        }
     }
 
     async fn run<S: BlobSource>(
@@ -115,7 +145,7 @@ impl Attempt {
         }
         // A later pull can continue only after a network failure.
         if S::RESUMES && outcome.as_ref().err().is_none_or(LayerError::invalidates_partial) {
-            let (store, digest) = (self.job.store.clone(), job_digest(&self.job));
+            let (store, digest) = (self.job.store.clone(), self.saved_as.clone());
             blocking(move || store.forget_partial(&digest)).await;
         }
         outcome
@@ -155,7 +185,7 @@ impl Attempt {
                 return Err(first.unwrap_or(LayerError::Aborted));
             }
         };
-        self.commit(digest, hashed, staged).await
+        self.commit(digest, hashed, staged, source.is_private()).await
     }
 
     /// Compares both digests and moves the layer into the store.
@@ -164,6 +194,7 @@ impl Attempt {
         digest: Digest,
         hashed: Option<Hasher>,
         staged: (StagedLayer, Unpacked),
+        is_private: bool,
     ) -> Result<Arc<LayerLease>, LayerError> {
         let (job, expected) = (self.job.clone(), self.job.layer.diff_id.clone());
         let wrong = match hashed.map(Hasher::finish) {
@@ -178,7 +209,15 @@ impl Attempt {
         }
         let (staged, unpacked) = staged;
         let record = LayerRecord::new(expected, unpacked);
-        Ok(blocking(move || job.store.commit(staged, &record)).await?)
+        blocking(move || {
+            let origin = is_private.then(|| job.origin.clone());
+            origin.iter().try_for_each(|origin| staged.set_origin(origin))?;
+            let lease = job.store.commit(staged, &record)?;
+            // The store may have had the layer already.
+            job.store.add_origin(&record.diff_id, origin)?;
+            Ok(lease)
+        })
+        .await
     }
 
     /// Sends the body to the decompression. There is no body if the whole blob was saved before.

@@ -19,13 +19,16 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
 
+use crate::fence::Fence;
+use crate::local::host_files::AllowedDirs;
 use crate::local::{ArchiveError, ArchiveSource, DecompressOptions, FileIdentity, LayoutSource};
 use crate::progress::{Fanout, LayerEvent, Progress};
 use crate::reference::{ArchiveRef, ImageName};
-use crate::registry::{DockerConfig, TokenCache};
+use crate::registry::DockerConfig;
 use crate::source::{BlobSource, RetryListener, SourceError};
-use crate::store::{Image, ImageRecord, Layer, LayerLease, LoginFingerprint, StoreState};
+use crate::store::{Image, ImageRecord, Layer, LayerLease, LayerOrigin, LoginFingerprint, StoreState};
 
+use flight::{ImageKey, LayerKey};
 use plan::{Plan, PlannedLayer};
 
 /// Maximum number of compressed archives that are remembered.
@@ -41,6 +44,10 @@ pub struct PullOptions {
     /// for such a login is served from the store only to pulls with the same logins; other pulls must be authorized by
     /// the registry again.
     pub secret: Option<DockerConfig>,
+    /// Limits the addresses of registries that the operator hasn't configured, also if the image is in the store.
+    pub fence: Option<Fence>,
+    /// Directories that a local image must not be in, even if they are below the allowed ones.
+    pub excluded_dirs: Vec<std::path::PathBuf>,
 }
 
 /// Runs blocking or CPU-intensive work on a thread that may block.
@@ -62,7 +69,13 @@ pub(crate) async fn pull(
     progress: Arc<dyn Progress>,
 ) -> Result<Image, PullError> {
     let grant = options.secret.as_ref().map(|secret| store.fingerprint(secret));
-    let key = (name.clone(), options.force, grant.clone());
+    let key = ImageKey {
+        name: name.clone(),
+        force: options.force,
+        grant: grant.clone(),
+        fence: options.fence.as_ref().map(|fence| fence.name().to_owned()),
+        excluded_dirs: options.excluded_dirs.clone(),
+    };
     let start =
         |fanout| run_with_timeout(Pull { store: store.clone(), name, options, grant, fanout }).boxed();
     store.flights.images.join(key, progress, start).await
@@ -78,6 +91,12 @@ struct Pull {
     fanout: Arc<Fanout>,
 }
 
+impl Pull {
+    fn allowed_dirs(&self) -> AllowedDirs {
+        AllowedDirs { included: self.store.local_dirs.clone(), excluded: self.options.excluded_dirs.clone() }
+    }
+}
+
 async fn run_with_timeout(pull: Pull) -> Result<Image, PullError> {
     let (name, limit) = (pull.name.to_string(), pull.store.limits.pull_timeout);
     let outcome = tokio::time::timeout(limit, run(pull)).await;
@@ -89,30 +108,33 @@ async fn run(pull: Pull) -> Result<Image, PullError> {
     let failed = |e: SourceError| PullError::Source { name: name.to_string(), source: e };
     match name {
         ImageName::Registry(reference) => {
+            let tokens =
+                options.secret.as_ref().map(|secret| store.registries.tokens.with_secret(secret.clone()));
+            let tokens = tokens.map(Arc::new);
+            let source =
+                store.registries.source(reference, tokens, options.fence.as_ref(), waiting(&pull.fanout));
+            let source = source.map_err(|e| failed(e.into()))?;
+            source.check_fence().await.map_err(|e| failed(e.into()))?;
             if !options.force
                 && let Some(image) = cached(&pull).await?
             {
                 return Ok(image);
             }
-            let tokens =
-                options.secret.as_ref().map(|secret| store.registries.tokens.with_secret(secret.clone()));
-            let tokens = tokens.map(Arc::new);
-            let source = store.registries.source(reference, tokens.clone(), waiting(&pull.fanout));
-            let source = source.map_err(|e| failed(e.into()))?;
-            fetch(&pull, source, tokens.as_deref()).await
+            fetch(&pull, source).await
         }
         // A local layout is cheap to read, so its present content counts.
         ImageName::Layout(layout) => {
             let (layout, store) = (layout.clone(), store.clone());
-            let open = move || LayoutSource::open(&layout, &store.limits, store.local_dirs.as_deref());
+            let dirs = pull.allowed_dirs();
+            let open = move || LayoutSource::open(&layout, &store.limits, &dirs);
             let source = blocking(open).await;
-            fetch(&pull, source.map_err(|e| failed(e.into()))?, None).await
+            fetch(&pull, source.map_err(|e| failed(e.into()))?).await
         }
         ImageName::Archive(archive) => {
             let known = known_archives(store).get(&name.to_string()).copied();
             let mut known = known.filter(|_| !options.force);
             loop {
-                let opened = open_archive(store, archive, known.take()).await;
+                let opened = open_archive(&pull, archive, known.take()).await;
                 if let Some(source) = opened.map_err(|e| failed(e.into()))? {
                     return fetch_archive(&pull, source).await;
                 }
@@ -132,14 +154,15 @@ fn known_archives(store: &StoreState) -> MutexGuard<'_, KnownArchives> {
 }
 
 async fn open_archive(
-    store: &Arc<StoreState>,
+    pull: &Pull,
     archive: &ArchiveRef,
     known: Option<FileIdentity>,
 ) -> Result<Option<ArchiveSource>, ArchiveError> {
-    let (archive, store) = (archive.clone(), store.clone());
+    let dirs = pull.allowed_dirs();
+    let (archive, store) = (archive.clone(), pull.store.clone());
     blocking(move || {
         let options = DecompressOptions { scratch: &|| store.staging.scratch(), known };
-        ArchiveSource::open(&archive, &store.limits, store.local_dirs.as_deref(), &options)
+        ArchiveSource::open(&archive, &store.limits, &dirs, &options)
     })
     .await
 }
@@ -147,7 +170,7 @@ async fn open_archive(
 /// Stores the image and remembers the compressed archive, which would otherwise be decompressed for each container.
 async fn fetch_archive(pull: &Pull, source: ArchiveSource) -> Result<Image, PullError> {
     let compressed = source.compressed;
-    let image = fetch(pull, source, None).await?;
+    let image = fetch(pull, source).await?;
     if let Some(identity) = compressed {
         let mut known = known_archives(&pull.store);
         if known.len() >= MAX_KNOWN_ARCHIVES {
@@ -175,21 +198,18 @@ async fn cached(pull: &Pull) -> Result<Option<Image>, PullError> {
     Ok(found)
 }
 
-async fn fetch<S: BlobSource>(
-    pull: &Pull,
-    source: S,
-    tokens: Option<&TokenCache>,
-) -> Result<Image, PullError> {
+async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullError> {
     let Pull { store, name, fanout, .. } = pull;
     let plan = plan::resolve(&source, &name.to_string(), store).await?;
     for layer in &plan.layers {
         fanout.layer(&layer.blob.digest, LayerEvent::Planned { total: layer.blob.size });
     }
-    let leases = fetch_layers(store, name, Arc::new(source), &plan.layers, fanout).await?;
+    let source = Arc::new(source);
+    let leases = fetch_layers(store, name, source.clone(), &plan.layers, fanout).await?;
     let image = plan.image(name, leases);
     let (store, canonical) = (store.clone(), name.to_string());
     // Images that the registry gave without a login of this pull are available to every pull.
-    let grant = pull.grant.clone().filter(|_| tokens.is_some_and(TokenCache::is_secret_used));
+    let grant = pull.grant.clone().filter(|_| matches!(name, ImageName::Registry(_)) && source.is_private());
     let layers = image.leases.clone();
     blocking(move || {
         store.check_layers(&layers)?;
@@ -225,19 +245,34 @@ async fn fetch_layers<S: BlobSource>(
     let budget = Arc::new(AtomicU64::new(store.limits.image_bytes));
     let (working, mut ended) = mpsc::channel::<()>(1);
     let one = |layer: &PlannedLayer| {
-        let (diff_id, digest) = (layer.diff_id.clone(), layer.blob.digest.clone());
-        let start = |fanout| {
-            let job = layer::LayerPull {
-                store: store.clone(),
-                layer: layer.clone(),
-                budget: budget.clone(),
-                fanout,
-                _working: working.clone(),
-            };
-            layer::pull_layer(job, source.clone()).boxed()
+        let digest = layer.blob.digest.clone();
+        let job = |fanout| layer::LayerPull {
+            store: store.clone(),
+            layer: layer.clone(),
+            origin: LayerOrigin { origin: source.repository(), blob: digest.clone() },
+            budget: budget.clone(),
+            fanout,
+            _working: working.clone(),
         };
-        let flight = store.flights.layers.join(diff_id, fanout.clone(), start);
-        async move { flight.await.map_err(|source| PullError::Layer { name: name.to_string(), digest, source }) }
+        let key = LayerKey {
+            diff_id: layer.diff_id.clone(),
+            blob: digest.clone(),
+            registry: source.repository().registry,
+        };
+        let mut own = Some(job(fanout.clone()));
+        let flight = store.flights.layers.join(key, fanout.clone(), |fanout| {
+            own = None;
+            layer::pull_layer(job(fanout), source.clone()).boxed()
+        });
+        let source = source.clone();
+        async move {
+            let mut outcome = flight.await;
+            // Another pull has got the layer, which doesn't show that this one may have it.
+            if let (Ok(_), Some(own)) = (&outcome, own) {
+                outcome = Box::pin(layer::pull_layer(own, source)).await;
+            }
+            outcome.map_err(|source| PullError::Layer { name: name.to_string(), digest, source })
+        }
     };
     let jobs: Vec<_> = layers.iter().map(one).collect();
     drop(working);

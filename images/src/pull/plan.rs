@@ -53,7 +53,7 @@ pub(super) async fn resolve<S: BlobSource>(
 ) -> Result<Plan, PullError> {
     let (host, limits) = (Platform::host(), &store.limits);
     let ResolvedManifest { top, digest, raw, manifest } = find_manifest(source, name, store, &host).await?;
-    let config_bytes = match stored_document(store, "configs", &manifest.config.digest).await {
+    let config_bytes = match stored_document(store, source, "configs", &manifest.config.digest).await {
         Some(bytes) => bytes,
         None => fetch_config(source, name, limits, &manifest.config).await?,
     };
@@ -106,7 +106,7 @@ async fn find_manifest<S: BlobSource>(
         };
         let entry = index.choose(host).map_err(|e| manifest_error(name, e))?;
         check_size(name, "manifest", entry.size, limits)?;
-        raw = match stored_document(store, "manifests", &entry.digest).await {
+        raw = match stored_document(store, source, "manifests", &entry.digest).await {
             Some(bytes) => RawDocument { bytes, content_type: Some(entry.media_type.clone()) },
             None => source.manifest(entry).await.map_err(failed)?,
         };
@@ -126,7 +126,9 @@ async fn unchanged_manifest<S: BlobSource>(
 ) -> Option<ResolvedManifest> {
     let (shared, own) = (store.clone(), name.to_owned());
     let record = super::blocking(move || shared.read_image_record(&own)).await.ok().flatten()?;
-    let bytes = stored_document(store, "manifests", &record.manifest).await?;
+    let shared = store.clone();
+    let digest = record.manifest.clone();
+    let bytes = Bytes::from(super::blocking(move || shared.document("manifests", &digest)).await.ok()??);
     let document = Document::parse(&bytes, record.media_type.as_deref(), &store.limits);
     let Ok(Document::Manifest(manifest)) = document else { return None };
     if source.root_digest().await? != record.top {
@@ -136,10 +138,16 @@ async fn unchanged_manifest<S: BlobSource>(
     Some(ResolvedManifest { top: record.top, digest: record.manifest, raw, manifest })
 }
 
-/// A document that is already in the store. Its digest identifies it, so no request is needed.
-async fn stored_document(store: &Arc<StoreState>, kind: &'static str, digest: &Digest) -> Option<Bytes> {
+/// A document that is already in the store, and that this source may use. It needs no request.
+async fn stored_document(
+    store: &Arc<StoreState>,
+    source: &impl BlobSource,
+    kind: &'static str,
+    digest: &Digest,
+) -> Option<Bytes> {
+    let origin = source.repository();
     let (store, digest) = (store.clone(), digest.clone());
-    let read = super::blocking(move || store.document(kind, &digest)).await;
+    let read = super::blocking(move || store.document_for(&origin, kind, &digest)).await;
     read.ok().flatten().map(Bytes::from)
 }
 

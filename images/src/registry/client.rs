@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use reqwest::{Method, StatusCode};
+
 use super::blob::RegistryBody;
 use super::endpoint::Endpoint;
 use super::error::RegistryError;
@@ -11,9 +13,10 @@ use super::http::Http;
 use super::mirrors::Mirrors;
 use super::token::TokenCache;
 use crate::digest::Digest;
+use crate::fence::Fence;
 use crate::manifest::Descriptor;
 use crate::reference::RegistryRef;
-use crate::source::{BlobSource, FetchOptions, RawDocument, RetryListener, SourceError};
+use crate::source::{BlobSource, FetchOptions, Origin, RawDocument, RetryListener, SourceError};
 
 /// State shared by all registries of one store.
 pub(crate) struct Registries {
@@ -21,6 +24,8 @@ pub(crate) struct Registries {
     pub(crate) tokens: Arc<TokenCache>,
     pub(crate) trust: TrustedHosts,
     pub(crate) mirrors: Mirrors,
+    /// The registry of names without one, in its canonical form.
+    pub(crate) default: String,
 }
 
 /// A repository that images are pulled from. Cheap to clone.
@@ -34,17 +39,25 @@ pub(crate) struct RegistrySource {
 }
 
 impl Registries {
-    /// The source for one image. `tokens` are set if the pull has logins of its own.
+    /// The source for one image. `tokens` are set if the pull has logins of its own. The fence doesn't apply to
+    /// servers that the operator has configured.
     pub(crate) fn source(
         &self,
         reference: &RegistryRef,
         tokens: Option<Arc<TokenCache>>,
+        fence: Option<&Fence>,
         waiting: RetryListener,
     ) -> Result<RegistrySource, RegistryError> {
         let tokens = tokens.unwrap_or_else(|| self.tokens.clone());
         let endpoint = |reference: RegistryRef, peer: RegistryHost, is_mirror| {
-            let (http, tokens, down) = (self.http.clone(), tokens.clone(), AtomicBool::new(false));
-            Arc::new(Endpoint { http, tokens, peer, reference, is_mirror, down })
+            let is_configured =
+                peer.listed || peer.registry == self.default || self.mirrors.includes(&peer.registry);
+            let http = match fence.filter(|_| !is_configured) {
+                Some(fence) => Arc::new(self.http.within(fence.clone())),
+                None => self.http.clone(),
+            };
+            let down = AtomicBool::new(false);
+            Arc::new(Endpoint { http, tokens: tokens.clone(), peer, reference, is_mirror, down })
         };
         let mut endpoints = Vec::new();
         for mirror in self.mirrors.of(&reference.registry) {
@@ -69,6 +82,12 @@ impl RegistrySource {
     /// The registry itself.
     pub(super) fn origin(&self) -> &Arc<Endpoint> {
         self.endpoints.last().expect("the registry is always there")
+    }
+
+    /// Requires that the registry itself is within the fence of the pull.
+    pub(crate) async fn check_fence(&self) -> Result<(), RegistryError> {
+        let Endpoint { http, peer, .. } = &**self.origin();
+        http.check_fence(peer, &peer.base).await
     }
 
     /// Requests a document from the mirrors in their order, then from the registry itself. If the digest is known, a
@@ -115,6 +134,26 @@ impl BlobSource for RegistrySource {
     type Body = RegistryBody;
 
     const RESUMES: bool = true;
+
+    fn repository(&self) -> Origin {
+        let RegistryRef { registry, repository, .. } = self.origin().reference.clone();
+        Origin { registry: Some(registry), repository }
+    }
+
+    fn is_private(&self) -> bool {
+        self.origin().tokens.is_secret_used()
+    }
+
+    async fn has_blob(&self, of: &Descriptor) -> bool {
+        let origin = self.origin();
+        // The blob is requested next, with retries.
+        let mut backoff = origin.backoff().at_most(0);
+        let path = format!("blobs/{}", of.digest);
+        let response = origin
+            .request(Method::HEAD, &path, format!("the blob {}", of.digest), &self.start(), &mut backoff)
+            .await;
+        response.is_ok_and(|response| response.status() == StatusCode::OK)
+    }
 
     async fn root_document(&self) -> Result<RawDocument, SourceError> {
         let origin = self.origin();

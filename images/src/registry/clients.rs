@@ -3,18 +3,20 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use reqwest::{Client, Url, redirect};
+use reqwest::{Client, ClientBuilder, Url, redirect};
 
 use super::certificates::{CertificateFiles, Certificates};
 use super::error::RegistryError;
 use super::guard::GuardedResolver;
 use super::host::RegistryHost;
 use super::verifier;
+use crate::fence::Fence;
 use crate::limits::Limits;
 
 /// HTTP clients for all registries of one store.
 pub(super) struct Clients {
-    certificates: CertificateFiles,
+    pub(super) certificates: CertificateFiles,
+    pub(super) fence: Option<Fence>,
     /// For registries with certificates of their own, by name and whether the host is the registry itself.
     own_clients: Mutex<HashMap<(String, bool), (Certificates, Client)>>,
     /// For registries on this machine: uses no proxy.
@@ -32,9 +34,10 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    pub(super) fn new(certificates: CertificateFiles) -> Self {
+    pub(super) fn new(certificates: CertificateFiles, fence: Option<Fence>) -> Self {
         Self {
             certificates,
+            fence,
             own_clients: Mutex::default(),
             loopback_client: OnceLock::new(),
             insecure_loopback_client: OnceLock::new(),
@@ -72,8 +75,20 @@ impl Clients {
             return Ok(client.clone());
         }
         let tls = (!any_certificate).then(verifier::config);
-        let client = build(limits, peer, is_own_host, tls)?;
+        let client = build(self.builder(limits, peer, is_own_host), peer, tls)?;
         Ok(slot.get_or_init(|| client).clone())
+    }
+
+    fn builder(&self, limits: &Limits, peer: &RegistryHost, is_own_host: bool) -> ClientBuilder {
+        let builder = Client::builder()
+            .user_agent(concat!("tepui/", env!("CARGO_PKG_VERSION")))
+            .redirect(redirect::Policy::none())
+            .referer(false)
+            .connect_timeout(limits.connect_timeout);
+        builder.dns_resolver(GuardedResolver {
+            loopback_allowed: peer.loopback || is_own_host,
+            fence: self.fence.clone(),
+        })
     }
 
     /// The client for a registry with certificates of its own; replaced when these have changed.
@@ -94,7 +109,7 @@ impl Clients {
             path: self.certificates.dir.join(&peer.registry),
             why: error.to_string(),
         })?;
-        let client = build(limits, peer, is_own_host, Some(tls))?;
+        let client = build(self.builder(limits, peer, is_own_host), peer, Some(tls))?;
         clients.insert(key, (certificates, client.clone()));
         Ok(client)
     }
@@ -143,17 +158,10 @@ impl Clients {
 
 /// Builds a client. Without `tls` it accepts any certificate.
 fn build(
-    limits: &Limits,
+    builder: ClientBuilder,
     peer: &RegistryHost,
-    is_own_host: bool,
     tls: Option<rustls::ClientConfig>,
 ) -> Result<Client, RegistryError> {
-    let builder = Client::builder()
-        .user_agent(concat!("tepui/", env!("CARGO_PKG_VERSION")))
-        .redirect(redirect::Policy::none())
-        .referer(false)
-        .connect_timeout(limits.connect_timeout)
-        .dns_resolver(GuardedResolver { loopback_allowed: peer.loopback || is_own_host });
     let builder = match tls {
         None => builder.tls_danger_accept_invalid_certs(true),
         Some(tls) => builder.tls_backend_preconfigured(tls),

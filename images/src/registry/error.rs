@@ -106,6 +106,15 @@ pub enum RegistryError {
         /// The rule that forbids it.
         why: &'static str,
     },
+    /// The registry, or a server that it refers to, is behind the fence of the pull.
+    #[error(
+        "registry {registry} is not among the agent's --insecure_registries, --docker_registry or mirrors"
+    )]
+    Fenced {
+        registry: String,
+        #[source]
+        source: crate::Fenced,
+    },
     /// The token service returned no token.
     #[error("the token service {realm} of registry {registry} gives no token: {why}")]
     Token {

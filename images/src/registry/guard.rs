@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 
 use super::clients;
+use crate::fence::Fence;
 
 /// Whether the address is a cloud metadata service, or does not belong to a single host on a network.
 pub(crate) fn is_forbidden(address: IpAddr) -> bool {
@@ -50,20 +51,24 @@ pub(super) enum NoAddress {
 }
 
 /// Resolves names and removes blocked addresses, so that a name can't lead there either.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct GuardedResolver {
     pub(crate) loopback_allowed: bool,
+    pub(crate) fence: Option<Fence>,
 }
 
 impl Resolve for GuardedResolver {
     fn resolve(&self, name: Name) -> Resolving {
-        let guard = *self;
+        let guard = self.clone();
         Box::pin(async move {
             let found = tokio::net::lookup_host((name.as_str(), 0)).await.map_err(NoAddress::Unknown)?;
             // The operator's own proxy may be at any address; no registry can redirect to it.
             let is_proxy = clients::is_proxy(name.as_str());
-            let allowed: Vec<SocketAddr> =
-                found.filter(|address| is_proxy || guard.allows(address.ip())).collect();
+            let mut allowed: Vec<SocketAddr> = found.collect();
+            if let Some(fence) = guard.fence.as_ref().filter(|_| !is_proxy) {
+                allowed = fence.allowed(name.as_str(), allowed)?;
+            }
+            allowed.retain(|address| is_proxy || guard.allows(address.ip()));
             if allowed.is_empty() {
                 return Err(NoAddress::Forbidden(name.as_str().to_owned()).into());
             }
@@ -73,7 +78,7 @@ impl Resolve for GuardedResolver {
 }
 
 impl GuardedResolver {
-    fn allows(self, address: IpAddr) -> bool {
+    fn allows(&self, address: IpAddr) -> bool {
         !is_forbidden(address) && (self.loopback_allowed || !is_loopback(address))
     }
 }

@@ -27,6 +27,8 @@ pub(crate) struct RegistryHost {
     /// Other hosts that may receive its login.
     pub(super) token_services: Vec<String>,
     pub(super) loopback: bool,
+    /// Whether the operator has listed it as insecure.
+    pub(super) listed: bool,
 }
 
 impl RegistryHost {
@@ -51,6 +53,7 @@ impl RegistryHost {
             allows_http: loopback || listed,
             token_services,
             loopback,
+            listed,
         })
     }
 

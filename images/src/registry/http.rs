@@ -13,6 +13,7 @@ use super::certificates::CertificateFiles;
 use super::clients::Clients;
 use super::error::RegistryError;
 use super::host::{RegistryHost, refused};
+use crate::fence::Fence;
 use crate::limits::Limits;
 use crate::source::RetryListener;
 
@@ -78,7 +79,23 @@ pub(crate) struct Http {
 
 impl Http {
     pub(crate) fn new(limits: Limits, certificates: CertificateFiles) -> Self {
-        Self { limits, clients: Clients::new(certificates) }
+        Self { limits, clients: Clients::new(certificates, None) }
+    }
+
+    /// Clients that connect only within a fence. They share no connections with these.
+    pub(super) fn within(&self, fence: Fence) -> Self {
+        Self {
+            limits: self.limits.clone(),
+            clients: Clients::new(self.clients.certificates.clone(), Some(fence)),
+        }
+    }
+
+    pub(super) async fn check_fence(&self, peer: &RegistryHost, url: &Url) -> Result<(), RegistryError> {
+        let Some(fence) = &self.clients.fence else { return Ok(()) };
+        fence
+            .check(url)
+            .await
+            .map_err(|source| RegistryError::Fenced { registry: peer.registry.clone(), source })
     }
 
     /// Sends the request until the response is final or the retries are used up. The caller passes `backoff`, because
@@ -111,6 +128,7 @@ impl Http {
     ) -> Result<Response, RegistryError> {
         let mut url = request.url.clone();
         for _ in 0..=MAX_REDIRECTS {
+            self.check_fence(peer, &url).await?;
             peer.check(&url, request.has_digest)?;
             let client = self.clients.of(&self.limits, peer, &url)?;
             let mut builder = client.request(request.method.clone(), url.clone());

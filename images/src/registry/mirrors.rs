@@ -54,6 +54,12 @@ impl FromStr for Mirrors {
 }
 
 impl Mirrors {
+    /// Whether a server has mirrors or is one.
+    pub(super) fn includes(&self, server: &str) -> bool {
+        self.by_registry.contains_key(server)
+            || self.by_registry.values().flatten().any(|mirror| mirror.host == server)
+    }
+
     pub(super) fn of(&self, registry: &str) -> &[Mirror] {
         self.by_registry.get(registry).map_or(&[], Vec::as_slice)
     }

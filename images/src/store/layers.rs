@@ -155,7 +155,7 @@ impl StagedLayer {
     }
 }
 
-fn write_new(dir: &File, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+pub(super) fn write_new(dir: &File, name: &str, bytes: &[u8]) -> std::io::Result<()> {
     let new = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let file = rustix::fs::openat(dir, name, new, Mode::from_raw_mode(0o644))?;
     File::from(file).write_all(bytes)

@@ -4,7 +4,7 @@
 //! lock                      flock: one process at a time changes names, adds or removes layers
 //! staging/<session>/<n>/    unfinished layers; a session is locked while its process lives
 //! layers/<algo>/<hex>/      fs/ (the unpacked layer), layer.json, seal (one digest over fs/), settled (synced to the disk),
-//!                           inherited (which parts depend on the layers below)
+//!                           inherited (which parts depend on the layers below), origins (who may use a private layer)
 //! manifests/<algo>/<hex>    as received; verified again at each reading
 //! configs/<algo>/<hex>
 //! partial/<algo>/<hex>      blobs that did not arrive completely
@@ -27,6 +27,7 @@ mod image;
 mod inspect;
 mod layers;
 mod names;
+mod origins;
 mod partial;
 mod prune;
 mod remove;
@@ -45,6 +46,7 @@ pub(crate) use error::is_no_space;
 pub(crate) use files::Root;
 pub(crate) use layers::{LayerLease, LayerRecord};
 pub(crate) use names::{ImageRecord, LoginFingerprint};
+pub(crate) use origins::{LayerAccess, LayerOrigin};
 pub(crate) use partial::Partial;
 pub(crate) use staging::StagedLayer;
 
@@ -125,6 +127,7 @@ impl ImageStore {
             tokens: Arc::new(TokenCache::new(config.docker_config)),
             trust,
             mirrors: config.mirrors,
+            default: crate::reference::canonical_registry(&config.default_registry),
         };
         let state = StoreState {
             flights: InFlightPulls::default(),

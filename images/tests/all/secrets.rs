@@ -118,6 +118,51 @@ async fn a_pull_s_own_login_wins_and_the_operator_s_is_for_everybody() {
     assert!(error.contains("in the secret of this pull is wrong"), "{error}");
 }
 
+/// A registry that has only the manifest and configuration of an image for anonymous clients, and all of it in `team/`
+/// for a login. The repository `team/bare` lacks the layer.
+fn server_with_manifests(image: BuiltImage) -> Server {
+    let layer = crate::kit::layout::sha256(&image.layers[0]).to_string();
+    Server::start(move |request| match request.path.starts_with("/v2/team/") {
+        true if request.authorization.is_none() => Response::new(401, "").header("WWW-Authenticate", "Basic"),
+        is_team if request.path.ends_with(&layer) && (!is_team || request.path.contains("/bare/")) => {
+            Response::new(404, "")
+        }
+        false if request.path.starts_with("/v2/manifest-only/blobs/") => Response::new(404, ""),
+        _ => valid_response(&image, request),
+    })
+}
+
+#[tokio::test]
+#[ignore = "needs root"]
+async fn private_layers_and_configurations_belong_to_their_repositories() {
+    testkit::require_root();
+    let image = tiny_image("private");
+    let place = tempfile::tempdir().unwrap();
+    let own = server_with_manifests(image.clone());
+    let other = server_with_manifests(image.clone());
+    let store = open(place.path(), None).await;
+    let copy = own.image("copy:v1");
+    let (owner, merged) = tokio::join!(pull_as(&store, &own, Some(login(&own, A))), pull(&store, &copy));
+    assert!(merged.is_err(), "{owner:?}");
+    pull_as(&store, &own, Some(login(&own, A))).await.unwrap();
+    let with_login = async |name: &str| {
+        let options = PullOptions { secret: Some(login(&own, B)), ..PullOptions::default() };
+        store.pull(&store.name(&own.image(name)).unwrap(), options, Arc::new(NoProgress)).await
+    };
+    assert!(with_login("team/bare:v1").await.is_err());
+    for server in [&own, &other] {
+        let error = pull_error(&store, &server.image("copy:v1")).await;
+        assert!(error.contains(&crate::kit::layout::sha256(&image.layers[0]).to_string()), "{error}");
+        let error = pull_error(&store, &server.image("manifest-only:v1")).await;
+        assert!(error.contains(&crate::kit::layout::sha256(&image.config).to_string()), "{error}");
+    }
+    // Another repository that has the layer gets it. Once a public one has it, all do.
+    with_login("team/second:v1").await.unwrap();
+    let public = Server::start(move |request| valid_response(&image, request));
+    pull(&store, &public.image("public:v1")).await.unwrap();
+    pull(&store, &other.image("copy:v1")).await.unwrap();
+}
+
 /// The test that runs [`child`] in a child process.
 const CHILD_TEST: &str = "secrets::credential_helpers_are_run_for_the_operator_only";
 

@@ -1,12 +1,13 @@
 //! The image step: pulls a container's image, and creates its root filesystem.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
 use images::{DockerConfig, ImageName, ImageStore, PullOptions};
 use model::ContainerId;
 use runtime::Rootfs;
+use security::access::Rule;
 use wire::v1;
 use wire::v1::container_info::Type as ContainerType;
 use wire::v1::image::Type as ImageType;
@@ -32,7 +33,11 @@ impl Step for ImageStep {
         Box::pin(async move {
             if let Some(wanted) = wanted_image(&start.task).map_err(invalid)? {
                 let run = start.launch.run.clone();
-                start.image = Some(start.containerizer.rootfs(&run, wanted, &mut start.kill).await?);
+                let name = start.containerizer.0.images.name(&wanted.name);
+                let name = name.map_err(|error| invalid(model::error_chain(&error)))?;
+                let options = pull_options(start, &name, &wanted).await?;
+                let rootfs = start.containerizer.rootfs(&run, wanted, name, options, &mut start.kill);
+                start.image = Some(rootfs.await?);
             }
             Ok(())
         })
@@ -114,18 +119,11 @@ impl RuntimeContainerizer {
         &self,
         run: &Arc<RunId>,
         wanted: WantedImage,
+        name: ImageName,
+        options: PullOptions,
         kill: &mut KillReceiver,
     ) -> Result<(images::ImageConfig, Rootfs), LaunchFailure> {
         let images = &self.0.images;
-        let name = images.name(&wanted.name).map_err(|error| invalid(model::error_chain(&error)))?;
-        self.allowed(&name).map_err(invalid)?;
-        let secret = wanted.secret.as_deref().map(DockerConfig::parse).transpose();
-        let secret = secret.map_err(|error| {
-            // Not in the task's status: the error may contain a part of the secret.
-            tracing::debug!("{}", model::error_chain(&error));
-            invalid("The image's config is no config.json as Docker writes it")
-        })?;
-        let options = PullOptions { force: wanted.force, secret };
         let began = Instant::now();
         let (under_way, progress) = self.0.pulls.begin(run, &wanted.name);
         let image = tokio::select! {
@@ -158,24 +156,56 @@ impl RuntimeContainerizer {
         })
         .await?
     }
+}
 
-    /// Checks that a task may use this image: local ones only in folders that the operator allows.
-    fn allowed(&self, name: &ImageName) -> Result<(), String> {
-        let path = match name {
-            ImageName::Registry(_) => return Ok(()),
-            ImageName::Layout(layout) => &layout.located().dir,
-            ImageName::Archive(archive) => &archive.file,
-        };
-        let Some(dirs) = &self.0.config.images.local_dirs else { return Ok(()) };
-        // Checks the real path, without links. A missing file can't be read from another place either. If the file is
-        // replaced afterwards, the store notices, which checks the opened file again.
-        let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
-        let below = |dir: &Path| std::fs::canonicalize(dir).is_ok_and(|dir| real.starts_with(dir));
-        if dirs.iter().any(|dir| below(dir)) {
-            return Ok(());
+/// Checks that a container may use this image, and applies its workload policy to the pull.
+async fn pull_options(
+    start: &Start,
+    name: &ImageName,
+    wanted: &WantedImage,
+) -> Result<PullOptions, LaunchFailure> {
+    let config = &start.containerizer.0.config;
+    // These have the sandboxes, volumes and root filesystems of other teams.
+    let own_dirs = || vec![config.work_dir.clone(), config.runtime_dir.clone()];
+    let excluded_dirs = start.confinement.restrictions().map(|_| own_dirs()).unwrap_or_default();
+    check_local_image(start, name, &excluded_dirs).map_err(invalid)?;
+    let secret = wanted.secret.as_deref().map(DockerConfig::parse).transpose();
+    let secret = secret.map_err(|error| {
+        // Not in the task's status: the error may contain a part of the secret.
+        tracing::debug!("{}", model::error_chain(&error));
+        invalid("The image's config is no config.json as Docker writes it")
+    })?;
+    Ok(PullOptions { force: wanted.force, secret, fence: super::fence::of(start).await?, excluded_dirs })
+}
+
+/// Requires that a local image is in a directory that the operator allows.
+fn check_local_image(start: &Start, name: &ImageName, excluded_dirs: &[PathBuf]) -> Result<(), String> {
+    let path = match name {
+        ImageName::Registry(_) => return Ok(()),
+        ImageName::Layout(layout) => &layout.located().dir,
+        ImageName::Archive(archive) => &archive.file,
+    };
+    // Checks the real path, without links. A missing file can't be read from another place either. If the file is
+    // replaced afterwards, the store notices, which checks the opened file again.
+    let real = std::fs::canonicalize(path).unwrap_or_else(|_| path.clone());
+    let below = |dir: &PathBuf| std::fs::canonicalize(dir).is_ok_and(|dir| real.starts_with(dir));
+    let shown = path.display();
+    match (&start.containerizer.0.config.images.local_dirs, start.confinement.restrictions()) {
+        (Some(dirs), _) if !dirs.iter().any(below) => {
+            return Err(format!("The image {shown} lies outside of what --local_image_dirs allows"));
         }
-        Err(format!("The image {} lies outside of what --local_image_dirs allows", path.display()))
+        (None, Some(restrictions)) => {
+            let what = format!("The image {shown} is a file of a host whose agent has no --local_image_dirs");
+            restrictions.require(Rule::HostPaths, what).map_err(|violation| violation.to_string())?;
+        }
+        _ => {}
     }
+    if excluded_dirs.iter().any(below) {
+        return Err(format!(
+            "The image {shown} is in the agent's own directories, which no workload policy allows; push it to a registry"
+        ));
+    }
+    Ok(())
 }
 
 fn drop_rootfs(images: &ImageStore, folder: &Path) -> Result<(), String> {

@@ -19,8 +19,13 @@ use crate::service::start::random;
 /// Each file needs a descriptor.
 const MAX_FILES: usize = 256;
 
-/// The task's user, and the URI.
-pub(super) type Key = (String, String);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Key {
+    pub(super) user: String,
+    /// A task must not get what another one has fetched from behind its fence.
+    pub(super) fence: Option<String>,
+    pub(super) url: String,
+}
 
 pub(crate) struct Cache {
     dir: PathBuf,
@@ -143,7 +148,7 @@ mod tests {
     use super::*;
 
     fn key(name: &str) -> Key {
-        ("me".to_owned(), name.to_owned())
+        Key { user: "me".to_owned(), fence: None, url: name.to_owned() }
     }
 
     fn of(bytes: &[u8]) -> File {
@@ -169,7 +174,7 @@ mod tests {
         assert_eq!(read(&cache.get(&key("a")).unwrap()), "four");
         assert_eq!(cache.sizes(), (10, 8));
         // Other users don't get it, and it has no name in the folder.
-        assert!(cache.get(&("you".to_owned(), "a".to_owned())).is_none());
+        assert!(cache.get(&Key { user: "you".to_owned(), ..key("a") }).is_none());
         assert_eq!(fs::read_dir(place.path().join("cache")).unwrap().count(), 0);
         keep("c", b"four");
         assert!(cache.get(&key("b")).is_none() && cache.get(&key("a")).is_some());

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use images::{
-    DownloadError, DownloadEvent, UnpackError, UnpackLimits, host_files, open_dir_below, unpack_files,
+    DownloadError, DownloadEvent, Fence, UnpackError, UnpackLimits, host_files, open_dir_below, unpack_files,
     unpack_gzip,
 };
 use runtime::HostUser;
@@ -24,6 +24,7 @@ use super::super::image::make_private;
 use super::super::steps::Start;
 use super::super::{Shared, failed, invalid, process};
 use super::FileFetcher;
+use super::cache::Key;
 use super::item::{FileAction, Item, Source};
 use super::local;
 use super::log::{Log, megabytes};
@@ -52,7 +53,8 @@ impl Job {
         let log = log.await?.map_err(|error| failed(format!("Can't prepare the fetch of files: {error}")))?;
         let (is_cancelled, busy) = (AtomicBool::new(false), Arc::default());
         let quota = AtomicU64::new(quota.unwrap_or(u64::MAX));
-        Ok(Job(Arc::new(Work { shared, sandbox, staging, user, log, quota, is_cancelled, busy })))
+        let fence = super::super::fence::of(start).await?;
+        Ok(Job(Arc::new(Work { fence, shared, sandbox, staging, user, log, quota, is_cancelled, busy })))
     }
 
     /// Fetches all files, one after the other. Mesos: duplicates are fetched once.
@@ -98,7 +100,11 @@ impl Job {
     /// Takes a file from the agent's cache, or downloads it and adds it there.
     async fn fetch_cached(&self, url: String, staged: &Path) -> Result<File, String> {
         let cache = &self.0.fetcher().cache;
-        let key = (self.0.user.clone().unwrap_or_default(), url.clone());
+        let key = Key {
+            user: self.0.user.clone().unwrap_or_default(),
+            fence: self.0.fence.as_ref().map(|fence| fence.name().to_owned()),
+            url: url.clone(),
+        };
         let lock = cache.download_lock(&key);
         let _guard = lock.lock().await;
         if let Some(cached) = cache.get(&key) {
@@ -126,7 +132,9 @@ impl Job {
         });
         let (file, into, free_bytes) = prepared.await?;
         let on_event = |event: DownloadEvent<'_>| self.0.log.download_event(&event);
-        let size = self.0.fetcher().downloader.download(url, into, free_bytes, &on_event).await;
+        let shared = &self.0.fetcher().downloader;
+        let fenced = self.0.fence.clone().map(|fence| shared.within(fence));
+        let size = fenced.as_ref().unwrap_or(shared).download(url, into, free_bytes, &on_event).await;
         let size = size.map_err(|error| match error {
             DownloadError::TooLarge { limit } => self.0.too_large(limit),
             other => model::error_chain(&other),
@@ -169,6 +177,8 @@ struct Work {
     staging: PathBuf,
     /// The task's user; none for the agent's own user.
     user: Option<String>,
+    /// Limits the addresses of downloads.
+    fence: Option<Fence>,
     log: Log,
     /// Bytes left in the task's disk quota.
     quota: AtomicU64,
