@@ -32,8 +32,8 @@ pub struct Unauthorized {
     pub message: &'static str,
 }
 
-/// Checks logins and tokens.
-#[derive(Debug, Default)]
+/// Checks logins and tokens. Clones share their files.
+#[derive(Clone, Debug, Default)]
 pub struct Authenticator {
     logins: Option<Arc<HotReload<Arc<CredentialStore>>>>,
     key: Option<Arc<HotReload<Key>>>,
@@ -89,6 +89,17 @@ impl Authenticator {
     /// The principals of all logins.
     pub fn principals(&self) -> Vec<String> {
         self.logins.as_ref().map(|logins| logins.now().principals()).unwrap_or_default()
+    }
+
+    /// How often the logins were reloaded. While this stays the same, a valid login stays valid.
+    pub fn reloads(&self) -> u64 {
+        self.logins.as_ref().map_or(0, |logins| logins.reloads())
+    }
+
+    /// When the token of a request expires, in seconds since the epoch; none if it has no token of this cluster.
+    pub fn token_expiry(&self, headers: &HeaderMap) -> Option<f64> {
+        let (_, token) = scheme(headers.get(AUTHORIZATION)?.to_str().ok()?)?;
+        self.token_key()?.claims(token).ok()?.get("exp")?.as_f64()
     }
 
     /// The current key of tokens, if there is one.

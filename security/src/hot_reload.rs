@@ -6,6 +6,7 @@ use std::fmt;
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ pub struct HotReload<T> {
     read: BoxedFn<Result<T, String>>,
     now: RwLock<T>,
     versions: Mutex<FileVersions>,
+    reloads: AtomicU64,
 }
 
 impl<T: Clone + Send + Sync + 'static> HotReload<T> {
@@ -41,7 +43,7 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
         let versions = Mutex::new(versions_of(files()));
         let now = RwLock::new(read()?);
         let read = Box::new(move || read().map_err(|error| error_chain(&error)));
-        Ok(HotReload { what, files: Box::new(files), read, now, versions })
+        Ok(HotReload { what, files: Box::new(files), read, now, versions, reloads: AtomicU64::new(0) })
     }
 
     /// Loads a value from a single file.
@@ -63,12 +65,18 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
             read: Box::new(read),
             now,
             versions: Mutex::default(),
+            reloads: AtomicU64::new(0),
         }
     }
 
     /// The current value.
     pub fn now(&self) -> T {
         self.now.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// How often the value was replaced.
+    pub(crate) fn reloads(&self) -> u64 {
+        self.reloads.load(Ordering::Acquire)
     }
 
     /// Reloads the files if they have changed, or in any case if `force` is set.
@@ -84,6 +92,7 @@ impl<T: Clone + Send + Sync + 'static> HotReload<T> {
         match (self.read)() {
             Ok(new) => {
                 *self.now.write().unwrap_or_else(PoisonError::into_inner) = new;
+                self.reloads.fetch_add(1, Ordering::Release);
                 tracing::info!("{} were read again and are in force from now on", self.what);
             }
             Err(error) => {

@@ -10,12 +10,14 @@
 //! 2. **An agent's connection** (`master/src/service/links.rs`): certificate, then login. Until an agent has registered
 //!    it can send little; larger registrations wait for their turn, eight at a time (`master/src/service/throttle.rs`).
 //!    The agent's verified identity is stored with its registration, and `master/src/logic/identity.rs` refuses others
-//!    who reregister as this agent.
+//!    who reregister as this agent. In a closed cluster it needs the right of `master/src/logic/agent_right.rs`.
 //! 3. **An HTTP request** ([`request_guard`]): disabled endpoints (403), requests from pages of other sites (403), then
 //!    authentication (401). The routing tables name the realm of each route, so a new route must name one, too.
 //! 4. **A scheduler's call** carries its principal into `master/src/logic`, which checks that the framework belongs to
 //!    it.
 //! 5. **Permissions** ([`access`]) are checked last, for the client's principal.
+//! 6. **Running requests** are checked again every second (`serving/src/revocation.rs`), and the links of agents after
+//!    each change (`master/src/service/link_watch.rs`).
 //!
 //! # Files and secrets
 //!

@@ -258,7 +258,8 @@ impl App {
         request.extensions_mut().insert(caller);
         request.extensions_mut().insert(self.bodies.clone());
         request.extensions_mut().insert(self.audit.clone());
-        answer_by(&self.router, &self.guard, request, connection).await
+        let revocation = crate::Revocation::of_credentials(self.guard.authenticator(), request.headers());
+        revocation.guard(std::pin::pin!(answer_by(&self.router, &self.guard, request, connection))).await
     }
 
     /// Checks the request, and returns its client.

@@ -77,6 +77,7 @@ pub mod process_api;
 pub mod refusals;
 pub mod response_cache;
 pub mod responses;
+pub mod revocation;
 pub mod routes;
 pub mod server;
 mod static_files;
@@ -90,6 +91,7 @@ pub use events::{EventHub, WeakEventHub};
 pub use handlers::Json;
 pub use http_server::{HttpServer, HttpSettings, ServerError, answer_by, http_flags};
 pub use responses::ErrorResponse;
+pub use revocation::Revocation;
 /// Client of a request, which [`HttpServer`] adds to the request's extensions.
 pub use security::Caller;
 pub use static_files::static_files;

@@ -1,16 +1,10 @@
 //! The permission that each route and each call needs. The matches have no default arm, so a new route or call doesn't
 //! compile without a check.
 
-use std::pin::Pin;
-use std::task::{Context, Poll};
-
-use bytes::Bytes;
 use http::{Response, Uri};
-use hyper::body::Frame;
 use model::ContainerId;
 use security::Caller;
 use security::access::{Action, Check, Denied, Needs, Object, ObjectKind, Path, Policy, Role, Subject};
-use serving::body::BodyError;
 use serving::refusals::{self, METRICS_ENDPOINT};
 use tokio::sync::watch;
 use wire::v1::agent::Call;
@@ -145,33 +139,7 @@ impl Permit {
 
     /// Breaks off a streaming response when its request is no longer allowed.
     pub(super) fn guard(self, response: Response<Body>) -> Response<Body> {
-        response.map(|body| match body {
-            Body::Stream(_) => Body::new(RevocableBody { body, revoked: Some(Box::pin(self.revoked())) }),
-            complete => complete,
-        })
-    }
-}
-
-struct RevocableBody {
-    body: Body,
-    /// None after the error.
-    revoked: Option<Pin<Box<dyn Future<Output = Denied> + Send>>>,
-}
-
-impl hyper::body::Body for RevocableBody {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        let Some(revoked) = &mut self.revoked else { return Poll::Ready(None) };
-        if let Poll::Ready(denied) = revoked.as_mut().poll(cx) {
-            self.revoked = None;
-            return Poll::Ready(Some(Err(denied.into())));
-        }
-        Pin::new(&mut self.body).poll_frame(cx)
+        serving::revocation::break_off(response, async { drop(self.revoked().await) })
     }
 }
 

@@ -109,7 +109,7 @@ const COMMANDS: &[Member] = &[
         describe: |command| {
             let name = Arg::new("name").required(true).value_name("NAME");
             command
-                .about("End the renewals and tokens of a host; run this on the authority's host")
+                .about("Revoke the certificate and tokens of a host; run this on the authority's host")
                 .arg(name.help("One of its addresses or host names"))
         },
         run: remove,
@@ -261,7 +261,9 @@ fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let authority = Authority::open(&path(flags, "work_dir")?).map_err(failed)?;
     let until = authority.remove(name).map_err(failed)?.map(utc);
     let text = match &until {
-        Some(until) => format!("{name}: removed; its certificate stays valid until {until}"),
+        Some(_) => {
+            format!("{name}: removed; masters refuse it within seconds, other servers within five minutes")
+        }
         None => format!("{name}: removed its tokens"),
     };
     report(flags, &json!({ "name": name, "until": until }), &text)

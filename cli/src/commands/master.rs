@@ -37,6 +37,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     config.raise_loop_priority = Some(runtime::set_realtime_priority);
     let single_sign_on = sso::Settings::from_flags(&flags.values)?;
     provide_tls();
+    if let Some(dir) = flags.values.non_empty("ssl_dir") {
+        authority::follow_removals(dir.into()).map_err(failed)?;
+    }
     let single_sign_on = single_sign_on.map(sso::routes).transpose()?.unwrap_or_default();
     raise_open_files();
     super::forbid_core_files();

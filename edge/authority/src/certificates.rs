@@ -138,6 +138,11 @@ impl PublicKey {
         PublicKey(URL_SAFE_NO_PAD.encode(key.der_bytes()))
     }
 
+    /// The key's entry in lists of revoked keys.
+    pub(crate) fn hash(&self) -> String {
+        security::tls::key_hash(&RawKey(self.bytes()).subject_public_key_info())
+    }
+
     /// Empty, and so invalid, if the text is no Base64.
     fn bytes(&self) -> Vec<u8> {
         URL_SAFE_NO_PAD.decode(&self.0).unwrap_or_default()

@@ -8,6 +8,7 @@
 //! 3. When a third of the certificate's lifetime has passed, a process of the host requests a new one, and signs the
 //!    request with the key ([`keep_renewed`]). The key stays, so a renewal replaces one file, and also works when the
 //!    certificate has expired.
+//! 4. Removing a host revokes its key. Servers fetch the list of such keys ([`follow_removals`]).
 //!
 //! The names in a certificate are always those that the operator gave. A host can't choose them.
 
@@ -17,6 +18,7 @@ mod certificates;
 mod files;
 mod member;
 mod messages;
+mod revocations;
 mod server;
 mod store;
 #[cfg(test)]
@@ -29,6 +31,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 pub use certificates::Names;
 pub use member::{HostCertificate, join, keep_renewed, renew, renew_if_due};
+pub use revocations::follow_removals;
 pub use server::{Config, Server};
 pub use store::{Authority, Member, OpenToken};
 pub use token::Token;

@@ -1,7 +1,7 @@
 //! A host's directory of certificates (`--ssl_dir`): joins the authority, and renews the certificate.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::certificates::{self, Names, PublicKey, fingerprints, renewal_time, si
 use crate::messages::{
     CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, RenewRequest, join_message, renew_message,
 };
-use crate::{CaError, Token, files, now};
+use crate::{CaError, Token, files, now, revocations};
 
 /// File with a [`Membership`].
 const MEMBERSHIP_FILE: &str = "member.json";
@@ -80,7 +80,8 @@ pub async fn join(dir: &Path, token: &Token) -> Result<HostCertificate, CaError>
 
 /// Fetches the authority's certificate from a server that can't be verified yet, and compares it with the token.
 async fn fetch_authority(token: &Token) -> Result<String, CaError> {
-    let response = send(ClientTls::unverified()?, &token.address, HttpRequest::get(CERTIFICATE_PATH)).await?;
+    let response =
+        send(ClientTls::unverified()?, &token.address, limited(HttpRequest::get(CERTIFICATE_PATH))).await?;
     let pem = String::from_utf8_lossy(&response.body).into_owned();
     // Other readers of PEM may accept a part that is invalid for ours.
     if pem.matches("-----BEGIN").count() != 1 || fingerprints(&pem) != [token.fingerprint.as_str()] {
@@ -92,8 +93,25 @@ async fn fetch_authority(token: &Token) -> Result<String, CaError> {
     Ok(pem)
 }
 
-async fn send(tls: ClientTls, to: &HostPort, request: HttpRequest) -> Result<HttpResponse, CaError> {
-    let request = HttpRequest { limit: MAX_ANSWER, timeout: REQUEST_TIMEOUT, ..request };
+pub(crate) fn limited(request: HttpRequest) -> HttpRequest {
+    HttpRequest { limit: MAX_ANSWER, timeout: REQUEST_TIMEOUT, ..request }
+}
+
+pub(crate) fn verifying_tls(dir: &Path) -> Result<ClientTls, CaError> {
+    Ok(ClientTls::load(TlsSettings { ca_file: Some(dir.join(CA_FILE)), ..TlsSettings::default() })?)
+}
+
+/// The address of this host's authority; none if the host is no member.
+pub(crate) fn authority_of(dir: &Path) -> Result<Option<HostPort>, CaError> {
+    let membership = files::read_json::<Membership>(&dir.join(MEMBERSHIP_FILE))?;
+    Ok(membership.and_then(|membership| membership.authority.parse().ok()))
+}
+
+pub(crate) async fn send(
+    tls: ClientTls,
+    to: &HostPort,
+    request: HttpRequest,
+) -> Result<HttpResponse, CaError> {
     // This follows no redirects.
     Ok(HttpClient::secured(Some(tls), None).forward(to, &request).await?)
 }
@@ -104,9 +122,13 @@ async fn request_certificate(
     path: &str,
     request: &impl Serialize,
 ) -> Result<Issued, CaError> {
-    let tls = ClientTls::load(TlsSettings { ca_file: Some(dir.join(CA_FILE)), ..TlsSettings::default() })?;
     let body = serde_json::to_vec(request).expect("requests have only texts");
-    let response = send(tls, authority, HttpRequest::post(path, "application/json", body.into())).await?;
+    let response = send(
+        verifying_tls(dir)?,
+        authority,
+        limited(HttpRequest::post(path, "application/json", body.into())),
+    )
+    .await?;
     serde_json::from_slice(&response.body).map_err(|_| {
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let why = answer["message"].as_str().map_or_else(|| response.status.to_string(), str::to_owned);
@@ -190,8 +212,7 @@ pub fn renew_if_due(dir: &Path) {
         if !begin_attempt(dir)? {
             return Ok(None);
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.map_err(files::failed("renew", dir))?.block_on(renew(dir)).map(Some)
+        block_on(dir, renew(dir)).map(Some)
     };
     match attempt() {
         Ok(None) => {}
@@ -204,17 +225,39 @@ pub fn renew_if_due(dir: &Path) {
     }
 }
 
-/// Starts a thread that renews the certificate as long as this process runs.
+pub(crate) fn block_on<T>(dir: &Path, work: impl Future<Output = Result<T, CaError>>) -> Result<T, CaError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(files::failed("renew", dir))?.block_on(work)
+}
+
+/// Starts a thread that renews the certificate and the list of revoked keys as long as this process runs.
 pub fn keep_renewed(dir: &Path) -> Result<(), CaError> {
-    let own = dir.to_owned();
-    let renew = move || {
+    let mut is_first = true;
+    repeat("certificate", dir.to_owned(), move |dir| {
+        renew_if_due(dir);
+        // Not at the start, so that short commands don't ask.
+        if !std::mem::take(&mut is_first)
+            && let Err(error) = block_on(dir, revocations::refresh(dir))
+        {
+            tracing::debug!("can't fetch the revoked keys: {}", error_chain(&error));
+        }
+        current_interval(dir)
+    })
+}
+
+/// Starts a thread that repeats `work`, which returns the pause before its next run.
+pub(crate) fn repeat(
+    name: &str,
+    dir: PathBuf,
+    mut work: impl FnMut(&Path) -> Duration + Send + 'static,
+) -> Result<(), CaError> {
+    let failed = files::failed("start a thread for", &dir);
+    let run = move || {
         loop {
-            renew_if_due(&own);
             // Allowed here: this is a timer, on a thread of its own.
             #[allow(clippy::disallowed_methods)]
-            thread::sleep(current_interval(&own));
+            thread::sleep(work(&dir));
         }
     };
-    let started = thread::Builder::new().name("certificate".to_owned()).spawn(renew);
-    started.map(drop).map_err(files::failed("start a thread to renew", dir))
+    thread::Builder::new().name(name.to_owned()).spawn(run).map(drop).map_err(failed)
 }

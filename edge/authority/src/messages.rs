@@ -6,6 +6,8 @@ use crate::certificates::{Names, PublicKey};
 
 /// `GET`: the authority's certificate in PEM.
 pub(crate) const CERTIFICATE_PATH: &str = "/ca.pem";
+/// `GET`: the hashes of the keys of removed hosts, as a JSON list.
+pub(crate) const REVOKED_PATH: &str = "/revoked";
 pub(crate) const JOIN_PATH: &str = "/join";
 pub(crate) const RENEW_PATH: &str = "/renew";
 

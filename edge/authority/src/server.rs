@@ -18,7 +18,9 @@ use serving::{ErrorResponse, HttpServer, HttpSettings, Json};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::certificates::{self, Names, PublicKey};
-use crate::messages::{CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, RenewRequest};
+use crate::messages::{
+    CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, REVOKED_PATH, RenewRequest,
+};
 use crate::{Authority, CaError, files, member, now};
 
 /// Largest request body in bytes.
@@ -65,6 +67,7 @@ impl Server {
         service.write_own_certificate()?;
         let router = Router::new()
             .route(CERTIFICATE_PATH, get(certificate))
+            .route(REVOKED_PATH, get(revoked))
             .route(JOIN_PATH, post(join))
             .route(RENEW_PATH, post(renew))
             .with_state(service.clone());
@@ -133,6 +136,12 @@ async fn keep_own_renewed(service: Arc<Service>) {
 
 async fn certificate(State(service): State<Arc<Service>>) -> String {
     service.authority.certificate().to_owned()
+}
+
+async fn revoked(State(service): State<Arc<Service>>) -> Result<Json<Vec<String>>, ErrorResponse> {
+    let keys = serving::responses::blocking(move || service.authority.revoked_keys(now())).await?;
+    keys.map(Json)
+        .map_err(|error| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &error_chain(&error)))
 }
 
 async fn join(

@@ -6,6 +6,7 @@
 //! | `address` | `host:port` of the server, for tokens |
 //! | `tokens/HASH.json` | a token, by the hash of its secret |
 //! | `members/NAME.json` | a member, by its first name |
+//! | `revoked/HASH.json` | a removed member, by the hash of its key |
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -26,15 +27,18 @@ const CERTIFICATE: &str = "ca.pem";
 const ADDRESS: &str = "address";
 const TOKENS: &str = "tokens";
 const MEMBERS: &str = "members";
+const REVOKED: &str = "revoked";
 /// Seconds for which an expired token is kept, so that its use gets the exact reason.
 const EXPIRED_TOKEN_AGE: u64 = 7 * 86_400;
+/// Seconds for which a key stays revoked after the end of its certificate, for hosts whose clocks are behind.
+const REVOCATION_MARGIN: u64 = 86_400;
 const NEW_TOKEN: &str = "create a new one with `tepui ca token`";
 
 /// A host that has a certificate.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Member {
     pub names: Names,
-    /// End of its latest certificate, in seconds since 1970.
+    /// End of its last certificate to expire, in seconds since 1970.
     pub until: u64,
     key: PublicKey,
 }
@@ -90,6 +94,7 @@ impl Authority {
     pub(crate) fn open_or_create(dir: &Path, address: &HostPort) -> Result<Authority, CaError> {
         files::create_dir(&dir.join(TOKENS))?;
         files::create_dir(&dir.join(MEMBERS))?;
+        files::create_dir(&dir.join(REVOKED))?;
         let _lock = files::lock(dir)?;
         files::replace(&dir.join(ADDRESS), &format!("{address}\n"), files::PUBLIC)?;
         if files::read_optional(&dir.join(CERTIFICATE))?.is_none() {
@@ -169,9 +174,29 @@ impl Authority {
                 "no member or token has the name {name}; `tepui ca list` shows them"
             )));
         }
+        members.iter().try_for_each(|(_, member)| self.revoke(member))?;
         let paths = tokens.iter().map(|(path, _)| path).chain(members.iter().map(|(path, _)| path));
         paths.into_iter().try_for_each(|path| files::remove(path))?;
         Ok(members.iter().map(|(_, member)| member.until).max())
+    }
+
+    fn revoked_path(&self, key: &PublicKey) -> PathBuf {
+        self.dir.join(REVOKED).join(format!("{}.json", key.hash()))
+    }
+
+    fn revoke(&self, member: &Member) -> Result<(), CaError> {
+        files::create_dir(&self.dir.join(REVOKED))?;
+        files::replace_json(&self.revoked_path(&member.key), member)
+    }
+
+    /// The hashes of the keys of removed members whose certificates have not expired.
+    pub(crate) fn revoked_keys(&self, now: u64) -> Result<Vec<String>, CaError> {
+        let removed =
+            files::read_all::<Member>(&self.dir.join(REVOKED))?.into_iter().map(|(_, member)| member);
+        Ok(removed
+            .filter(|member| now <= member.until.saturating_add(REVOCATION_MARGIN))
+            .map(|member| member.key.hash())
+            .collect())
     }
 
     /// Issues the first certificate of a key. The same key may repeat the request, in case the answer was lost.
@@ -214,7 +239,7 @@ impl Authority {
         self.record_and_issue(names, key, now(), lifetime)
     }
 
-    /// A member with the same first name is replaced.
+    /// A member with the same first name is replaced, and its key revoked.
     fn record_and_issue(
         &self,
         names: Names,
@@ -223,8 +248,20 @@ impl Authority {
         lifetime: u64,
     ) -> Result<Issued, CaError> {
         let certificate = certificates::issue(&self.key, (&names, &key), now, lifetime)?;
-        let member = Member { names, until: now + lifetime, key };
-        files::replace_json(&self.member_path(member.names.first()), &member)?;
+        let path = self.member_path(names.first());
+        let mut member = Member { names, until: now + lifetime, key };
+        match files::read_json::<Member>(&path)? {
+            // After `--lifetime` was shortened, an earlier certificate ends later.
+            Some(before) if before.key == member.key => member.until = member.until.max(before.until),
+            // Otherwise a later removal would miss the certificate of the replaced key.
+            Some(before) => self.revoke(&before)?,
+            None => {}
+        }
+        // The authority's own host may return to an earlier --ssl_dir.
+        if self.revoked_path(&member.key).exists() {
+            files::remove(&self.revoked_path(&member.key))?;
+        }
+        files::replace_json(&path, &member)?;
         Ok(Issued { names: member.names, certificate })
     }
 }

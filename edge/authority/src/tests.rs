@@ -78,7 +78,13 @@ fn only_the_current_key_of_a_member_is_renewed() {
     let used = token(&authority, "a1");
     join(&authority, &used, &second, now()).unwrap();
     assert_refused(renew(&authority, "a1", &first, now()), "no member");
+    assert_eq!(authority.revoked_keys(now()).unwrap(), [PublicKey::of(&first).hash()]);
     assert!(authority.remove("A1").unwrap().is_some());
+    assert!(authority.revoked_keys(now()).unwrap().contains(&PublicKey::of(&second).hash()));
+    assert!(
+        authority.revoked_keys(late + 2 * LIFETIME).unwrap().is_empty(),
+        "their certificates have expired"
+    );
     assert_refused(renew(&authority, "a1", &second, now()), "no member");
     assert_refused(join(&authority, &used, &second, now()), "was removed");
     assert_refused(authority.remove("a1"), "no member or token");

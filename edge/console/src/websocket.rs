@@ -30,6 +30,7 @@ pub type WebSocket = WebSocketStream<TokioIo<Upgraded>>;
 pub struct WebSocketRequest {
     key: HeaderValue,
     upgrade: OnUpgrade,
+    revocation: serving::Revocation,
 }
 
 impl<S: Sync> FromRequestParts<S> for WebSocketRequest {
@@ -43,8 +44,9 @@ impl<S: Sync> FromRequestParts<S> for WebSocketRequest {
         let is_request =
             has(UPGRADE, "websocket") && has(CONNECTION, "upgrade") && has(SEC_WEBSOCKET_VERSION, "13");
         let key = parts.headers.get(SEC_WEBSOCKET_KEY).cloned().filter(|_| is_request);
+        let revocation = parts.extensions.remove().unwrap_or_default();
         match (key, parts.extensions.remove::<OnUpgrade>()) {
-            (Some(key), Some(upgrade)) => Ok(WebSocketRequest { key, upgrade }),
+            (Some(key), Some(upgrade)) => Ok(WebSocketRequest { key, upgrade, revocation }),
             _ => Err(ErrorResponse::new(StatusCode::UPGRADE_REQUIRED, "This path is for WebSockets")),
         }
     }
@@ -66,7 +68,11 @@ impl WebSocketRequest {
                 Ok(upgraded) => {
                     let config = WebSocketConfig::default().max_message_size(Some(MAX_MESSAGE));
                     let io = TokioIo::new(upgraded);
-                    exchange(WebSocket::from_raw_socket(io, Role::Server, Some(config)).await).await;
+                    let socket = WebSocket::from_raw_socket(io, Role::Server, Some(config)).await;
+                    tokio::select! {
+                        () = exchange(socket) => {}
+                        () = self.revocation.revoked() => {}
+                    }
                 }
                 Err(error) => tracing::debug!(%error, "a WebSocket could not be opened"),
             }

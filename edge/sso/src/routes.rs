@@ -100,9 +100,13 @@ async fn token(
                 (StatusCode::ACCEPTED, Json(Pending { slow_down: error == "slow_down" })).into_response()
             );
         }
-        other => other.map_err(|why| sign_on.explain(why))?,
+        other => {
+            serving::audit::set_sign_in(None, false);
+            other.map_err(|why| sign_on.explain(why))?
+        }
     };
     let person = sign_on.identify(&proof, &tokens).await?;
+    serving::audit::set_sign_in(Some(&person.name), sign_on.settings.admission.admits(&person));
     let from = client.peer().ip();
     if !sign_on.settings.admission.admits(&person) {
         tracing::warn!(name = person.name, groups = ?person.groups, organization = person.organization, %from, "refused a sign-in: see --oidc_allow");

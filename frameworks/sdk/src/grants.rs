@@ -28,6 +28,8 @@ pub struct GrantsCopy(watch::Sender<CopyState>);
 struct CopyState {
     /// From the master, or else from the server's records.
     grants: Option<Arc<Grants>>,
+    /// The version that the master has last sent. It is lower than that of `grants` after the loss of its registry.
+    master_version: u64,
     last_request: RequestResult,
 }
 
@@ -87,7 +89,11 @@ impl GrantsCopy {
     pub fn restore(&self, stored: Arc<Grants>) {
         self.0.send_modify(|state| {
             let is_received = state.last_request == RequestResult::Received;
-            if !is_received && state.grants.as_ref().is_none_or(|known| known.version < stored.version) {
+            let is_newer = |known: &Arc<Grants>| match is_received {
+                true => is_kept(&stored, known),
+                false => known.version < stored.version,
+            };
+            if state.grants.as_ref().is_none_or(is_newer) {
                 state.grants = Some(stored);
             }
         });
@@ -131,10 +137,9 @@ impl GrantsCopy {
 
     /// Requests the grants once, and returns the pause before the next request.
     async fn request(&self, client: &HttpClient, master: &HostPort) -> Duration {
-        let CopyState { grants, last_request } = self.0.borrow().clone();
-        let known = grants.filter(|_| last_request == RequestResult::Received);
-        let path =
-            format!("/access?after={}", known.map(|known| known.version.to_string()).unwrap_or_default());
+        let CopyState { master_version, last_request, .. } = self.0.borrow().clone();
+        let known = (last_request == RequestResult::Received).then(|| master_version.to_string());
+        let path = format!("/access?after={}", known.unwrap_or_default());
         let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get(path) };
         let result = match client.send_request(master, &request).await {
             Err(error) => RequestResult::Failed(model::error_chain(&error)),
@@ -174,10 +179,26 @@ impl GrantsCopy {
                 }
                 _ => {}
             }
-            state.grants = received.map(Arc::new).or(state.grants.take());
+            if let Some(received) = received {
+                state.master_version = received.version;
+                let kept = state.grants.take().filter(|copy| is_kept(copy, &received));
+                state.grants = kept.or_else(|| Some(received.into()));
+            }
             state.last_request = result;
         });
     }
+}
+
+/// Whether a copy stays in force against the master's grants, which is logged.
+fn is_kept(copy: &Grants, of_master: &Grants) -> bool {
+    let is_kept = copy.overrides(of_master);
+    if is_kept {
+        tracing::error!(
+            "the master has lost its grants and workload policies, so this server keeps its copy. {}",
+            Grants::LOSS_REMEDY
+        );
+    }
+    is_kept
 }
 
 #[cfg(test)]
@@ -206,10 +227,21 @@ mod tests {
     #[test]
     fn the_grants_of_the_master_replace_stored_ones() {
         let copy = GrantsCopy::default();
-        copy.record(RequestResult::Received, Some(Grants::default()));
+        copy.record(RequestResult::Received, Some(closed(3).reopened()));
         copy.restore(closed(3).into());
         copy.record(RequestResult::Failed(String::new()), None);
         assert_eq!(is_open(&copy), Some(true));
+    }
+
+    #[test]
+    fn a_lost_registry_opens_no_copy() {
+        let copy = GrantsCopy::default();
+        copy.record(RequestResult::Received, Some(Grants::default()));
+        copy.restore(closed(3).into());
+        assert_eq!(is_open(&copy), Some(false));
+        copy.record(RequestResult::Received, Some(Grants::default()));
+        assert_eq!(is_open(&copy), Some(false));
+        assert_eq!(copy.0.borrow().master_version, 0, "the next request waits for a change");
     }
 
     #[test]

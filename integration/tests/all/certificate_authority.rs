@@ -102,3 +102,29 @@ fn servers_outlive_their_first_certificates() {
         cluster.cli(&["agents", "list", "--ssl_dir=idle"]).wait().stdout.contains(" active").then_some(())
     });
 }
+
+#[test]
+#[ignore = "needs root"]
+fn a_removed_host_loses_its_link_at_once() {
+    needs!();
+    let mut cluster = Cluster::empty(Options::default());
+    let _authority = start_authority(&cluster, "ca", "90days");
+    let ip = cluster.master().ip();
+    join(&cluster, "m1", &token(&cluster, &format!("m1,{ip}"))).expect(0);
+    join(&cluster, "a1", &token(&cluster, &format!("a1,{}", cluster.agent().ip()))).expect(0);
+    let flags =
+        |dir| vec![format!("--ssl_dir={}", cluster.path(dir).display()), "--ssl_require_client_cert".into()];
+    (cluster.options().master, cluster.options().agent) = (flags("m1"), flags("a1"));
+    cluster.launch_master();
+    cluster.launch_agent();
+    let is_active = |cluster: &Cluster| {
+        cluster.cli(&["agents", "list", "--ssl_dir=m1"]).wait().stdout.contains(" active")
+    };
+    eventually("the agent has registered", || is_active(&cluster).then_some(()));
+    cluster.tepui(&["ca", "remove", "--work_dir=ca", "a1"]).wait().expect(0);
+    eventually("the master refuses the host", || {
+        cluster.master_process().log().contains("refused a host").then_some(())
+    });
+    eventually("the agent is disconnected", || (!is_active(&cluster)).then_some(()));
+    assert_ne!(cluster.cli(&["agents", "list", "--ssl_dir=a1"]).wait().code, 0);
+}

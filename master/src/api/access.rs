@@ -6,7 +6,8 @@ use std::time::Duration;
 use http::{Method, Request, Response, StatusCode};
 use security::Caller;
 use security::access::{
-    Action, Change, Decision, Grant, Grants, Object, Path, Policy, Role, Subject, TokenScope, Who, allows,
+    Action, Change, Decision, Grant, Grants, Object, Path, PathPolicy, Policy, Role, Subject, TokenScope,
+    Who, allows,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -29,7 +30,7 @@ const MAX_VALID_SECS: u64 = 3650 * 24 * 3600;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AccessPage {
-    /// `/access`: `after` for GET, `force` for POST.
+    /// `/access`: `after` or `followers` for GET, `force` for POST.
     Grants,
     /// `/access/may`: `action` or `role`, `path`, `object`, `name`.
     May,
@@ -60,8 +61,13 @@ pub async fn handle(
     }
     let (query, method) = (query_of(request.uri()), request.method().clone());
     let answer = match page {
+        AccessPage::Grants if is_read(&method) && query.get("followers") == Some("true") => {
+            api.policy().require(&caller.subject(), Action::ChangeGrants, &Object::cluster())?;
+            api.followers.to_json()
+        }
         AccessPage::Grants if is_read(&method) => match query.get("after") {
             Some(version) => {
+                let _follower = api.followers.record(&api.policy(), &caller);
                 wait_for_change(api, version, connection).await;
                 api.need_leader(request.uri())?;
                 json!(copy(api, &caller)?)
@@ -77,7 +83,8 @@ pub async fn handle(
         AccessPage::May if is_read(&method) => may(&api.policy(), &caller, &query)?,
         AccessPage::Tokens if method == Method::POST => {
             let example = r#"{"name": "ci", "role": "edit", "path": "/shop", "valid_seconds": 86400}"#;
-            make_token(api, read(api, request, example).await?, &caller).await?
+            let own_expiry = api.guard.authenticator().token_expiry(request.headers());
+            make_token(api, read(api, request, example).await?, &caller, own_expiry).await?
         }
         AccessPage::Grants => return Err(not_allowed(&method, "GET, POST")),
         AccessPage::May => return Err(not_allowed(&method, "GET")),
@@ -101,6 +108,7 @@ async fn apply(api: &Api, change: Change, force: bool, caller: &Caller) -> Resul
         Change::Grant(grant) => format!("grant {grant}"),
         Change::Revoke { who, path } => format!("revoke {who} {path}"),
         Change::Team { name, add, remove } => format!("team {name}: add {add:?}, remove {remove:?}"),
+        Change::Policy { path, policy } => format!("policy {path}: {}", json!(policy)),
     }]);
     let request = GrantsRequest { change, logins: api.guard.authenticator().principals(), force };
     operator::operate(api, OperatorAction::Grants(request.into()), caller.clone()).await.map(drop)
@@ -118,18 +126,20 @@ async fn wait_for_change(api: &Api, version: &str, connection: &ConnectionHandle
     }
 }
 
-/// All grants, for a server that keeps a copy. While they restrict nothing it needs no login, and gets only that fact.
+/// All grants, for a server that keeps a copy. While they restrict nothing it needs no login, and gets only that fact
+/// and the workload policies.
 fn copy(api: &Api, caller: &Caller) -> Result<Grants, ErrorResponse> {
     let policy = api.policy();
     if caller.principal.is_none() && policy.grants.is_open() {
-        return Ok(Grants { version: policy.grants.version, ..Grants::default() });
+        let policies = policy.grants.policies.clone();
+        return Ok(Grants { version: policy.grants.version, policies, ..Grants::default() });
     }
     let allowed = policy.require(&caller.subject(), Action::ViewGrants, &Object::cluster());
     allowed.map_err(|denied| refusals::refusal(&api.guard, &denied, READONLY))?;
     Ok((*policy.grants).clone())
 }
 
-/// The grants at the paths that a client may view, with their teams.
+/// The grants at the paths that a client may view, with their teams, and the workload policies that apply there.
 fn visible(policy: &Policy, caller: &Caller) -> Grants {
     let rights = policy.rights(caller.subject());
     let mut grants = (*policy.grants).clone();
@@ -137,16 +147,27 @@ fn visible(policy: &Policy, caller: &Caller) -> Grants {
         grants.rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
         let holders: BTreeSet<&Who> = grants.rows.iter().map(|row| &row.who).collect();
         grants.teams.retain(|name, _| holders.contains(&Who::Team(name.clone())));
+        let own = rights.roles();
+        let inherited: BTreeSet<&Path> =
+            own.iter().filter_map(|(_, at)| Some(policy.grants.restrictions_at(at)?.path)).collect();
+        grants.policies.retain(|path, _| {
+            inherited.contains(path) || rights.may(Action::ViewGrants, &Object::at(path.clone()))
+        });
     }
     grants
 }
 
-/// The name and roles of the client, and the decision about the action in the query, if it has one.
+/// The name and roles of the client, the workload policy at the path in the query, and the decision about its action.
 fn may(policy: &Policy, caller: &Caller, query: &Query) -> Result<Value, ErrorResponse> {
     let own = caller.subject();
     let mut answer = json!({ "name": own.name, "roles": policy.rights(own.clone()).roles() });
-    let Some(action) = query.get("action") else { return Ok(answer) };
     let path = Path::parse(query.get("path").unwrap_or("/")).map_err(bad_request)?;
+    if let Some(restrictions) = policy.grants.restrictions_at(&path)
+        && policy.may(&own, Action::ViewGrants, &Object::at(path.clone()))
+    {
+        answer["policy"] = json!(PathPolicy::from(restrictions));
+    }
+    let Some(action) = query.get("action") else { return Ok(answer) };
     let subject = match query.get("name").filter(|name| own.name.as_deref() != Some(name)) {
         None => own,
         Some(name) => {
@@ -192,8 +213,14 @@ fn parse_action(name: &str) -> Result<Action, String> {
     })
 }
 
-/// Grants a role to a name, and returns a token for the name that is limited to this role.
-async fn make_token(api: &Api, request: TokenRequest, caller: &Caller) -> Result<Value, ErrorResponse> {
+/// Grants a role to a name, and returns a token for the name that is limited to this role. `own_expiry` is that of the
+/// caller's token, if it has used one.
+async fn make_token(
+    api: &Api,
+    request: TokenRequest,
+    caller: &Caller,
+    own_expiry: Option<f64>,
+) -> Result<Value, ErrorResponse> {
     let TokenRequest { name: who, role, path, valid_seconds } = request;
     serving::audit::set_target([format!("{who} {role} {path}")]);
     let (policy, author, authenticator) = (api.policy(), caller.subject(), api.guard.authenticator());
@@ -211,11 +238,14 @@ async fn make_token(api: &Api, request: TokenRequest, caller: &Caller) -> Result
     })?;
     // The token must not act in the name of another person or framework.
     let mut holds = policy.grants.rows.iter().filter(|row| row.who == who).map(|row| row.path.clone());
-    let is_member = policy.grants.teams.values().any(|members| members.contains(name));
+    // Teams and the ACL file give rights beyond a path, and single sign-on names people by their address.
+    let is_global = policy.grants.teams.values().any(|members| members.contains(name))
+        || policy.acls.as_ref().is_some_and(|acls| acls.has_principal(name))
+        || name.contains('@');
     let is_foreign = |path| !policy.may(&author, Action::ChangeGrants, &Object::at(path));
     if authenticator.principals().contains(name)
         || holds.any(is_foreign)
-        || is_member && is_foreign(Path::root())
+        || is_global && is_foreign(Path::root())
     {
         return Err(conflict(format!(
             "The name '{name}' is in use by others; give the token a name of its own"
@@ -223,6 +253,16 @@ async fn make_token(api: &Api, request: TokenRequest, caller: &Caller) -> Result
     }
     let scope = TokenScope { groups: Vec::new(), limits: Some(vec![(role, path.clone())]) };
     let now = u64::try_from(api.handle.clock().now().micros() / 1_000_000).unwrap_or_default();
+    let own_left = own_expiry.map(|end| {
+        (Duration::try_from_secs_f64(end).map_or(u64::MAX, |end| end.as_secs())).saturating_sub(now)
+    });
+    if let Some(left) = own_left.filter(|left| valid_seconds > *left) {
+        let why = format!(
+            "A token can't outlive the token that creates it, which expires in {left} seconds. Give a shorter --valid, \
+             or authenticate with --credential"
+        );
+        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, &why));
+    }
     let (token, name) = (key.issue(name, &scope, now + valid_seconds), name.clone());
     apply(api, Change::Grant(Grant { who, role, path }), false, caller).await?;
     Ok(json!({ "name": name, "token": token, "expires": now + valid_seconds }))

@@ -14,6 +14,7 @@ use super::pending_writes::PendingWrite;
 use super::permissions::require_control;
 use super::registry::RegistryOperation;
 use super::state::State;
+use super::team_limits::is_member;
 
 /// Maximum number of principals that a refusal names.
 const MAX_NAMED: usize = 10;
@@ -33,6 +34,7 @@ pub struct GrantsRequest {
 pub(super) struct AccessState {
     /// The grants with all changes that are being written, if there are any.
     pub(super) unwritten: Option<Arc<Grants>>,
+    pub(super) adopted: Option<super::lost_grants::AdoptedCopy>,
     /// The client of each framework's last subscription. Some of the frameworks may be gone.
     pub(super) subscribers: BTreeMap<FrameworkId, Subject>,
 }
@@ -47,15 +49,47 @@ pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), requ
     tracing::info!("{} changes permissions: {change}", caller.name);
     state.access.unwritten = Some(grants.clone());
     let write_id = state.next_write_id();
-    state.pending_writes.insert(write_id, PendingWrite::Grants { grants: grants.clone(), call });
+    state.pending_writes.insert(write_id, PendingWrite::Grants { grants: grants.clone(), call: Some(call) });
     state.effects.push(Effect::Persist { write_id, change: RegistryOperation::SetGrants(grants) });
 }
 
 /// Continues when the registry has stored the grants.
-pub(super) fn on_written(state: &mut State, grants: Arc<Grants>, call: CallId) {
+pub(super) fn on_written(state: &mut State, grants: Arc<Grants>, call: Option<CallId>) {
     state.access.unwritten.take_if(|newest| newest.version == grants.version);
-    state.policy.grants = grants;
-    state.effects.push(Effect::Answer { call, outcome: Ok(()) });
+    // An agent's copy may have overtaken the write.
+    if grants.version > state.policy.grants.version {
+        enforce(state, grants);
+    }
+    state.effects.extend(call.map(|call| Effect::Answer { call, outcome: Ok(()) }));
+}
+
+/// Puts grants in force, and ends the streams of clients that lose their rights.
+pub(super) fn enforce(state: &mut State, grants: Arc<Grants>) {
+    let before = Policy { acls: None, grants: std::mem::replace(&mut state.policy.grants, grants.clone()) };
+    let after = Policy { acls: None, grants };
+    let losers = state.frameworks.values().filter(|row| loses_rights(state, row, &before, &after));
+    for framework in losers.map(|row| row.id.clone()).collect::<Vec<_>>() {
+        super::frameworks::revoke_subscription(state, &framework);
+    }
+    let has_changed = |row: &&Arc<super::state::Framework>| {
+        let subject = state.subject_of(row);
+        is_member(&before, &subject) != is_member(&after, &subject)
+    };
+    for framework in
+        state.frameworks.values().filter(has_changed).map(|row| row.id.clone()).collect::<Vec<_>>()
+    {
+        super::offers::start_offers(state, &framework);
+    }
+    // Operator streams check their rights at each event.
+    state.publish(|_| Some(super::watch::OperatorEvent::Heartbeat));
+}
+
+/// Whether a subscribed framework loses its rights by a change.
+fn loses_rights(state: &State, framework: &super::state::Framework, before: &Policy, after: &Policy) -> bool {
+    let subject = state.subject_of(framework);
+    let has_rights =
+        |policy: &Policy| require_control(state, &policy.rights(subject.clone()), framework).is_ok();
+    framework.stream.is_some() && !has_rights(after) && has_rights(before)
 }
 
 /// The grants after a change, which builds on those that are being written.
@@ -77,16 +111,11 @@ fn changed(state: &State, author: &Subject, request: &GrantsRequest) -> Result<A
 /// Refuses a change by which subscribed frameworks lose their rights.
 fn check_frameworks(state: &State, before: &Policy, after: &Policy) -> Result<(), CallError> {
     let mut losers = BTreeSet::new();
-    for row in state.frameworks.values().filter(|row| row.stream.is_some()) {
-        let subject = state.subject_of(row);
-        let has_rights =
-            |policy: &Policy| require_control(state, &policy.rights(subject.clone()), row).is_ok();
-        if !has_rights(after) && has_rights(before) {
-            losers.insert(subject.name.as_ref().map_or_else(
-                || "schedulers without a login (see --authenticate_http_frameworks)".to_owned(),
-                |name| name.escape_debug().to_string(),
-            ));
-        }
+    for row in state.frameworks.values().filter(|row| loses_rights(state, row, before, after)) {
+        losers.insert(state.subject_of(row).name.map_or_else(
+            || "schedulers without a login (see --authenticate_http_frameworks)".to_owned(),
+            |name| name.escape_debug().to_string(),
+        ));
     }
     if losers.is_empty() {
         return Ok(());

@@ -25,6 +25,10 @@ pub struct PeerAuthentication {
     pub by_certificate: bool,
     /// The peer's certificate. Of its addresses `identity` has only the one that the agent uses now.
     pub certificate: Option<Certificate>,
+    /// Whether the principal is from `--agent_credentials`.
+    pub has_agent_credentials: bool,
+    /// Whether the certificate is valid for the agent's address, or for a host name that resolves to it.
+    pub has_host_certificate: bool,
 }
 
 impl PeerAuthentication {
@@ -89,7 +93,7 @@ mod tests {
             identity: who(principal, names),
             by_login: true,
             by_certificate: true,
-            certificate: None,
+            ..PeerAuthentication::default()
         }
     }
 

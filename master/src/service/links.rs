@@ -2,6 +2,7 @@
 //! messages to the agent wait in a bounded outbox.
 
 use std::future::{Future as _, poll_fn};
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -12,7 +13,7 @@ use futures_util::Stream;
 use model::Resources;
 use security::access::{Action, Denied, Object, Policy, Subject};
 use security::authenticator::Authenticator;
-use security::{GuardError, RequestGuard, TlsPeer, TlsSettings, await_optional};
+use security::{Certificate, GuardError, RequestGuard, ServerTls, TlsPeer, TlsSettings, await_optional};
 use serving::server::ConnectionHandle;
 use tokio::sync::{oneshot, watch};
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -22,6 +23,7 @@ use wire::link::{self, FromAgent, FromMaster, from_agent};
 
 use super::agent_messages;
 use super::handle::Handle;
+use super::link_watch::{LinkWatch, OpenLink};
 use super::outbox::OutboxReceiver;
 use super::registration::{self, RegistrationMessage};
 use super::throttle::RegistrationThrottle;
@@ -34,6 +36,8 @@ use crate::server_info::ServerInfo;
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum time that the response to a new link waits for the master's first message.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for resolving the host name in an agent's certificate.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time without messages after which an agent that sends heartbeats counts as silent. Two heartbeats are missing then.
 const MAX_SILENCE: Duration = Duration::from_secs(8);
 /// Additional wait before a silent agent is reported. If this process itself was stopped, it reads the messages that
@@ -75,6 +79,7 @@ pub struct AgentAuthenticator {
     guard: Arc<RequestGuard>,
     /// Logins that are valid for agents only, if any.
     own: Option<Authenticator>,
+    links: LinkWatch,
 }
 
 impl AgentAuthenticator {
@@ -85,12 +90,28 @@ impl AgentAuthenticator {
         let own = config.agent_credentials.clone();
         let own = own.map(|path| Authenticator::load(Some(("agent_credentials", path)), None)).transpose()?;
         let requires_login = config.authenticate_agents;
-        Ok(AgentAuthenticator { requires_certificate, accepts_certificates, requires_login, guard, own })
+        Ok(AgentAuthenticator {
+            requires_certificate,
+            accepts_certificates,
+            requires_login,
+            guard,
+            own,
+            links: LinkWatch::default(),
+        })
     }
 
     /// Reloads the agents' own logins whenever their file changes. Never returns.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
         await_optional(self.own.as_ref().map(Authenticator::watch_files))
+    }
+
+    /// Closes the links of agents that lose their right. Never returns.
+    pub fn watch_links(
+        &self,
+        tls: Option<ServerTls>,
+        handle: &Handle,
+    ) -> impl Future<Output = ()> + Send + use<> {
+        self.links.clone().run(self.authenticator().clone(), tls, handle.policy().subscribe())
     }
 
     fn authenticator(&self) -> &Authenticator {
@@ -106,6 +127,8 @@ impl AgentAuthenticator {
         }
         let principal = self.login(metadata)?;
         Ok(PeerAuthentication {
+            has_agent_credentials: self.own.is_some() && principal.is_some(),
+            has_host_certificate: false,
             identity: Identity { principal, names: Vec::new() },
             by_login: self.authenticator().has_logins(),
             by_certificate: self.accepts_certificates,
@@ -148,6 +171,8 @@ pub enum MessagesToAgent {
         drain: OutboxReceiver<Box<FromMaster>>,
         /// Dropped with the response, which ends the task that reads the link.
         _open: oneshot::Sender<()>,
+        /// Keeps the link in the [`LinkWatch`].
+        _watched: Arc<()>,
     },
     /// A single refusal, without the event loop.
     Refusal(Option<Box<FromMaster>>),
@@ -191,6 +216,9 @@ impl AgentLink for AgentLinkService {
         let has_tunnels = request.metadata().contains_key(link::TUNNELS);
         let has_grants = request.metadata().contains_key(link::GRANTS);
         let has_heartbeats = request.metadata().contains_key(link::HEARTBEATS);
+        let credentials =
+            request.metadata().get("authorization").filter(|_| proof.identity.principal.is_some());
+        let credentials = credentials.and_then(|header| header.to_str().ok()).map(str::to_owned);
         let mut incoming = request.into_inner();
         let first = tokio::time::timeout(REGISTRATION_TIMEOUT, incoming.message())
             .await
@@ -209,7 +237,7 @@ impl AgentLink for AgentLinkService {
             registration.proof = proof;
             Ok(message)
         });
-        let message = match message {
+        let mut message = match message {
             Ok(message) => message,
             Err(error) => {
                 tracing::warn!(%peer, %error, "refused an agent's registration");
@@ -230,6 +258,22 @@ impl AgentLink for AgentLinkService {
             let why = format!("the agent has obeyed epoch {seen}, this master has {epoch}");
             return Err(Status::failed_precondition(why));
         }
+        let registration = &mut message.report.registration;
+        if let Some(certificate) = &registration.proof.certificate {
+            let is_open = self.handle.policy().borrow().grants.is_open();
+            registration.proof.has_host_certificate =
+                !is_open && is_for_host(certificate, registration).await;
+        }
+        let proof = registration.proof.clone();
+        let _watched = Arc::new(());
+        if credentials.is_some() || proof.certificate.is_some() {
+            self.authenticator.links.add(OpenLink {
+                connection: connection.clone(),
+                alive: Arc::downgrade(&_watched),
+                credentials,
+                proof,
+            });
+        }
         let (link, mut drain) = self
             .handle
             .link(connection, (has_tunnels, has_grants), |link| first_event(link, message))
@@ -241,10 +285,25 @@ impl AgentLink for AgentLinkService {
         // Waits for the first message of the event loop, so that it is sent together with the response in one write. If
         // it takes longer, the response is sent alone, and the agent knows that it is connected.
         let _ = tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, drain.filled()).await;
-        let mut response = Response::new(MessagesToAgent::Loop { drain, _open });
+        let mut response = Response::new(MessagesToAgent::Loop { drain, _open, _watched });
         response.metadata_mut().insert(link::HEARTBEATS, MetadataValue::from_static("1"));
         Ok(response)
     }
+}
+
+/// Whether a certificate is that of the agent's host, not that of a person or program.
+async fn is_for_host(certificate: &Certificate, registration: &AgentRegistration) -> bool {
+    let Ok(address) = registration.address.parse::<SocketAddr>() else { return false };
+    let hostname = &registration.info.hostname;
+    if certificate.is_for(address.ip()) {
+        return true;
+    }
+    if !certificate.has_one(std::slice::from_ref(hostname)) {
+        return false;
+    }
+    let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((hostname.as_str(), 0))).await;
+    let mut found = found.into_iter().flatten().flatten();
+    found.any(|one| one.ip().to_canonical() == address.ip().to_canonical())
 }
 
 /// Checks a registration by the ACL file. Mesos: an agent's static reservations need `reserve_resources`.

@@ -34,7 +34,7 @@ impl StandbyGrants {
             && tried.is_none_or(|at| at.elapsed() > MAX_AGE)
         {
             if let Ok(Some(grants)) = tokio::time::timeout(READ_TIMEOUT, Box::pin(read(url))).await {
-                *known = Some(grants.into());
+                *known = known.take().filter(|copy| copy.overrides(&grants)).or_else(|| Some(grants.into()));
             }
             *tried = Some(Instant::now());
         }

@@ -16,6 +16,7 @@ use tokio::sync::Semaphore;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 
 use super::names::Certificate;
+use super::revoked::{self, RevokedKeys};
 use super::{Stream, TlsError, TlsPeer, TlsSettings, configs, pem, unverified, validity};
 use crate::hot_reload::{HotReload, await_optional};
 
@@ -61,6 +62,7 @@ fn hot_reload<T: Send + Sync + 'static>(
 #[derive(Clone, Debug)]
 pub struct ServerTls {
     hot_reload: Arc<HotReload<Arc<ServerConfig>>>,
+    revoked: Arc<RevokedKeys>,
     cert: Option<PathBuf>,
     downgrade: bool,
     permits: Arc<Semaphore>,
@@ -71,21 +73,47 @@ impl ServerTls {
     pub fn load(settings: TlsSettings) -> Result<ServerTls, TlsError> {
         let (cert, downgrade) = (settings.cert.clone(), settings.downgrade);
         let hot_reload = hot_reload(settings, configs::server)?;
-        Ok(ServerTls { hot_reload, cert, downgrade, permits: Arc::new(Semaphore::new(MAX_HANDSHAKES)) })
+        let revoked = Arc::new(revoked::load(cert.as_deref())?);
+        Ok(ServerTls {
+            hot_reload,
+            revoked,
+            cert,
+            downgrade,
+            permits: Arc::new(Semaphore::new(MAX_HANDSHAKES)),
+        })
     }
 
     /// TLS with a configuration that never changes, such as one that finds its certificates by host name.
     pub fn with_config(config: Arc<ServerConfig>) -> ServerTls {
         let permits = Arc::new(Semaphore::new(MAX_HANDSHAKES));
-        ServerTls { hot_reload: HotReload::fixed(config).into(), cert: None, downgrade: false, permits }
+        let revoked = HotReload::fixed(Arc::default()).into();
+        ServerTls {
+            hot_reload: HotReload::fixed(config).into(),
+            revoked,
+            cert: None,
+            downgrade: false,
+            permits,
+        }
+    }
+
+    /// Whether a certificate belongs to a host that was removed.
+    pub fn is_revoked(&self, certificate: &Certificate) -> bool {
+        let keys = self.revoked.now();
+        !keys.is_empty() && certificate.key_hash().is_none_or(|hash| keys.contains(&hash))
+    }
+
+    /// How often the revoked keys were reloaded.
+    pub fn revocations(&self) -> u64 {
+        self.revoked.reloads()
     }
 
     /// Reloads changed files, and logs a warning when the certificate should be renewed; never returns.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
         let (reload, warnings) =
             (self.hot_reload.clone().watch_files(), self.cert.clone().map(validity::warn_before_expiry));
+        let revoked = self.revoked.clone().watch_files();
         async move {
-            tokio::join!(reload, await_optional(warnings));
+            tokio::join!(reload, revoked, await_optional(warnings));
         }
     }
 
@@ -126,8 +154,13 @@ impl ServerTls {
                 return Err(error);
             }
         };
-        let tls_peer =
-            Certificate::of_peer(stream.get_ref().1).map_or(TlsPeer::Encrypted, TlsPeer::Certified);
+        let certificate = Certificate::of_peer(stream.get_ref().1);
+        if certificate.as_ref().is_some_and(|certificate| self.is_revoked(certificate)) {
+            let peer = stream.get_ref().0.peer_addr()?;
+            tracing::warn!(%peer, "refused a host that `tepui ca remove` has removed; it needs a new token to join again");
+            return Err(io::Error::other("its key is revoked"));
+        }
+        let tls_peer = certificate.map_or(TlsPeer::Encrypted, TlsPeer::Certified);
         Ok((Stream::Tls(Box::new(TlsStream::Server(stream))), tls_peer))
     }
 }

@@ -5,6 +5,7 @@ pub mod flags;
 mod handshake;
 mod names;
 mod pem;
+mod revoked;
 mod stream;
 mod unverified;
 mod validity;
@@ -17,6 +18,7 @@ use crate::file::BadFile;
 
 pub use handshake::{ClientTls, ServerTls};
 pub use names::Certificate;
+pub use revoked::key_hash;
 pub use stream::{Stream, TlsPeer};
 pub use validity::{Validity, certificate_end};
 
@@ -24,6 +26,8 @@ pub use validity::{Validity, certificate_end};
 pub const CA_FILE: &str = "ca.pem";
 pub const CERT_FILE: &str = "cert.pem";
 pub const KEY_FILE: &str = "key.pem";
+/// The file beside a server's certificate that lists the keys of removed hosts, one [`key_hash`] per line.
+pub const REVOKED_FILE: &str = "revoked-keys";
 
 /// TLS settings from flags.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]

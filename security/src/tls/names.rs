@@ -30,8 +30,13 @@ impl Certificate {
         certificate.is_ok_and(|certificate| certificate.verify_is_valid_for_subject_name(&address).is_ok())
     }
 
+    /// The [`key_hash`](super::key_hash) of the certificate's key.
+    pub(super) fn key_hash(&self) -> Option<String> {
+        Some(super::key_hash(&EndEntityCert::try_from(&*self.0).ok()?.subject_public_key_info()))
+    }
+
     /// Whether the certificate is valid for one of these names.
-    pub(super) fn has_one(&self, names: &[String]) -> bool {
+    pub fn has_one(&self, names: &[String]) -> bool {
         let Ok(certificate) = EndEntityCert::try_from(&*self.0) else { return false };
         let names = names.iter().filter_map(|name| ServerName::try_from(name.as_str()).ok());
         names.into_iter().any(|name| certificate.verify_is_valid_for_subject_name(&name).is_ok())

@@ -230,7 +230,7 @@ impl Draft {
     /// Sets the status of the answer.
     pub fn finish(&mut self, status: StatusCode) {
         let refusals = [StatusCode::UNAUTHORIZED, StatusCode::FORBIDDEN, StatusCode::TOO_MANY_REQUESTS];
-        self.entry.allowed = !refusals.contains(&status);
+        self.entry.allowed &= !refusals.contains(&status);
         self.entry.status = Some(status.as_u16());
         // The leader records the request when the client repeats it there. A wrong method changes nothing.
         let is_wrong_method = status == StatusCode::METHOD_NOT_ALLOWED;
@@ -268,6 +268,27 @@ pub fn set_call(kind: &str) {
     change_draft(|draft| {
         draft.is_change = !reads;
         kind.clone_into(&mut draft.entry.action);
+    });
+}
+
+/// Records the current request as a sign-in with this name, or as a failed one. A later call replaces the result.
+pub fn set_sign_in(name: Option<&str>, is_allowed: bool) {
+    set_session_event("SIGN_IN", name, is_allowed);
+}
+
+/// Records the current request as the sign-out of this user.
+pub fn set_sign_out(name: &str) {
+    set_session_event("SIGN_OUT", Some(name), true);
+}
+
+fn set_session_event(action: &str, name: Option<&str>, is_allowed: bool) {
+    change_draft(|draft| {
+        draft.is_change = true;
+        draft.entry.allowed = is_allowed;
+        // A refused name is only a claim, and its entry counts against the limit of anonymous refusals.
+        draft.entry.who = name.filter(|_| is_allowed).map(str::to_owned);
+        draft.entry.target = target_of(name);
+        action.clone_into(&mut draft.entry.action);
     });
 }
 

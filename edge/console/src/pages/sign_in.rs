@@ -8,6 +8,7 @@ use http::StatusCode;
 use http::header::{HeaderValue, SET_COOKIE};
 use security::credentials::Credential;
 use serde_json::Value;
+use serving::audit;
 use sso::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 use wire::query::{Query, encode};
 
@@ -80,6 +81,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
     let refused = |error: &str| form(&request, &given, StatusCode::FORBIDDEN, error.to_owned());
     let (name, secret) =
         (given.get("name").unwrap_or_default().trim(), given.get("secret").unwrap_or_default());
+    audit::set_sign_in(Some(name), false);
     let Ok(login) = Credential::new(name, secret).map(|login| login.basic()) else {
         return refused("A name without a colon and a secret are needed.").await;
     };
@@ -136,10 +138,12 @@ pub async fn single_sign_on(UncheckedRequest(request): UncheckedRequest) -> Resp
         }
         Err(why) => why,
     };
+    audit::set_sign_in(None, false);
     form(&request, &request.query, StatusCode::FORBIDDEN, error).await
 }
 
 fn begin_session(request: &PageRequest, logins: &Logins, next: Option<&str>) -> Response {
+    audit::set_sign_in(Some(&logins.name), true);
     let session = serde_json::to_vec(logins).ok();
     let address = request.connection.peer().ip();
     let cookie = session.and_then(|session| request.console.sessions.begin(&session, address));
@@ -147,6 +151,9 @@ fn begin_session(request: &PageRequest, logins: &Logins, next: Option<&str>) -> 
 }
 
 pub async fn sign_out(UncheckedRequest(request): UncheckedRequest) -> Response {
+    if !request.logins.name.is_empty() {
+        audit::set_sign_out(&request.logins.name);
+    }
     let cookie = request.console.sessions.end(&request.headers);
     with_cookie(go_to("/ui/sign-in"), cookie)
 }

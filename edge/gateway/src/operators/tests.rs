@@ -421,7 +421,7 @@ async fn removed_users_lose_the_pages_of_apps_and_sign_ins_are_audited() {
     });
     let dir = tempfile::tempdir().unwrap();
     let log = dir.path().join("audit.log");
-    let gateway = start(master, &[("audit_log", log.to_str().unwrap())]).await;
+    let gateway = start(master, &[("hostname", "gw.test"), ("audit_log", log.to_str().unwrap())]).await;
     log_in(gateway, "wrong").await.unwrap_err();
     let (token, _) = log_in(gateway, "hush").await.unwrap();
     let header = format!("Authorization: token={token}");

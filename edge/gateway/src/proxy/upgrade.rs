@@ -5,6 +5,7 @@ use http::header::{CONNECTION, HeaderValue, UPGRADE};
 use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use serving::Revocation;
 use serving::body::Body;
 use tokio::io::{AsyncWriteExt as _, copy_bidirectional};
 
@@ -15,11 +16,14 @@ use super::pool::Pool;
 /// A client's request for another protocol.
 pub(super) struct Upgrade {
     protocol: HeaderValue,
-    client: OnUpgrade,
+    client: UpgradingClient,
 }
 
 /// A client that can be connected to the upstream server once that has accepted the protocol.
-pub(super) struct UpgradingClient(OnUpgrade);
+pub(super) struct UpgradingClient {
+    connection: OnUpgrade,
+    revocation: Revocation,
+}
 
 /// Takes a request for another protocol than HTTP out of a client's request.
 pub(super) fn take<B>(request: &mut Request<B>) -> Option<Upgrade> {
@@ -30,7 +34,8 @@ pub(super) fn take<B>(request: &mut Request<B>) -> Option<Upgrade> {
     let protocol = request.headers().get(UPGRADE).filter(|_| is_meant)?.clone();
     // HTTP/2 would go past all rules for requests.
     let is_http2 = protocol.as_bytes().to_ascii_lowercase().starts_with(b"h2");
-    (!is_http2).then_some(Upgrade { protocol, client })
+    let revocation = request.extensions_mut().remove().unwrap_or_default();
+    (!is_http2).then_some(Upgrade { protocol, client: UpgradingClient { connection: client, revocation } })
 }
 
 /// Whether the upstream server goes on in the other protocol.
@@ -43,7 +48,7 @@ impl Upgrade {
     pub(super) fn announce(self, headers: &mut HeaderMap) -> UpgradingClient {
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
         headers.insert(UPGRADE, self.protocol);
-        UpgradingClient(self.client)
+        self.client
     }
 }
 
@@ -55,14 +60,19 @@ impl UpgradingClient {
         tokio::spawn(async move {
             let _counted = (permit, open);
             let Some((mut upstream, received)) = connection.into_stream().await else { return };
-            let Ok(client) = self.0.await else { return };
+            let Ok(client) = self.connection.await else { return };
             let mut client = TokioIo::new(client);
             let exchange = async {
                 client.write_all(&received).await?;
                 copy_bidirectional(&mut client, &mut upstream).await
             };
-            if let Err(error) = exchange.await {
-                tracing::debug!(%error, "an upgraded connection broke");
+            tokio::select! {
+                ended = exchange => {
+                    if let Err(error) = ended {
+                        tracing::debug!(%error, "an upgraded connection broke");
+                    }
+                }
+                () = self.revocation.revoked() => {}
             }
         });
         Ok(response.map(|_| Body::from(Bytes::new())))

@@ -3,8 +3,10 @@
 use axum::response::Response;
 use model::Timestamp;
 use scheduling::time;
+use security::access::{Action, Object};
 use serde_json::{Value, json};
 use serving::clock::Clock;
+use serving::revocation::{Revocation, break_off};
 use serving::{EventHub, WeakEventHub};
 
 use super::Refusal;
@@ -101,7 +103,12 @@ impl Api {
                 && may_see_event(&permissions.current_rights(subject.clone()), lines)
         });
         publish_event(events, request.now, "event_stream_attached", None, attached);
-        response
+        let permissions = self.permissions.clone();
+        let subject = request.rights.subject().clone();
+        let has_role =
+            move || permissions.current_rights(subject.clone()).may(Action::ViewCluster, &Object::cluster());
+        break_off(response.map(serving::body::Body::new), Revocation::new(has_role).revoked())
+            .map(axum::body::Body::new)
     }
 }
 

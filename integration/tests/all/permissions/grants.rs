@@ -8,7 +8,7 @@ use integration::{Cluster, Masters, Options, OrFail, eventually, needs};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::{HIDDEN, Shop, task_at};
+use super::{HIDDEN, Shop};
 use crate::authentication::{file, login, send_request};
 
 #[track_caller]
@@ -50,12 +50,11 @@ fn a_cluster_is_closed_without_locking_out_admins_or_frameworks() {
     assert_eq!(checked, "yes: the grant 'team:shop edit /shop' allows it\n");
     assert_has(&shop.access("ops", "check vera edit /shop").expect(1).stdout, "no: this needs the role edit");
 
-    // A framework that has lost its rights keeps its tasks, and launches no more.
-    shop.other_scheduler.send(json!({"type": "TEARDOWN"}));
-    shop.scheduler.send(json!({"type": "REVIVE"}));
-    shop.scheduler.start(|offer| task_at("late", "/shop/late", offer, "true"));
-    let status = shop.scheduler.wait_for("late", "TASK_ERROR");
-    assert_eq!(status["reason"], "REASON_TASK_UNAUTHORIZED");
+    // A framework that has lost its rights keeps its tasks, but not its subscription.
+    eventually("the subscription ends", || {
+        matches!(shop.scheduler.next(default_timeout()), Next::End).then_some(())
+    });
+    assert_has(&shop.command("ops", "task list").expect(0).stdout, "web");
     let mut info = framework();
     info["principal"] = "ops".into();
     let call = json!({"type": "SUBSCRIBE", "subscribe": {"framework_info": info}});
@@ -75,6 +74,17 @@ fn a_cluster_is_closed_without_locking_out_admins_or_frameworks() {
     shop.wait_for_agent_status("nora", 403);
     shop.cluster.start_master();
     eventually("the master refuses nora", || (shop.get("nora", "/state").status == 403).then_some(()));
+
+    // A master that has lost its registry gets the grants back from the agent. Only a reset opens the cluster.
+    shop.cluster.kill_master();
+    std::fs::remove_dir_all(shop.cluster.path("master")).or_fail("the registry");
+    shop.cluster.start_master();
+    eventually("the master refuses nora", || (shop.get("nora", "/state").status == 403).then_some(()));
+    shop.wait_for_agent_status("nora", 403);
+    assert_has(&shop.cluster.master_process().log(), "tepui registry reset-access");
+    // The answer comes after the restored grants are written, too.
+    shop.access("ops", "grant nora view /new").expect(0);
+    shop.access("ops", "revoke nora /new").expect(0);
     shop.cluster.kill_master();
     let work_dir = format!("--work_dir={}", shop.cluster.path("master").display());
     shop.cluster.tepui(&["registry", "reset-access", &work_dir]).wait().expect(0);

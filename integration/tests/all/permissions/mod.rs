@@ -3,6 +3,7 @@
 mod acl_files;
 mod every_route;
 mod grants;
+mod identities;
 mod secrets;
 
 use std::net::SocketAddr;
@@ -20,6 +21,8 @@ use crate::authentication::{KEY, file, login};
 const PEOPLE: [&str; 4] = ["ops", "vera", "ed", "nora"];
 /// The word in all names, roles and files that don't belong to `/shop`.
 const HIDDEN: &str = "vault";
+/// With this flag of the master the frameworks belong to `ops`, and keep their subscriptions in a closed cluster.
+const FRAMEWORK_LOGINS: &str = "--authenticate_http_frameworks";
 
 /// A cluster in which one framework runs a task at `/shop/web` and one at `/vault/db`, like Marathon.
 struct Shop {
@@ -62,7 +65,11 @@ impl Shop {
         cluster.options().agent = flags("http_credentials", agent_flags);
         cluster.start_master();
         cluster.launch_agent();
-        let mut scheduler = cluster.scheduler();
+        let subscribe = |info| match master_flags.contains(&FRAMEWORK_LOGINS) {
+            true => Scheduler::subscribe_as(cluster.master(), info, login("ops", "hush-ops")),
+            false => Scheduler::subscribe(cluster.master(), info),
+        };
+        let mut scheduler = subscribe(framework());
         let offer = scheduler.offer();
         let tasks = [("web", "/shop/web", "sleep 1000"), ("t-hidden", "/vault/db", "sleep 1000")];
         let tasks = tasks.into_iter().chain([("t-hidden-ended", "/vault/old", "exit 1")]);
@@ -75,7 +82,7 @@ impl Shop {
         scheduler.wait_for_end("t-hidden-ended");
         let mut info = framework();
         (info["name"], info["roles"]) = (json!("vault-batch"), json!([HIDDEN]));
-        let other_scheduler = Scheduler::subscribe(cluster.master(), info);
+        let other_scheduler = subscribe(info);
         other_scheduler.send(json!({"type": "SUPPRESS"}));
         let agent = offer["agent_id"]["value"].as_str().or_fail("an agent").to_owned();
         let logins = PEOPLE.map(|name| login(name, &format!("hush-{name}")));
@@ -84,7 +91,7 @@ impl Shop {
 
     /// Starts the cluster, and replaces `everyone admin /` by grants for [`PEOPLE`].
     fn closed() -> Shop {
-        let shop = Shop::open(&[], &[]);
+        let shop = Shop::open(&[FRAMEWORK_LOGINS], &[]);
         shop.grant_roles();
         shop.close();
         shop

@@ -150,6 +150,10 @@ pub(super) async fn forward(
     first: Vec<Message>,
     mut events: StreamReceiver<SchedulerEvent>,
 ) {
+    let revocation = session.login.clone().map_or_else(serving::Revocation::default, |login| {
+        let drivers = drivers.clone();
+        serving::Revocation::new(move || drivers.logins().accepts(&login))
+    });
     let sending = async {
         let end = send_all(&drivers, &session, &mut link, first, &mut events).await;
         if end == End::Broken {
@@ -162,6 +166,10 @@ pub(super) async fn forward(
         biased;
         () = session.outgoing.close_requested() => End::Broken,
         end = sending => end,
+        () = revocation.revoked() => {
+            session.abort(super::LOGIN_REMOVED);
+            End::Broken
+        }
     };
     // This reports the stream as lost.
     drop(events);

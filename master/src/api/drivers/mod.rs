@@ -262,9 +262,8 @@ impl Drivers {
         let session =
             session.ok_or("the driver is not subscribed here; restart it if this master was restarted")?;
         if session.login.as_ref().is_some_and(|login| !self.logins().accepts(login)) {
-            let why = "The secret of this framework's login is no longer in --credentials";
-            session.abort(why);
-            return Err(why.to_owned());
+            session.abort(LOGIN_REMOVED);
+            return Err(LOGIN_REMOVED.to_owned());
         }
         session.on_call(connection, &action);
         let caller = caller(peer, session.login.as_ref());
@@ -297,6 +296,8 @@ impl Drivers {
             .map_err(|why| why.to_string())
     }
 }
+
+const LOGIN_REMOVED: &str = "The secret of this framework's login is no longer in --credentials";
 
 /// Mesos: this text.
 fn not_authenticated(peer: &Peer) -> String {

@@ -1,0 +1,47 @@
+//! Keeps a host's list of revoked keys up to date. Its servers reload the file, and refuse these keys.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use model::error_chain;
+use sdk::http::HttpRequest;
+use security::tls::REVOKED_FILE;
+
+use crate::messages::REVOKED_PATH;
+use crate::{CaError, files, member};
+
+/// How often masters ask. Other servers ask when they check their certificate: a cluster has too many agents for more.
+const MASTER_INTERVAL: Duration = Duration::from_secs(2);
+/// Room for 90,000 keys.
+const MAX_ANSWER: usize = 4 << 20;
+
+/// Fetches the list. Does nothing on a host that is no member, or whose authority is of an earlier version.
+pub(crate) async fn refresh(dir: &Path) -> Result<(), CaError> {
+    let Some(authority) = member::authority_of(dir)? else { return Ok(()) };
+    let request = HttpRequest { limit: MAX_ANSWER, ..member::limited(HttpRequest::get(REVOKED_PATH)) };
+    let response = member::send(member::verifying_tls(dir)?, &authority, request).await?;
+    let Ok(keys) = serde_json::from_slice::<Vec<String>>(&response.body) else { return Ok(()) };
+    let text: String = keys.iter().flat_map(|key| [key.as_str(), "\n"]).collect();
+    let path = dir.join(REVOKED_FILE);
+    if files::read_optional(&path)?.unwrap_or_default() == text {
+        return Ok(());
+    }
+    let _lock = files::lock(dir)?;
+    files::replace(&path, &text, files::PUBLIC)
+}
+
+/// Starts a thread that follows the removals of hosts within seconds, as long as this process runs.
+pub fn follow_removals(dir: PathBuf) -> Result<(), CaError> {
+    let mut has_failed = false;
+    member::repeat("removals", dir, move |dir| {
+        let outcome = member::block_on(dir, refresh(dir));
+        if let Some(error) = outcome.as_ref().err().filter(|_| !has_failed) {
+            tracing::warn!(
+                "can't learn of removed hosts; the last list stays in force: {}",
+                error_chain(error)
+            );
+        }
+        has_failed = outcome.is_err();
+        MASTER_INTERVAL
+    })
+}

@@ -1,0 +1,122 @@
+//! Ends the streams and WebSockets of users who have lost their credentials or their role. Masters and schedulers do that
+//! themselves for the requests that carry the user's own credentials.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use security::access::Action::UseService;
+use security::access::{Check, Object, Path};
+use serving::Revocation;
+
+use super::logins::{Logins, User};
+use super::routes::Route;
+use super::{Exchange, Operators};
+
+/// How long the master's answer about credentials is used.
+const MAX_AGE: Duration = Duration::from_secs(2);
+/// Answers that are older are forgotten.
+const RETENTION: Duration = Duration::from_secs(600);
+
+/// The master's answers by `Authorization`, for a gateway without credentials of its own. Its tokens would otherwise
+/// open the pages of apps until they expire.
+#[derive(Default)]
+pub(super) struct MasterAnswers(Mutex<BTreeMap<String, Answer>>);
+
+#[derive(Clone, Copy)]
+struct Answer {
+    asked: Instant,
+    is_known: bool,
+}
+
+/// Hides the credentials.
+impl std::fmt::Debug for MasterAnswers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("MasterAnswers")
+    }
+}
+
+impl MasterAnswers {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Answer>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Logins {
+    /// Asks the master whether it still knows a user, unless it was just asked. Without an answer the last one stands.
+    pub(super) async fn ask_master(&self, user: &User) {
+        let Some(header) = user.login_for_master().filter(|_| !self.has_file()) else { return };
+        {
+            let mut answers = self.answers.lock();
+            let last = answers.get(header).copied();
+            if last.is_some_and(|last| last.asked.elapsed() < MAX_AGE) {
+                return;
+            }
+            answers.retain(|_, answer| answer.asked.elapsed() < RETENTION);
+            let is_known = last.is_none_or(|last| last.is_known);
+            answers.insert(header.to_owned(), Answer { asked: Instant::now(), is_known });
+        }
+        if let Ok(Ok(is_known)) = tokio::time::timeout(MAX_AGE, self.master_accepts(Some(header))).await {
+            self.answers.lock().insert(header.to_owned(), Answer { asked: Instant::now(), is_known });
+        }
+    }
+
+    /// Whether the master has last said that it doesn't know a user.
+    pub(super) fn is_removed(&self, user: &User) -> bool {
+        let answer = user.login_for_master().and_then(|header| self.answers.lock().get(header).copied());
+        answer.is_some_and(|answer| !answer.is_known)
+    }
+}
+
+impl Operators {
+    /// Repeats the checks of a request.
+    pub(super) fn revocation(&self, route: Route<'_>, exchange: &Exchange<'_>) -> Revocation {
+        let check = route.check(exchange.request.method());
+        if check == Check::Open {
+            return Revocation::default();
+        }
+        let paths = self.service_paths(route);
+        let user = Arc::new(exchange.user.clone());
+        let headers = exchange.request.headers().clone();
+        let client = exchange.client;
+        let logins = self.logins.clone();
+        let grants = self.grants.clone();
+        Revocation::new(move || {
+            if check != Check::PassedOn || !paths.is_empty() {
+                let logins = logins.clone();
+                let user = user.clone();
+                tokio::spawn(async move { logins.ask_master(&user).await });
+            }
+            let is_same =
+                logins.identify(&headers, client, false).is_some_and(|now| now.subject == user.subject);
+            // While the grants are unknown nothing has changed.
+            let has_rights = grants.current().ok().is_none_or(|policy| {
+                let is_as_gateway = logins.has_file() && !user.has_own_login;
+                (policy.is_open() || !is_as_gateway)
+                    && policy.admit(&user.subject, check, None).is_ok()
+                    && paths
+                        .iter()
+                        .all(|path| policy.may(&user.subject, UseService, &Object::at(path.clone())))
+            });
+            is_same && has_rights && !logins.is_removed(&user)
+        })
+    }
+
+    /// The paths of the apps behind a route; none if it leads to no service.
+    fn service_paths(&self, route: Route<'_>) -> Vec<Path> {
+        let name = match route {
+            _ if !self.leads_to_service(route) => return Vec::new(),
+            Route::Service(path) => path.to_owned(),
+            Route::Server(server) if server.server == super::routes::ServerName::Marathon => {
+                format!("marathon{}", server.path)
+            }
+            Route::Server(server) => format!("chronos{}", server.path),
+            _ => return Vec::new(),
+        };
+        self.services
+            .borrow()
+            .find(&name)
+            .map(|(service, _)| service.paths.iter().cloned().collect())
+            .unwrap_or_default()
+    }
+}
