@@ -18,6 +18,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let info = m.agent.expect("agents send their description");
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
             (registration.problem, registration.runs_executors) = (m.problem, m.runs_executors);
+            registration.enforces_policies = m.enforces_policies;
             add_checkpointed(&mut registration, &m.checkpointed_resources);
             Event::AgentRegisters { link, registration: registration.into() }
         }
@@ -26,6 +27,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
             let agent = AgentId::from(info.id.as_ref().expect("an agent that comes back has an id"));
             let mut registration = registration(info, m.version, m.address, m.capabilities, m.incarnation);
             (registration.problem, registration.runs_executors) = (m.problem, m.runs_executors);
+            registration.enforces_policies = m.enforces_policies;
             add_checkpointed(&mut registration, &m.checkpointed_resources);
             let report = AgentReport {
                 registration,
@@ -66,7 +68,7 @@ pub fn event_of(link: LinkId, body: Body) -> Event {
                 status: Box::new(m.status.expect("an operation ends with a status")),
             }
         }
-        Body::Heartbeat(_) => Event::LinkSilence { link, since: None },
+        Body::Heartbeat(_) | Body::Grants(_) => Event::LinkSilence { link, since: None },
         Body::Unregister(_) => Event::AgentUnregisters { link },
     }
 }
@@ -88,6 +90,7 @@ fn registration(
         is_located: false,
         capabilities,
         runs_executors: false,
+        enforces_policies: false,
         incarnation,
         proof: Default::default(),
         problem: None,

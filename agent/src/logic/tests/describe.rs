@@ -66,6 +66,7 @@ pub(super) fn describe_message(body: &from_agent::Body) -> String {
             format!("send {}", done.status.clone().unwrap_or_default().state().as_str_name())
         }
         from_agent::Body::Heartbeat(_) => "send heartbeat".to_owned(),
+        from_agent::Body::Grants(_) => "send grants".to_owned(),
         from_agent::Body::Unregister(_) => "send unregister".to_owned(),
         from_agent::Body::ExecutorEnded(message) => {
             let status = message.status.map_or_else(|| "-".to_owned(), |status| status.to_string());
