@@ -3,6 +3,7 @@
 use model::random::SeededRng;
 use model::resources::{Amount, Resource, Resources, parse};
 use model::{Role, resources::Milli};
+use security::access::Path;
 use serde_json::Value;
 use wire::v1::Offer;
 use wire::v1::network_info::PortMapping;
@@ -52,6 +53,32 @@ pub fn explain_shortage(answer: &Value, wanted: &Resources, role: &Role) -> Opti
         if available.is_empty() { "nothing" } else { available },
         suggest_role(&agents, wanted)
     ))
+}
+
+/// A quota limit that keeps a task waiting.
+pub struct QuotaShortage {
+    pub text: String,
+    /// Whether the task exceeds the limit even if nothing else runs.
+    pub is_permanent: bool,
+}
+
+/// Finds a limit in `/roles`, of the role or one above it, that has no room for a task.
+pub fn explain_quota(answer: &Value, wanted: &Resources, role: &Role) -> Option<QuotaShortage> {
+    let amount = |value: &Value| value.as_f64().and_then(Milli::from_f64);
+    let shortage = |row: &Value, resource: &str| {
+        let limit = amount(&row["quota"]["limit"][resource])?;
+        let used = amount(&row["quota"]["consumed"][resource]).unwrap_or_default();
+        let needed = wanted.scalar(resource);
+        let name = api::text(row, "name");
+        let text = format!(
+            "the task needs {resource}:{needed}, and the quota of the role {name} allows {limit}, of which {used} is in use"
+        );
+        (used + needed > limit).then_some(QuotaShortage { text, is_permanent: needed > limit })
+    };
+    let path = Path::of(role.as_str());
+    let rows = api::list(answer, "roles").iter().filter(|row| Path::of(api::text(row, "name")).covers(&path));
+    rows.flat_map(|row| wanted.iter().filter_map(move |want| shortage(row, &want.name)))
+        .max_by_key(|shortage| shortage.is_permanent)
 }
 
 /// Names an agent that would be large enough with another role.

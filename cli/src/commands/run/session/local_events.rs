@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use sdk::http::HttpRequest;
 use sdk::launch;
 use tokio::time::Instant;
@@ -16,6 +16,7 @@ use super::framework::framework;
 use super::streams::UserDetached;
 use super::task::Phase;
 use super::{Run, Step};
+use crate::api;
 use crate::print;
 
 /// How long to wait for the end of a killed task after its grace period, and the default grace period.
@@ -91,11 +92,17 @@ impl Run {
         let Ok(reply) = reply else { return Ok(None) };
         let Ok(answer) = serde_json::from_slice(&reply.body) else { return Ok(None) };
         let why = offers::explain_shortage(&answer, &self.options.task.base.resources, &self.options.role);
+        let roles = api::get(http, &master.address, "/roles").await.unwrap_or_default();
+        let quota = offers::explain_quota(&roles, &self.options.task.base.resources, &self.options.role);
         match why {
             Some(why) if since.elapsed() >= self.options.wait => return Err(anyhow!("{why}")),
             Some(why) => {
                 let wait = self.options.wait.as_secs();
                 self.note_once(&format!("{why}; waiting {wait} s for one that does"));
+            }
+            None if let Some(quota) = quota => {
+                ensure!(!quota.is_permanent, "{}", quota.text);
+                self.note_once(&format!("waiting for resources: {}", quota.text));
             }
             None if since.elapsed() > Duration::from_secs(5) => {
                 let request = HttpRequest::get("/frameworks");
