@@ -108,6 +108,13 @@ impl Run {
         self.expected.gone = Some(agent);
         self.converge();
 
+        // The hard case: Marathon first sees the old volume in the offers that the next restart asks for.
+        eventually("Marathon suppresses offers", || {
+            let metrics = self.system.master.state("/metrics/snapshot");
+            let (_, suppressed) =
+                metrics.as_object()?.iter().find(|(key, _)| key.ends_with("/roles/shop/suppressed"))?;
+            (suppressed.as_f64() == Some(1.0)).then_some(())
+        });
         let latest = self.system.agents[agent].work_dir().join("meta/slaves/latest");
         fs::remove_file(latest).or_fail("removing the agent's id");
         self.system.agents[agent].start_agent();
