@@ -34,6 +34,7 @@ zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
 strace|/usr/bin/strace|lets system calls fail
 faketime|/usr/bin/faketime|lets the wall clock jump
 haproxy|/usr/sbin/haproxy|balances the load of an app that is upgraded
+postgresql|/usr/bin/pg_ctlcluster|a database that teams run in a container
 nodejs|/usr/bin/node|runs another client
 npm|/usr/bin/npm|fetches it
 chromium|/usr/bin/chromium|looks at the web console

@@ -31,6 +31,7 @@ pub mod marathon;
 pub mod masters;
 pub mod network;
 pub mod nodes;
+pub mod postgres;
 pub mod process;
 pub mod proxy;
 pub mod registry;

@@ -20,6 +20,8 @@ pub struct Scheduler {
     master: SocketAddr,
     path: &'static str,
     info: Value,
+    /// The header `Authorization` of all calls.
+    authorization: Option<String>,
     stream_id: String,
     stream: Option<Stream>,
     offers: Vec<Value>,
@@ -39,10 +41,27 @@ impl Scheduler {
     /// The same with another path of the API.
     #[track_caller]
     pub fn subscribe_at((master, path): (SocketAddr, &'static str), info: Value) -> Scheduler {
+        Scheduler::connect(master, path, info, None)
+    }
+
+    /// Subscribes with the value of an `Authorization` header.
+    #[track_caller]
+    pub fn subscribe_as(master: SocketAddr, info: Value, authorization: String) -> Scheduler {
+        Scheduler::connect(master, PATH, info, Some(authorization))
+    }
+
+    #[track_caller]
+    fn connect(
+        master: SocketAddr,
+        path: &'static str,
+        info: Value,
+        authorization: Option<String>,
+    ) -> Scheduler {
         let mut scheduler = Scheduler {
             master,
             path,
             info,
+            authorization,
             stream_id: String::new(),
             stream: None,
             offers: Vec::new(),
@@ -59,13 +78,18 @@ impl Scheduler {
         self.disconnect();
         let call = self.subscription();
         let (reply, stream) = eventually("the master takes a subscription", || {
-            let (reply, stream) = Request::post(self.path, &call).stream(self.master).ok()?;
+            let (reply, stream) = self.request(&call).stream(self.master).ok()?;
             assert!([200, 503].contains(&reply.status), "{} {}", reply.status, reply.text());
             Some((reply, stream?))
         });
         self.set_stream(&reply, stream);
         let id = self.wait("SUBSCRIBED", framework_id);
         self.check_id(id);
+    }
+
+    fn request(&self, call: &Value) -> Request<'static> {
+        let request = Request::post(self.path, call);
+        self.authorization.iter().fold(request, |request, value| request.header("Authorization", value))
     }
 
     fn subscription(&self) -> Value {
@@ -93,7 +117,7 @@ impl Scheduler {
     pub fn try_subscribe(&mut self, master: SocketAddr, limit: Duration) -> bool {
         self.disconnect();
         self.master = master;
-        let request = Request::post(self.path, &self.subscription()).timeout(limit);
+        let request = self.request(&self.subscription()).timeout(limit);
         let Ok((reply, Some(stream))) = request.stream(master) else { return false };
         self.set_stream(&reply, stream);
         while let Next::Record(event) = self.next(limit) {
@@ -152,7 +176,7 @@ impl Scheduler {
     /// No response arrives within the limit.
     pub fn try_call(&self, mut call: Value, limit: Duration) -> io::Result<Reply> {
         call["framework_id"] = self.info["id"].clone();
-        let request = Request::post(self.path, &call).header("Mesos-Stream-Id", self.stream_id.as_str());
+        let request = self.request(&call).header("Mesos-Stream-Id", self.stream_id.as_str());
         request.timeout(limit).send(self.master)
     }
 

@@ -467,3 +467,24 @@ fn packages_inherit_no_low_optimisation_level_from_the_quick_profile() {
     inherited.retain(|name, settings| !settings.contains("opt-level = 3") && !dist.contains_key(name));
     assert!(inherited.is_empty(), "add these to [profile.dist.package]: {inherited:?}");
 }
+
+#[test]
+fn each_promise_of_the_threat_model_names_tests_that_exist() {
+    let page = fs::read_to_string(root().join("docs/security.md")).unwrap();
+    let model = page.split("\n## ").nth(1).filter(|section| section.starts_with("Threat model")).unwrap();
+    let sources = sources();
+    let exists = |name: &str| {
+        let signature = format!("fn {name}()");
+        sources.iter().any(|(_, text)| text.contains(&signature))
+    };
+    let promises: Vec<&str> =
+        model.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| promise")).collect();
+    assert!(promises.len() > 10, "the test must see the promises");
+    let is_covered = |promise: &str| {
+        let (_, tests) = promise.trim_end_matches(" |").rsplit_once(" | ").unwrap();
+        tests.split(", ").all(|name| exists(name.trim_matches('`')))
+    };
+    let uncovered: Vec<String> =
+        promises.into_iter().filter(|row| !is_covered(row)).map(str::to_owned).collect();
+    fail_if_any("promises without their tests", &uncovered);
+}

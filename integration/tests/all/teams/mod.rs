@@ -1,7 +1,7 @@
 //! Several teams on one cluster: permissions in Marathon, Chronos and the gateway, and single sign-on.
 
-mod downloads;
 mod claims;
+mod downloads;
 mod name_server;
 mod schedulers;
 mod single_sign_on;
