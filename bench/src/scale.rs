@@ -295,6 +295,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
             capabilities,
             incarnation,
             runs_executors: true,
+            enforces_policies: true,
             ..Default::default()
         };
         return from_agent::Body::Register(register);
@@ -314,6 +315,7 @@ pub fn first_message(number: usize, tasks: &[v1::Task]) -> from_agent::Body {
         tasks: own.collect(),
         frameworks: vec![framework()],
         runs_executors: true,
+        enforces_policies: true,
         launch_ids: (0..tasks.len()).map(|i| launch_id(number, i)).collect(),
         ..Default::default()
     })

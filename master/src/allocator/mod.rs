@@ -24,6 +24,7 @@ mod roles;
 mod round;
 mod selection;
 mod slots;
+mod turns;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,6 +38,7 @@ pub use quantities::Quantities;
 pub use requirements::{AllocatorSettings, Capabilities, Minimum, OfferRequirements, counted};
 pub(crate) use requirements::{MIN_CPUS, MIN_MEM};
 pub use roles::Quota;
+pub use turns::team_of;
 
 use accounts::{Accounts, AgentSlot, is_unreserved, set_contains, unreserved_scalars};
 use filters::Filters;
@@ -64,6 +66,7 @@ pub struct Allocator {
     roles: RoleTree,
     agents: Accounts,
     filters: Filters,
+    turns: turns::Turns,
     /// Number of members that want offers.
     open_members: usize,
     /// Open members that accept less than the usual minimum.
@@ -95,6 +98,7 @@ impl Allocator {
             roles: RoleTree::new(settings),
             agents: Accounts::default(),
             filters: Filters::default(),
+            turns: turns::Turns::default(),
             open_members: 0,
             modest: BTreeSet::new(),
             revived: BTreeSet::new(),
@@ -239,6 +243,11 @@ impl Allocator {
     /// Scalars that count against the quota of a role: its reservations, and unreserved ones that are offered or used.
     pub fn consumed(&self, role: &Role) -> Quantities {
         self.roles.names.get(role).map(|role| self.roles.rows[*role].consumed.clone()).unwrap_or_default()
+    }
+
+    /// Scalars of the agents that aren't back after a failover. They count against every limit.
+    pub fn missing(&self) -> &Quantities {
+        &self.roles.missing
     }
 
     /// Promised resources that are not free.

@@ -112,6 +112,8 @@ pub struct OfferRequirements {
     pub minimums: BTreeMap<Role, Minimum>,
     /// The agents that the framework wants, by role.
     pub constraints: BTreeMap<Role, Arc<RoleConstraints>>,
+    /// Whether the framework is a team's own, which takes turns with others.
+    pub takes_turns: bool,
 }
 
 /// Requirements of a framework for the offers of one role.
@@ -120,6 +122,8 @@ pub(super) struct RoleRequirements {
     pub(super) capabilities: Capabilities,
     pub(super) minimum: Option<Minimum>,
     pub(super) constraints: Option<Arc<RoleConstraints>>,
+    /// The team, if the framework takes turns.
+    pub(super) team: Option<Role>,
 }
 
 impl OfferRequirements {
@@ -128,6 +132,7 @@ impl OfferRequirements {
             capabilities: self.capabilities,
             minimum: self.minimums.get(role).cloned(),
             constraints: self.constraints.get(role).cloned(),
+            team: self.takes_turns.then(|| super::team_of(role)),
         }
     }
 }

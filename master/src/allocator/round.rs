@@ -44,6 +44,8 @@ struct Round<'a> {
     agent: AgentSlot,
     /// Whether quota has kept a framework from some of its resources.
     is_cut: bool,
+    /// Members that are asked last for this agent, with the time until which they yield. None while they are asked.
+    yielding: Option<Vec<(Timestamp, MemberId)>>,
 }
 
 impl Allocator {
@@ -89,7 +91,16 @@ impl Allocator {
             self.roles.sort();
             random.shuffle(&mut agents);
             let (ceiling, largest) = (Quantities::unlimited(), Quantities::default());
-            let mut round = Round { allocator: self, now, grants, ceiling, largest, agent: 0, is_cut: false };
+            let mut round = Round {
+                allocator: self,
+                now,
+                grants,
+                ceiling,
+                largest,
+                agent: 0,
+                is_cut: false,
+                yielding: None,
+            };
             round.grants.reserve(agents.len());
             for group in agents.chunks(PREFETCHED_AGENTS) {
                 round.allocator.prefetch(group.iter().map(|(agent, _)| *agent));
@@ -160,10 +171,12 @@ impl Round<'_> {
     fn share_out(&mut self, agent: AgentSlot, only: Option<&[MemberId]>) {
         (self.agent, self.is_cut) = (agent, false);
         let first = self.grants.len();
+        self.yielding = Some(Vec::new());
         match only {
             Some(members) => self.ask_some(members),
             None => self.ask_all(),
         }
+        self.ask_yielding();
         let allocator = &mut *self.allocator;
         if self.grants.len() > first {
             allocator.index_agent(agent);
@@ -200,6 +213,16 @@ impl Round<'_> {
         }
         if !self.allocator.modest.is_empty() && !self.free().is_empty() {
             self.ask_some(&self.allocator.modest.iter().copied().collect::<Vec<_>>());
+        }
+    }
+
+    /// Asks the teams that had to yield, first the one that has held the least.
+    fn ask_yielding(&mut self) {
+        let mut yielding = self.yielding.take().unwrap_or_default();
+        yielding.sort_unstable();
+        yielding.dedup();
+        for team in yielding.chunk_by(|a, b| a.0 == b.0) {
+            self.ask_some(&team.iter().map(|(_, member)| *member).collect::<Vec<_>>());
         }
     }
 
@@ -314,12 +337,23 @@ impl Round<'_> {
         let selected = self.allocator.select((self.agent, member), &allowance.scalars, self.now);
         let Ok(Selection { exclusive, shared, scalars }) = selected else { return false };
         let row = &self.allocator.roles.members[member];
+        let team = row.requirements.as_ref().and_then(|requirements| requirements.team.clone());
+        if let Some(team) = &team
+            && let Some(yielding) = &mut self.yielding
+            && let Some(until) = self.allocator.turns.yields_until(self.agent, team, self.now)
+        {
+            yielding.push((until, member));
+            return false;
+        }
         let (framework, role) = (row.framework.clone(), self.allocator.roles.rows[row.role].name.clone());
         let part = match exclusive {
             Cow::Borrowed(_) => None,
             Cow::Owned(part) => Some(part),
         };
-        let Allocator { agents, roles, .. } = &mut *self.allocator;
+        let Allocator { agents, roles, turns, .. } = &mut *self.allocator;
+        if let Some(team) = &team {
+            turns.count_offer(self.agent, team, self.now);
+        }
         let account = &mut agents.rows[self.agent];
         let (exclusive, unreserved) = match part {
             None => (std::mem::take(&mut account.free), account.unreserved.clone()),

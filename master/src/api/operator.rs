@@ -82,8 +82,10 @@ async fn subscribe(
     connection: ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
     let items = api.handle.watch(connection.clone(), caller.clone()).await.map_err(stopped)?;
-    let mut stream = OperatorEventStream::new(api, items, media, (caller, connection));
     let is_set = |name: &str| query.get(name) == Some("true");
+    let follower = is_set("endpoints").then(|| api.followers.record(&api.policy(), &caller)).flatten();
+    let mut stream = OperatorEventStream::new(api, items, media, (caller, connection));
+    stream.follower = follower;
     stream.extensions =
         StreamExtensions { lost_agents: is_set("lost_agents"), endpoints: is_set("endpoints") };
     let mut response = Response::new(Body::records(stream));

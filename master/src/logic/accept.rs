@@ -35,7 +35,8 @@ pub(super) fn accept(
     taken.iter().for_each(|offer| resources.add(&offer.resources));
     let offered = resources.clone();
     // Contains the resources of all offers that no operation has used yet, and the results of operations.
-    let mut rest = Offer { id: OfferId::from(""), framework: framework.clone(), agent, role, resources };
+    let mut rest =
+        Offer { id: OfferId::from(""), framework: framework.clone(), agent, role, resources, lease: None };
     for operation in operations {
         execute(state, (framework, caller), &mut rest, operation);
     }

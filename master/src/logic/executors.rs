@@ -33,6 +33,8 @@ pub struct Executor {
     pub is_shut_down: bool,
     /// The link over which it was launched, until its agent has reported it.
     pub(super) launched_over: Option<LinkId>,
+    /// The path of its first task, if this master launched it.
+    pub(super) path: Option<security::access::Path>,
 }
 
 impl Executor {
@@ -43,7 +45,7 @@ impl Executor {
         info.data = info.data.map(|data| Bytes::copy_from_slice(&data));
         info.command.iter_mut().for_each(model::secrets::redact_command);
         info.container.iter_mut().for_each(model::secrets::redact_container);
-        Executor { info: info.into(), resources, is_shut_down: false, launched_over: None }
+        Executor { info: info.into(), resources, is_shut_down: false, launched_over: None, path: None }
     }
 }
 

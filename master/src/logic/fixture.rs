@@ -47,6 +47,7 @@ pub fn registration(number: u64) -> AgentRegistration {
         is_located: false,
         capabilities: Vec::new(),
         runs_executors: true,
+        enforces_policies: true,
         incarnation: "i".to_owned(),
         proof: Default::default(),
         problem: None,

@@ -12,7 +12,7 @@ use super::event::Offer;
 use super::executors::executor_ids;
 use super::state::State;
 use super::timers::Timer;
-use super::{roles, subscription};
+use super::{roles, subscription, team_limits};
 use crate::allocator::Grant;
 
 /// Default duration of a filter. Mesos: 5 s, and at most 365 days.
@@ -59,10 +59,13 @@ fn offer(state: &mut State, grant: Grant) -> Option<OfferOut> {
     let framework = state.frameworks.get(&grant.framework)?;
     let multi_role = framework.has(Capability::MultiRole);
     let refinement = framework.has(Capability::ReservationRefinement);
+    let is_of_team = state.is_team_framework(framework);
+    let lease = is_of_team.then(|| team_limits::offer_lease(state, &grant.agent, &grant.role));
     let Grant { agent: of, framework, role, resources } = grant;
-    let offer = Offer { id: state.next_offer_id(), framework, agent: of, role, resources };
-    if let Some(timeout) = state.settings.offer_timeout {
-        state.timers.set(state.now + timeout, Timer::OfferExpires(offer.id.clone()));
+    let offer = Offer { id: state.next_offer_id(), framework, agent: of, role, resources, lease };
+    let timeout = state.settings.offer_timeout.map(|timeout| state.now + timeout);
+    if let Some(due) = timeout.into_iter().chain(lease.map(|lease| lease.deadline)).min() {
+        state.timers.set(due, Timer::OfferExpires(offer.id.clone()));
     }
     state.add_offer(offer.clone());
     let executors = executor_ids(&state.executors, &offer.framework, &offer.agent);
@@ -150,7 +153,7 @@ fn named_roles(state: &State, framework: &FrameworkId, names: &[String]) -> Opti
 /// Starts offers to a subscribed framework, except for the roles that it suppresses, or applies its new description.
 pub(super) fn start_offers(state: &mut State, id: &FrameworkId) {
     let Some(row) = state.frameworks.get(id).filter(|row| row.active) else { return };
-    let requirements = subscription::offer_requirements(row);
+    let requirements = subscription::offer_requirements(row, state.is_team_framework(row));
     state.allocator.set_framework(id, &requirements, &row.roles, &row.suppressed);
 }
 

@@ -26,6 +26,8 @@ pub struct AgentRegistration {
     pub capabilities: Vec<String>,
     /// Whether the agent's version supports executors of frameworks, and launch ids.
     pub runs_executors: bool,
+    /// Whether the agent enforces workload policies.
+    pub enforces_policies: bool,
     /// Id of the agent process. It stays the same when the process repeats its registration.
     pub incarnation: String,
     /// Verified login and certificate of the agent.

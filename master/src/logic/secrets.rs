@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use model::secrets::SecretPath;
+use security::access::Path;
 use security::{Caller, Sealed, SecretsKeys};
 
 pub(super) use resolve::Resolver;
@@ -20,10 +21,14 @@ use super::event::CallId;
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
 use super::state::State;
+use super::team_limits::is_member;
 
 /// Limits of the number of secrets, and of their bytes together.
 const MAX_SECRETS: usize = 10_000;
 const MAX_TOTAL_BYTES: usize = 64 << 20;
+/// The same for each top-level path, when a member of a team sets a secret.
+const MAX_TEAM_SECRETS: usize = 500;
+const MAX_TEAM_BYTES: usize = 4 << 20;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredSecret {
@@ -133,13 +138,39 @@ impl Secrets {
     }
 }
 
+/// Keeps one team from filling the store. Secrets that are still being written count, too.
+fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Result<(), CallError> {
+    let Some(new) = change.secret.as_ref().filter(|_| is_member(&state.policy, &caller.subject())) else {
+        return Ok(());
+    };
+    let team = Path::of(change.path.folder()).top_level();
+    let pending = state.pending_writes.values().filter_map(|write| match write {
+        PendingWrite::Secret { change, .. } => Some((&change.path, change.secret.as_ref()?)),
+        _ => None,
+    });
+    let own =
+        state.secrets.table.iter().chain(pending).filter(|(path, _)| team.covers(&Path::of(path.folder())));
+    let mut sizes: BTreeMap<&SecretPath, usize> =
+        own.map(|(path, it)| (path, it.sealed.bytes.len())).collect();
+    let size = new.sealed.bytes.len();
+    let grows = sizes.insert(&change.path, size).is_none_or(|before| before < size);
+    if grows && (sizes.len() > MAX_TEAM_SECRETS || sizes.values().sum::<usize>() > MAX_TEAM_BYTES) {
+        return Err(CallError::Conflict(format!(
+            "{team} may have at most {MAX_TEAM_SECRETS} secrets with {} MB together; delete some, or ask an admin to \
+             set this one",
+            MAX_TEAM_BYTES >> 20
+        )));
+    }
+    Ok(())
+}
+
 fn unreadable(path: &SecretPath, why: &str) -> String {
     format!("the secret {path} can't be read: {why}")
 }
 
 /// Handles an operator's change. It is answered when it is stored.
 pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), change: SecretChange) {
-    if let Err(error) = state.secrets.check(&change) {
+    if let Err(error) = state.secrets.check(&change).and_then(|()| check_team_limit(state, caller, &change)) {
         return state.effects.push(Effect::Answer { call, outcome: Err(error) });
     }
     let verb = if change.secret.is_some() { "sets" } else { "deletes" };

@@ -164,7 +164,7 @@ fn minimums(info: &FrameworkInfo) -> Result<BTreeMap<Role, Minimum>, String> {
 }
 
 /// Returns the requirements for offers from a framework's capabilities, `offer_filters` and `offer_constraints`.
-pub(super) fn offer_requirements(framework: &Framework) -> OfferRequirements {
+pub(super) fn offer_requirements(framework: &Framework, takes_turns: bool) -> OfferRequirements {
     OfferRequirements {
         capabilities: Capabilities {
             gpus: framework.has(Capability::GpuResources),
@@ -175,6 +175,7 @@ pub(super) fn offer_requirements(framework: &Framework) -> OfferRequirements {
         },
         minimums: minimums(&framework.info).unwrap_or_default(),
         constraints: framework.constraints.as_ref().map(|all| all.by_role.clone()).unwrap_or_default(),
+        takes_turns,
     }
 }
 

@@ -17,7 +17,7 @@ use super::event::Offer;
 use super::state::{AgentFacts, Framework, State};
 
 pub(super) use checks::implied_type;
-pub(super) use group::group;
+pub(super) use group::{group, tasks_in};
 
 /// An executor that a valid launch uses.
 #[derive(Debug)]

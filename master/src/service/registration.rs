@@ -103,6 +103,7 @@ fn register(message: Register) -> Result<RegistrationMessage, RegistrationError>
         new_registration(message.version, info, message.address, message.capabilities, message.incarnation)?;
     add_checkpointed(&mut registration, &message.checkpointed_resources)?;
     registration.runs_executors = message.runs_executors;
+    registration.enforces_policies = message.enforces_policies;
     registration.problem = message.problem.map(shorten);
     Ok(RegistrationMessage { agent: None, report: AgentReport::new(registration).into(), epoch: 0 })
 }
@@ -116,6 +117,7 @@ fn reregister(message: Reregister) -> Result<RegistrationMessage, RegistrationEr
         new_registration(message.version, info, message.address, message.capabilities, message.incarnation)?;
     add_checkpointed(&mut registration, &message.checkpointed_resources)?;
     registration.runs_executors = message.runs_executors;
+    registration.enforces_policies = message.enforces_policies;
     registration.problem = message.problem.map(shorten);
     let launches = launch_ids(message.launch_ids);
     let tasks = message.tasks.into_iter().zip(launches).map(|(task, launch)| reported(task, launch, &id));
@@ -228,6 +230,7 @@ fn new_registration(
         is_located: false,
         capabilities,
         runs_executors: false,
+        enforces_policies: false,
         incarnation,
         proof: PeerAuthentication::default(),
         problem: None,

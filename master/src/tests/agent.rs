@@ -45,6 +45,7 @@ pub fn register(hostname: &str) -> link::Register {
         protocol: link::PROTOCOL_VERSION,
         problem: None,
         runs_executors: true,
+        enforces_policies: true,
     }
 }
 
@@ -59,6 +60,7 @@ pub fn reregister(hostname: &str, id: &str) -> link::Reregister {
         capabilities,
         incarnation,
         runs_executors: true,
+        enforces_policies: true,
         ..Default::default()
     }
 }

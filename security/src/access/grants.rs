@@ -155,14 +155,21 @@ pub enum Change {
         #[serde(default)]
         remove: BTreeSet<String>,
     },
+    /// Sets the workload policy of a path, or with `null` removes it.
+    Policy {
+        path: Path,
+        // Required, so that a request that omits it doesn't lift the restrictions.
+        #[serde(deserialize_with = "Option::deserialize")]
+        policy: Option<WorkloadPolicy>,
+    },
 }
 
 impl Change {
-    /// The path at which the change needs the role `admin`. Teams belong to the whole cluster.
+    /// The path at which the change needs the role `admin`. Teams and policies belong to the whole cluster.
     pub fn path(&self) -> Path {
         match self {
             Change::Grant(Grant { path, .. }) | Change::Revoke { path, .. } => path.clone(),
-            Change::Team { .. } => Path::root(),
+            Change::Team { .. } | Change::Policy { .. } => Path::root(),
         }
     }
 }
@@ -226,11 +233,22 @@ impl Grants {
                 }
             }
             Change::Team { name, add, remove } => new.change_team(name, add, remove)?,
+            Change::Policy { path, policy: Some(policy) } => {
+                policy.validate()?;
+                new.policies.insert(path.clone(), policy.clone());
+            }
+            Change::Policy { path, policy: None } => {
+                if new.policies.remove(path).is_none() {
+                    return Err(format!(
+                        "No workload policy is set at exactly {path}; see tepui policy list"
+                    ));
+                }
+            }
         }
         if new.to_json().len() > MAX_RECORD {
             let most = MAX_RECORD >> 10;
             return Err(format!(
-                "Grants and teams would exceed {most} KiB; grant roles to teams, or higher up"
+                "Grants, teams and policies would exceed {most} KiB; grant roles to teams, or higher up"
             ));
         }
         if change.path().is_root() && !new.has_admin(author, logins) {

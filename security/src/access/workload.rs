@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 
 use super::{Grants, Path};
 
+/// Maximum number of networks that a policy lists.
+const MAX_NETWORKS: usize = 16;
+
 /// Something that the restricted policy forbids, and that an admin can allow.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "&'static str")]
@@ -106,6 +109,48 @@ pub struct WorkloadPolicy {
     pub role: Option<String>,
 }
 
+impl WorkloadPolicy {
+    /// Validates a policy that an admin sets.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        if self.networks.len() > MAX_NETWORKS {
+            return Err(format!("A workload policy lists at most {MAX_NETWORKS} networks"));
+        }
+        for (index, name) in self.networks.iter().enumerate() {
+            model::networks::check_name(name)?;
+            if self.networks[..index].contains(name) {
+                return Err(format!("The network {name} is listed twice"));
+            }
+        }
+        match self.role.as_deref() {
+            Some("*") => {
+                Err("The role * can't have a quota; give the policy another role, or none".to_owned())
+            }
+            Some(role) => model::Role::new(role).map(drop).map_err(|why| why.to_string()),
+            None => Ok(()),
+        }
+    }
+}
+
+/// A policy with the path where it is set: the key `policy` of `GET /access/may`.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PathPolicy {
+    pub path: Path,
+    #[serde(flatten)]
+    pub policy: WorkloadPolicy,
+}
+
+impl PathPolicy {
+    pub fn restrictions(&self) -> Restrictions<'_> {
+        Restrictions { path: &self.path, policy: &self.policy }
+    }
+}
+
+impl From<Restrictions<'_>> for PathPolicy {
+    fn from(restrictions: Restrictions<'_>) -> PathPolicy {
+        PathPolicy { path: restrictions.path.clone(), policy: restrictions.policy.clone() }
+    }
+}
+
 /// The policy that applies to a workload.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Restrictions<'a> {
@@ -128,7 +173,44 @@ pub struct Violation {
     pub what: String,
 }
 
+/// Error: a workload is outside the role of its policy, so the role's quota wouldn't cover it.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "the workload policy of {path} requires the role {required} or one below it, not '{role}', so that its quota \
+     applies. Use that role; an admin of the cluster can change it: tepui policy set {path} --role=ROLE"
+)]
+pub struct WrongRole {
+    /// Where the policy is set.
+    pub path: Path,
+    pub required: String,
+    pub role: String,
+}
+
+/// Error: a workload joins a network of another top-level path. The owner isn't named.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error(
+    "the network {network} belongs to another team. Use another network; an admin of the cluster can share this one: \
+     tepui policy set {path} --networks=…,{network}"
+)]
+pub struct ForeignNetwork {
+    pub network: String,
+    /// The workload's top-level path.
+    pub path: Path,
+}
+
 impl Grants {
+    /// Requires that a workload at `path` may join a network. A network that policies list belongs to their top-level
+    /// paths, even if the workload has no policy or one that allows other networks.
+    pub fn check_network(&self, path: &Path, network: &str) -> Result<(), ForeignNetwork> {
+        let listing =
+            self.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|it| it == network));
+        let mut owners = listing.map(|(at, _)| at.top_level()).peekable();
+        if owners.peek().is_none() || owners.any(|owner| owner.covers(path)) {
+            return Ok(());
+        }
+        Err(ForeignNetwork { network: network.to_owned(), path: path.top_level() })
+    }
+
     /// The policy for workloads at a path, if there is one.
     pub fn restrictions_at(&self, path: &Path) -> Option<Restrictions<'_>> {
         // A path sorts after all paths above it.
@@ -140,6 +222,15 @@ impl Grants {
 impl Restrictions<'_> {
     pub fn allows(&self, rule: Rule) -> bool {
         self.policy.allow.contains(&rule)
+    }
+
+    /// Requires that a Mesos role is the policy's role or below it, if the policy has one.
+    pub fn check_role(&self, role: &str) -> Result<(), WrongRole> {
+        let Some(required) = &self.policy.role else { return Ok(()) };
+        if role.strip_prefix(required).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+            return Ok(());
+        }
+        Err(WrongRole { path: self.path.clone(), required: required.clone(), role: role.to_owned() })
     }
 
     /// Requires that a rule is relaxed. `what` is the clause of [`Violation::what`].

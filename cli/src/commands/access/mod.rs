@@ -60,7 +60,7 @@ fn parsed<T: FromStr<Err = String>>(matches: &ArgMatches, name: &str) -> Result<
     matches.get_one::<String>(name).map_or("", |text| text.trim()).parse().map_err(usage)
 }
 
-fn path_of(matches: &ArgMatches) -> Result<Path, CommandError> {
+pub(super) fn path_of(matches: &ArgMatches) -> Result<Path, CommandError> {
     match matches.get_one::<String>("path").map(|text| text.trim()) {
         // An unset variable of a script must not stand for the whole cluster.
         Some("") => Err(usage("the path is empty; the whole cluster is /")),

@@ -17,7 +17,7 @@ use crate::context::{CommandResult, Invocation};
 
 const COMMANDS: &[Member] = members![list, create, inspect, remove, explain];
 /// Path of the networks in the master's API.
-const PATH: &str = "/networks";
+pub(super) const PATH: &str = "/networks";
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Create and look at networks that containers on all agents can join", COMMANDS)
@@ -36,13 +36,18 @@ fn network_of(matches: &ArgMatches) -> &str {
 }
 
 /// Sends a request about networks to the master. If it refuses, the error is its own message.
-async fn send(cluster: &Cluster, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
+pub(super) async fn send(cluster: &Cluster, request: &HttpRequest) -> anyhow::Result<HttpResponse> {
     crate::api::send(&cluster.http, &cluster.master, request, "named networks").await
 }
 
 /// Fetches all networks.
 async fn fetch(cluster: &Cluster) -> anyhow::Result<Value> {
     read(&send(cluster, &HttpRequest::get(PATH)).await?)
+}
+
+/// The same with their types.
+pub(super) async fn fetch_all(cluster: &Cluster) -> anyhow::Result<model::overview::Networks> {
+    Ok(serde_json::from_value(fetch(cluster).await?)?)
 }
 
 fn read(answer: &HttpResponse) -> anyhow::Result<Value> {

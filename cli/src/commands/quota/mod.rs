@@ -19,6 +19,8 @@ use crate::api::master_error;
 use crate::context::{CommandError, CommandResult, Invocation, usage};
 use crate::print::visible;
 
+pub(super) use set::LimitChanges;
+
 const COMMANDS: &[Member] = members![list, set, remove];
 
 pub fn describe(command: Command) -> Command {
@@ -58,6 +60,10 @@ async fn call(cluster: &Cluster, call: &Value) -> anyhow::Result<()> {
         }
         status => bail!("the master at {} refuses: {status} {message}", answer.from),
     }
+}
+
+pub(super) async fn remove_quota(cluster: &Cluster, role: &Role) -> anyhow::Result<()> {
+    call(cluster, &json!({"type": "REMOVE_QUOTA", "remove_quota": {"role": role.as_str()}})).await
 }
 
 async fn set_weight(cluster: &Cluster, role: &Role, weight: f64) -> anyhow::Result<()> {

@@ -6,7 +6,7 @@ use anyhow::bail;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::{call, role_argument, role_of, set_weight};
+use super::{remove_quota, role_argument, role_of, set_weight};
 use crate::api;
 use crate::commands::role::fetch_one;
 use crate::commands::task::with_cluster;
@@ -31,7 +31,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             bail!("role {name} has neither quota nor a weight; `tepui quota list` shows the roles that have");
         }
         if row.has_quota {
-            call(&cluster, &json!({"type": "REMOVE_QUOTA", "remove_quota": {"role": role.as_str()}})).await?;
+            remove_quota(&cluster, &role).await?;
         }
         if row.weight == 1.0 { Ok(()) } else { set_weight(&cluster, &role, 1.0).await }
     })?;

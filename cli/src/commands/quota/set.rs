@@ -4,6 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{ArgMatches, Command};
+use model::Role;
 use model::flags::{BadFlag, FlagType, invalid_flag};
 use model::overview::{NamedAmounts, RoleRow, amount_text};
 use model::text::nearest;
@@ -13,7 +14,7 @@ use super::{call, role_argument, role_of, set_weight, summary};
 use crate::api;
 use crate::commands::role::fetch_one;
 use crate::commands::scheduler::definition::parse_amount;
-use crate::commands::task::with_cluster;
+use crate::commands::task::{Cluster, with_cluster};
 use crate::context::{CommandResult, failed, usage};
 use crate::flags::{FlagSet, Flags, all_values, option, repeatable, switch};
 use crate::print::{self, visible};
@@ -45,6 +46,28 @@ enum Change {
     Set(String, f64),
     Remove(String),
     RemoveAll,
+}
+
+/// Changes of a role's limits, for `tepui team`.
+pub struct LimitChanges(Vec<Change>);
+
+impl LimitChanges {
+    pub fn parse(flag: &str, values: &[String]) -> Result<LimitChanges, BadFlag> {
+        changes(flag, values).map(LimitChanges)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub async fn apply(&self, cluster: &Cluster, role: &Role, force: bool) -> anyhow::Result<()> {
+        let (mut row, capacity) = fetch_one(cluster, role).await?;
+        if !force {
+            check_names(self.0.iter(), &capacity)?;
+        }
+        apply(&mut row.limit, &self.0);
+        call(cluster, &update(&row, force)?).await
+    }
 }
 
 pub(super) fn describe(command: Command) -> Command {

@@ -16,8 +16,8 @@ use super::{feedback, start};
 use crate::logic::call_error::CallError;
 use crate::logic::effect::{Effect, SchedulerEvent};
 use crate::logic::event::{CallId, Offer};
-use crate::logic::offers;
 use crate::logic::state::{Agent, State};
+use crate::logic::{offers, team_limits};
 
 /// Longest time that an operator's call waits for the agent's confirmation. Mesos: it doesn't wait.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
@@ -105,6 +105,14 @@ pub(in crate::logic) fn of_operator(
         Ok(valid) => valid,
         Err(error) => return state.effects.push(Effect::Answer { call, outcome: Err(error) }),
     };
+    if team_limits::is_member(&state.policy, &caller.subject()) {
+        match team_limits::check_reservation_quota(state, &steps) {
+            Ok(limited) => team_limits::rescind_offers_of(state, &limited),
+            Err(why) => {
+                return state.effects.push(Effect::Answer { call, outcome: Err(CallError::Conflict(why)) });
+            }
+        }
+    }
     tracing::info!(agent_id = %agent, "{} by {}", summary(operation.r#type(), &steps), caller.name);
     rescind_needed(state, agent, &total);
     rescind_shared(state, agent, &steps);

@@ -6,6 +6,7 @@ use model::resources::{Conversion, message_text, resources_of_operation, validat
 use model::{Milli, Resource, Resources, Role};
 use prost::Message as _;
 use security::Caller;
+use security::access::Path;
 use wire::v1;
 use wire::v1::framework_info::capability::Type as Capability;
 use wire::v1::offer::Operation;
@@ -15,6 +16,7 @@ use wire::v1::resource::disk_info::source;
 use super::operations_on;
 use super::permissions::{self, OperationDenied};
 use crate::logic::state::{Agent, Framework, State};
+use crate::logic::team_limits;
 
 /// Capability of agents that execute operations.
 const AGENT_CAPABILITY: &str = "AGENT_OPERATION_FEEDBACK";
@@ -99,7 +101,21 @@ pub(super) fn validate(
         return Err(Refusal::Invalid(why.to_owned()));
     }
     within_limits(state, agent, requester, operation).map_err(Refusal::Invalid)?;
+    if matches!(operation.r#type(), Type::Reserve | Type::Create | Type::GrowVolume) {
+        within_policy_roles(state, &steps).map_err(Refusal::Invalid)?;
+        if team_limits::is_member(&state.policy, &subject) {
+            team_limits::check_reservation_count(agent, &steps).map_err(Refusal::Invalid)?;
+        }
+    }
     Ok(steps)
+}
+
+/// Requires that reservations and volumes are in the role of the workload policy at their path.
+fn within_policy_roles(state: &State, steps: &[Conversion]) -> Result<(), String> {
+    team_limits::reserved_roles(steps).iter().try_for_each(|role| {
+        let restrictions = state.policy.grants.restrictions_at(&Path::of(role.as_str()));
+        restrictions.map_or(Ok(()), |it| it.check_role(role.as_str()).map_err(|why| why.to_string()))
+    })
 }
 
 /// Validates and converts a resource of an operation.

@@ -114,7 +114,11 @@ fn minimum(info: &v1::ExecutorInfo, resources: &Resources) -> Result<(), String>
 }
 
 /// The tasks of a running executor.
-fn tasks_in<'a>(state: &'a State, agent: &AgentFacts, executor: &v1::ExecutorInfo) -> Vec<&'a Task> {
+pub(in crate::logic) fn tasks_in<'a>(
+    state: &'a State,
+    agent: &AgentFacts,
+    executor: &v1::ExecutorInfo,
+) -> Vec<&'a Task> {
     let keys = state.tasks_of_agent.get(&agent.id).into_iter().flatten();
     let of_framework = keys.filter(|key| {
         executor.framework_id.as_ref().is_some_and(|framework| framework.value == key.0.as_str())

@@ -89,6 +89,7 @@ mod tests {
             is_located: false,
             capabilities: Vec::new(),
             runs_executors: true,
+            enforces_policies: true,
             incarnation: "i".to_owned(),
             proof: Default::default(),
             problem: None,

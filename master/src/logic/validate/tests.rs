@@ -82,6 +82,7 @@ fn agent(capability: &str) -> AgentFacts {
         version: String::new(),
         capabilities: vec![capability.to_owned()],
         runs_executors: true,
+        enforces_policies: true,
     }
 }
 
@@ -92,6 +93,7 @@ fn offer(left: &str) -> Offer {
         agent: AgentId::from("a"),
         role: Role::star(),
         resources: of(left).allocated_to(Some(&Role::star())),
+        lease: None,
     }
 }
 

@@ -1,4 +1,5 @@
 //! Tests of decisions.
 
 mod acl_files;
+mod admission;
 mod grants;

@@ -1,0 +1,78 @@
+//! `tepui policy set`: creates or changes the workload policy of a path.
+
+use std::process::ExitCode;
+
+use anyhow::bail;
+use clap::{Arg, ArgMatches, Command};
+use security::access::{Change, PathPolicy};
+use serde_json::json;
+
+use super::rules::{self, RuleChanges};
+use super::workloads::Workloads;
+use super::{cell, change, fetch_grants, items, path_argument};
+use crate::api;
+use crate::commands::access::path_of;
+use crate::commands::network;
+use crate::commands::task::{Cluster, with_cluster};
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags, repeatable};
+use crate::print::{self, visible};
+
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    let role = "Mesos role in which workloads must run, so that its quota applies. Empty for any role";
+    command
+        .about("Create or change the workload policy of a path")
+        .arg(path_argument())
+        .args(rules::arguments())
+        .arg(repeatable("networks", "NAMES", "All networks that workloads may join, with commas; the first is the default"))
+        .arg(Arg::new("role").long("role").value_name("ROLE").help(role))
+        .after_help(format!(
+            "Settings that aren't named stay as they are. A new policy starts as a copy of the one above it, if there is \
+             one.\n\n{}\n\nExample: tepui policy set /shop/monitoring --allow=host-network",
+            rules::HELP
+        ))
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let path = path_of(matches)?;
+    let changes = RuleChanges::parse(matches)?;
+    let as_json = flags.values.bool("json")?;
+    let policy = with_cluster(flags, async |cluster| {
+        let before = fetch_grants(&cluster).await?;
+        let mut policy = before.restrictions_at(&path).map(|it| it.policy.clone()).unwrap_or_default();
+        changes.apply(&mut policy);
+        if let Some(networks) = items(matches, "networks") {
+            check_networks(&cluster, &networks).await?;
+            policy.networks = networks;
+        }
+        if let Some(role) = matches.get_one::<String>("role").map(|role| role.trim()) {
+            policy.role = (!role.is_empty()).then(|| role.to_owned());
+        }
+        let set = Change::Policy { path: path.clone(), policy: Some(policy.clone()) };
+        let grants = change(&cluster, &set, false).await?;
+        Workloads::fetch(&cluster).await?.warn_about_violations(&grants, &path);
+        Ok(policy)
+    })?;
+    let text = format!(
+        "{path}: {}; networks {}; role {}",
+        rules::summary(&policy),
+        cell(&policy.networks),
+        cell(&policy.role)
+    );
+    print::result(as_json, &json!(PathPolicy { path, policy }), &visible(&text)).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Refuses unknown networks, with which no task of the path would start.
+async fn check_networks(cluster: &Cluster, names: &[String]) -> anyhow::Result<()> {
+    let known = network::fetch_all(cluster).await?;
+    for name in names {
+        model::networks::check_name(name).map_err(anyhow::Error::msg)?;
+        if !known.cni.contains(name) && known.networks.iter().all(|network| network.name != *name) {
+            bail!("there is no network {name}; create it with `tepui network create {name} --subnet=…`");
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,201 @@
+//! `tepui team delete`: removes the settings of a team that has no workloads. It destroys no data.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use clap::{ArgMatches, Command};
+use http::Method;
+use model::Role;
+use sdk::http::HttpRequest;
+use security::access::{Change, Grants, Path, Who};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use wire::v1::resource::reservation_info::Type as ReservationType;
+
+use super::{name_argument, name_of, unknown_team};
+use crate::api::{self, list, text};
+use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::job::client::{CHRONOS, Chronos};
+use crate::commands::policy::workloads::{Workloads, named};
+use crate::commands::policy::{change, fetch_grants};
+use crate::commands::task::{Cluster, with_cluster};
+use crate::commands::{network, quota, role};
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags, switch};
+use crate::print;
+
+/// Timeout for agents to return the addresses of a network, which they keep for 10 seconds after its last container.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+pub(super) const FLAGS: FlagSet = FlagSet {
+    flags: &[
+        api::MASTER,
+        MARATHON,
+        CHRONOS,
+        switch(
+            "force",
+            "Don't ask Marathon and Chronos for the team's apps and jobs, and disconnect its frameworks.",
+        ),
+        api::JSON,
+    ],
+    ..api::CONNECTED
+};
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("Delete a team that has no tasks, apps, jobs, reservations or volumes").arg(name_argument()).after_help(
+        "This removes the members, all grants and policies at the team's path and below, its quota and its network. Its \
+         secrets stay.",
+    )
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let name = name_of(matches)?;
+    let schedulers =
+        Schedulers { flags, marathon: Marathon::from_flags(flags)?, chronos: Chronos::from_flags(flags)? };
+    let force = flags.values.bool("force")?;
+    let as_json = flags.values.bool("json")?;
+    let path = Path::of(name);
+    with_cluster(flags, async |cluster| {
+        let grants = fetch_grants(&cluster).await?;
+        // The policy is removed last, so it is there after a partial failure.
+        if !grants.policies.contains_key(&path) {
+            bail!(unknown_team(name));
+        }
+        let require_idle = async || {
+            let workloads = Workloads::fetch(&cluster).await?;
+            let mut remaining = remaining(&workloads, &path);
+            if !force {
+                remaining.extend(schedulers.definitions(&workloads, &path).await?);
+            }
+            if !remaining.is_empty() {
+                bail!("the team {name} still has {}; remove them first", named(&remaining));
+            }
+            Ok(())
+        };
+        require_idle().await?;
+        revoke(&cluster, name, &grants, force).await?;
+        // A member may have started something meanwhile, which must not lose its restrictions.
+        require_idle().await?;
+        remove_settings(&cluster, name, &grants).await
+    })?;
+    print::result(as_json, &json!({"deleted": name}), &format!("{path}: deleted")).map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The tasks, volumes and dynamic reservations at a path.
+fn remaining(workloads: &Workloads, path: &Path) -> Vec<String> {
+    let tasks = workloads.tasks().filter(|it| path.covers(&it.path) || path.covers(&Path::of(it.role)));
+    let tasks = tasks.map(|placed| format!("task {}", placed.task.task_id.value));
+    let mut reserved = BTreeSet::new();
+    for agent in workloads.agents() {
+        let host = &agent.agent_info.hostname;
+        for resource in &agent.total_resources {
+            let Some(last) = resource.reservations.last().filter(|it| path.covers(&Path::of(it.role())))
+            else {
+                continue;
+            };
+            if let Some(volume) = resource.disk.as_ref().and_then(|disk| disk.persistence.as_ref()) {
+                reserved.insert(format!("volume {} on {host}", volume.id));
+            } else if last.r#type() == ReservationType::Dynamic {
+                reserved.insert(format!("reservations on {host}"));
+            }
+        }
+    }
+    tasks.chain(reserved.into_iter().rev()).collect()
+}
+
+struct Schedulers<'a> {
+    flags: &'a Flags,
+    marathon: Marathon,
+    chronos: Chronos,
+}
+
+impl Schedulers<'_> {
+    /// The apps, pods and jobs at a path. Without the policy, those that don't run now would start unrestricted.
+    async fn definitions(&self, workloads: &Workloads, path: &Path) -> anyhow::Result<Vec<String>> {
+        let exists = |name: &str| {
+            self.flags
+                .values
+                .text(name)
+                .is_some_and(|it| ![MARATHON.default, CHRONOS.default].contains(&Some(it)))
+                || workloads.frameworks().any(|framework| framework.framework_info.name == name)
+        };
+        let hint = |name: &str| format!("failed to ask for the team's workloads; give --{name}, or --force");
+        let mut found = Vec::new();
+        if exists("marathon") {
+            let apps = self.marathon.get("/v2/apps").await.with_context(|| hint("marathon"))?;
+            let pods = self.marathon.get("/v2/pods").await.with_context(|| hint("marathon"))?;
+            let all = list(&apps, "apps").iter().chain(pods.as_array().into_iter().flatten());
+            let ids: BTreeSet<&str> = all.map(|app| text(app, "id")).collect();
+            found.extend(
+                ids.into_iter().filter(|id| path.covers(&Path::of(id))).map(|id| format!("app {id}")),
+            );
+        }
+        if exists("chronos") {
+            let jobs = self.chronos.get("/jobs").await.with_context(|| hint("chronos"))?;
+            let paths = jobs
+                .as_array()
+                .into_iter()
+                .flatten()
+                .map(|job| format!("{}/{}", text(job, "group"), text(job, "name")));
+            found.extend(
+                paths
+                    .map(|job| Path::of(&job))
+                    .filter(|job| path.covers(job))
+                    .map(|job| format!("job {job}")),
+            );
+        }
+        Ok(found)
+    }
+}
+
+/// Removes the members, the team's grants, and those of others at its path, who would otherwise lose the restrictions.
+async fn revoke(cluster: &Cluster, name: &str, grants: &Grants, force: bool) -> anyhow::Result<()> {
+    let team = Who::Team(name.to_owned());
+    for row in grants.rows.iter().filter(|row| row.who == team || Path::of(name).covers(&row.path)) {
+        change(cluster, &Change::Revoke { who: row.who.clone(), path: row.path.clone() }, force).await?;
+    }
+    if let Some(members) = grants.teams.get(name) {
+        let removal = Change::Team { name: name.to_owned(), add: BTreeSet::new(), remove: members.clone() };
+        change(cluster, &removal, force).await?;
+    }
+    Ok(())
+}
+
+/// Removes the network unless another path's policy lists it, the quota, and the policies.
+async fn remove_settings(cluster: &Cluster, name: &str, grants: &Grants) -> anyhow::Result<()> {
+    let path = Path::of(name);
+    let listing = grants.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|it| it == name));
+    let is_own = listing.map(|(at, _)| path.covers(at)).reduce(|a, b| a && b).unwrap_or(false);
+    if is_own {
+        remove_network(cluster, name).await?;
+    }
+    let role = Role::new(name)?;
+    if role::fetch_one(cluster, &role).await?.0.has_quota {
+        quota::remove_quota(cluster, &role).await?;
+    }
+    for at in grants.policies.keys().rev().filter(|at| path.covers(at)) {
+        change(cluster, &Change::Policy { path: at.clone(), policy: None }, false).await?;
+    }
+    Ok(())
+}
+
+/// Removes a network, if it exists, once the agents have returned its addresses.
+async fn remove_network(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
+    let deadline = Instant::now() + RELEASE_TIMEOUT;
+    loop {
+        let networks = network::fetch_all(cluster).await?.networks;
+        let Some(own) = networks.iter().find(|network| network.name == name) else { return Ok(()) };
+        if own.agents.is_empty() || Instant::now() >= deadline {
+            break;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    let request =
+        HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("{}/{name}", network::PATH)) };
+    let removed = network::send(cluster, &request).await;
+    removed.map(drop).context("the team's grants are revoked, but its network remains; run the command again")
+}

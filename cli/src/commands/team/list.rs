@@ -1,0 +1,40 @@
+//! `tepui team list`: lists teams.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use serde_json::json;
+
+use super::fetch_teams;
+use crate::api;
+use crate::commands::policy::cell;
+use crate::commands::role;
+use crate::commands::task::with_cluster;
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags};
+use crate::print::{self, TextTable};
+
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("List the teams that you may view")
+}
+
+pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
+    let as_json = flags.values.bool("json")?;
+    let teams = with_cluster(flags, async |cluster| fetch_teams(&cluster).await)?;
+    let mut table = TextTable::new(&["TEAM", "MEMBERS", "QUOTA", "USED", "ALLOWED"]).with_whole_last_column();
+    for team in &teams {
+        let members = cell(&team.members);
+        table.row([
+            team.name.clone(),
+            members,
+            role::cell(&team.quota),
+            role::cell(&team.used),
+            cell(&team.policy.allow),
+        ]);
+    }
+    let printed = if as_json { print::json(&json!({"teams": teams})) } else { table.print() };
+    printed.map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,70 @@
+//! The settings that `tepui team create` and `tepui team update` have in common.
+
+use std::collections::BTreeSet;
+
+use clap::{Arg, ArgMatches};
+use model::Role;
+use security::access::{Change, Grants, Path, Who, WorkloadPolicy};
+
+use crate::commands::policy::rules::{self, RuleChanges};
+use crate::commands::policy::{change, items};
+use crate::commands::quota::LimitChanges;
+use crate::commands::task::Cluster;
+use crate::context::{CommandError, usage};
+use crate::flags::{Flags, all_values, repeatable};
+
+pub(super) fn arguments() -> impl Iterator<Item = Arg> {
+    let quota = "The most that the team may use and reserve, such as cpus:4,mem:8GiB,disk:100GiB";
+    std::iter::once(repeatable("quota", "AMOUNTS", quota)).chain(rules::arguments())
+}
+
+/// The names in an argument such as `--members`; none if it isn't given.
+pub(super) fn members(
+    matches: &ArgMatches,
+    argument: &str,
+) -> Result<Option<BTreeSet<String>>, CommandError> {
+    let member = |name: String| match name.parse().map_err(usage)? {
+        Who::Name(name) => Ok(name),
+        other => Err(usage(format!("{other} can't be a member: teams consist of names"))),
+    };
+    items(matches, argument).map(|names| names.into_iter().map(member).collect()).transpose()
+}
+
+pub(super) struct Settings<'a> {
+    pub(super) name: &'a str,
+    pub(super) force: bool,
+    quota: LimitChanges,
+    pub(super) rules: RuleChanges,
+}
+
+impl<'a> Settings<'a> {
+    pub(super) fn parse(flags: &Flags, matches: &'a ArgMatches) -> Result<Settings<'a>, CommandError> {
+        Ok(Settings {
+            name: super::name_of(matches)?,
+            force: flags.values.bool("force")?,
+            quota: LimitChanges::parse("quota", &all_values(matches, "quota"))?,
+            rules: RuleChanges::parse(matches)?,
+        })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.quota.is_empty() && self.rules.is_empty()
+    }
+
+    pub(super) async fn set_quota(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        if self.quota.is_empty() {
+            return Ok(());
+        }
+        self.quota.apply(cluster, &Role::new(self.name)?, self.force).await
+    }
+
+    /// Stores the team's policy with the changed rules, and returns the new grants.
+    pub(super) async fn set_policy(
+        &self,
+        cluster: &Cluster,
+        mut policy: WorkloadPolicy,
+    ) -> anyhow::Result<Grants> {
+        self.rules.apply(&mut policy);
+        change(cluster, &Change::Policy { path: Path::of(self.name), policy: Some(policy) }, false).await
+    }
+}

@@ -1,0 +1,41 @@
+//! `tepui team show`: shows the settings and the use of a team.
+
+use std::process::ExitCode;
+
+use clap::{ArgMatches, Command};
+use serde_json::json;
+
+use super::{fetch_team, name_argument, name_of};
+use crate::api;
+use crate::commands::policy::{cell, rules};
+use crate::commands::role;
+use crate::commands::task::with_cluster;
+use crate::context::{CommandResult, failed};
+use crate::flags::{FlagSet, Flags};
+use crate::print::{self, TextTable};
+
+pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+
+pub(super) fn describe(command: Command) -> Command {
+    command.about("Show the members, quota, use, networks and policy of a team").arg(name_argument())
+}
+
+pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let name = name_of(matches)?;
+    let as_json = flags.values.bool("json")?;
+    let team = with_cluster(flags, async |cluster| fetch_team(&cluster, name).await)?;
+    let properties = [
+        ("path", team.path.to_string()),
+        ("members", cell(&team.members)),
+        ("role", cell(&team.policy.role)),
+        ("quota", role::cell(&team.quota)),
+        ("used", role::cell(&team.used)),
+        ("networks", cell(&team.policy.networks)),
+        ("subnet", cell(&team.subnet)),
+        ("policy", rules::summary(&team.policy)),
+    ];
+    let table = TextTable::of_properties(["team", name], properties).with_whole_last_column();
+    let printed = if as_json { print::json(&json!(team)) } else { table.print() };
+    printed.map_err(failed)?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,40 @@
+//! The servers that follow an open cluster's grants or endpoints: schedulers, name servers and gateways.
+//! `tepui team create` asks for them, so that they keep their access when it closes the cluster.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use security::Caller;
+use security::access::Policy;
+use serde_json::{Value, json};
+
+/// Maximum number of principals that are recorded.
+const MAX_NAMES: usize = 100;
+
+#[derive(Debug, Default)]
+pub struct Followers {
+    /// The principals. They stay for the life of this process, since a server is between two requests at times.
+    names: Mutex<BTreeSet<String>>,
+    /// Each follower without credentials holds a clone.
+    anonymous: Arc<()>,
+}
+
+impl Followers {
+    /// Records a follower. One without credentials counts as long as the result is kept.
+    pub fn record(&self, policy: &Policy, caller: &Caller) -> Option<Arc<()>> {
+        let Some(name) = &caller.principal else { return Some(self.anonymous.clone()) };
+        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        // A client with a limited token must not gain a role.
+        let is_limited = caller.scope.as_ref().is_some_and(|scope| scope.limits.is_some());
+        if names.len() < MAX_NAMES && policy.grants.is_open() && !is_limited {
+            names.insert(name.clone());
+        }
+        None
+    }
+
+    /// The answer to `GET /access?followers=true`.
+    pub fn to_json(&self) -> Value {
+        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        json!({"names": *names, "anonymous": Arc::strong_count(&self.anonymous) - 1})
+    }
+}

@@ -1,0 +1,162 @@
+//! Enforces workload policies when tasks are launched. The calls of all schedulers and protocols arrive here.
+
+use model::networks::wanted;
+use model::{ExecutorId, Role};
+use security::access::{Grants, PATH_LABEL, Path, Restrictions, Rule, Violation};
+use wire::v1;
+use wire::v1::container_info::docker_info::Network as DockerNetwork;
+
+use super::event::Offer;
+use super::state::{AgentFacts, Framework, State};
+use super::validate::tasks_in;
+
+/// One task, or a group of tasks, that a framework launches.
+pub(super) struct Workload<'a> {
+    pub(super) framework: &'a Framework,
+    pub(super) agent: &'a AgentFacts,
+    pub(super) offer: &'a Offer,
+    /// None for a command task.
+    pub(super) executor: Option<&'a v1::ExecutorInfo>,
+    pub(super) tasks: &'a [v1::TaskInfo],
+}
+
+impl Workload<'_> {
+    fn path_of(&self, task: &v1::TaskInfo) -> Path {
+        Path::of_task(
+            task.labels.as_ref(),
+            self.offer.role.as_str(),
+            self.framework.info.principal.as_deref(),
+        )
+    }
+}
+
+/// Checks a launch. The error is the message of its tasks' status.
+pub(super) fn check_launch(state: &State, workload: &Workload<'_>) -> Result<(), String> {
+    let checked = workload.tasks.iter().try_for_each(|task| {
+        check_default_role(state, workload, task)?;
+        if state.policy.grants.policies.is_empty() {
+            return Ok(());
+        }
+        check_task(&state.policy.grants, workload, task)
+    });
+    checked.and_then(|()| check_executor(state, workload)).map_err(|why| format!("Task refused: {why}"))
+}
+
+/// Keeps members from running a team's tasks in the role `*`, which no quota covers.
+fn check_default_role(state: &State, workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+    if workload.offer.role.as_str() != "*" || state.roles.is_empty() {
+        return Ok(());
+    }
+    let top = workload.path_of(task).top_level();
+    let Ok(role) = Role::new(top.as_str().trim_start_matches('/')) else { return Ok(()) };
+    let quota = state.roles.get(&role).and_then(|config| config.quota.as_ref());
+    if quota.is_some_and(|quota| !quota.limits.is_empty()) && state.is_team_framework(workload.framework) {
+        return Err(format!(
+            "the quota of {top} doesn't cover the role *. Use the role {role} or one below it"
+        ));
+    }
+    Ok(())
+}
+
+fn check_task(grants: &Grants, workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+    let path = workload.path_of(task);
+    check_path_labels(task.labels.as_ref(), &path)?;
+    check_path_labels(workload.executor.and_then(|executor| executor.labels.as_ref()), &path)?;
+    let role = workload.offer.role.as_str();
+    // Otherwise a label would take a team's quota and volumes out of its policy.
+    if let Some(of_role) = grants.restrictions_at(&Path::of(role)).filter(|_| role != "*")
+        && !of_role.path.covers(&path)
+    {
+        return Err(format!(
+            "the role {role} is under the workload policy of {0}, but the task is at {path}. Use another role, or \
+             move the task below {0}",
+            of_role.path
+        ));
+    }
+    let containers = task.container.iter().chain(workload.executor.and_then(|it| it.container.as_ref()));
+    for interface in containers.flat_map(|container| wanted(Some(container))) {
+        grants.check_network(&path, &interface.network).map_err(|why| why.to_string())?;
+    }
+    let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };
+    restrictions.check_role(role).map_err(|why| why.to_string())?;
+    let checked = match workload.executor {
+        Some(executor) => restrictions.check_group(executor, std::slice::from_ref(task)),
+        None => restrictions.check_task(task),
+    };
+    checked.map_err(|why| why.to_string())?;
+    check_discovery(restrictions, workload, task).map_err(|why| why.to_string())?;
+    if !workload.agent.enforces_policies {
+        return Err(format!(
+            "agent {} is older than its master and can't enforce the workload policy of {}. Upgrade or deactivate it",
+            workload.agent.info.hostname, restrictions.path
+        ));
+    }
+    Ok(())
+}
+
+/// Requires that the host ports which a task announces are its own. Otherwise the gateway would forward requests to the
+/// agent's API or to another team's port.
+fn check_discovery(
+    restrictions: Restrictions<'_>,
+    workload: &Workload<'_>,
+    task: &v1::TaskInfo,
+) -> Result<(), Violation> {
+    let outer = workload.executor.map_or(task.container.as_ref(), |executor| executor.container.as_ref());
+    // Ports of a task without an address count as those of its host.
+    let has_no_address =
+        outer.and_then(|it| it.docker.as_ref()).is_some_and(|it| it.network() == DockerNetwork::None);
+    let of_executor = workload.executor.iter().flat_map(|executor| &executor.resources);
+    let resources = workload.tasks.iter().flat_map(|task| &task.resources).chain(of_executor);
+    let ports = resources.filter(|it| it.name == "ports" && it.r#type() == v1::value::Type::Ranges);
+    let own: Vec<&v1::value::Range> = ports.flat_map(|it| &it.ranges).flat_map(|it| &it.range).collect();
+    for port in task.discovery.iter().flat_map(|it| &it.ports).flat_map(|it| &it.ports) {
+        let mut labels = port.labels.iter().flat_map(|all| &all.labels);
+        let is_on_host = has_no_address || labels.any(|it| it.key == "network-scope" && it.value() == "host");
+        if is_on_host && !own.iter().any(|range| (range.begin..=range.end).contains(&port.number.into())) {
+            let what = format!("the task announces the host port {} without having it", port.number);
+            restrictions.require(Rule::ClusterAccess, what)?;
+        }
+    }
+    Ok(())
+}
+
+/// Requires that each path label names the task's path. An invalid path would count as `/` and so escape its policy.
+fn check_path_labels(labels: Option<&v1::Labels>, path: &Path) -> Result<(), String> {
+    for label in labels.iter().flat_map(|all| &all.labels).filter(|label| label.key == PATH_LABEL) {
+        let named =
+            Path::parse(label.value()).map_err(|why| format!("the label {PATH_LABEL} is invalid: {why}"))?;
+        if named != *path {
+            return Err(format!(
+                "the task is at {path}, but a label {PATH_LABEL} names {named}. Remove that label"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Requires one policy for all tasks of an executor, since they share its namespaces and sandbox.
+fn check_executor(state: &State, workload: &Workload<'_>) -> Result<(), String> {
+    let grants = &state.policy.grants;
+    let Some(executor) = workload.executor.filter(|_| !grants.policies.is_empty()) else { return Ok(()) };
+    let mut paths: Vec<Path> = workload.tasks.iter().map(|task| workload.path_of(task)).collect();
+    let id = ExecutorId::from(&executor.executor_id);
+    let key = (workload.framework.id.clone(), workload.agent.id.clone(), id);
+    if let Some(running) = state.executors.get(&key) {
+        let tasks = tasks_in(state, workload.agent, executor);
+        let of_tasks = || tasks.first().map(|task| task.object(&workload.framework.info).path);
+        // After a failover the master doesn't know what an idle executor ran. Only unrestricted tasks may join it.
+        paths.push(running.path.clone().or_else(of_tasks).unwrap_or_else(Path::root));
+    }
+    let policies: Vec<Option<Restrictions<'_>>> =
+        paths.iter().map(|path| grants.restrictions_at(path)).collect();
+    if policies.windows(2).all(|pair| pair[0] == pair[1]) {
+        return Ok(());
+    }
+    Err(format!(
+        "executor '{}' would have tasks of different workload policies. Use another executor id",
+        executor.executor_id.value.escape_debug()
+    ))
+}
+
+#[cfg(test)]
+mod tests;

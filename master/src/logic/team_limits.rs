@@ -1,0 +1,160 @@
+//! Limits that keep one team from using up what all teams share: offers, frameworks, reservations.
+//!
+//! They apply to members: clients without the role `edit` for the whole cluster. So Marathon and Chronos are exempt, and
+//! so is everyone in an open cluster. A team is a top-level path or role.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use model::resources::Conversion;
+use model::{AgentId, FrameworkId, Resource, Resources, Role, Timestamp};
+use prost::Message as _;
+use security::access::{Action, Object, Path, Policy, Subject};
+
+use super::offers;
+use super::roles::role_usage;
+use super::state::{Agent, Framework, State};
+use super::subscription::ValidSubscription;
+use crate::allocator::{Quantities, team_of};
+
+/// How long a team's frameworks may hold offers of an agent.
+const OFFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of a team's frameworks. One with several roles counts once for each.
+pub(super) const MAX_FRAMEWORKS: usize = 256;
+/// Maximum number of a team's reserved resources and volumes on one agent.
+const MAX_RESERVATIONS: usize = 400;
+/// Maximum size of their descriptions in bytes.
+const MAX_RESERVATION_BYTES: usize = 400 << 10;
+
+/// Whether the limits of teams apply to a client.
+pub(super) fn is_member(policy: &Policy, subject: &Subject) -> bool {
+    let grants = Policy { acls: None, grants: policy.grants.clone() };
+    !grants.may(subject, Action::EditApp, &Object::cluster())
+}
+
+impl State {
+    /// Whether a member has subscribed this framework.
+    pub(super) fn is_team_framework(&self, framework: &Framework) -> bool {
+        is_member(&self.policy, &self.subject_of(framework))
+    }
+}
+
+/// The time for which a team's framework may hold an offer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct OfferLease {
+    pub(super) start: Timestamp,
+    pub(super) deadline: Timestamp,
+}
+
+/// The lease of a new offer to a team's framework. A team's offers of one agent expire together, so that it can't keep
+/// part of the agent at all times by overlapping them.
+pub(super) fn offer_lease(state: &State, agent: &AgentId, role: &Role) -> OfferLease {
+    let team = team_of(role);
+    let ids = state.agents.get(agent).into_iter().flat_map(|row| row.offers.keys());
+    let held = ids.filter_map(|id| state.offers.get(id)).filter(|offer| offer.role.is_within(&team));
+    let earliest = held.filter_map(|offer| Some(offer.lease?.deadline)).min();
+    OfferLease { start: state.now, deadline: earliest.unwrap_or(state.now + OFFER_TIMEOUT) }
+}
+
+/// Limits the frameworks of each team in which a member's subscription has a role.
+pub(super) fn check_frameworks(
+    state: &State,
+    subject: &Subject,
+    valid: &ValidSubscription,
+) -> Result<(), String> {
+    if !is_member(&state.policy, subject) {
+        return Ok(());
+    }
+    let roles = valid.roles.iter().map(Role::as_str).chain(valid.roles.is_empty().then_some("*"));
+    let mut added: BTreeMap<Path, usize> = BTreeMap::new();
+    for role in roles {
+        *added.entry(Path::of_role(role, valid.info.principal.as_deref()).top_level()).or_default() += 1;
+    }
+    let id = valid.info.id.as_ref().map(FrameworkId::from);
+    for (team, wanted) in added {
+        let count = |row: &Framework| row.paths().filter(|path| path.top_level() == team).count();
+        let own = id.as_ref().and_then(|id| state.frameworks.get(id)).map_or(0, |row| count(row));
+        let rows = state.frameworks.values().filter(|row| count(row) > 0 && state.is_team_framework(row));
+        if wanted > own && rows.map(|row| count(row)).sum::<usize>() + wanted > MAX_FRAMEWORKS + own {
+            return Err(format!(
+                "The members of {team} may have at most {MAX_FRAMEWORKS} frameworks, counted once for each role. Wait \
+                 for some to finish, or tear them down; tepui frameworks lists them"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Limits the reservations and volumes that each team has on an agent after an operation.
+pub(super) fn check_reservation_count(agent: &Agent, steps: &[Conversion]) -> Result<(), String> {
+    // Missing resources are reported later.
+    let Ok(total) = agent.total.converted(steps) else { return Ok(()) };
+    for team in reserved_roles(steps).iter().map(team_of) {
+        let sizes = |total: &Resources| -> Vec<usize> {
+            let own = total.iter().filter(|it| it.is_checkpointed() && it.reserved_for().is_within(&team));
+            own.map(|resource| resource.to_wire().encoded_len()).collect()
+        };
+        let before = sizes(&agent.total);
+        let after = sizes(&total);
+        if after.len() > MAX_RESERVATIONS.max(before.len())
+            || after.iter().sum::<usize>() > MAX_RESERVATION_BYTES.max(before.iter().sum())
+        {
+            return Err(format!(
+                "The role {team} may have at most {MAX_RESERVATIONS} different reserved resources and volumes on one \
+                 agent, whose descriptions have {} KiB; release some",
+                MAX_RESERVATION_BYTES >> 10
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Requires that a reservation through the operator API stays within the quota limits. Offers do that for schedulers.
+/// Returns the limited roles that it adds to.
+pub(super) fn check_reservation_quota(state: &State, steps: &[Conversion]) -> Result<Vec<Role>, String> {
+    let mut roles = reserved_roles(steps);
+    roles = roles.into_iter().flat_map(|role| std::iter::successors(Some(role), Role::parent)).collect();
+    roles.sort();
+    roles.dedup();
+    let mut limited = Vec::new();
+    for role in roles {
+        let Some(quota) = state.roles.get(&role).and_then(|config| config.quota.as_ref()) else { continue };
+        let is_own = |resource: &&Resource| resource.reserved_for().is_within(&role);
+        let given = Quantities::of(steps.iter().flat_map(|step| &step.given).filter(is_own));
+        let added = given.minus(&Quantities::of(steps.iter().flat_map(|step| &step.taken).filter(is_own)));
+        if added.positive().is_empty() {
+            continue;
+        }
+        let usage = role_usage(&state.agents, std::iter::empty()).remove(&role).unwrap_or_default();
+        let consumed = usage.consumed().plus(state.allocator.missing());
+        let room = quota.quantities().limit.minus(&consumed).or_zero();
+        if let Some((name, _)) = added.clone().minus(&room).positive().first() {
+            return Err(format!(
+                "The reservation needs {name}:{}, but the quota of role {role} has only {name}:{} left. Release \
+                 resources, or ask an admin to raise the limit: tepui quota set {role} --limit=…",
+                added.get(name),
+                room.get(name)
+            ));
+        }
+        limited.push(role);
+    }
+    Ok(limited)
+}
+
+/// Rescinds the offers of roles that have just reserved resources, since the two together may exceed the limit.
+pub(super) fn rescind_offers_of(state: &mut State, roles: &[Role]) {
+    for (id, offer) in state.offers.clone().iter() {
+        if roles.iter().any(|role| offer.role.is_within(role)) {
+            offers::rescind(state, id);
+        }
+    }
+}
+
+/// The roles for which the results of an operation are reserved.
+pub(super) fn reserved_roles(steps: &[Conversion]) -> Vec<Role> {
+    let reserved = steps.iter().flat_map(|step| &step.given).filter(|it| !it.kind.reservations.is_empty());
+    let mut roles: Vec<Role> = reserved.map(Resource::reserved_for).collect();
+    roles.sort();
+    roles.dedup();
+    roles
+}

@@ -1,0 +1,293 @@
+//! Checks Mesos' messages against a workload policy. Master, agents and schedulers all use these functions.
+//!
+//! The check is an allow-list: a volume source or Docker parameter that it doesn't know is a violation. What messages
+//! don't show, such as user namespaces and the target of a redirect, is enforced by the agent.
+
+use std::net::IpAddr;
+
+use model::docker::RunOptions;
+use model::networks::{BUILT_IN_NETWORK, wanted};
+use wire::v1;
+use wire::v1::capability_info::Capability;
+use wire::v1::container_info::Type as ContainerType;
+use wire::v1::container_info::docker_info::Network as DockerNetwork;
+use wire::v1::executor_info::Type as ExecutorType;
+use wire::v1::linux_info::IpcMode;
+use wire::v1::r_limit_info::RLimit;
+use wire::v1::r_limit_info::r_limit::Type as LimitType;
+use wire::v1::volume::source::Type as SourceType;
+
+use super::{Restrictions, Rule, Violation};
+
+/// The capabilities that containers have by default.
+const DEFAULT_CAPABILITIES: [Capability; 12] = [
+    Capability::AuditWrite,
+    Capability::Chown,
+    Capability::DacOverride,
+    Capability::Fowner,
+    Capability::Fsetid,
+    Capability::Kill,
+    Capability::NetBindService,
+    Capability::Setfcap,
+    Capability::Setgid,
+    Capability::Setpcap,
+    Capability::Setuid,
+    Capability::SysChroot,
+];
+/// Linux: the highest RLIMIT_NICE that allows no negative nice value.
+const MAX_NICE_LIMIT: u64 = 20;
+/// Maximum number of characters of a name or path that a message repeats.
+const MAX_QUOTED: usize = 200;
+
+/// Whose network and IPC namespace a container shares if it has none of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Parent {
+    Host,
+    Container,
+}
+
+impl Restrictions<'_> {
+    /// Checks a task of a LAUNCH, with its executor if it has one.
+    pub fn check_task(&self, task: &v1::TaskInfo) -> Result<(), Violation> {
+        match &task.executor {
+            Some(executor) => self.check_group(executor, std::slice::from_ref(task)),
+            None => self.check_container(task.container.as_ref(), task.command.as_ref()),
+        }
+    }
+
+    /// Checks an executor and the tasks that it is to run. The default executor has neither image nor command, and
+    /// holds the network of its tasks. A custom executor is a container like any other.
+    pub fn check_group(&self, executor: &v1::ExecutorInfo, tasks: &[v1::TaskInfo]) -> Result<(), Violation> {
+        let is_custom = executor.r#type() != ExecutorType::Default || executor.command.is_some();
+        if is_custom {
+            self.check_image(executor.container.as_ref())?;
+        }
+        self.check_options(executor.container.as_ref(), executor.command.as_ref(), Parent::Host)?;
+        for task in tasks {
+            // The agent starts no container for the task of a custom executor.
+            if !is_custom {
+                self.check_image(task.container.as_ref())?;
+            }
+            self.check_options(task.container.as_ref(), task.command.as_ref(), Parent::Container)?;
+        }
+        Ok(())
+    }
+
+    /// Checks a top-level container, such as that of a command task.
+    pub fn check_container(
+        &self,
+        container: Option<&v1::ContainerInfo>,
+        command: Option<&v1::CommandInfo>,
+    ) -> Result<(), Violation> {
+        self.check_image(container)?;
+        self.check_options(container, command, Parent::Host)
+    }
+
+    /// Checks a nested container, which has its own root filesystem and its parent's network.
+    pub fn check_nested(
+        &self,
+        container: Option<&v1::ContainerInfo>,
+        command: Option<&v1::CommandInfo>,
+    ) -> Result<(), Violation> {
+        self.check_image(container)?;
+        self.check_exec(container, command)
+    }
+
+    /// Checks a command that joins a running container, and so needs no image.
+    pub fn check_exec(
+        &self,
+        container: Option<&v1::ContainerInfo>,
+        command: Option<&v1::CommandInfo>,
+    ) -> Result<(), Violation> {
+        self.check_options(container, command, Parent::Container)
+    }
+
+    /// Requires a rule for something that also can't work in a user namespace.
+    fn require_with_host_users(&self, rule: Rule, what: &str) -> Result<(), Violation> {
+        self.require(rule, what)?;
+        self.require(Rule::HostUsers, format_args!("{what} and so needs the host's user ids"))
+    }
+
+    fn check_image(&self, container: Option<&v1::ContainerInfo>) -> Result<(), Violation> {
+        let has_image = container.is_some_and(|container| match container.r#type() {
+            ContainerType::Docker => container.docker.as_ref().is_some_and(|docker| !docker.image.is_empty()),
+            ContainerType::Mesos => container.mesos.as_ref().is_some_and(|mesos| mesos.image.is_some()),
+        });
+        if has_image {
+            return Ok(());
+        }
+        self.require_with_host_users(Rule::NoImage, "the container has no image")
+    }
+
+    fn check_options(
+        &self,
+        container: Option<&v1::ContainerInfo>,
+        command: Option<&v1::CommandInfo>,
+        parent: Parent,
+    ) -> Result<(), Violation> {
+        if let Some(container) = container {
+            container.docker.iter().try_for_each(|docker| self.check_docker(docker))?;
+            container.volumes.iter().try_for_each(|volume| self.check_volume(volume))?;
+            container.linux_info.iter().try_for_each(|linux| self.check_linux(linux, parent))?;
+            let mut limits = container.rlimit_info.iter().flat_map(|info| &info.rlimits);
+            limits.try_for_each(|limit| self.check_rlimit(limit))?;
+        }
+        let mut uris = command.iter().flat_map(|command| &command.uris);
+        uris.try_for_each(|uri| self.check_uri(uri.value.trim()))?;
+        self.check_networks(container.unwrap_or(&v1::ContainerInfo::default()), parent)
+    }
+
+    fn check_networks(&self, container: &v1::ContainerInfo, parent: Parent) -> Result<(), Violation> {
+        let named = wanted(Some(container));
+        for name in named.iter().map(|interface| &interface.network) {
+            if !self.policy.networks.contains(name) {
+                let what = format!("the container joins the network {}", quoted(name));
+                self.require(Rule::OtherNetworks, self.with_own_networks(what))?;
+            }
+        }
+        let docker = container.docker.as_ref();
+        let mode = docker.filter(|docker| docker.network.is_some()).map(|docker| docker.network());
+        let implies_bridge = docker.is_some_and(|docker| !docker.port_mappings.is_empty())
+            || container
+                .network_infos
+                .iter()
+                .any(|info| !info.port_mappings.is_empty() || info.name.as_deref() == Some(BUILT_IN_NETWORK));
+        // An explicit mode counts even if a network is named too, whichever of the two the agent prefers.
+        if mode == Some(DockerNetwork::Bridge) || named.is_empty() && implies_bridge {
+            let what = "the container joins the bridge network".to_owned();
+            self.require(Rule::OtherNetworks, self.with_own_networks(what))?;
+        }
+        let implies_host = mode.is_none() && named.is_empty() && !implies_bridge;
+        if parent == Parent::Host && (mode == Some(DockerNetwork::Host) || implies_host) {
+            let what = "the container uses the host's network".to_owned();
+            self.require(Rule::HostNetwork, self.with_own_networks(what))?;
+        }
+        Ok(())
+    }
+
+    fn with_own_networks(&self, what: String) -> String {
+        match self.policy.networks.as_slice() {
+            [] => what,
+            own => format!("{what} instead of the network {}", own.join(" or ")),
+        }
+    }
+
+    fn check_docker(&self, docker: &v1::container_info::DockerInfo) -> Result<(), Violation> {
+        if docker.privileged() {
+            self.require_with_host_users(Rule::Privileged, "the container is privileged")?;
+        }
+        let mut options = RunOptions::default();
+        for parameter in &docker.parameters {
+            if options.add(&parameter.key, &parameter.value).is_err() {
+                let key = quoted(&parameter.key);
+                let what = format_args!("the container has the unknown or invalid Docker parameter {key}");
+                self.require(Rule::Privileged, what)?;
+            }
+        }
+        // Without `..`, so that a new option doesn't compile until it is classified here.
+        let RunOptions {
+            ulimits,
+            capabilities,
+            volumes,
+            env: _,
+            hostname: _,
+            user: _,
+            workdir: _,
+            shm_megabytes: _,
+            tmpfs: _,
+        } = options;
+        ulimits.iter().try_for_each(|limit| self.check_rlimit(limit))?;
+        capabilities.into_iter().try_for_each(|capability| self.check_capability(capability))?;
+        volumes.iter().try_for_each(|volume| self.check_volume(volume))
+    }
+
+    fn check_volume(&self, volume: &v1::Volume) -> Result<(), Violation> {
+        let mounts = |path: &str| {
+            self.require(Rule::HostPaths, format_args!("the container mounts the host path {}", quoted(path)))
+        };
+        let below_sandbox = |path: &str| {
+            let leaves = path.starts_with('/') || path.split('/').any(|segment| segment == "..");
+            if leaves { mounts(path) } else { Ok(()) }
+        };
+        // Mesos: a relative `host_path` is below the sandbox.
+        volume.host_path.as_deref().map_or(Ok(()), below_sandbox)?;
+        let Some(source) = &volume.source else { return Ok(()) };
+        match source.r#type() {
+            SourceType::Secret => Ok(()),
+            SourceType::SandboxPath => source.sandbox_path.iter().try_for_each(|it| below_sandbox(&it.path)),
+            SourceType::HostPath => mounts(source.host_path.as_ref().map_or("", |host| &host.path)),
+            kind @ (SourceType::DockerVolume | SourceType::CsiVolume | SourceType::Unknown) => self.require(
+                Rule::HostPaths,
+                format_args!("the container mounts a volume of the type {}", kind.as_str_name()),
+            ),
+        }
+    }
+
+    fn check_linux(&self, linux: &v1::LinuxInfo, parent: Parent) -> Result<(), Violation> {
+        let sets = [&linux.capability_info, &linux.bounding_capabilities, &linux.effective_capabilities];
+        for number in sets.into_iter().flatten().flat_map(|set| &set.capabilities) {
+            self.check_capability(Capability::try_from(*number).unwrap_or(Capability::Unknown))?;
+        }
+        if linux
+            .seccomp
+            .as_ref()
+            .is_some_and(|seccomp| seccomp.unconfined() || seccomp.profile_name.is_some())
+        {
+            self.require(Rule::Privileged, "the container replaces its seccomp filter")?;
+        }
+        if parent == Parent::Host && linux.share_pid_namespace() {
+            self.require_with_host_users(Rule::Privileged, "the container shares the host's PID namespace")?;
+        }
+        if parent == Parent::Host && linux.ipc_mode() == IpcMode::ShareParent {
+            self.require_with_host_users(Rule::Privileged, "the container shares the host's IPC namespace")?;
+        }
+        Ok(())
+    }
+
+    fn check_capability(&self, capability: Capability) -> Result<(), Violation> {
+        if DEFAULT_CAPABILITIES.contains(&capability) {
+            return Ok(());
+        }
+        let name = capability.as_str_name();
+        self.require(Rule::Capabilities, format_args!("the container adds the capability {name}"))
+    }
+
+    /// Refuses the limits that let a process raise its scheduling priority. Cgroups bound what the others allow.
+    fn check_rlimit(&self, limit: &RLimit) -> Result<(), Violation> {
+        let highest = match limit.r#type() {
+            LimitType::RlmtRtprio => 0,
+            LimitType::RlmtNice => MAX_NICE_LIMIT,
+            _ => return Ok(()),
+        };
+        // Mesos: a limit without numbers is unlimited.
+        if limit.hard.is_some_and(|hard| hard <= highest) {
+            return Ok(());
+        }
+        let name = limit.r#type().as_str_name();
+        self.require(
+            Rule::Privileged,
+            format_args!("the container raises its priority with the limit {name}"),
+        )
+    }
+
+    /// The messages leave the URI out, since it may contain credentials.
+    fn check_uri(&self, uri: &str) -> Result<(), Violation> {
+        let scheme = uri.split_once("://").map(|(scheme, _)| scheme.to_ascii_lowercase());
+        if !matches!(scheme.as_deref(), Some("http" | "https")) {
+            return self
+                .require(Rule::HostPaths, "the container fetches a file that has no HTTP or HTTPS URL");
+        }
+        let uri = uri.parse::<http::Uri>().unwrap_or_default();
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        let is_loopback = |address: IpAddr| address.to_canonical().is_loopback();
+        if host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(is_loopback) {
+            return self
+                .require(Rule::AgentLoopback, format_args!("the container fetches a file from {host}"));
+        }
+        Ok(())
+    }
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.escape_debug().take(MAX_QUOTED).collect::<String>())
+}
