@@ -1,4 +1,6 @@
 //! Image names: parsed by Docker's rules, printed in one canonical form.
+//!
+//! The `Reference` of `oci-spec` is not used: it has no IPv6 hosts, accepts port 99999, and compiles a 20 MB regex.
 
 mod local;
 

@@ -1,4 +1,6 @@
 //! Snapshot of the master's tables, for readers on other threads.
+//! Tables are copy-on-write, so a snapshot takes microseconds. Snapshots of unchanged tables have the same version,
+//! which lets the response cache reuse what was encoded from them.
 
 mod visible;
 

@@ -4,6 +4,9 @@
 //! generated from the same descriptors by `build/`. Decode the bodies of calls with [`calls::decode`], others with
 //! [`media::decode_body`], or with [`json::from_slice`] and [`proto::decode`] directly: prost's own `decode` does not
 //! notice missing required fields.
+//!
+//! The JSON code is generated here because no crate follows Mesos' rules: 64-bit integers as numbers, proto field
+//! names, declared defaults, and unknown enum names dropped.
 
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]

@@ -1,5 +1,8 @@
 //! The data types of an agent's state: frameworks, their executors, and the tasks of these. Their behaviour is in the
 //! other files of this module.
+//!
+//! A command executor shares one container with its only task. A custom executor runs all its tasks in one container. A
+//! default executor has a container without a command, and each of its tasks has another that shares that network.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

@@ -1,5 +1,6 @@
 //! Serves the agent's HTTP API to clients that can reach only the master. For each client the master requests a tunnel,
 //! which the agent opens. All tunnels are streams of one HTTP/2 connection.
+//! That connection is separate from the link, so a slow reader never delays the link.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Weak};

@@ -1,4 +1,5 @@
 //! Stores records in a local file, which only one process can open at a time.
+//! It uses `redb`: one file, one writer, ACID.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
 //! Terminal emulator: processes the output of programs, and creates frames of the changed rows for the page's script.
+//!
+//! It uses `avt`, which is small and does no I/O. `alacritty_terminal` adds a dozen crates, and `vt100` has no
+//! line-drawing characters.
 
 use std::collections::BTreeSet;
 

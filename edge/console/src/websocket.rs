@@ -1,4 +1,6 @@
 //! Accepts WebSocket connections (RFC 6455) from scripts of the console.
+//!
+//! The handshake is our own, because that of `tokio-tungstenite` would add crates for hashing.
 
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse as _, Response};

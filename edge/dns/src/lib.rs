@@ -7,6 +7,9 @@
 //!
 //! All decisions are in [`logic`], which does no I/O. Records change with each event of the master, and stay as they are while
 //! no master is connected. Queries for other domains are forwarded to other DNS servers (`service/forwarder.rs`).
+//!
+//! `hickory-proto` encodes the messages, but the sockets are our own: `hickory-server` doesn't truncate UDP responses
+//! at 512 bytes, and can't forward a query unchanged.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,6 @@
 //! Parses and checks manifests, indexes and image configurations.
+//!
+//! The parser is our own, because `oci-spec` accepts documents of mixed type.
 
 mod config;
 mod document;

@@ -1,4 +1,6 @@
 //! Client for registries with the distribution protocol (`/v2/`), protected against hostile ones.
+//!
+//! It is built on `reqwest`. ARCHITECTURE.md says why it doesn't use `oci-client`.
 
 mod auth;
 mod backoff;

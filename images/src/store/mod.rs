@@ -17,6 +17,8 @@
 //! Everything becomes visible by a rename of something complete. A layer is usable at once after its rename. After
 //! `syncfs`, the file `settled` records that its content also survives a power failure. A layer without that file that
 //! was written before the last boot is removed.
+//!
+//! Containers hold shared locks on their layers, which protects these from garbage collection.
 
 mod collect;
 mod config;

@@ -3,6 +3,7 @@
 //! Every path is resolved by the kernel below the layer's own directory (`openat2` with `RESOLVE_IN_ROOT`), owners
 //! and modes are set through handles, and whiteouts are converted to those of overlayfs. The `tar` crate decodes header
 //! fields, but the stream is parsed here: attackers can exploit that tar readers disagree about sizes and names.
+//! That crate's `entries()` also cuts PAX records at newlines, and reads names without a limit.
 
 mod error;
 mod files;

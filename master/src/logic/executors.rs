@@ -1,6 +1,7 @@
 //! Executors of frameworks: the resources that they use on agents, their messages, shutdown and end.
 //!
 //! The executor of a command task has no row here: its resources are those of its task.
+//! Custom and default executors have rows, since they use resources of their own.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Ids of launches.
+//!
+//! The master chooses an id for each launch, because a task id can be reused while the terminal update of the earlier
+//! task is still in flight. It is also the id of the task's container, if the task has its own.
 
 use std::fmt;
 

@@ -2,6 +2,10 @@
 //!
 //! Changes are written to the registry one at a time, and take effect when they are stored. Calls wait in a queue, and
 //! are validated when their turn has come.
+//!
+//! The master stores each phase of a drain and kills the tasks itself, so agents of all versions can be drained. A
+//! drain may begin with a phase that kills nothing: frameworks get inverse offers, and the master waits for those with
+//! the label `TEPUI_MOVES_TASKS`, such as Marathon.
 
 mod drain;
 mod inverse_offers;

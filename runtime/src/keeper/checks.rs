@@ -1,5 +1,8 @@
 //! Runs the container's checks while its command runs. Each attempt is a process that joins the container, and is
 //! killed with its descendants as soon as there is a result.
+//!
+//! Checks run in the keeper so that they continue while the agent is down. The keeper counts failures, kills the
+//! container, and keeps the last results for the next agent.
 use std::os::fd::{BorrowedFd, OwnedFd};
 
 use super::join::{JoinedCommand, RunningContainer};

@@ -7,6 +7,10 @@
 //!    and starts the [`builder`], which mounts and becomes PID 1;
 //! 3. handles events and requests ([`event_loop`]), runs callers' commands ([`sessions`]) and checks ([`checks`]);
 //! 4. writes the exit record, cleans up, reports the end and exits ([`finish`]).
+//!
+//! The keeper is the per-container shim, like conmon. The task writes its output directly into its sandbox, or into the
+//! keeper's pipes if output is rotated. While a keeper starts, the caller holds the lock on the keeper's log and then
+//! hands it over, so a restarted caller can tell a starting keeper from a dead one.
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};

@@ -14,6 +14,12 @@
 //! connects other containers to it before they start ([`NetworkSwitch`]).
 //!
 //! Both kinds of networks can keep containers away from the cluster's hosts ([`IsolationRules`]).
+//!
+//! A namespace per overlay network keeps equal subnets apart, and hides switched traffic from the host's firewall.
+//! Since that namespace is a container in the bridge network, egress and port mappings reuse the same code.
+//!
+//! The netlink messages are our own: crates for nftables either run `nft`, which takes 10 ms per change, or need a C
+//! library.
 use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;

@@ -1,5 +1,7 @@
 //! The network step: a container uses the host's network, none, the built-in one with an address of its own, named ones
 //! with an interface for each, or that of the container around it.
+//!
+//! For overlay and CNI networks, the agent creates and connects the task's network namespace before its keeper starts.
 
 mod addresses;
 mod built_in;

@@ -3,6 +3,9 @@
 //! A run at a fixed hour is due once a day: at the first of two equal local times in autumn, and as soon as the clock
 //! has been set forward if its time is skipped in spring. If the hour begins with `*`, it is due whenever the clock
 //! shows a matching time, so that a run every 15 minutes doesn't pause for an hour. Debian's cron does nearly the same.
+//!
+//! `croner` parses the fields and `jiff` has the time zones. The rules above are our own, since the manual promises
+//! them.
 
 use std::fmt;
 use std::str::FromStr as _;

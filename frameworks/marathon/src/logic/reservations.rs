@@ -7,6 +7,9 @@
 //!
 //! `reserved_offers` makes the operations and launches, `resize` adapts a reservation to a changed definition, and
 //! `restore` gives existing volumes to an app.
+//!
+//! No operation needs a response, because offers show what exists. Volumes without a record are kept as orphans, since
+//! the records may come from a backup.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
