@@ -72,6 +72,7 @@ pages! {
     executors: "docs/executors.md",
     moving_from_mesos: "docs/moving-from-mesos.md",
     troubleshooting: "docs/troubleshooting.md",
+    glossary: "docs/glossary.md",
 }
 
 /// Other documents that are checked.
