@@ -18,7 +18,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
 ];
 
 /// All steps, the last one first.
-const ALL: [&str; 6] = ["launch", "network", "fetch", "volumes", "image", "sandbox"];
+const ALL: [&str; 7] = ["launch", "network", "fetch", "volumes", "image", "isolation", "sandbox"];
 
 fn kill(task: &str) -> link::KillTask {
     let (framework_id, task_id) = ("F".to_owned(), task.to_owned());
@@ -51,9 +51,9 @@ async fn failures(world: &mut World) {
     let zero = with_image(task("zero", "echo \0"), &image);
     for (task, words, expected) in [
         // Refused before the first step.
-        (volumes, "Exactly one of 'host_path'", &ALL[6..]),
-        (network, "only one interface in network 'web'", &ALL[6..]),
-        (with_image(task("sandbox", "true"), &image), "make the sandbox", &ALL[5..]),
+        (volumes, "Exactly one of 'host_path'", &ALL[7..]),
+        (network, "only one interface in network 'web'", &ALL[7..]),
+        (with_image(task("sandbox", "true"), &image), "make the sandbox", &ALL[6..]),
         (with_image(task("image", "true"), "oci:/does/not/exist"), "/does/not/exist", &ALL[4..]),
         (host, "--host_path_volume_dirs", &ALL[3..]),
         // The runtime refuses the first one at once; the second one fails in the keeper.

@@ -474,8 +474,9 @@ fn each_promise_of_the_threat_model_names_tests_that_exist() {
     let model = page.split("\n## ").nth(1).filter(|section| section.starts_with("Threat model")).unwrap();
     let sources = sources();
     let exists = |name: &str| {
-        let signature = format!("fn {name}()");
-        sources.iter().any(|(_, text)| text.contains(&signature))
+        // The agent's container tests are rows of a table.
+        let forms = [format!("fn {name}()"), format!("(\"{name}\", |world|")];
+        sources.iter().any(|(_, text)| forms.iter().any(|form| text.contains(form)))
     };
     let promises: Vec<&str> =
         model.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| promise")).collect();

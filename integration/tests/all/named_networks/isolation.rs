@@ -41,7 +41,10 @@ fn app(id: &str, image: &str, network: &Value, labels: &Value) -> Value {
 fn expect_reach(from: &Instance, open: &[SocketAddr], blocked: &[SocketAddr]) {
     let connect = |at: &SocketAddr| from.container.run(|| TcpStream::connect_timeout(at, default_timeout()));
     for at in open {
-        eventually(format!("{} reaches {at}", from.id), || connect(at).ok());
+        // A connection that was opened while the rules changed may never be answered.
+        let attempt = || TcpStream::connect_timeout(at, testkit::timeout_secs(2));
+        let log = |error: &std::io::Error| eprintln!("{} to {at}: {error}", from.id);
+        eventually(format!("{} reaches {at}", from.id), || from.container.run(attempt).inspect_err(log).ok());
     }
     for at in blocked {
         let error = eventually(format!("{} doesn't reach {at}", from.id), || connect(at).err());
