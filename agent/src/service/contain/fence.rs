@@ -48,10 +48,37 @@ fn check(
         );
         return restrictions.require(Rule::AgentLoopback, what);
     }
-    // The cluster's addresses are known only for IPv4.
-    if server.is_ipv4() && isolation.is_some_and(|isolation| isolation.blocks(server)) {
-        return restrictions
-            .require(Rule::ClusterAccess, format_args!("the download leads to {server} in the cluster"));
+    if !isolation.is_some_and(|isolation| isolation.blocks(server)) {
+        return Ok(());
     }
-    Ok(())
+    // The cluster's addresses are known only for IPv4.
+    let place =
+        if server.is_ipv4() { " in the cluster" } else { ", an IPv6 address that may be in the cluster" };
+    restrictions.require(Rule::ClusterAccess, format_args!("the download leads to {server}{place}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use runtime::{IsolatedTeam, IsolationRules};
+    use security::access::{Path, WorkloadPolicy};
+
+    use super::*;
+
+    #[test]
+    fn downloads_reach_only_what_the_container_reaches() {
+        let path = Path::of("/shop");
+        let policy = WorkloadPolicy::default();
+        let team = IsolatedTeam { reaches_outside: true, ..IsolatedTeam::default() };
+        let rules = IsolationRules {
+            teams: [(path.to_string(), team)].into(),
+            hosts: [[198, 51, 100, 1].into()].into(),
+            ..IsolationRules::default()
+        };
+        let isolation = IsolatedContainer { policy: path.clone(), team: path.to_string(), rules };
+        let restrictions = Restrictions { path: &path, policy: &policy };
+        let reaches = |server: &str| check(restrictions, Some(&isolation), server.parse().unwrap()).is_ok();
+        assert!(reaches("198.51.100.2:80"));
+        assert!(!reaches("198.51.100.1:5051"));
+        assert!(!reaches("[2001:db8::1]:5051"));
+    }
 }
