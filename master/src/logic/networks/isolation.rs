@@ -54,16 +54,27 @@ struct Active {
     subscribers: BTreeMap<AgentId, Subscription>,
     /// Subscribers that get a snapshot in the next round.
     waiting: BTreeSet<AgentId>,
-    /// The agents that still get a message of this round, and whether it is a snapshot.
-    recipients: BTreeMap<AgentId, bool>,
+    /// The agents that still get a message of this round.
+    recipients: BTreeMap<AgentId, Content>,
     /// The changes of this round, by team.
     changes: BTreeMap<String, link::Isolation>,
     /// Whether this leader knows all open ports.
     is_recovered: bool,
+    /// Whether the next round replaces the ports of all subscribers.
+    replaces_ports: bool,
     /// Earliest time of the next round, and of the next message.
     next_round: Timestamp,
     due: Timestamp,
     timer: Option<Timestamp>,
+}
+
+/// What a message has.
+#[derive(Clone, Copy, Debug)]
+enum Content {
+    Changes,
+    /// All open ports, but only the changes of hosts: all hosts for all agents would take quadratic time.
+    Ports,
+    Snapshot,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,7 +160,7 @@ impl Active {
             state.elected + if state.recovered.is_empty() { GATEWAY_PAUSE } else { RECOVERY_PAUSE };
         if !self.is_recovered && recovery_end <= state.now {
             self.is_recovered = true;
-            self.waiting.extend(self.subscribers.keys().cloned());
+            self.replaces_ports = true;
         }
         if !self.is_idle() && self.due <= state.now {
             if self.recipients.is_empty() {
@@ -167,7 +178,10 @@ impl Active {
     }
 
     fn is_idle(&self) -> bool {
-        self.touched.is_empty() && self.waiting.is_empty() && self.recipients.is_empty()
+        self.touched.is_empty()
+            && self.waiting.is_empty()
+            && self.recipients.is_empty()
+            && !self.replaces_ports
     }
 
     fn begin_round(&mut self, state: &State) {
@@ -180,14 +194,16 @@ impl Active {
             self.table.set(source, entries);
         }
         self.changes = self.table.take_changes();
-        if !self.changes.is_empty() {
+        if take(&mut self.replaces_ports) {
+            self.recipients = self.subscribers.keys().map(|agent| (agent.clone(), Content::Ports)).collect();
+        } else if !self.changes.is_empty() {
             let is_for_all = self.changes.contains_key(table::ALL_TEAMS);
             let concerned = self.subscribers.iter().filter(|(_, subscription)| {
                 is_for_all || subscription.teams.iter().any(|team| self.changes.contains_key(team))
             });
-            self.recipients = concerned.map(|(agent, _)| (agent.clone(), false)).collect();
+            self.recipients = concerned.map(|(agent, _)| (agent.clone(), Content::Changes)).collect();
         }
-        self.recipients.extend(take(&mut self.waiting).into_iter().map(|agent| (agent, true)));
+        self.recipients.extend(take(&mut self.waiting).into_iter().map(|agent| (agent, Content::Snapshot)));
         self.next_round = state.now + ROUND_INTERVAL;
     }
 
@@ -195,10 +211,10 @@ impl Active {
     fn send_some(&mut self, state: &mut State) {
         let mut rest = MAX_STEP_ENTRIES;
         while rest > 0 {
-            let Some((agent, is_snapshot)) = self.recipients.pop_first() else { break };
+            let Some((agent, content)) = self.recipients.pop_first() else { break };
             let Some(Subscription { teams, .. }) = self.subscribers.get(&agent) else { continue };
-            let message = match is_snapshot {
-                true => link::Isolation {
+            let message = match content {
+                Content::Snapshot => link::Isolation {
                     replaces_ports: self.is_recovered,
                     vip_range: state
                         .settings
@@ -207,7 +223,13 @@ impl Active {
                         .unwrap_or_default(),
                     ..self.table.snapshot(teams)
                 },
-                false => self.changes_for(teams),
+                Content::Ports => link::Isolation {
+                    replaces_ports: true,
+                    opened: self.table.open_ports(teams),
+                    closed: Vec::new(),
+                    ..self.changes_for(teams)
+                },
+                Content::Changes => self.changes_for(teams),
             };
             let size =
                 message.blocked.len() + message.unblocked.len() + message.opened.len() + message.closed.len();

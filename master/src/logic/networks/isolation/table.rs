@@ -119,14 +119,24 @@ impl Table {
         let mut message = link::Isolation {
             teams: teams.iter().cloned().collect(),
             unblocked: self.unblocked.iter().map(|address| address.to_bits()).collect(),
+            opened: self.open_ports(teams),
             ..link::Isolation::default()
         };
-        let common = self.counts.keys().take_while(|entry| entry.team() == ALL_TEAMS);
-        let own = teams.iter().flat_map(|team| {
-            let first = Entry::Open(OpenPort { team: team.clone(), ..OpenPort::default() });
-            self.counts.range(first..).map(|(entry, _)| entry).take_while(move |entry| entry.team() == team)
-        });
-        common.chain(own).for_each(|entry| entry.write(true, &mut message));
+        let hosts = self.counts.keys().take_while(|entry| matches!(entry, Entry::Blocked(_)));
+        hosts.for_each(|entry| entry.write(true, &mut message));
         message
+    }
+
+    /// The ports that are open to these teams.
+    pub(super) fn open_ports(&self, teams: &BTreeSet<String>) -> Vec<link::OpenPort> {
+        let mut message = link::Isolation::default();
+        for team in [ALL_TEAMS].into_iter().chain(teams.iter().map(String::as_str)) {
+            let first = Entry::Open(OpenPort { team: team.to_owned(), ..OpenPort::default() });
+            let entries = self.counts.range(first..).map(|(entry, _)| entry);
+            entries
+                .take_while(|entry| entry.team() == team)
+                .for_each(|entry| entry.write(true, &mut message));
+        }
+        message.opened
     }
 }

@@ -139,7 +139,7 @@ fn a_new_leader_closes_ports_only_after_its_recovery() {
     let snapshot = "101: block 10.8.0.1, block 10.9.0.1, block 10.9.0.100, open 10.9.0.100:443";
     assert_eq!(cluster.told(), [snapshot]);
     cluster.pass(RECOVERY_PAUSE);
-    assert_eq!(cluster.told(), [format!("{snapshot}, close others")]);
+    assert_eq!(cluster.told(), ["101: open 10.9.0.100:443, close others"], "it has the hosts already");
 }
 
 #[test]
