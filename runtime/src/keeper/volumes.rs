@@ -129,7 +129,8 @@ impl VolumeMounter<'_> {
         };
         if let VolumeSource::Host(path) | VolumeSource::Sandbox(path) = &volume.source {
             if self.spec.data_volumes.contains(path) {
-                ownership::remap_root(&mount, self.spec).map_err(failed)?;
+                let what = format_args!("can't change the owner of root's files in {}", path.display());
+                ownership::remap_root(&mount, self.spec).or_failure(Stage::Rootfs, what)?;
             }
             if self.spec.owned_volumes.contains(path) && !volume.read_only && !self.ignores_permissions() {
                 ownership::grant_volume(&mount, self.spec, self.identity).map_err(failed)?;
