@@ -12,8 +12,11 @@ use security::access::{Path, Restrictions, Rule};
 use wire::v1;
 
 use super::{Api, ErrorResponse, bad_request};
-use crate::logic::View;
-use crate::service::Confinement;
+use crate::logic::{Event, View};
+use crate::service::{Confinement, ExecutorCall};
+
+/// Maximum number of nested containers of a restricted task. Each has a keeper process outside the task's limits.
+const MAX_NESTED: usize = 16;
 
 /// A process that an API call starts.
 pub(super) struct NewProcess<'a> {
@@ -38,18 +41,64 @@ pub(super) fn admit(
     };
     let confinement = confinement.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why))?;
     let named = process.command.and_then(|command| command.user.as_deref()).filter(|user| !user.is_empty());
-    let unchecked = workload.as_ref().filter(|workload| process.is_session && workload.is_default_executor);
-    if let Some(user) = named.or(unchecked.map(|workload| workload.framework.user.as_str())) {
+    let in_executor = workload.as_ref().filter(|workload| process.is_session && workload.is_default_executor);
+    if let Some(user) = named.or(in_executor.map(|workload| workload.framework.user.as_str())) {
         confinement.check_user(user).map_err(|why| ErrorResponse::new(StatusCode::FORBIDDEN, &why))?;
     }
     if let Some((parent, restrictions)) = process.parent.zip(confinement.restrictions()) {
-        check_parent(view, parent, restrictions)?;
+        let has_own_users = check_parent(view, parent, restrictions)?;
+        if !process.is_session && view.nested_count(parent) >= MAX_NESTED {
+            let what = format_args!("The task would have more than {MAX_NESTED} nested containers");
+            let allowed = restrictions.require(Rule::BeyondQuota, what);
+            allowed.map_err(|why| ErrorResponse::new(StatusCode::FORBIDDEN, &why.to_string()))?;
+        }
+        // Only in a user namespace does a default executor have an empty root filesystem.
+        if in_executor.is_some() && !has_own_users {
+            restrictions
+                .require(Rule::NoImage, "a session in a default executor sees the host's files")
+                .map_err(|violation| ErrorResponse::new(StatusCode::FORBIDDEN, &violation.to_string()))?;
+        }
     }
     Ok(confinement)
 }
 
+/// Removes the addresses that a restricted executor reports for its tasks, so that the agent adds the real ones.
+/// Otherwise gateway, DNS and VIPs would lead to any address that it names, such as another team's or the loopback one.
+pub(super) async fn without_foreign_addresses(api: &Api, mut call: ExecutorCall) -> ExecutorCall {
+    let mut statuses: Vec<&mut v1::TaskStatus> = match &mut call.event {
+        Some(Event::ExecutorUpdate { status, .. }) => vec![status],
+        Some(Event::ExecutorSubscribed { unacknowledged, .. }) => {
+            unacknowledged.unacknowledged_updates.iter_mut().map(|update| &mut update.status).collect()
+        }
+        _ => Vec::new(),
+    };
+    statuses.retain(|status| status.container_status.is_some());
+    let grants = api.policy().now().grants;
+    if !statuses.is_empty()
+        && !grants.policies.is_empty()
+        && let Some(view) = api.context.reader.view().await
+    {
+        let paths = view.paths_of_executor(&call.framework, &call.executor);
+        if paths
+            .iter()
+            .filter_map(|path| grants.restrictions_at(path))
+            .any(|it| !it.allows(Rule::ClusterAccess))
+        {
+            for status in statuses {
+                status.container_status = None;
+            }
+        }
+    }
+    call
+}
+
 /// Refuses a parent that was started before its policy was set or tightened: a new process would share its privileges.
-fn check_parent(view: &View, id: &ContainerId, restrictions: Restrictions<'_>) -> Result<(), ErrorResponse> {
+/// Returns whether it has a user namespace.
+fn check_parent(
+    view: &View,
+    id: &ContainerId,
+    restrictions: Restrictions<'_>,
+) -> Result<bool, ErrorResponse> {
     let running = view.containers.get(id).filter(|parent| parent.is_running());
     let Some(pid) = running.and_then(|parent| parent.pid) else {
         return Err(bad_request(format!("Parent container {id} is not running")));
@@ -61,7 +110,7 @@ fn check_parent(view: &View, id: &ContainerId, restrictions: Restrictions<'_>) -
         checked = checked
             .and_then(|()| restrictions.require(Rule::HostUsers, "the container has the host's user ids"));
     }
-    checked.map_err(|violation| {
+    checked.map(|()| has_own_users).map_err(|violation| {
         let why = format!(
             "Container {id} is older than its workload policy; restart its task. Until then {violation}"
         );

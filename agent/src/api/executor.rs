@@ -88,6 +88,7 @@ pub(super) async fn handle(
     let is_unknown = event.is_none();
     let container = client.container(&framework, &executor);
     let call = ExecutorCall { framework: framework.clone(), executor: executor.clone(), container, event };
+    let call = super::admission::without_foreign_addresses(api, call).await;
     let answer = api.context.reader.call(call).await.ok_or_else(containers::agent_ending)?;
     answer.map_err(|refusal| match refusal {
         CallRefusal::Call(why) => {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::resources::resources_of_operation;
-use model::{ContainerId, Resource, Role};
+use model::{ContainerId, ExecutorId, FrameworkId, Resource, Role};
 use security::access::{Acls, Action, Object, Path, Policy, Restrictions, Rights, Subject, Violation};
 use wire::v1;
 
@@ -103,6 +103,20 @@ impl View {
             framework: framework.info.clone(),
             is_default_executor: root.id == *id && executor.kind.is_default(),
         })
+    }
+
+    /// The paths of the tasks of an executor.
+    pub fn paths_of_executor(&self, framework: &FrameworkId, id: &ExecutorId) -> Vec<Path> {
+        let Some(framework) = self.frameworks.get(framework) else { return Vec::new() };
+        let runs = framework.executors.values().filter(|executor| executor.run.executor == *id);
+        runs.flat_map(|executor| framework.paths_of(executor)).collect()
+    }
+
+    /// The number of running containers that API calls have launched within the outermost container around this one.
+    pub fn nested_count(&self, id: &ContainerId) -> usize {
+        let Some(root) = self.containers.get(id).map(|one| root_of(&self.containers, one)) else { return 0 };
+        let running = self.containers.values().filter(|one| one.client().is_some() && !one.is_closed);
+        running.filter(|one| root_of(&self.containers, one).id == root.id).count()
     }
 
     /// Checks a running container and those around it against a policy, which may be newer than they are.

@@ -101,3 +101,31 @@ async fn an_executor_talks_with_its_agent() {
     assert_eq!(send(at, &message()).0, 202);
     agent.stop().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restricted_executor_cant_choose_the_address_of_its_task() {
+    for is_restricted in [false, true] {
+        let mut set = TestAgent::new().await;
+        let agent = set.agent().await;
+        set.master.register().await;
+        let path = if is_restricted { "/" } else { "/shop" };
+        let grants = json!({"version": 1, "grants": [{"who": "everyone", "role": "admin", "path": "/"}], "policies": {path: {}}});
+        let grants = link::Grants { json: grants.to_string().into(), acls: String::new() };
+        set.master.send(FromMaster::Grants(grants)).await;
+        set.master.send(launch()).await;
+        set.fake.start(0).await;
+        let stream = subscribe(agent.address());
+        next(&stream, "SUBSCRIBED");
+        next(&stream, "LAUNCH");
+        let status = json!({
+            "task_id": {"value": "t"}, "state": "TASK_RUNNING", "source": "SOURCE_EXECUTOR",
+            "uuid": "Cjb1vly7TSCxlogBZekvAg==",
+            "container_status": {"network_infos": [{"ip_addresses": [{"ip_address": "192.0.2.7"}]}]},
+        });
+        assert_eq!(send(agent.address(), &call("UPDATE", json!({"update": {"status": status}}))).0, 202);
+        let networks = set.master.status().await.container_status.unwrap().network_infos;
+        assert_eq!(networks[0].ip_addresses[0].ip_address() != "192.0.2.7", is_restricted);
+        drop(stream);
+        agent.stop().await.unwrap();
+    }
+}

@@ -22,6 +22,8 @@ use crate::world::{Scenario, World};
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("restricted_groups_run_in_user_namespaces", |world| Box::pin(group(world))),
     ("exec_and_nested_containers_obey_the_policy", |world| Box::pin(nested(world))),
+    ("host_users_alone_dont_open_the_hosts_files", |world| Box::pin(host_users(world))),
+    ("a_restricted_task_has_a_limited_number_of_nested_containers", |world| Box::pin(nested_limit(world))),
     ("agent_flags_never_weaken_a_policy", |world| Box::pin(flags(world))),
     ("every_process_obeys_run_tasks_by_numeric_ids", |world| Box::pin(run_tasks(world))),
 ];
@@ -44,9 +46,13 @@ async fn start(world: &mut World) {
 
 /// Sends a policy for `/shop`. It leaves the network unrestricted, since this master has no overlay networks.
 async fn restrict(world: &World) {
+    restrict_except(world, &[]).await;
+}
+
+async fn restrict_except(world: &World, allowed: &[Rule]) {
     let mut grants = Grants::default();
-    let policy =
-        WorkloadPolicy { allow: [Rule::HostNetwork, Rule::ClusterAccess].into(), ..Default::default() };
+    let allow = [Rule::HostNetwork, Rule::ClusterAccess].iter().chain(allowed).copied().collect();
+    let policy = WorkloadPolicy { allow, ..Default::default() };
     grants.policies.insert(access::Path::of("/shop"), policy);
     world
         .master
@@ -214,6 +220,24 @@ async fn group(world: &mut World) {
     shut_down(world).await;
 }
 
+async fn nested_limit(world: &mut World) {
+    start(world).await;
+    restrict(world).await;
+    let parent = run(world, &shop_task(world, "outer", "exec sleep 1000")).await;
+    let container = container_with(&world.image());
+    let launch = async || {
+        let command = json!({"value": "exec sleep 1000"});
+        let content = json!({"container_id": child_of(&parent), "command": command, "container": container});
+        call(world, "LAUNCH_CONTAINER", content).await
+    };
+    for _ in 0..16 {
+        assert_eq!(launch().await.status, 200);
+    }
+    assert_has(&launch().await.text(), &["more than 16 nested containers", "--allow=beyond-quota"]);
+    assert_eq!(exec(world, &parent, json!({"value": "echo ok"})).await, "ok\n");
+    shut_down(world).await;
+}
+
 async fn nested(world: &mut World) {
     start(world).await;
     let older = run(world, &shop_task(world, "older", "exec sleep 1000")).await;
@@ -263,6 +287,19 @@ async fn nested(world: &mut World) {
         &launch(world, child_of(&older), show, image).await,
         &["403", "restart its task", "host-users"],
     );
+    shut_down(world).await;
+}
+
+async fn host_users(world: &mut World) {
+    start(world).await;
+    restrict_except(world, &[Rule::HostUsers]).await;
+    run_group(world, vec![shop_task(world, "a", "exec sleep 1000")]).await;
+    let a = wait_for(world, |status| status.state() == v1::TaskState::TaskRunning).await;
+    let show = json!({"value": SHOW_ROOT});
+    assert_eq!(exec(world, &a, show.clone()).await, "0\n");
+    assert_has(&exec(world, &a["parent"], show.clone()).await, &["403", "--allow=no-image"]);
+    restrict_except(world, &[Rule::HostUsers, Rule::NoImage]).await;
+    eventually("the rule is relaxed", async || exec(world, &a["parent"], show.clone()).await == "0\n").await;
     shut_down(world).await;
 }
 

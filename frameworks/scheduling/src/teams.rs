@@ -29,6 +29,7 @@ impl LaunchInfo {
                 Some(executor) => restrictions.check_group(executor, &self.tasks)?,
                 None => self.tasks.iter().try_for_each(|task| restrictions.check_task(task))?,
             }
+            restrictions.check_memory(self.executor.as_ref(), &self.tasks)?;
         }
         let of_executor = self.executor.iter().map(|executor| executor.container.as_ref());
         let containers = of_executor.chain(self.tasks.iter().map(|task| task.container.as_ref()));

@@ -99,6 +99,14 @@ fn changed(state: &State, author: &Subject, request: &GrantsRequest) -> Result<A
     before.require(author, Action::ChangeGrants, &Object::at(request.change.path()))?;
     let grants =
         before.grants.change(&request.change, author, &request.logins).map_err(CallError::Invalid)?;
+    // Marathon and Chronos would add the role to their subscriptions, which the master would refuse as a whole.
+    if let Change::Policy { policy: Some(policy), .. } = &request.change
+        && let Some(role) = policy.role.as_ref().filter(|role| !state.settings.sharing.allows(role))
+    {
+        return Err(CallError::Invalid(format!(
+            "The role {role} is not in the master's --roles; add it there"
+        )));
+    }
     let after = Policy { acls: None, grants: grants.into() };
     let is_loss =
         !matches!(request.change, Change::Grant(_)) || before.grants.rows.len() == after.grants.rows.len();

@@ -1,13 +1,14 @@
 //! Enforces workload policies when tasks are launched. The calls of all schedulers and protocols arrive here.
 
 use model::networks::wanted;
-use model::{ExecutorId, Role};
+use model::{ExecutorId, Resource, Resources, Role};
 use security::access::{Grants, PATH_LABEL, Path, Restrictions, Rule, Violation};
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
 use super::event::Offer;
 use super::state::{AgentFacts, Framework, State};
+use super::team_limits::check_port_share;
 use super::validate::tasks_in;
 
 /// One task, or a group of tasks, that a framework launches.
@@ -39,6 +40,7 @@ pub(super) fn check_launch(state: &State, workload: &Workload<'_>) -> Result<(),
         }
         check_task(&state.policy.grants, workload, task)
     });
+    let checked = checked.and_then(|()| check_ports(state, workload));
     checked.and_then(|()| check_executor(state, workload)).map_err(|why| format!("Task refused: {why}"))
 }
 
@@ -84,6 +86,9 @@ fn check_task(grants: &Grants, workload: &Workload<'_>, task: &v1::TaskInfo) -> 
         None => restrictions.check_task(task),
     };
     checked.map_err(|why| why.to_string())?;
+    restrictions
+        .check_memory(workload.executor, std::slice::from_ref(task))
+        .map_err(|why| why.to_string())?;
     check_discovery(restrictions, workload, task).map_err(|why| why.to_string())?;
     if !workload.agent.enforces_policies {
         return Err(format!(
@@ -92,6 +97,19 @@ fn check_task(grants: &Grants, workload: &Workload<'_>, task: &v1::TaskInfo) -> 
         ));
     }
     Ok(())
+}
+
+/// Requires that a launch leaves ports of its agent to other teams.
+fn check_ports(state: &State, workload: &Workload<'_>) -> Result<(), String> {
+    let grants = &state.policy.grants;
+    let Some(task) = workload.tasks.first().filter(|_| !grants.policies.is_empty()) else { return Ok(()) };
+    let Some(restrictions) = grants.restrictions_at(&workload.path_of(task)) else { return Ok(()) };
+    let Some(agent) = state.agents.get(&workload.agent.id) else { return Ok(()) };
+    let of_executor = workload.executor.iter().flat_map(|executor| &executor.resources);
+    let messages = workload.tasks.iter().flat_map(|task| &task.resources).chain(of_executor);
+    let wanted: Resources = messages.filter_map(|message| Resource::from_wire(message).ok()).collect();
+    check_port_share(restrictions, agent, &workload.offer.role, &wanted.ports())
+        .map_err(|why| why.to_string())
 }
 
 /// Requires that the host ports which a task announces are its own. Otherwise the gateway would forward requests to the

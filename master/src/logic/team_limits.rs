@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use model::resources::Conversion;
+use model::resources::{Conversion, Ranges};
 use model::{AgentId, FrameworkId, Resource, Resources, Role, Timestamp};
 use prost::Message as _;
-use security::access::{Action, Object, Path, Policy, Subject};
+use security::access::{Action, Object, Path, Policy, Restrictions, Rule, Subject, Violation};
 
 use super::offers;
 use super::roles::role_usage;
@@ -25,6 +25,8 @@ pub(super) const MAX_FRAMEWORKS: usize = 256;
 const MAX_RESERVATIONS: usize = 400;
 /// Maximum size of their descriptions in bytes.
 const MAX_RESERVATION_BYTES: usize = 400 << 10;
+/// Number of an agent's ports that a team may always have, even if that is more than half of them.
+const MIN_PORT_SHARE: u64 = 100;
 
 /// Whether the limits of teams apply to a client.
 pub(super) fn is_member(policy: &Policy, subject: &Subject) -> bool {
@@ -107,6 +109,42 @@ pub(super) fn check_reservation_count(agent: &Agent, steps: &[Conversion]) -> Re
         }
     }
     Ok(())
+}
+
+/// Limits the ports that the team of a policy's role uses and reserves on an agent, since quota counts only scalars.
+/// Unlike the other limits, this one holds for every client.
+pub(super) fn check_port_share(
+    restrictions: Restrictions<'_>,
+    agent: &Agent,
+    role: &Role,
+    wanted: &Ranges,
+) -> Result<(), Violation> {
+    if wanted.is_empty() || restrictions.policy.role.is_none() {
+        return Ok(());
+    }
+    let count = |ports: &Ranges| {
+        ports
+            .pairs()
+            .iter()
+            .fold(0, |sum: u64, (first, last)| sum.saturating_add(last - first).saturating_add(1))
+    };
+    let team = team_of(role);
+    let mut held = agent.total.filter(|it| it.reserved_for().is_within(&team)).ports();
+    for used in agent.used.values() {
+        held.add(
+            &used.filter(|it| it.kind.allocated_to.as_ref().is_some_and(|to| to.is_within(&team))).ports(),
+        );
+    }
+    let share = (count(&agent.total.ports()) / 2).max(MIN_PORT_SHARE);
+    let before = count(&held);
+    held.add(wanted);
+    if count(&held) <= share.max(before) {
+        return Ok(());
+    }
+    restrictions.require(
+        Rule::BeyondQuota,
+        format_args!("the role {team} would have more than {share} ports of one agent"),
+    )
 }
 
 /// Requires that a reservation through the operator API stays within the quota limits. Offers do that for schedulers.

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use model::Resources;
 use model::docker::RunOptions;
 use model::networks::{BUILT_IN_NETWORK, wanted};
 use wire::v1;
@@ -36,6 +37,8 @@ const DEFAULT_CAPABILITIES: [Capability; 12] = [
 ];
 /// Linux: the highest RLIMIT_NICE that allows no negative nice value.
 const MAX_NICE_LIMIT: u64 = 20;
+/// Minimum memory request of a container, in MB.
+const MIN_MEMORY: f64 = 1.0;
 /// Maximum number of characters of a name or path that a message repeats.
 const MAX_QUOTED: usize = 200;
 
@@ -69,6 +72,33 @@ impl Restrictions<'_> {
                 self.check_image(task.container.as_ref())?;
             }
             self.check_options(task.container.as_ref(), task.command.as_ref(), Parent::Container)?;
+        }
+        Ok(())
+    }
+
+    /// Requires that the memory which tasks can use is what they request, since only requests count against a quota.
+    /// A container that requests none has no limit.
+    pub fn check_memory(
+        &self,
+        executor: Option<&v1::ExecutorInfo>,
+        tasks: &[v1::TaskInfo],
+    ) -> Result<(), Violation> {
+        let memory =
+            |resources: &[v1::Resource]| Resources::from_wire(resources).map(|all| all.mem().as_f64());
+        for task in tasks {
+            // An executor outlives its tasks. Invalid resources are reported by the master's validation.
+            let outer = executor.map_or(&task.resources, |executor| &executor.resources);
+            let (Ok(of_outer), Ok(requested)) = (memory(outer), memory(&task.resources)) else { continue };
+            if of_outer < MIN_MEMORY {
+                let what = format_args!("the container requests less than {MIN_MEMORY} MB of memory");
+                self.require(Rule::BeyondQuota, what)?;
+            }
+            // Requests are rounded to thousandths.
+            if task.limits.get("mem").is_some_and(|limit| limit.value > requested + 0.001) {
+                let what =
+                    format_args!("the container has a memory limit above its request of {requested} MB");
+                self.require(Rule::BeyondQuota, what)?;
+            }
         }
         Ok(())
     }

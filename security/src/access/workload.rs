@@ -35,10 +35,12 @@ pub enum Rule {
     AgentLoopback,
     /// Connections to other teams' containers, and to the ports of agents and masters.
     ClusterAccess,
+    /// What no quota covers: memory beyond the request, and most ports of an agent.
+    BeyondQuota,
 }
 
 impl Rule {
-    pub const ALL: [Rule; 9] = [
+    pub const ALL: [Rule; 10] = [
         Rule::NoImage,
         Rule::HostUsers,
         Rule::HostNetwork,
@@ -48,6 +50,7 @@ impl Rule {
         Rule::OtherNetworks,
         Rule::AgentLoopback,
         Rule::ClusterAccess,
+        Rule::BeyondQuota,
     ];
 
     pub fn as_str(self) -> &'static str {
@@ -61,6 +64,7 @@ impl Rule {
             Rule::OtherNetworks => "other-networks",
             Rule::AgentLoopback => "agent-loopback",
             Rule::ClusterAccess => "cluster-access",
+            Rule::BeyondQuota => "beyond-quota",
         }
     }
 }

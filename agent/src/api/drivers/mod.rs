@@ -235,6 +235,7 @@ async fn register(
 }
 
 async fn apply(api: &Api, call: ExecutorCall) -> Result<(), String> {
+    let call = super::admission::without_foreign_addresses(api, call).await;
     api.context.reader.call(call).await.ok_or("the agent is ending")?.map_err(|refusal| match refusal {
         CallRefusal::Call(why) => why.to_string(),
         CallRefusal::OtherExecutor => "the sender is another executor".to_owned(),

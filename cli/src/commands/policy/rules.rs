@@ -18,7 +18,8 @@ pub const HELP: &str = "A policy applies at its path and below, and forbids all 
     privileged      privileged mode, the host's PID or IPC namespace, raised priorities\n  \
     other-networks  networks that the policy doesn't list, including the bridge network\n  \
     agent-loopback  fetches and pulls from the agent's own addresses\n  \
-    cluster-access  connections to other teams, and to the ports of agents and masters";
+    cluster-access  connections to other teams, and to the ports of agents and masters\n  \
+    beyond-quota    memory beyond the request, most ports of an agent, many nested containers";
 
 pub fn arguments() -> [Arg; 2] {
     [

@@ -75,8 +75,8 @@ impl Workloads {
         }
         if !refused.is_empty() {
             print::note(format_args!(
-                "warning: the policy of {path} would refuse these running tasks, which keep their rights until they are \
-                 restarted: {}",
+                "warning: these tasks keep running with their rights, but the policy of {path} would refuse to start them \
+                 again: {}",
                 named(&refused)
             ));
         }
@@ -99,8 +99,14 @@ fn violation(
 ) -> Option<String> {
     let restrictions = grants.restrictions_at(&placed.path)?;
     let container = placed.task.container.as_deref().cloned();
-    let task = v1::TaskInfo { container, executor: executor.cloned(), ..v1::TaskInfo::default() };
-    match restrictions.check_task(&task) {
+    let task = v1::TaskInfo {
+        container,
+        executor: executor.cloned(),
+        resources: placed.task.resources.clone(),
+        limits: placed.task.limits.clone(),
+        ..v1::TaskInfo::default()
+    };
+    match restrictions.check_task(&task).and_then(|()| restrictions.check_memory(executor, &[task])) {
         Err(violation) => Some(format!("rule {}", violation.rule)),
         Ok(()) => restrictions.check_role(placed.role).err().map(|wrong| format!("role {}", wrong.role)),
     }

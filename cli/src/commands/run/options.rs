@@ -164,6 +164,8 @@ pub struct RunOptions {
     pub role: Role,
     /// Whether the user chose the role.
     pub is_role_given: bool,
+    /// Whether the task has the default memory limit of an image, which is above its request.
+    pub has_image_limits: bool,
     pub principal: Option<String>,
     /// Kill the task after this run time.
     pub kill_after: Option<Duration>,
@@ -256,6 +258,7 @@ impl RunOptions {
             has_terminal: values.bool("tty")?,
             role: role(values.text("role").unwrap_or("*"))?,
             is_role_given: values.text("role").is_some(),
+            has_image_limits: !usual_limits.is_empty() && values.text("limits").is_none(),
             principal: principal(flags)?,
             kill_after: values.duration("kill_after")?,
             wait: values.duration("wait")?.unwrap_or(Duration::from_secs(15)),

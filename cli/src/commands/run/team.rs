@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::bail;
 use coordination::{HostPort, LeaderDetector};
-use model::Resources;
+use model::{Milli, Resource};
 use sdk::launch::TaskDescription;
-use security::access::{PATH_LABEL, Path, PathPolicy, Role};
+use security::access::{PATH_LABEL, Path, PathPolicy, Role, Rule};
 use wire::v1::container_info::Type;
 use wire::v1::network_info::PortMapping;
 use wire::v1::{AgentId, NetworkInfo};
@@ -21,6 +21,8 @@ use crate::commands::secret::uses;
 const POLICY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of a user's paths whose policies are requested.
 const MAX_PATHS: usize = 20;
+/// Default memory of `tepui run IMAGE` under a policy that allows no limit above the request.
+const IMAGE_MEMORY: Milli = Milli::from_millis(128_000);
 
 /// The answer to `GET /access/may`.
 struct Access {
@@ -121,9 +123,17 @@ fn join(options: &mut RunOptions, team: &Team) -> anyhow::Result<()> {
         join_by_default(&mut options.task, network);
     }
     restrictions.check_role(options.role.as_str())?;
+    if options.has_image_limits && !restrictions.allows(Rule::BeyondQuota) {
+        let task = &mut options.task.base;
+        task.limits.clear();
+        task.resources = task.resources.filter(|resource| &*resource.name != "mem");
+        task.resources.add_one(&Resource::scalar("mem", IMAGE_MEMORY));
+    }
     let mut example = options.task.clone();
     publish::apply(&vec![PortMapping::default(); options.ports.len()], &mut example);
-    Ok(restrictions.check_task(&example.into_task_info(&AgentId::default(), &Resources::none()))?)
+    let example = example.into_task_info(&AgentId::default(), &options.task.base.resources);
+    restrictions.check_task(&example)?;
+    Ok(restrictions.check_memory(None, &[example])?)
 }
 
 /// Puts a task without `--network` into this network, also if `--publish` implies the bridge.

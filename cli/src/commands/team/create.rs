@@ -8,23 +8,28 @@ use clap::{Arg, ArgMatches, Command};
 use model::flags::invalid_flag;
 use model::networks::Subnet;
 use sdk::http::HttpRequest;
-use security::access::{Change, Grant, Grants, Path, Role, Who};
+use security::access::{Change, Grant, Grants, Path, Role, Subject, Who};
 use serde_json::json;
 
+use super::definitions::{Schedulers, migration_warnings};
 use super::settings::{self, Settings};
 use super::{close, fetch_team, name_argument, subnet};
 use crate::api;
+use crate::commands::app::client::MARATHON;
+use crate::commands::job::client::CHRONOS;
 use crate::commands::network;
 use crate::commands::policy::workloads::Workloads;
 use crate::commands::policy::{change, fetch_grants, rules};
 use crate::commands::task::{Cluster, with_cluster};
 use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags, repeatable, switch};
-use crate::print;
+use crate::print::{self, visible};
 
 pub(super) const FLAGS: FlagSet = FlagSet {
     flags: &[
         api::MASTER,
+        MARATHON,
+        CHRONOS,
         switch(
             "force",
             "Also set a quota below the team's use, and close the cluster if clients lose their access.",
@@ -56,6 +61,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let parse = |text: &String| text.trim().parse().map_err(|why: String| invalid_flag("subnet", text, &why));
     let subnet = matches.get_one::<String>("subnet").map(parse).transpose()?;
     let as_json = flags.values.bool("json")?;
+    let schedulers = Schedulers::from_flags(flags)?;
     let team = with_cluster(flags, async |cluster| {
         let grants = fetch_grants(&cluster).await?;
         let workloads = Workloads::fetch(&cluster).await?;
@@ -67,11 +73,23 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         settings.set_quota(&cluster).await?;
         create_network(&cluster, settings.name, subnet, &workloads).await?;
         let mut policy = grants.policies.get(&path).cloned().unwrap_or_default();
+        let is_new = policy.role.is_none();
         policy.role.get_or_insert_with(|| settings.name.to_owned());
         if !policy.networks.iter().any(|network| network == settings.name) {
             policy.networks.push(settings.name.to_owned());
         }
         settings.set_policy(&cluster, policy).await?;
+        if is_new {
+            let warnings = match schedulers.definitions(&workloads, &path).await {
+                Ok(older) => migration_warnings(settings.name, &older),
+                Err(why) => {
+                    vec![format!("warning: failed to look for older apps and jobs at {path}: {why:#}")]
+                }
+            };
+            for warning in warnings {
+                print::note(visible(&warning));
+            }
+        }
         let grants = grant(&cluster, &settings, members).await?;
         workloads.warn_about_violations(&grants, &path);
         if grants.is_open() {
@@ -80,10 +98,29 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
                 "the team is set up, but everyone is still admin; fix this and run the command again",
             )?;
         }
+        for grant in unrestricted_grants(&fetch_grants(&cluster).await?, settings.name) {
+            print::note(visible(&format!(
+                "warning: by the grant '{grant}' members can run tasks without a workload policy. Revoke it, or: tepui \
+                 policy set {}",
+                grant.path
+            )));
+        }
         fetch_team(&cluster, settings.name).await
     })?;
     print::result(as_json, &json!(team), &team.summary()).map_err(failed)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// The grants of a closed cluster by which a team's members, other than its admins, can edit a path without a policy.
+fn unrestricted_grants<'a>(grants: &'a Grants, team: &str) -> Vec<&'a Grant> {
+    let members = grants.teams.get(team).into_iter().flatten();
+    let members: Vec<Subject> = members.map(|name| Subject::named(name)).collect();
+    let is_of_member = |row: &&Grant| members.iter().any(|member| grants.includes(&row.who, member));
+    let is_cluster_admin = |row: &Grant| row.role == Role::Admin && row.path.is_root();
+    let rows = grants.rows.iter().filter(|row| row.role >= Role::Edit && !is_cluster_admin(row));
+    rows.filter(|row| !grants.is_open() && grants.restrictions_at(&row.path).is_none())
+        .filter(is_of_member)
+        .collect()
 }
 
 /// Creates the team's network unless it exists. The master refuses another subnet for an existing one.
@@ -113,4 +150,24 @@ async fn grant(cluster: &Cluster, settings: &Settings<'_>, add: BTreeSet<String>
         return Ok(grants);
     }
     change(cluster, &Change::Grant(grant), false).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grants_that_lead_around_the_policy_are_found() {
+        let row = |who, role, path| json!({"who": who, "role": role, "path": path});
+        let rows = [
+            row("everyone", "view", "/"),
+            row("anna", "edit", "/lab"),
+            row("ben", "edit", "/old"),
+            row("team:shop", "edit", "/shop"),
+        ];
+        let grants =
+            json!({"version": 1, "grants": rows, "teams": {"shop": ["anna"]}, "policies": {"/shop": {}}});
+        let grants: Grants = serde_json::from_value(grants).unwrap();
+        assert_eq!(unrestricted_grants(&grants, "shop"), [&grants.rows[1]]);
+    }
 }

@@ -14,10 +14,11 @@ use serde_json::json;
 use tokio::time::{Instant, sleep};
 use wire::v1::resource::reservation_info::Type as ReservationType;
 
+use super::definitions::Schedulers;
 use super::{name_argument, name_of, unknown_team};
-use crate::api::{self, list, text};
-use crate::commands::app::client::{MARATHON, Marathon};
-use crate::commands::job::client::{CHRONOS, Chronos};
+use crate::api;
+use crate::commands::app::client::MARATHON;
+use crate::commands::job::client::CHRONOS;
 use crate::commands::policy::workloads::{Workloads, named};
 use crate::commands::policy::{change, fetch_grants};
 use crate::commands::task::{Cluster, with_cluster};
@@ -53,8 +54,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = name_of(matches)?;
-    let schedulers =
-        Schedulers { flags, marathon: Marathon::from_flags(flags)?, chronos: Chronos::from_flags(flags)? };
+    let schedulers = Schedulers::from_flags(flags)?;
     let force = flags.values.bool("force")?;
     let as_json = flags.values.bool("json")?;
     let path = Path::of(name);
@@ -68,7 +68,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             let workloads = Workloads::fetch(&cluster).await?;
             let mut remaining = remaining(&workloads, &path);
             if !force {
-                remaining.extend(schedulers.definitions(&workloads, &path).await?);
+                // Without the policy, those that don't run now would start unrestricted.
+                let found = schedulers.definitions(&workloads, &path).await;
+                let found = found.context("failed to list the team's apps and jobs; --force skips that")?;
+                remaining.extend(found.iter().map(ToString::to_string));
             }
             if !remaining.is_empty() {
                 bail!("the team {name} still has {}; remove them first", named(&remaining));
@@ -105,51 +108,6 @@ fn remaining(workloads: &Workloads, path: &Path) -> Vec<String> {
         }
     }
     tasks.chain(reserved.into_iter().rev()).collect()
-}
-
-struct Schedulers<'a> {
-    flags: &'a Flags,
-    marathon: Marathon,
-    chronos: Chronos,
-}
-
-impl Schedulers<'_> {
-    /// The apps, pods and jobs at a path. Without the policy, those that don't run now would start unrestricted.
-    async fn definitions(&self, workloads: &Workloads, path: &Path) -> anyhow::Result<Vec<String>> {
-        let exists = |name: &str| {
-            self.flags
-                .values
-                .text(name)
-                .is_some_and(|it| ![MARATHON.default, CHRONOS.default].contains(&Some(it)))
-                || workloads.frameworks().any(|framework| framework.framework_info.name == name)
-        };
-        let hint = |name: &str| format!("failed to ask for the team's workloads; give --{name}, or --force");
-        let mut found = Vec::new();
-        if exists("marathon") {
-            let apps = self.marathon.get("/v2/apps").await.with_context(|| hint("marathon"))?;
-            let pods = self.marathon.get("/v2/pods").await.with_context(|| hint("marathon"))?;
-            let all = list(&apps, "apps").iter().chain(pods.as_array().into_iter().flatten());
-            let ids: BTreeSet<&str> = all.map(|app| text(app, "id")).collect();
-            found.extend(
-                ids.into_iter().filter(|id| path.covers(&Path::of(id))).map(|id| format!("app {id}")),
-            );
-        }
-        if exists("chronos") {
-            let jobs = self.chronos.get("/jobs").await.with_context(|| hint("chronos"))?;
-            let paths = jobs
-                .as_array()
-                .into_iter()
-                .flatten()
-                .map(|job| format!("{}/{}", text(job, "group"), text(job, "name")));
-            found.extend(
-                paths
-                    .map(|job| Path::of(&job))
-                    .filter(|job| path.covers(job))
-                    .map(|job| format!("job {job}")),
-            );
-        }
-        Ok(found)
-    }
 }
 
 /// Removes the members, the team's grants, and those of others at its path, who would otherwise lose the restrictions.

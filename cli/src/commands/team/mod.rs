@@ -5,6 +5,7 @@
 
 mod close;
 mod create;
+mod definitions;
 mod delete;
 mod list;
 mod settings;
@@ -51,7 +52,7 @@ fn name_argument() -> Arg {
 /// The name of a team, which must also be valid for a Marathon group, a role and a network.
 fn name_of(matches: &ArgMatches) -> Result<&str, CommandError> {
     let given = matches.get_one::<String>("team").map_or("", |text| text.trim());
-    let name = given.strip_prefix("team:").or_else(|| given.strip_prefix('/')).unwrap_or(given);
+    let name = given.strip_prefix("team:").unwrap_or(given).trim_matches('/');
     let is_allowed = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if !(1..=63).contains(&name.len()) || !name.chars().all(is_allowed) || name.trim_matches('-') != name {
         return Err(usage(format!(

@@ -24,6 +24,9 @@ pub(super) fn members(
     argument: &str,
 ) -> Result<Option<BTreeSet<String>>, CommandError> {
     let member = |name: String| match name.parse().map_err(usage)? {
+        Who::Name(name) if argument != "remove" && name.contains([' ', ';']) => {
+            Err(usage(format!("--{argument}: separate the names in '{name}' with commas")))
+        }
         Who::Name(name) => Ok(name),
         other => Err(usage(format!("{other} can't be a member: teams consist of names"))),
     };

@@ -177,7 +177,7 @@ fn example_launch(name: &JobName, spec: &Spec) -> LaunchInfo {
         spec: Arc::new(spec.clone()),
         arguments: None,
         agent: Arc::new(agent),
-        resources: std::iter::once(ports).collect(),
+        resources: [ports, Resource::scalar("mem", spec.task.mem)].into_iter().collect(),
     };
     task_info(&launch).into()
 }

@@ -97,6 +97,18 @@ impl Admission<'_> {
             Err(Refusal::rule(field, why))
         };
         let role = self.view.settings.role_of(spec);
+        // Another role would stop its instances for good: they stay with their reservations, which the master refuses.
+        let resident = self.view.run_spec(id).map(|(_, goal)| &goal.spec).filter(|spec| spec.is_resident());
+        if let Some(role) = resident.map(|spec| self.view.settings.role_of(spec))
+            && *role != required
+            && self.grants.restrictions_at(&Path::of(id.as_str())).is_some_and(|it| it.policy.role.is_some())
+        {
+            let why = format!(
+                "{id} must run in the role {required}, but its volumes are reserved for {role}. An admin of the cluster \
+                 can exempt it from the quota: tepui policy set {id} --role={role}"
+            );
+            return Err(Refusal::rule("/role", why));
+        }
         if *role != required {
             return refuse("/role", role);
         }

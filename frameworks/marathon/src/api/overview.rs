@@ -68,12 +68,15 @@ impl ApiRequest {
         let mut explained = view.explanation(self.now, id, true);
         if let Some(why) = self.policy_obstacle(&view, id) {
             explained = Explanation::new(format!("no new instance can be launched: {why}"))
-                .with_remedy(format!("Running instances stay. Change the app with `tepui app update {id}`."));
+                .with_remedy(format!("Running instances stay. `tepui app update {id} FILE --replace` gives it the policy's defaults."));
         }
-        let Some(problem) = self.leader.event_loop.problem() else { return explained };
-        Explanation::new(problem).with_remedy(format!(
-            "Tasks run on, but none is started or stopped. The last known state: {}.",
-            explained.headline
-        ))
+        if let Some(problem) = self.leader.event_loop.problem() {
+            explained = Explanation::new(problem).with_remedy(format!(
+                "Tasks run on, but none is started or stopped. The last known state: {}.",
+                explained.headline
+            ));
+        }
+        explained.remedies.extend(super::claims::closed_routes(&view, id));
+        explained
     }
 }

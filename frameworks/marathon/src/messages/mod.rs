@@ -8,7 +8,7 @@ mod task;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use model::{AgentId, Resources};
+use model::{AgentId, Milli, Resource};
 use scheduling::LaunchInfo;
 
 use crate::logic::{
@@ -54,11 +54,15 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         delegated_check: spec.delegated_check(),
         reservation: None,
     };
+    // The containers of a pod take their parts from this.
+    let plenty = Milli::from_millis(1 << 48);
+    let mem = if spec.pod.is_some() { plenty } else { spec.mem };
+    let scalars = [("cpus", plenty), ("mem", mem), ("disk", plenty), ("gpus", plenty)];
     launch_info(&Launch {
         id: InstanceId { app: app.clone(), uuid: Uuid::MIN },
         instance,
         spec: SharedSpec::new(spec.clone()),
-        resources: Resources::none(),
+        resources: scalars.into_iter().map(|(name, amount)| Resource::scalar(name, amount)).collect(),
         enforces_role: false,
         first_version: Version::default(),
         settings: settings.clone(),

@@ -123,6 +123,8 @@ fn violations_are_refused_with_their_rule_until_an_admin_allows_it() {
         (docker(json!({"parameters": [{"key": "cap-add", "value": "SYS_ADMIN"}]})), Rule::Capabilities),
         (json!({"container": {"docker": {"image": "web"}, "volumes": volumes}}), Rule::HostPaths),
         (json!({"fetch": [{"uri": "http://localhost/a"}]}), Rule::AgentLoopback),
+        (json!({"mem": 0}), Rule::BeyondQuota),
+        (json!({"resourceLimits": {"mem": "unlimited"}}), Rule::BeyondQuota),
     ] {
         let mut fixture = Fixture::new();
         let app = app(fields);
@@ -134,6 +136,10 @@ fn violations_are_refused_with_their_rule_until_an_admin_allows_it() {
     }
     let mut fixture = Fixture::new();
     assert_refused(fixture.put_pod(&pod(json!({"exec": {"command": {"shell": "true"}}}))), "rule no-image");
+    let limited =
+        |mem: u32| pod(json!({"image": {"kind": "DOCKER", "id": "web"}, "resourceLimits": {"mem": mem}}));
+    assert_refused(fixture.put_pod(&limited(33)), "rule beyond-quota");
+    fixture.put_pod(&limited(32)).unwrap();
     fixture.client = "ops";
     assert_refused(fixture.put("/bank/web", &app(json!({"networks": [{"name": "shop"}]}))), "another team");
 }
@@ -208,6 +214,22 @@ fn apps_older_than_their_policy_can_only_shrink() {
     assert_eq!(fixture.spec("/shop/web"), before);
     assert_refused(fixture.put("/shop/web", &json!({"version": version})), "rule no-image");
     fixture.submit(|view, _| change::delete_app(view, &id)).unwrap();
+}
+
+#[test]
+fn an_app_with_volumes_of_another_role_is_told_how_to_keep_them() {
+    let mut fixture = Fixture::without_policy();
+    let volume = json!({"containerPath": "data", "mode": "RW", "persistent": {"size": 10}});
+    let old = json!({"container": {"docker": {"image": "db"}, "volumes": [volume]}});
+    fixture.put("/shop/db", &old).unwrap();
+    let role = fixture.scheduler.view().settings.role_of(&fixture.spec("/shop/db")).clone();
+    fixture.set_policy(&[Rule::HostNetwork]);
+    let change = json!({"mem": 200});
+    assert_refused(fixture.put("/shop/db", &json!({"role": "shop"})), "its volumes are reserved");
+    assert_refused(fixture.put("/shop/db", &change), &format!("tepui policy set /shop/db --role={role}"));
+    let exempt = WorkloadPolicy { role: Some(role), ..fixture.grants.policies[&Path::of("/shop")].clone() };
+    fixture.grants.policies.insert(Path::of("/shop/db"), exempt);
+    fixture.put("/shop/db", &change).unwrap();
 }
 
 #[test]

@@ -102,7 +102,7 @@ pub(super) fn validate(
     }
     within_limits(state, agent, requester, operation).map_err(Refusal::Invalid)?;
     if matches!(operation.r#type(), Type::Reserve | Type::Create | Type::GrowVolume) {
-        within_policy_roles(state, &steps).map_err(Refusal::Invalid)?;
+        within_policies(state, agent, &steps).map_err(Refusal::Invalid)?;
         if team_limits::is_member(&state.policy, &subject) {
             team_limits::check_reservation_count(agent, &steps).map_err(Refusal::Invalid)?;
         }
@@ -110,11 +110,17 @@ pub(super) fn validate(
     Ok(steps)
 }
 
-/// Requires that reservations and volumes are in the role of the workload policy at their path.
-fn within_policy_roles(state: &State, steps: &[Conversion]) -> Result<(), String> {
+/// Requires that reservations and volumes are in the role of the workload policy at their path, and within its
+/// share of ports.
+fn within_policies(state: &State, agent: &Agent, steps: &[Conversion]) -> Result<(), String> {
     team_limits::reserved_roles(steps).iter().try_for_each(|role| {
-        let restrictions = state.policy.grants.restrictions_at(&Path::of(role.as_str()));
-        restrictions.map_or(Ok(()), |it| it.check_role(role.as_str()).map_err(|why| why.to_string()))
+        let Some(restrictions) = state.policy.grants.restrictions_at(&Path::of(role.as_str())) else {
+            return Ok(());
+        };
+        restrictions.check_role(role.as_str()).map_err(|why| why.to_string())?;
+        let given: Resources = steps.iter().flat_map(|step| &step.given).cloned().collect();
+        team_limits::check_port_share(restrictions, agent, role, &given.ports())
+            .map_err(|why| why.to_string())
     })
 }
 

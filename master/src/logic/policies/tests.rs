@@ -8,6 +8,7 @@ use security::{Caller, SecretsKeys};
 use serde_json::{Value, json};
 use wire::v1;
 
+use crate::logic::grants::GrantsRequest;
 use crate::logic::secrets::{SecretChange, StoredSecret};
 use crate::logic::team_limits::MAX_FRAMEWORKS;
 use crate::logic::{
@@ -59,7 +60,7 @@ impl Master {
         let mut master = Master { state, now: Timestamp::ZERO, refusals: Vec::new(), counter: 0 };
         master.step(Event::Elected(Box::new(contents)));
         let registration = Box::new(AgentRegistration {
-            total: model::resources::parse("cpus:8;mem:4096;disk:1000;ports:[100-200]", &Role::star())
+            total: model::resources::parse("cpus:8;mem:4096;disk:1000;ports:[100-499]", &Role::star())
                 .unwrap(),
             capabilities: vec!["AGENT_OPERATION_FEEDBACK".to_owned()],
             enforces_policies,
@@ -152,7 +153,7 @@ impl Master {
             paths.iter().map(|path| json!({"key": "tepui.path", "value": path})).collect();
         let image = json!({"image": {"type": "DOCKER", "docker": {"name": "alpine"}}});
         json!({"name": "t", "task_id": {"value": format!("t{}", self.counter)}, "agent_id": {"value": "m-S0"},
-            "resources": [scalar("cpus", 0.1)], "command": {"value": "true"}, "labels": {"labels": labels},
+            "resources": [scalar("cpus", 0.1), scalar("mem", 32.0)], "command": {"value": "true"}, "labels": {"labels": labels},
             "container": {"type": "MESOS", "mesos": image, "network_infos": [{"name": "shop"}]}})
     }
 
@@ -263,11 +264,52 @@ fn restricted_tasks_announce_only_their_own_host_ports() {
             task["discovery"] = json!({"visibility": "FRAMEWORK", "ports": {"ports": [port]}});
             let range = json!({"range": [{"begin": number.min(150), "end": number.min(150)}]});
             task["resources"] =
-                json!([scalar("cpus", 0.1), {"name": "ports", "type": "RANGES", "ranges": range}]);
+                json!([scalar("mem", 32.0), {"name": "ports", "type": "RANGES", "ranges": range}]);
         })
     };
     assert_refused(&announce(5051, "host"), "announces the host port 5051");
     assert_eq!([announce(5051, "container"), announce(100, "host")], ["", ""]);
+}
+
+#[test]
+fn restricted_tasks_use_no_memory_beyond_their_request() {
+    let mut master = with_framework("anna", "shop");
+    let refusal = master.launch(&[], |task| task["resources"] = json!([scalar("cpus", 0.1)]));
+    assert_refused(&refusal, "less than 1 MB of memory");
+    for limit in [json!(33), json!("Infinity")] {
+        let refusal = master.launch(&[], |task| task["limits"] = json!({"mem": {"value": limit}}));
+        assert_refused(&refusal, "--allow=beyond-quota");
+    }
+}
+
+#[test]
+fn one_team_cant_take_all_ports_of_an_agent() {
+    let ports = |first: u16, last: u16| json!({"name": "ports", "type": "RANGES", "ranges": {"range": [{"begin": first, "end": last}]}});
+    let mut master = with_framework("anna", "shop");
+    let launch = |master: &mut Master, ports: Value| {
+        master.launch(&[], |task| task["resources"] = json!([scalar("mem", 32.0), ports]))
+    };
+    assert_eq!(launch(&mut master, ports(100, 199)), "");
+    assert_eq!(master.reserve("anna", "shop/a", ports(200, 299)), "");
+    assert_refused(&launch(&mut master, ports(300, 300)), "more than 200 ports");
+    assert_refused(&master.reserve("anna", "shop", ports(300, 300)), "more than 200 ports");
+    assert_eq!(master.reserve("bank", "bank", ports(300, 499)), "");
+}
+
+#[test]
+fn a_policy_needs_a_role_that_the_master_allows() {
+    let mut master = Master::new(true);
+    Arc::make_mut(&mut master.state.policy.grants).rows[0].role = security::access::Role::Admin;
+    let roles = Some([Role::new("shop").unwrap()].into());
+    Arc::make_mut(&mut Arc::make_mut(&mut master.state.settings).sharing).roles = roles;
+    let mut set = |role: &str| {
+        let change = json!({"policy": {"path": "/new", "policy": {"role": role}}});
+        let change = serde_json::from_value(change).unwrap();
+        let request = GrantsRequest { change, logins: Vec::new(), force: false };
+        master.operate("marathon", OperatorAction::Grants(request.into()))
+    };
+    assert_refused(&set("new"), "--roles");
+    assert_eq!(set("shop"), "");
 }
 
 #[test]
@@ -368,6 +410,20 @@ fn teams_cant_starve_others_by_holding_or_regaining_offers() {
             }
         }
     }
+}
+
+#[test]
+fn tasks_outlive_the_credentials_of_their_scheduler_by_a_day() {
+    let mut master = with_framework("marathon", "shop");
+    assert_eq!(master.launch(&["/shop/web"], |_| {}), "");
+    let id = FrameworkId::from("f");
+    let stream = master.state.frameworks.get(&id).unwrap().stream.unwrap();
+    master.step(Event::StreamRevoked { stream });
+    master.wait(100);
+    assert!(master.state.frameworks.get(&id).unwrap().stream.is_none());
+    master.now = master.now + Duration::from_secs(24 * 3600);
+    master.wait(1);
+    assert!(!master.state.frameworks.contains(&id));
 }
 
 #[test]

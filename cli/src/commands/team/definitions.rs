@@ -1,0 +1,127 @@
+//! The apps, pods and jobs at a team's path, including those without a running task.
+
+use std::fmt;
+
+use anyhow::Context as _;
+use security::access::Path;
+use serde_json::Value;
+
+use crate::api::{list, text};
+use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::job::client::{CHRONOS, Chronos};
+use crate::commands::policy::workloads::{Workloads, named};
+use crate::context::CommandError;
+use crate::flags::Flags;
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Definition {
+    kind: &'static str,
+    path: Path,
+    /// The role for which its persistent volumes are reserved, if it has any.
+    volume_role: Option<String>,
+}
+
+impl Definition {
+    /// Reads an app or a pod.
+    fn of_app(app: &Value) -> Definition {
+        let mut volumes = list(&app["container"], "volumes").iter().chain(list(app, "volumes"));
+        let is_resident = volumes.any(|volume| volume["persistent"].is_object());
+        let volume_role = is_resident.then(|| text(app, "role").to_owned());
+        Definition { kind: "app", path: Path::of(text(app, "id")), volume_role }
+    }
+
+    fn of_job(job: &Value) -> Definition {
+        let path = Path::of(&format!("{}/{}", text(job, "group"), text(job, "name")));
+        Definition { kind: "job", path, volume_role: None }
+    }
+}
+
+impl fmt::Display for Definition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.kind, self.path)
+    }
+}
+
+pub(super) struct Schedulers<'a> {
+    flags: &'a Flags,
+    marathon: Marathon,
+    chronos: Chronos,
+}
+
+impl Schedulers<'_> {
+    pub(super) fn from_flags(flags: &Flags) -> Result<Schedulers<'_>, CommandError> {
+        Ok(Schedulers { flags, marathon: Marathon::from_flags(flags)?, chronos: Chronos::from_flags(flags)? })
+    }
+
+    /// Asks the schedulers that the cluster has for their definitions at a path.
+    pub(super) async fn definitions(
+        &self,
+        workloads: &Workloads,
+        path: &Path,
+    ) -> anyhow::Result<Vec<Definition>> {
+        let exists = |name: &str| {
+            let given = self.flags.values.text(name);
+            given.is_some_and(|it| ![MARATHON.default, CHRONOS.default].contains(&Some(it)))
+                || workloads.frameworks().any(|framework| framework.framework_info.name == name)
+        };
+        let mut found = Vec::new();
+        if exists("marathon") {
+            let apps = self.marathon.get("/v2/apps").await.context("check --marathon")?;
+            let pods = self.marathon.get("/v2/pods").await.context("check --marathon")?;
+            let all = list(&apps, "apps").iter().chain(pods.as_array().into_iter().flatten());
+            found.extend(all.map(Definition::of_app));
+        }
+        if exists("chronos") {
+            let jobs = self.chronos.get("/jobs").await.context("check --chronos")?;
+            found.extend(jobs.as_array().into_iter().flatten().map(Definition::of_job));
+        }
+        found.retain(|definition| path.covers(&definition.path));
+        found.sort();
+        found.dedup();
+        Ok(found)
+    }
+}
+
+/// What to do about definitions that are older than their team, and so lack its role and network.
+pub(super) fn migration_warnings(team: &str, older: &[Definition]) -> Vec<String> {
+    let names: Vec<String> = older.iter().map(ToString::to_string).collect();
+    let all = (!older.is_empty()).then(|| {
+        format!(
+            "warning: these are older than the team, and start no new tasks until they have its role and network: {}. \
+             Submit them again: `tepui app update ID FILE --replace`, `tepui job create FILE`",
+            named(&names)
+        )
+    });
+    let resident = older.iter().filter_map(|Definition { path, volume_role, .. }| {
+        let role = volume_role.as_ref().filter(|role| *role != team)?;
+        Some(format!(
+            "warning: the volumes of {path} can't move to the team's role. To keep using them, outside the quota: \
+             tepui policy set {path} --role={role}"
+        ))
+    });
+    all.into_iter().chain(resident).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn older_definitions_are_named_with_their_remedies() {
+        let volumes = json!([{"persistent": {"size": 10}}]);
+        let older = [
+            Definition::of_app(
+                &json!({"id": "/shop/db", "role": "marathon", "container": {"volumes": volumes}}),
+            ),
+            Definition::of_app(&json!({"id": "/shop/pod", "role": "shop", "volumes": volumes})),
+            Definition::of_job(&json!({"group": "/shop", "name": "night"})),
+        ];
+        let warnings = migration_warnings("shop", &older);
+        assert_eq!(warnings.len(), 2);
+        assert!(warnings[0].contains("app /shop/db, app /shop/pod, job /shop/night"));
+        assert!(warnings[1].ends_with("tepui policy set /shop/db --role=marathon"));
+        assert!(migration_warnings("shop", &[]).is_empty());
+    }
+}
