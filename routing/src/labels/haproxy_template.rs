@@ -7,14 +7,22 @@ use super::{RouteOptions, header_edit, parse_timeout};
 const TEMPLATE_NAMES: [&str; 7] =
     ["HEAD", "OPTIONS", "ACL", "GLUE", "ROUTING", "REQUEST_ONLY", "REDIRECT_HTTP_TO"];
 /// Labels whose first line is a value that marathon-lb inserts into a line of its own.
-const VALUE_NAMES: [&str; 2] = ["BACKEND_NETWORK_ALLOWED_ACL", "BIND_OPTIONS"];
+const VALUE_NAMES: [&str; 4] = [
+    "BACKEND_NETWORK_ALLOWED_ACL",
+    "BACKEND_SERVER_HTTP_HEALTHCHECK_OPTIONS",
+    "BACKEND_SERVER_TCP_HEALTHCHECK_OPTIONS",
+    "BIND_OPTIONS",
+];
 /// Directives that admit every request.
-const HARMLESS: &str = "backend balance capture clitimeout compression contimeout cookie default-server description \
-    dynamic-cookie-key errorfile errorloc frontend fullconn hash-type http-check http-reuse log log-format maxconn mode no \
-    option reqadd retries retry-on rspadd rspirep rsprep server srvtimeout stick stick-table tcp-check timeout \
-    unique-id-format unique-id-header use-server userlist user";
+const HARMLESS: &str = "appsession backend backlog balance capture clitimeout compression contimeout cookie declare \
+    default-server description dynamic-cookie-key email-alert errorfile errorloc errorloc302 errorloc303 external-check \
+    force-persist frontend fullconn hash-type http-check http-error http-reuse http-send-name-header ignore-persist log \
+    log-format log-tag maxconn mode no option rate-limit redispatch reqadd retries retry-on rspadd rspdel rspidel rspirep \
+    rsprep server server-template source srvtimeout stick stick-table tcp-check timeout unique-id-format unique-id-header \
+    use-server userlist user";
 /// Actions of `http-request` and `http-response` that admit every request.
-const HARMLESS_ACTIONS: [&str; 5] = ["add-header", "capture", "set-log-level", "set-var", "track-sc"];
+const HARMLESS_ACTIONS: [&str; 7] =
+    ["add-header", "allow", "cache-", "capture", "set-log-level", "set-var", "track-sc"];
 
 /// Applies a label of a port, whose name lacks `HAPROXY_0_`.
 pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result<(), String> {
@@ -26,7 +34,7 @@ pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result
         let is_fragment = name == "BACKEND_SERVER_OPTIONS"
             && matches!(words.first().copied(), Some("ssl" | "proto" | "alpn" | "check" | "verify"));
         let is_network = name == "BACKEND_NETWORK_ALLOWED_ACL";
-        if !is_fragment && !is_network && !apply(&words, name.contains("FRONTEND"), options)? {
+        if !is_fragment && !is_network && !apply(name, &words, options)? {
             // The rest of the line may have a secret.
             let directive = words[..words.len().min(2)].join(" ");
             return Err(format!(
@@ -40,17 +48,22 @@ pub(super) fn read(name: &str, text: &str, options: &mut RouteOptions) -> Result
     Ok(())
 }
 
-/// Applies a line, and returns whether the route may be open with it.
-fn apply(words: &[&str], is_frontend: bool, options: &mut RouteOptions) -> Result<bool, String> {
+/// Applies a line of a label, and returns whether the route may be open with it.
+fn apply(label: &str, words: &[&str], options: &mut RouteOptions) -> Result<bool, String> {
+    let is_frontend = label.contains("FRONTEND");
     Ok(match words {
         [] | ["default_backend", "{backend}"] | ["tcp-request", "inspect-delay", _] => true,
-        ["timeout", "server", time, ..] => {
+        ["tcp-request", _, "accept", ..] => true,
+        ["timeout", "server", time, ..] if !is_frontend => {
             options.upstream.response_timeout = Some(parse_timeout(time, "ms")?);
             true
         }
         ["redirect", "scheme", "https", ..] | ["http-request", "redirect", "scheme", "https", ..] => {
             options.redirects_to_https = true;
             true
+        }
+        ["acl", _, test @ ..] if label.ends_with("NETWORK_ALLOWED_ACL") => {
+            test == ["src", "{network_allowed}"]
         }
         // An ACL of a frontend may decide in another template which requests reach the backend.
         ["acl", _, test @ ..] => !is_frontend || is_route_test(test),
@@ -66,6 +79,7 @@ fn apply(words: &[&str], is_frontend: bool, options: &mut RouteOptions) -> Resul
             rest @ ..,
         ] => edit_header(*side == "http-request", *action == "set-header", name, rest, options)?,
         ["http-response", "replace-header" | "replace-value", ..] => true,
+        ["http-request", "replace-header" | "replace-value", name, ..] => header_edit::is_managed(name),
         ["http-request" | "http-response", action, ..] => {
             HARMLESS_ACTIONS.iter().any(|harmless| action.starts_with(harmless)) || strips_prefix(words)
         }
@@ -88,6 +102,12 @@ fn edit_header(
     rest: &[&str],
     options: &mut RouteOptions,
 ) -> Result<bool, String> {
+    // Such a header only reports the scheme, and the client's own value must not do that.
+    let is_scheme =
+        matches!(rest, [_, "if", "{", "ssl_fc", "}"] | ["http", "if" | "unless", "{" | "!{", "ssl_fc", "}"]);
+    if is_request && is_set && is_scheme {
+        return header_edit::add(&mut options.request_headers, name, "").map(|()| true);
+    }
     let is_conditional = rest.iter().any(|word| matches!(*word, "if" | "unless"));
     if is_conditional || (!is_set && !rest.is_empty()) {
         return Ok(!is_request || header_edit::is_managed(name));

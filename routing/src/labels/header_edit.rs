@@ -74,6 +74,10 @@ pub(super) fn read_traefik(fields: &[(&str, &str)], options: &mut RouteOptions) 
             | "forcestsheader"
             | "addvaryheader"
             | "sslproxyheaders"
+            | "sslhost"
+            | "sslforcehost"
+            | "publickey"
+            | "isdevelopment"
             | "hostsproxyheaders"
             | "custombrowserxssvalue" => {}
             // CORS headers only allow more.

@@ -88,8 +88,10 @@ pub struct RouteOptions {
 
 impl RouteOptions {
     /// Whether a request that avoids this route could gain something.
-    pub fn is_restricted(&self) -> bool {
-        self.controls_access() || self.redirects_to_https || !self.request_headers.is_empty()
+    pub fn is_restricted(&self, is_encrypted: bool) -> bool {
+        self.controls_access()
+            || (self.redirects_to_https && !is_encrypted)
+            || !self.request_headers.is_empty()
     }
 
     fn controls_access(&self) -> bool {

@@ -212,7 +212,15 @@ fn middlewares_of_traefik_are_never_ignored_if_they_protect() {
         with("headers.frameDeny", "true").http[0].options.response_headers,
         edit("x-frame-options", "DENY")
     );
-    assert_eq!(with("compress", "true").http, [plain("shop.example")]);
+    for key in [
+        "compress",
+        "ratelimit.average",
+        "inflightreq.amount",
+        "buffering.maxRequestBodyBytes",
+        "headers.SSLHost",
+    ] {
+        assert_eq!(with(key, "1").http, [plain("shop.example")], "{key}");
+    }
     for key in [
         "basicauth.users",
         "forwardauth.address",
@@ -220,8 +228,6 @@ fn middlewares_of_traefik_are_never_ignored_if_they_protect() {
         "ipallowlist.sourcerange",
         "redirectregex.regex",
         "headers.allowedhosts",
-        "ratelimit.average",
-        "buffering.maxRequestBodyBytes",
         "plugin.any.key",
     ] {
         let found = with(key, "x");
@@ -272,6 +278,8 @@ fn a_template_that_may_restrict_access_closes_its_route() {
         ("BACKEND_HTTP_OPTIONS", "http-request set-path /public%[path]"),
         ("BACKEND_HEAD", "backend {backend}\n\ttcp-request content reject"),
         ("BACKEND_SERVER_OPTIONS", "reqideny ^GET"),
+        ("BACKEND_SERVER_TCP_HEALTHCHECK_OPTIONS", "check\n  tcp-request content reject"),
+        ("HTTP_BACKEND_NETWORK_ALLOWED_ACL", "acl network_allowed src 10.0.0.1"),
         ("BALANCE", "roundrobin\n  block if METH_POST"),
         ("HTTP_FRONTEND_ACL", "use_backend {backend} if host_{cleanedUpHostname} {{ src 10.0.0.1 }}"),
         ("HTTP_FRONTEND_ACL_ONLY", "acl host_{cleanedUpHostname} src 10.0.0.1"),
@@ -297,6 +305,11 @@ fn a_template_that_may_restrict_access_closes_its_route() {
         ("HTTPS_FRONTEND_ACL", "use_backend {backend} if {{ ssl_fc_sni {hostname} }} path_{backend}"),
         ("BACKEND_SERVER_OPTIONS", "  timeout connect 10s\n  server one a.b:6443\n"),
         ("BALANCE", "leastconn"),
+        ("BACKEND_SERVER_HTTP_HEALTHCHECK_OPTIONS", "  check inter 2s fall 3{healthCheckPortOptions}\n"),
+        ("BACKEND_HTTP_HEALTHCHECK_OPTIONS", "  http-send-name-header Host\n  option httpchk GET /\n"),
+        ("BACKEND_HTTP_OPTIONS", "rspidel ^Server:\nhttp-request replace-header Host (.*) app"),
+        ("FRONTEND_HEAD", "frontend {backend}\n  timeout server 1s"),
+        ("HTTP_BACKEND_NETWORK_ALLOWED_ACL", "acl network_allowed src {network_allowed}"),
     ] {
         let found = with(name, text);
         assert!(found.tcp.len() == 1 && found.http == [plain("a.b")], "{text}: {found:?}");
@@ -308,7 +321,22 @@ fn a_template_that_may_restrict_access_closes_its_route() {
         options.redirects_to_https
             && options.request_headers.iter().filter(|edit| edit.value.is_empty()).count() == 2
     );
+    let scheme = with("BACKEND_HTTP_OPTIONS", "http-request set-header X-Scheme https if { ssl_fc }");
+    assert_eq!(open(&scheme)[0].options.request_headers[0].value, "");
     assert_eq!(with("HTTP_FRONTEND_ACL", "").http[0].entry_points, EntryPoints::Https);
+}
+
+#[test]
+fn limits_of_load_and_public_entry_points_keep_their_route() {
+    for label in [
+        ("traefik.backend.maxconn.amount", "10"),
+        ("traefik.frontend.rateLimit.rateSet.a.average", "10"),
+        ("traefik.frontend.entryPoints", "web,web_secure"),
+        ("traefik.frontend.entryPoints", "web,other"),
+        ("traefik.frontend.entryPoints", "https-external"),
+    ] {
+        assert_eq!(one(&[("traefik.frontend.rule", "Host:a.b"), label]), plain("a.b"), "{label:?}");
+    }
 }
 
 #[test]
@@ -378,4 +406,10 @@ fn an_app_beyond_a_limit_has_no_routes() {
     ] {
         assert!(found.excess.is_some() && found.routes() == 0 && found.problems.len() == 1, "{found:?}");
     }
+}
+
+#[test]
+fn a_redirect_to_https_restricts_only_plain_requests() {
+    let options = RouteOptions { redirects_to_https: true, ..RouteOptions::default() };
+    assert!(options.is_restricted(false) && !options.is_restricted(true));
 }

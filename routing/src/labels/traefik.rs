@@ -11,19 +11,23 @@ use super::{
 
 pub(super) const PREFIX: &str = "traefik.";
 
-/// Middlewares that restrict no requests and don't redirect them. They have no effect here.
-const HARMLESS: &[&str] = &["compress", "retry", "errors", "circuitbreaker", "contenttype"];
-/// Beginnings of the restrictions of Traefik 1 that the gateway can't enforce.
-const UNSUPPORTED: [&str; 6] = [
-    "frontend.auth",
-    "frontend.whitelist",
-    "frontend.redirect.regex",
-    "frontend.ratelimit",
-    "backend.maxconn",
-    "backend.buffering.maxrequest",
+/// Middlewares that don't decide who has access, and don't redirect. They have no effect here.
+const HARMLESS: &[&str] = &[
+    "compress",
+    "retry",
+    "buffering",
+    "ratelimit",
+    "inflightreq",
+    "errors",
+    "circuitbreaker",
+    "contenttype",
 ];
+/// Beginnings of the restrictions of Traefik 1 that the gateway can't enforce.
+const UNSUPPORTED: [&str; 3] = ["frontend.auth", "frontend.whitelist", "frontend.redirect.regex"];
+/// Words of the names of public entry points, such as `web_secure` and `http-external`.
+const PUBLIC_WORDS: &str = "http https web websecure secure insecure ssl tls public external 80 443";
 /// Providers whose definitions are in labels. Others, such as `@file`, are in Traefik's own configuration.
-const LABEL_PROVIDERS: [&str; 2] = ["marathon", "docker"];
+const LABEL_PROVIDERS: [&str; 3] = ["marathon", "docker", "swarm"];
 
 /// Labels by their keys in lower case, since Traefik ignores the letter case, without `traefik.`.
 struct Labels<'a>(BTreeMap<String, &'a str>);
@@ -320,7 +324,6 @@ fn add_middleware(labels: &Labels<'_>, name: &str, options: &mut RouteOptions) -
                     options,
                 )?;
             }
-            "buffering" if get("buffering.maxrequestbodybytes").is_none_or(|limit| limit == "0") => {}
             kind if HARMLESS.contains(&kind) => {}
             kind => return Err(format!("{} is not supported; remove it", kind.escape_default())),
         }
@@ -331,9 +334,17 @@ fn add_middleware(labels: &Labels<'_>, name: &str, options: &mut RouteOptions) -
 fn entry_points(names: Option<&str>) -> Result<EntryPoints, String> {
     let Some(names) = names else { return Ok(EntryPoints::All) };
     let has = |kind| parts(names).any(|name| entry_point(name) == kind);
+    let is_public = |name: &str| {
+        name.split(['-', '_'])
+            .all(|word| PUBLIC_WORDS.split(' ').any(|public| word.eq_ignore_ascii_case(public)))
+    };
+    if parts(names).any(|name| entry_point(name) == EntryPoints::All && is_public(name)) {
+        return Ok(EntryPoints::All);
+    }
     match (has(EntryPoints::Http), has(EntryPoints::Https)) {
-        (true, true) => Ok(EntryPoints::All),
-        (true, false) => Ok(EntryPoints::Http),
+        // The other one may be for HTTPS.
+        (true, false) if !has(EntryPoints::All) => Ok(EntryPoints::Http),
+        (true, _) => Ok(EntryPoints::All),
         (false, true) => Ok(EntryPoints::Https),
         (false, false) => Err(format!(
             "the entry points '{}' may be internal ones; name web or websecure to use the gateway's ports",

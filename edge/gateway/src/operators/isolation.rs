@@ -32,7 +32,7 @@ const ORIGIN_HEADERS: [&str; 6] =
 #[derive(Debug)]
 pub(super) struct Ticket {
     /// `/isolated/TICKET`
-    prefix: String,
+    pub prefix: String,
     /// Identifies the service.
     pub scope: String,
     /// The request's `Authorization`, which is meant for the service.

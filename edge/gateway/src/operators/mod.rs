@@ -5,6 +5,7 @@
 //! can be one, and `isolation` confines their pages. `permissions` has the check of each route.
 
 mod isolation;
+mod links;
 mod location;
 mod logins;
 mod logouts;
@@ -343,7 +344,9 @@ impl Operators {
         }
         let outside = outside.map_or_else(|| format!("/service/{name}"), str::to_owned);
         let is_trusted = |path| self.trusted_services.iter().any(|trusted| trusted.covers(path));
-        let is_sandboxed = service.paths.is_empty() || !service.paths.iter().all(is_trusted);
+        let session = self.logins.session(exchange.request.headers(), exchange.client).map(str::to_owned);
+        let is_sandboxed = (service.paths.is_empty() || !service.paths.iter().all(is_trusted))
+            && (session.is_some() || !self.is_unprotected().await);
         // The paths are part of it, since the name may pass to another team.
         let scope = service.paths.iter().fold(outside.clone(), |scope, path| format!("{scope}\n{path}"));
         let headers = exchange.request.headers();
@@ -352,11 +355,10 @@ impl Operators {
                 return Err(isolation::refusal(&exchange.request));
             }
             None if is_sandboxed && exchange.is_browser && !headers.contains_key(AUTHORIZATION) => {
-                let session = self.logins.session(headers, exchange.client).unwrap_or_default();
                 return Ok(isolation::redirect(
                     &self.logins.tokens,
                     exchange.client,
-                    session,
+                    &session.unwrap_or_default(),
                     &scope,
                     exchange.uri,
                 ));
@@ -364,6 +366,7 @@ impl Operators {
             _ => {}
         }
         let ticket = exchange.ticket.take();
+        let is_page = ticket.is_some() && links::prepare(exchange.request.headers_mut());
         let mut response = match ticket.as_ref().and_then(|_| isolation::preflight(&exchange.request)) {
             Some(response) => response,
             None => {
@@ -383,8 +386,24 @@ impl Operators {
         }
         if let Some(ticket) = ticket {
             ticket.adapt(response.headers_mut(), &outside);
+            if is_page {
+                response = links::with_prefix(response, &ticket.prefix, &outside);
+            }
         }
         Ok(response)
+    }
+
+    /// Whether a page can gain nothing from an operator's browser: the cluster has no teams, and neither gateway nor master
+    /// asks for credentials. With TLS, a certificate may be one.
+    async fn is_unprotected(&self) -> bool {
+        let has_no_teams = self
+            .grants
+            .current()
+            .is_ok_and(|policy| policy.is_open() && policy.grants.team_paths().is_empty());
+        has_no_teams
+            && !self.logins.is_required
+            && !self.logins.is_encrypted
+            && self.logins.is_accepted(None).await
     }
 
     /// Removes all credentials of the cluster from a request for a service. `of_page` is the `Authorization` that a

@@ -43,22 +43,32 @@ impl MasterAnswers {
 }
 
 impl Logins {
-    /// Asks the master whether it still knows a user, unless it was just asked. Without an answer the last one stands.
+    /// Asks the master whether it still knows a user.
     pub(super) async fn ask_master(&self, user: &User) {
-        let Some(header) = user.login_for_master().filter(|_| !self.has_file()) else { return };
-        {
+        if let Some(header) = user.login_for_master().filter(|_| !self.has_file()) {
+            self.is_accepted(Some(header)).await;
+        }
+    }
+
+    /// Whether the master accepts credentials, or requests without any. It isn't asked again at once, and without an
+    /// answer the last one stands.
+    pub(super) async fn is_accepted(&self, header: Option<&str>) -> bool {
+        let key = header.unwrap_or_default();
+        let was_known = {
             let mut answers = self.answers.lock();
-            let last = answers.get(header).copied();
-            if last.is_some_and(|last| last.asked.elapsed() < MAX_AGE) {
-                return;
+            let last = answers.get(key).copied();
+            if let Some(last) = last.filter(|last| last.asked.elapsed() < MAX_AGE) {
+                return last.is_known;
             }
             answers.retain(|_, answer| answer.asked.elapsed() < RETENTION);
-            let is_known = last.is_none_or(|last| last.is_known);
-            answers.insert(header.to_owned(), Answer { asked: Instant::now(), is_known });
-        }
-        if let Ok(Ok(is_known)) = tokio::time::timeout(MAX_AGE, self.master_accepts(Some(header))).await {
-            self.answers.lock().insert(header.to_owned(), Answer { asked: Instant::now(), is_known });
-        }
+            let is_known = last.map_or(header.is_some(), |last| last.is_known);
+            answers.insert(key.to_owned(), Answer { asked: Instant::now(), is_known });
+            is_known
+        };
+        let answer = tokio::time::timeout(MAX_AGE, self.master_accepts(header)).await;
+        let Ok(Ok(is_known)) = answer else { return was_known };
+        self.answers.lock().insert(key.to_owned(), Answer { asked: Instant::now(), is_known });
+        is_known
     }
 
     /// Whether the master has last said that it doesn't know a user.

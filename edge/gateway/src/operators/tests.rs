@@ -357,13 +357,23 @@ async fn a_page_of_a_service_reaches_only_its_own_service() {
 async fn trusted_services_have_no_sandbox() {
     for (trusted, status) in [("/", 200), ("/infra", 303)] {
         let gateway =
-            start(start_master(None), &[("hostname", "gw.test"), ("trusted_services", trusted)]).await;
+            start(start_master(Some(BASIC)), &[("hostname", "gw.test"), ("trusted_services", trusted)]).await;
         let response = get(gateway, "/service/web/", &[BROWSER]).await;
         assert!(
             response.starts_with(&format!("HTTP/1.1 {status} ")) && !response.contains("sandbox"),
             "{response}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_cluster_without_credentials_has_no_sandbox() {
+    let gateway = start(start_master(None), &[("hostname", "gw.test")]).await;
+    let response = get(gateway, "/service/web/", &[BROWSER]).await;
+    assert!(response.starts_with("HTTP/1.1 200 ") && !response.contains("sandbox"), "{response}");
+    // Marathon may accept the credentials of a session.
+    let cookie = format!("Cookie: {}", log_in(gateway, "any").await.unwrap().1);
+    assert!(get(gateway, "/service/web/", &[BROWSER, &cookie]).await.starts_with("HTTP/1.1 303 "));
 }
 
 #[tokio::test]

@@ -121,7 +121,7 @@ impl Handler {
         paths::readings(path).iter().any(|reading| {
             match find_by_path(&table, client, host, &format!("{}{reading}", stripped.unwrap_or_default())) {
                 Some(other) if other.app == route.app && other.options == route.options => false,
-                Some(other) => may_ascend || other.options.is_restricted(),
+                Some(other) => may_ascend || other.options.is_restricted(client.is_encrypted),
                 // Paths without a route are private, too.
                 None => may_ascend,
             }

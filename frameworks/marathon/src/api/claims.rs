@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use routing::claims::{Claim, Kind, TaskClaims};
+use routing::claims::{Claim, Kind};
 use routing::dns_labels::LabelRule;
 use routing::labels;
 
@@ -49,13 +49,6 @@ impl Api {
     }
 }
 
-/// The routes, ports and service names of an app.
-fn gateway_claims(spec: &Spec) -> Vec<Claim> {
-    let tasks = spec.named_tasks().into_iter().map(|task| TaskClaims::at_gateway(&task.labels));
-    let all = tasks.fold(TaskClaims::default(), TaskClaims::merge).into_all();
-    all.into_iter().filter(|claim| claim.kind() != Kind::Host).collect()
-}
-
 /// Warns if another app has the same DNS name, as `/web-shop` and `/shop/web` do.
 fn dns_warning(view: &View, id: &PathId) -> Option<String> {
     let label = |id: &PathId| LabelRule::default().label(&id.task_name());
@@ -69,19 +62,24 @@ fn dns_warning(view: &View, id: &PathId) -> Option<String> {
     Some(format!("{id} and {other} have the same DNS name {name}: it leads to the instances of both"))
 }
 
+/// The reasons why routes of an app are closed.
+pub(super) fn closed_routes(view: &View, id: &PathId) -> Vec<String> {
+    let tasks = view.run_spec(id).into_iter().flat_map(|(_, goal)| goal.spec.named_tasks());
+    let problems = tasks.flat_map(|task| labels::read(&task.labels, "*").problems);
+    problems.map(|problem| format!("the gateway closes a route of {id}: {problem}")).collect()
+}
+
 /// Warns about labels of some apps that close a route, and about names that another app in the view has, too.
 pub(super) fn warnings(view: &View, apps: &[PathId]) -> Vec<String> {
     let mut warnings = Vec::new();
     if let [id] = apps {
         warnings.extend(dns_warning(view, id));
     }
-    let mut wanted = BTreeMap::<Claim, Vec<(&PathId, &Spec)>>::new();
+    let mut wanted = BTreeMap::<&Claim, Vec<(&PathId, &Spec)>>::new();
     for id in apps {
         let Some((_, goal)) = view.run_spec(id) else { continue };
-        let problems =
-            goal.spec.named_tasks().into_iter().flat_map(|task| labels::read(&task.labels, "*").problems);
-        warnings.extend(problems.map(|problem| format!("the gateway closes a route of {id}: {problem}")));
-        for claim in gateway_claims(&goal.spec) {
+        warnings.extend(closed_routes(view, id));
+        for claim in goal.spec.gateway_claims() {
             wanted.entry(claim).or_default().push((id, &goal.spec));
         }
     }
@@ -93,8 +91,8 @@ pub(super) fn warnings(view: &View, apps: &[PathId]) -> Vec<String> {
         let is_rival = |(id, spec): &&(&PathId, &Spec)| {
             *id != other && (group.is_none() || spec.labels.get(DEPLOYMENT_GROUP) != group)
         };
-        let conflict = gateway_claims(&goal.spec).into_iter().find_map(|claim| {
-            let (id, _) = wanted.get(&claim)?.iter().find(is_rival)?;
+        let conflict = goal.spec.gateway_claims().iter().find_map(|claim| {
+            let (id, _) = wanted.get(claim)?.iter().find(is_rival)?;
             let effect = match claim.kind() {
                 Kind::Service => "requests go to either app",
                 _ => "only the app with the larger weight, or else the older one, gets the traffic",

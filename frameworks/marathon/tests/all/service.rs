@@ -169,3 +169,21 @@ async fn offers_are_requested_again_if_the_master_refuses() {
     marathon.stop().await.unwrap();
     std::fs::remove_dir_all(folder).unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_explanation_of_an_app_names_its_closed_routes() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let folder = std::env::temp_dir().join(format!("marathon-routes-{}", std::process::id()));
+    let (marathon, api) = start(&listener, &folder).await;
+    serve_page(listener, "/roles", r#"{"roles": []}"#);
+    let client = HttpClient::new();
+    let labels = json!({"HAPROXY_0_VHOST": "a.b", "HAPROXY_0_BACKEND_HEAD": "http-request deny"});
+    let app = json!({"id": "/web", "cmd": "run 1", "instances": 0, "labels": labels}).to_string();
+    let app = HttpRequest::post("/v2/apps", "application/json", app.into());
+    assert_eq!(client.send_request(&api, &app).await.unwrap().status, 201);
+    let overview = client.send_request(&api, &HttpRequest::get("/overview/apps?id=/web")).await.unwrap();
+    let overview = String::from_utf8_lossy(&overview.body);
+    assert!(overview.contains("closes a route of /web: HAPROXY_0_BACKEND_HEAD"), "{overview}");
+    marathon.stop().await.unwrap();
+    std::fs::remove_dir_all(folder).unwrap();
+}

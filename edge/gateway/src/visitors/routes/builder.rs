@@ -10,8 +10,7 @@ use discovery::{Directory, DiscoveryPort, Task, TaskKey};
 use model::FrameworkId;
 use model::endpoints::{EndpointStatus, serving_status};
 use model::resources::Ranges;
-use routing::claims::{CREATED_LABEL, Claim as Name, Standing, TaskClaims};
-use security::access::{PATH_LABEL, Path};
+use routing::claims::{CREATED_LABEL, Claim as Name, Kind, Standing, TaskClaims};
 
 use super::RoutingTable;
 use super::claims::{AppClaims, Claim, Claims, Place};
@@ -20,7 +19,7 @@ use crate::visitors::labels::{self, EntryPoints, Exposure, Exposures, PortChoice
 
 /// How long an app without any task keeps its routes, whose visitors get 503: it may start again.
 const ABSENCE: Duration = Duration::from_secs(600);
-/// Most routes of all apps below a top-level path. The master limits their names, but many apps may repeat the same ones.
+/// Most routes of all apps of a team. The master limits their names, but many apps may repeat the same ones.
 const MAX_TEAM_ROUTES: usize = 20_000;
 
 /// The tasks that share their routes.
@@ -100,28 +99,36 @@ impl TableBuilder {
         oldest_first.sort_by_cached_key(|&(_, tasks)| {
             tasks.iter().map(|(_, task)| task.labels.get(CREATED_LABEL)).min()
         });
+        let mut new_hosts = BTreeMap::new();
         for (id, tasks) in oldest_first {
-            self.update_app(id, tasks, now);
+            new_hosts.extend(self.update_app(id, tasks, now).into_iter().map(|host| (host, &id.team)));
         }
+        // An absent app must not block some paths of a host name that has passed to another team.
+        self.apps.retain(|id, app| {
+            let mut names = app.versions.iter().flat_map(|version| &version.owned);
+            tasks.contains_key(id)
+                || !names.any(|name| new_hosts.get(name).is_some_and(|team| **team != id.team))
+        });
         let former = std::mem::take(&mut self.instances);
         let (mut claims, mut instances) =
             (Claims::default(), InstanceTable { former, present: BTreeMap::new() });
         let mut apps: Vec<(&AppId, &App)> = self.apps.iter().collect();
         apps.sort_by_key(|(id, app)| (!tasks.contains_key(*id), app.number));
-        let mut used = BTreeMap::<Path, usize>::new();
+        let mut used = BTreeMap::<&str, usize>::new();
         for (id, app) in apps {
             let tasks = tasks.get(id).map(Vec::as_slice).unwrap_or_default();
-            let team = app.top_level(id);
-            let used = used.entry(team.clone()).or_default();
-            let routes: usize = app.versions.iter().map(|version| version.exposures.routes()).sum();
-            if *used + routes > MAX_TEAM_ROUTES {
-                claims.conflicts.push(format!(
-                    "app '{}' has no routes: the apps below {team} may have {MAX_TEAM_ROUTES} in all; remove some",
-                    id.name
-                ));
-                continue;
+            if let Some(team) = &id.team {
+                let used = used.entry(team).or_default();
+                let routes: usize = app.versions.iter().map(|version| version.exposures.routes()).sum();
+                if *used + routes > MAX_TEAM_ROUTES {
+                    claims.conflicts.push(format!(
+                        "app '{}' has no routes: the apps below {team} may have {MAX_TEAM_ROUTES} in all; remove some",
+                        id.name
+                    ));
+                    continue;
+                }
+                *used += routes;
             }
-            *used += routes;
             claims.add(&id.name, app.number, app.claims(tasks, directory, &mut instances));
         }
         self.instances = instances.present;
@@ -131,8 +138,9 @@ impl TableBuilder {
         Some(claims.into_table())
     }
 
-    /// Records the labels of an app's tasks, and reads new ones.
-    fn update_app(&mut self, id: &AppId, tasks: &[(&TaskKey, &Task)], now: Instant) {
+    /// Records the labels of an app's tasks, and reads new ones. Returns the host names that it has gained.
+    fn update_app(&mut self, id: &AppId, tasks: &[(&TaskKey, &Task)], now: Instant) -> Vec<Name> {
+        let mut gained = Vec::new();
         let app = self.apps.entry(id.clone()).or_insert_with(|| {
             self.next_number += 1;
             App { number: self.next_number, versions: Vec::new(), last_seen: now }
@@ -158,8 +166,11 @@ impl TableBuilder {
                     "an app doesn't own one of its names; see `tepui claim list`"
                 );
             }
+            let is_new = |name: &&Name| !app.versions.iter().any(|version| version.owned.contains(name));
+            gained.extend(owned.iter().filter(|name| name.kind() == Kind::Host).filter(is_new).cloned());
             app.versions.push(Version { labels: task.labels.clone(), exposures, owned });
         }
+        gained
     }
 }
 
@@ -228,11 +239,6 @@ impl InstanceTable {
 }
 
 impl App {
-    fn top_level(&self, id: &AppId) -> Path {
-        let labelled = || self.versions.first()?.labels.get(PATH_LABEL);
-        Path::of(id.team.as_ref().or_else(labelled).map_or("/", String::as_str)).top_level()
-    }
-
     fn claims(
         &self,
         tasks: &[(&TaskKey, &Task)],
@@ -261,7 +267,10 @@ impl App {
                 instances,
             };
             for exposure in &version.exposures.http {
-                let claim = claim(&exposure.options, exposure.weight, instances_of(&exposure.port));
+                // During an update they would get the requests of the newer, open route, perhaps at another port.
+                let is_closed = exposure.options.closed_by.is_some();
+                let instances = if is_closed { Vec::new() } else { instances_of(&exposure.port) };
+                let claim = claim(&exposure.options, exposure.weight, instances);
                 add_paths(&mut claims, number, exposure, &version.owned, claim);
             }
             for exposure in &version.exposures.tcp {

@@ -293,15 +293,17 @@ fn a_team_beyond_its_limit_of_routes_affects_no_other() {
     let paths = (0..999).map(|at| format!("/{at}")).collect::<Vec<_>>().join(" ");
     for at in 0..21 {
         let name = format!("many{at:02}");
-        let labels = [SHOP, ("HAPROXY_0_PATH", &paths), (security::access::PATH_LABEL, "/shop/many")];
+        let labels = [SHOP, ("HAPROXY_0_PATH", &paths), ("tepui.claims", r#"{"team": "/shop"}"#)];
         cluster.step(Event::TaskAdded(key(&name), task(&name, 1000, &labels)));
+        // Apps outside of teams have no such limit.
+        cluster.step(Event::TaskAdded(key(&at.to_string()), task(&at.to_string(), 1000, &labels[..2])));
     }
     let labels = [
         ("HAPROXY_0_VHOST", "bank.example"),
-        (security::access::PATH_LABEL, "/bank/web"),
+        ("tepui.claims", r#"{"team": "/bank"}"#),
         ("HAPROXY_0_PATH", &paths),
     ];
-    cluster.add("1", task("web", 2000, &labels));
+    cluster.add("web", task("web", 2000, &labels));
     assert_eq!(cluster.found("bank.example/1"), "web 2000");
     let refused: Vec<_> =
         cluster.builder.conflicts.iter().filter(|line| line.contains("no routes")).collect();
@@ -345,4 +347,25 @@ fn the_older_app_keeps_its_route_when_the_gateway_restarts() {
     }
     cluster.build();
     assert_eq!(cluster.found("shop.example/"), "b 1000");
+}
+
+#[test]
+fn instances_of_a_closed_route_get_no_requests_during_an_update() {
+    let mut cluster = Cluster::new();
+    cluster.add("1", task("web", 1000, &[SHOP, ("HAPROXY_0_BACKEND_HEAD", "http-request deny")]));
+    cluster.add("2", task("web", 2000, &[SHOP]));
+    assert_eq!(cluster.found("shop.example/"), "web 2000");
+}
+
+#[test]
+fn an_absent_app_blocks_no_path_of_a_hosts_new_owner() {
+    let mut cluster = Cluster::new();
+    let shop = ("tepui.claims", r#"{"team": "/shop"}"#);
+    cluster.add("1", task("api", 1000, &[SHOP, ("HAPROXY_0_PATH", "/api"), shop]));
+    cluster.update("1", model::TaskState::Killed, None);
+    cluster.add("2", task("web", 2000, &[SHOP, shop]));
+    assert_eq!(cluster.found("shop.example/api"), "api ");
+    cluster.update("2", model::TaskState::Killed, None);
+    cluster.add("3", task("blog", 3000, &[SHOP, ("tepui.claims", r#"{"team": "/blog"}"#)]));
+    assert_eq!(cluster.found("shop.example/api"), "blog 3000");
 }

@@ -4,6 +4,8 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 
+use routing::claims::{Claim, Kind, TaskClaims};
+
 use super::Spec;
 
 /// An immutable definition, shared by goals, versions and instances. Its JSON for responses is cached.
@@ -15,16 +17,26 @@ struct Shared {
     spec: Spec,
     text: OnceLock<Box<[u8]>>,
     stored_size: OnceLock<usize>,
+    gateway_claims: OnceLock<Box<[Claim]>>,
 }
 
 impl SharedSpec {
     pub fn new(spec: Spec) -> SharedSpec {
-        SharedSpec(Arc::new(Shared { spec, text: OnceLock::new(), stored_size: OnceLock::new() }))
+        SharedSpec(Arc::new(Shared { spec, ..Shared::default() }))
     }
 
     /// The size of its record in bytes.
     pub(crate) fn stored_size(&self) -> usize {
         *self.0.stored_size.get_or_init(|| scheduling::records::encode(&self.0.spec).len())
+    }
+
+    /// Its routes, ports and service names. Each submission is compared with those of all apps.
+    pub(crate) fn gateway_claims(&self) -> &[Claim] {
+        self.0.gateway_claims.get_or_init(|| {
+            let tasks = self.named_tasks().into_iter().map(|task| TaskClaims::at_gateway(&task.labels));
+            let all = tasks.fold(TaskClaims::default(), TaskClaims::merge).into_all();
+            all.into_iter().filter(|claim| claim.kind() != Kind::Host).collect()
+        })
     }
 
     /// The cached JSON. `write` serializes it the first time.
