@@ -46,6 +46,10 @@ impl Revocation {
         Revocation::new(move || authenticator.accepts(&header))
     }
 
+    pub fn is_revoked(&self) -> bool {
+        self.0.as_ref().is_some_and(|is_valid| !is_valid())
+    }
+
     /// Waits until the request is revoked.
     pub async fn revoked(self) {
         let Some(is_valid) = self.0 else { return std::future::pending().await };

@@ -1,5 +1,8 @@
 //! Pulls images: resolves the name to a list of blobs, downloads, verifies and unpacks them, and only then adds the
 //! image to the store.
+//!
+//! Layers are unpacked while they arrive, and a resumed pull hashes again what it has kept. The tar is not stored: a
+//! digest over the unpacked files shows later whether they have changed.
 
 mod error;
 mod flight;
@@ -267,8 +270,9 @@ async fn fetch_layers<S: BlobSource>(
         let source = source.clone();
         async move {
             let mut outcome = flight.await;
-            // Another pull has got the layer, which doesn't show that this one may have it.
-            if let (Ok(_), Some(own)) = (&outcome, own) {
+            // What another pull has got shows neither that this one may have the layer, nor that it can't.
+            if let Some(own) = own {
+                // The other's lease keeps the layer in the store meanwhile.
                 outcome = Box::pin(layer::pull_layer(own, source)).await;
             }
             outcome.map_err(|source| PullError::Layer { name: name.to_string(), digest, source })

@@ -143,8 +143,8 @@ async fn private_layers_and_configurations_belong_to_their_repositories() {
     let store = open(place.path(), None).await;
     let copy = own.image("copy:v1");
     let (owner, merged) = tokio::join!(pull_as(&store, &own, Some(login(&own, A))), pull(&store, &copy));
-    assert!(merged.is_err(), "{owner:?}");
-    pull_as(&store, &own, Some(login(&own, A))).await.unwrap();
+    assert!(merged.is_err());
+    owner.unwrap();
     let with_login = async |name: &str| {
         let options = PullOptions { secret: Some(login(&own, B)), ..PullOptions::default() };
         store.pull(&store.name(&own.image(name)).unwrap(), options, Arc::new(NoProgress)).await

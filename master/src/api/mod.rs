@@ -168,7 +168,7 @@ impl Api {
     /// Authenticates the client, counts the request against its limit, and dispatches it.
     async fn respond(
         &self,
-        request: Request<RequestBody>,
+        mut request: Request<RequestBody>,
         connection: &ConnectionHandle,
     ) -> Result<Response<Body>, ErrorResponse> {
         let (found, peer) = (routes::find(request.uri().path()), connection.peer().ip());
@@ -178,6 +178,7 @@ impl Api {
             Some(_) => serving::Revocation::of_credentials(self.guard.authenticator(), request.headers()),
             None => serving::Revocation::default(),
         };
+        request.extensions_mut().insert(revocation.clone());
         let caller = Caller::of(principal, peer);
         serving::audit::set_caller(&caller);
         // Schedulers can't repeat their calls, and the console's own requests for a page are counted.

@@ -4,6 +4,7 @@ use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::{HeaderMap, Request, Response, StatusCode};
 use model::FrameworkId;
 use security::Caller;
+use serving::Revocation;
 use serving::responses::not_implemented;
 use serving::server::{ConnectionHandle, RequestBody};
 use wire::media;
@@ -26,7 +27,7 @@ const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
 /// code.
 pub async fn handle(
     api: &Api,
-    request: Request<RequestBody>,
+    mut request: Request<RequestBody>,
     caller: Caller,
     connection: ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
@@ -34,11 +35,12 @@ pub async fn handle(
     api.need_leader(request.uri())?;
     need_post(request.method())?;
     let headers = request.headers().clone();
+    let revocation = request.extensions_mut().remove().unwrap_or_default();
     let call = read::<Call>(api, request).await?;
     match calls::parse_call(call).map_err(|why| invalid(&why))? {
         ParsedCall::Subscribe(mut subscription) => {
             check_principal(caller.principal.clone(), &mut subscription.info)?;
-            subscribe(api, &headers, (caller, connection), *subscription).await
+            subscribe(api, &headers, (caller, connection), *subscription, revocation).await
         }
         ParsedCall::Act { framework, mut action } => {
             if let SchedulerAction::UpdateFramework { info, .. } = &mut action {
@@ -138,6 +140,7 @@ async fn subscribe(
     headers: &HeaderMap,
     (caller, connection): (Caller, ConnectionHandle),
     subscription: Subscription,
+    revocation: Revocation,
 ) -> Result<Response<Body>, ErrorResponse> {
     // Mesos validates Accept only for SUBSCRIBE, before the stream id.
     let media = media::accept(headers)?;
@@ -145,7 +148,8 @@ async fn subscribe(
         return Err(bad_request("Subscribe calls should not include the 'Mesos-Stream-Id' header"));
     }
     let audit = SubscriptionAudit::new(&api.audit, &caller, &subscription.info);
-    let (token, events) = open_stream(api, (caller, connection), subscription).await?;
+    let (token, mut events) = open_stream(api, (caller, connection), subscription).await?;
+    events.revocation = revocation;
     let header = HeaderValue::try_from(token).expect("a UUID is a header value");
     let stream = SchedulerEventStream::new(events, media, api.about.clone(), audit);
     let mut response = Response::new(Body::records(stream));

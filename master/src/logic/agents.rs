@@ -149,7 +149,8 @@ fn check_right(
     let proof = &registration.proof;
     // The agent's own record comes first, so that a failover doesn't search all records for each agent.
     let mut owners = agent.and_then(|agent| state.owners.get(agent)).into_iter().chain(state.owners.values());
-    proof.require_agent_right(&state.policy, || owners.any(|owner| proof.is_owner(owner)))
+    let is_returning = agent.is_some() && super::lost_grants::is_recovering(state);
+    proof.require_agent_right(&state.policy, || is_returning || owners.any(|owner| proof.is_owner(owner)))
 }
 
 /// Explains why an agent id belongs to another login or certificate; none if it doesn't.

@@ -130,6 +130,8 @@ pub enum Event {
     Watch { stream: StreamId, caller: Caller },
     /// A scheduler's or an operator's stream ended.
     StreamLost { stream: StreamId },
+    /// A scheduler's stream ended, and the credentials of its subscription were removed or have expired.
+    StreamRevoked { stream: StreamId },
     /// A call of an operator that changes something.
     Operator { call: CallId, caller: Caller, action: OperatorAction },
     /// A registry write has finished or failed for good.

@@ -23,6 +23,9 @@ use super::timers::Timer;
 use super::watch::OperatorEvent;
 use super::{claims, history, offers, operations, permissions};
 
+/// Shortest failover timeout of a framework with tasks whose subscription has ended with its credentials.
+const CREDENTIALS_GRACE: Duration = Duration::from_secs(24 * 3600);
+
 impl Framework {
     /// Whether the framework has a capability.
     pub fn has(&self, capability: Capability) -> bool {
@@ -191,6 +194,20 @@ pub(super) fn on_stream_lost(state: &mut State, stream: StreamId) {
     tracing::info!(framework_id = %id, failover_timeout = ?timeout, "framework disconnected");
     let key = state.timers.set(state.now + timeout, Timer::Failover(id.clone()));
     state.failovers.insert(id, key);
+}
+
+/// Handles the end of a stream whose credentials are no longer valid. The scheduler may be healthy, and its failover
+/// timeout is zero by default, so its tasks get time until it has new ones.
+pub(super) fn on_stream_revoked(state: &mut State, stream: StreamId) {
+    let Some(id) = state.streams.get(&stream).cloned() else { return };
+    on_stream_lost(state, stream);
+    let timeout = state.frameworks.get(&id).and_then(|row| subscription::failover_timeout(&row.info).ok());
+    if timeout.unwrap_or_default() < CREDENTIALS_GRACE && !state.agents_of(&id).is_empty() {
+        tracing::warn!(framework_id = %id, "the scheduler's credentials are no longer valid; its tasks keep running for a day");
+        cancel_failover_timer(state, &id);
+        let key = state.timers.set(state.now + CREDENTIALS_GRACE, Timer::Failover(id.clone()));
+        state.failovers.insert(id, key);
+    }
 }
 
 /// Closes the stream of a framework that has lost its rights. Its tasks keep running beyond its failover timeout, so

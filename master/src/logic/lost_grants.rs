@@ -20,6 +20,11 @@ pub(super) struct AdoptedCopy {
     replaceable_until: Timestamp,
 }
 
+/// Whether agents are coming back after the loss of the registry, which had their principals.
+pub(super) fn is_recovering(state: &State) -> bool {
+    state.access.adopted.is_some_and(|adopted| state.now < adopted.replaceable_until)
+}
+
 /// Adopts an agent's copy of the grants if the master has lost its own.
 pub(super) fn on_copy(state: &mut State, link: LinkId, copy: Grants) {
     let Some(agent) = state.links.get(&link) else { return };
@@ -29,13 +34,23 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: Grants) {
     if !(copy.overrides(own) || is_replaceable && copy.is_ahead_of(own)) {
         return;
     }
+    // After a loss all agents have copies. If others have long had none, this one comes from another cluster.
+    let timeout = state.settings.agent_reregister_timeout;
+    let others = || state.agents.values().filter(|row| row.link.is_some_and(|other| other != link));
+    if !is_replaceable && others().any(|row| row.registered + timeout < state.now) {
+        return tracing::error!(
+            agent_id = %agent,
+            "ignored an agent's copy of the grants, which seems to be from another cluster. Stop that agent, and remove \
+             meta/grants.json from its --work_dir"
+        );
+    }
     tracing::error!(
         agent_id = %agent,
         "the registry has lost the grants and workload policies, so this master has restored them from an agent's copy. \
          Quotas, networks and secrets may be lost, too. {}",
         Grants::LOSS_REMEDY
     );
-    let replaceable_until = state.now + state.settings.agent_reregister_timeout;
+    let replaceable_until = state.now + timeout;
     state.access.adopted = Some(AdoptedCopy { version: copy.version, replaceable_until });
     let grants = Arc::new(copy);
     state.access.unwritten = Some(grants.clone());
@@ -44,4 +59,71 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: Grants) {
     let write_id = state.next_write_id();
     state.pending_writes.insert(write_id, PendingWrite::Grants { grants: grants.clone(), call: None });
     state.effects.push(Effect::Persist { write_id, change: RegistryOperation::SetGrants(grants) });
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::logic::{AgentReport, Event, Settings, fixture};
+
+    fn step(state: &mut State, seconds: u64, event: Event) {
+        let mut effects = Vec::new();
+        state.step(Timestamp::ZERO + Duration::from_secs(seconds), event, &mut effects);
+        for effect in effects {
+            if let Effect::Persist { write_id, .. } = effect {
+                step(state, seconds, Event::Persisted { write_id, done: true });
+            }
+        }
+    }
+
+    /// Reregisters an agent with a principal, and returns whether it is admitted.
+    fn comes_back(state: &mut State, seconds: u64, number: u64, principal: &str) -> bool {
+        let mut registration = fixture::registration(number);
+        registration.proof.identity.principal = Some(principal.to_owned());
+        let link = LinkId(number);
+        let agent = model::AgentId::new(format!("old-S{number}"));
+        let report = AgentReport::new(registration).into();
+        step(state, seconds, Event::AgentReregisters { link, agent, report });
+        state.links.contains_key(&link)
+    }
+
+    fn send_copy(state: &mut State, seconds: u64, number: u64) {
+        let json = br#"{"version": 3, "grants": [{"who": "anna", "role": "edit", "path": "/shop"}]}"#;
+        let copy = Grants::from_json(json).unwrap().into();
+        step(state, seconds, Event::GrantsCopy { link: LinkId(number), copy });
+    }
+
+    /// A master with an empty registry, to which one agent has come back.
+    fn open_master() -> State {
+        let timeout = Duration::from_secs(600);
+        let settings = Settings {
+            agent_reregister_timeout: timeout,
+            agent_ping_timeout: timeout,
+            ..fixture::settings()
+        };
+        let mut state = State::new(settings, 1, Timestamp::ZERO);
+        step(&mut state, 0, Event::Elected(Box::default()));
+        assert!(comes_back(&mut state, 0, 1, "a1"));
+        state
+    }
+
+    #[test]
+    fn agents_with_principals_of_their_own_come_back_after_the_first_has_closed_the_cluster() {
+        let mut state = open_master();
+        send_copy(&mut state, 1, 1);
+        assert!(!state.policy.grants.is_open());
+        assert!(comes_back(&mut state, 2, 2, "a2"));
+        assert!(!comes_back(&mut state, 2, 3, "anna"));
+        assert!(!comes_back(&mut state, 700, 4, "a4"));
+    }
+
+    #[test]
+    fn an_agent_from_another_cluster_does_not_close_an_open_one() {
+        let mut state = open_master();
+        assert!(comes_back(&mut state, 700, 2, "a2"));
+        send_copy(&mut state, 700, 2);
+        assert!(state.policy.grants.is_open());
+    }
 }

@@ -3,6 +3,9 @@
 //!
 //! Nothing here does I/O, reads a clock or uses randomness without a seed. Work that must wait for the registry is
 //! stored as a [`PendingWrite`](pending_writes::PendingWrite) under the id of its write.
+//!
+//! `HashMap` is not used, since its order is random. Timers are data in the state, so the simulation runs the same
+//! code.
 
 mod accept;
 mod accounting;
@@ -257,6 +260,7 @@ impl State {
                 self.operator_subscribers.remove(&stream);
                 frameworks::on_stream_lost(self, stream);
             }
+            Event::StreamRevoked { stream } => frameworks::on_stream_revoked(self, stream),
             Event::Watch { stream, caller } => watch::subscribe(self, stream, &caller),
             Event::Operator { call, caller, action } => calls::operator(self, (call, &caller), action),
             Event::Persisted { write_id, done } => recovery::on_written(self, write_id, done),

@@ -1,5 +1,10 @@
 //! Event loop of the master: one task owns the state, handles one event after another and executes the effects in
 //! order.
+//!
+//! The loop must not block. Its thread has the lowest real-time priority, or a nice value lower by 10 where the host
+//! forbids that. It avoids locks that slower threads may hold (a few of tokio's remain): it polls its queues instead of
+//! calling `try_recv`, and the binary uses mimalloc. Steps stay short: at most 64 timers fire in one, finished writes
+//! are handled one by one, and old views are freed in chunks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,7 +19,7 @@ use serving::clock::thread_cpu_time;
 use tokio::sync::{mpsc, oneshot, watch};
 use wire::link::{self, FromMaster, OpenTunnel, from_master};
 
-use super::handle::{AgentConnection, EventSources, Handle, Input, PeerConnection};
+use super::handle::{AgentConnection, EventSources, Handle, Input, LostStream, PeerConnection};
 use super::launch_log;
 use super::operator_stream::{EncodedEvent, OperatorStreamItem};
 use super::registrar::{Registrar, RegistrarContext, Written};
@@ -85,7 +90,7 @@ pub enum TermEnd {
 /// Input of an iteration.
 enum LoopEvent {
     Input(Input),
-    LostStream(StreamId),
+    LostStream(LostStream),
     Written(Written),
     Done(WriteId),
     /// A timer may be due.
@@ -254,10 +259,14 @@ impl EventLoop {
     fn handle_event(&mut self, event: LoopEvent) {
         match event {
             LoopEvent::Input(input) => self.handle_input(input),
-            LoopEvent::LostStream(stream) => {
+            LoopEvent::LostStream(LostStream { stream, is_revoked }) => {
                 // Streams that the loop itself has closed are no longer listed, and the state knows about them.
                 if self.streams.remove(&stream).is_some() || self.operators.remove(&stream).is_some() {
-                    self.step(Event::StreamLost { stream });
+                    self.step(if is_revoked {
+                        Event::StreamRevoked { stream }
+                    } else {
+                        Event::StreamLost { stream }
+                    });
                 }
             }
             // Mesos: a failed write ends the leading master. If there are other masters, this one first lets them take

@@ -8,6 +8,7 @@ use model::AgentId;
 use prost::Message as _;
 use security::Caller;
 use security::access::Policy;
+use serving::Revocation;
 use serving::clock::Clock;
 use serving::server::ConnectionHandle;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -147,14 +148,22 @@ pub struct EventSources {
     /// Inputs for the event loop. Bounded.
     pub inputs: mpsc::Receiver<Input>,
     /// Streams that have ended. Unbounded, but with at most one message for each stream.
-    pub lost_streams: mpsc::UnboundedReceiver<StreamId>,
+    pub lost_streams: mpsc::UnboundedReceiver<LostStream>,
+}
+
+/// A stream that has ended.
+#[derive(Debug)]
+pub struct LostStream {
+    pub stream: StreamId,
+    /// Whether the credentials with which it was opened are no longer valid.
+    pub is_revoked: bool,
 }
 
 /// Handle to the event loop; cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Handle {
     inputs: mpsc::Sender<Input>,
-    lost_streams: mpsc::UnboundedSender<StreamId>,
+    lost_streams: mpsc::UnboundedSender<LostStream>,
     numbers: Arc<AtomicU64>,
     epoch: Arc<AtomicU64>,
     policy: watch::Sender<Policy>,
@@ -288,7 +297,12 @@ impl Handle {
     ) -> (StreamId, PeerConnection<T>, StreamReceiver<T>) {
         let stream = StreamId(self.number());
         let (outbox, receiver) = outbox(budget);
-        let receiver = StreamReceiver { receiver: Some(receiver), stream, lost: self.lost_streams.clone() };
+        let receiver = StreamReceiver {
+            receiver: Some(receiver),
+            stream,
+            lost: self.lost_streams.clone(),
+            revocation: Revocation::default(),
+        };
         (stream, PeerConnection { outbox: Some(outbox), connection }, receiver)
     }
 
@@ -320,7 +334,9 @@ impl Handle {
 pub struct StreamReceiver<T> {
     receiver: Option<OutboxReceiver<T>>,
     stream: StreamId,
-    lost: mpsc::UnboundedSender<StreamId>,
+    lost: mpsc::UnboundedSender<LostStream>,
+    /// Tells whether the stream ends because of its credentials.
+    pub revocation: Revocation,
 }
 
 impl<T> futures_util::Stream for StreamReceiver<T> {
@@ -343,6 +359,6 @@ impl<T> Drop for StreamReceiver<T> {
         // there.
         self.receiver = None;
         // If the loop has ended, nothing needs the report.
-        let _ = self.lost.send(self.stream);
+        let _ = self.lost.send(LostStream { stream: self.stream, is_revoked: self.revocation.is_revoked() });
     }
 }

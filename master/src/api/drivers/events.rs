@@ -154,6 +154,7 @@ pub(super) async fn forward(
         let drivers = drivers.clone();
         serving::Revocation::new(move || drivers.logins().accepts(&login))
     });
+    events.revocation = revocation.clone();
     let sending = async {
         let end = send_all(&drivers, &session, &mut link, first, &mut events).await;
         if end == End::Broken {
