@@ -1,4 +1,4 @@
-# Targets for users and contributors. Each but `check` installs the packages that it needs; scripts/deps.sh says what for.
+# Targets for users and contributors. Each but `check` installs the packages that it needs; tools/scripts/deps.sh says what for.
 
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
@@ -12,45 +12,45 @@ help: ## list the targets
 	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-8s %s\n", $$1, $$2}'
 
 deps: ## install what building and testing need (Debian, Ubuntu)
-	@scripts/deps.sh test
+	@tools/scripts/deps.sh test
 
 build: ## build the binary quickly, as `cargo install` does: target/release/tepui
-	@scripts/deps.sh build
+	@tools/scripts/deps.sh build
 	cargo build --release --locked --bin tepui
 
 release: ## build the fully optimised binary: target/dist/tepui
-	@scripts/deps.sh build
+	@tools/scripts/deps.sh build
 	cargo build --profile dist --locked --bin tepui
 
 packages: ## build a package for Debian and Ubuntu, and an archive for others: target/packages
-	@scripts/deps.sh build
+	@tools/scripts/deps.sh build
 	cargo build --profile dist --locked --bin tepui
-	scripts/packages.sh "$(TARGET)/dist/tepui" "$(TARGET)/packages"
+	tools/scripts/packages.sh "$(TARGET)/dist/tepui" "$(TARGET)/packages"
 
 demo: ## show a cluster on this machine: two schedulers, and an app that survives its agent; Ctrl-C ends it
-	@scripts/demo.sh
+	@tools/scripts/demo.sh
 
 check: ## formatting, clippy, unit tests and the simulation; needs no root and installs nothing
-	@scripts/check.sh
+	@tools/scripts/check.sh
 
 test: ## all tests, also with real clusters, registries and a virtual machine; ONLY='test(NAME)' selects some
-	@scripts/test.sh
+	@tools/scripts/test.sh
 
 lint: ## check formatting and lints
-	@scripts/deps.sh build
+	@tools/scripts/deps.sh build
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
-	scripts/lint_scripts.sh
+	tools/scripts/lint_scripts.sh
 
 deny: ## check licences, sources and duplicates of dependencies
-	@scripts/deps.sh deny
-	. scripts/common.sh
+	@tools/scripts/deps.sh deny
+	. tools/scripts/common.sh
 	cargo deny check bans licenses sources
 
 bench: ## run the benchmarks, each next to another tool in the same run
-	@scripts/deps.sh bench
+	@tools/scripts/deps.sh bench
 	cargo build --profile dist --locked --workspace --bins
 	"$(TARGET)/dist/bench"
 
 soak: ## run for hours: 100,000 seeds of the simulation (SIM_SEEDS), 10,000 tasks (TASKS), long tests and fuzzing (FUZZ_SECONDS)
-	@scripts/soak.sh
+	@tools/scripts/soak.sh

@@ -1,4 +1,4 @@
-//! Compiles the init program, PID 1 of each container (`src/init/pid1.rs`), with the compiler of this build.
+//! Compiles the init program, PID 1 of each container (`src/init/pid1/mod.rs`), with the compiler of this build.
 //!
 //! It isn't a separate crate because it must be linked without startup files, a C library or a loader, whatever flags
 //! the rest of the workspace is built with.
@@ -7,13 +7,12 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const SOURCE: &str = "src/init/pid1.rs";
+const SOURCE: &str = "src/init/pid1/mod.rs";
 
 /// Size limit of the program, which takes 4 KB. A larger one has linked a library by mistake.
 const MAX_SIZE: u64 = 16 << 10;
 
 fn main() {
-    println!("cargo::rerun-if-changed={SOURCE}");
     println!("cargo::rerun-if-changed=src/init/pid1");
     println!("cargo::rerun-if-changed=build.rs");
     let image = PathBuf::from(variable("OUT_DIR")).join("pid1");

@@ -27,7 +27,7 @@ jobs:
         run: rustup toolchain install
       - name: Check the dependencies against the RustSec database
         run: |
-          scripts/deps.sh deny
+          tools/scripts/deps.sh deny
           PATH="$PATH:$PWD/target/tools" cargo deny check advisories
 
   # One job for each part, because GitHub cancels a job after six hours.
@@ -65,7 +65,7 @@ jobs:
         run: |
           seeds=10000
           printf 'SIM_SEEDS=%d\nSIM_FIRST=%d\n' "$seeds" "$((GITHUB_RUN_NUMBER * seeds))" | tee -a "$GITHUB_ENV"
-      - run: scripts/soak.sh "$PART"
+      - run: tools/scripts/soak.sh "$PART"
       - name: Upload the test reports and the inputs that crashed a fuzz target
         if: failure()
         uses: actions/upload-artifact@v6

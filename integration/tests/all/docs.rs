@@ -390,21 +390,10 @@ fn anchor(line: &str) -> String {
 /// The source code of the product, with multi-line strings joined.
 fn sources() -> String {
     let root = repository();
-    let mut folders: Vec<_> = [
-        "cli",
-        "master",
-        "agent",
-        "images",
-        "runtime",
-        "model",
-        "coordination",
-        "security",
-        "serving",
-        "frameworks",
-        "edge",
-    ]
-    .map(|name| root.join(name))
-    .into();
+    let mut folders: Vec<_> =
+        ["cli", "master", "agent", "images", "runtime", "lib", "frameworks", "services"]
+            .map(|name| root.join(name))
+            .into();
     let mut text = String::new();
     while let Some(folder) = folders.pop() {
         for entry in fs::read_dir(&folder).or_fail(folder.display()) {

@@ -55,7 +55,7 @@ impl Server {
 
 /// Valid bodies: the seeds of the fuzz targets without their first byte, which selects the type.
 fn valid_bodies() -> Vec<Vec<u8>> {
-    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus");
+    let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tools/fuzz/corpus");
     let files = |target: &str| -> Vec<PathBuf> {
         let entries = fs::read_dir(corpus.join(target)).or_fail("the seeds");
         let mut paths: Vec<PathBuf> = entries.map(|entry| entry.or_fail("a seed").path()).collect();

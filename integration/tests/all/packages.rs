@@ -37,7 +37,7 @@ fn assert_units(folder: &Path, bin_dir: &str) {
 fn a_package_and_an_archive_contain_the_binary_and_its_files() {
     testkit::require_programs(&["dpkg-deb"]);
     let dir = tempfile::tempdir().or_fail("a folder");
-    let script = repository().join("scripts/packages.sh");
+    let script = repository().join("tools/scripts/packages.sh");
     let made = check_output(Command::new(script).arg(binary()).arg(dir.path()).env("COMPRESSION", "none"));
     let made: Vec<PathBuf> = made.lines().map(PathBuf::from).collect();
     let [package, archive] = made.as_slice() else { panic!("a package and an archive: {made:?}") };
@@ -88,7 +88,7 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
 fn a_package_of_a_candidate_is_older_than_the_release_and_passes_lintian() {
     testkit::require_programs(&["lintian"]);
     let dir = tempfile::tempdir().or_fail("a folder");
-    let script = repository().join("scripts/packages.sh");
+    let script = repository().join("tools/scripts/packages.sh");
     let mut make = Command::new(script);
     make.arg(binary()).arg(dir.path()).arg("0.2.0-rc.1").envs([
         ("COMPRESSION", "gzip"),

@@ -155,11 +155,12 @@ fn row(line: &str) -> Row {
 
 /// The folder of a crate that the list names.
 fn folder(of: &str) -> PathBuf {
-    root().join(match of {
-        "sdk" => "frameworks/sdk",
-        "simulation" => "tests",
-        other => other,
-    })
+    match of {
+        "sdk" => root().join("frameworks/sdk"),
+        "simulation" => root().join("tests"),
+        "coordination" | "model" | "security" | "serving" | "wire" => root().join("lib").join(of),
+        _ => root().join(of),
+    }
 }
 
 #[test]

@@ -118,7 +118,7 @@ const PURE: &[&str] = &[
     "master/src/logic",
     "master/src/allocator",
     "agent/src/logic",
-    "model/src",
+    "lib/model/src",
     "frameworks/sdk/src/session",
     "frameworks/scheduling/src/json",
     "frameworks/scheduling/src/effect.rs",
@@ -132,10 +132,10 @@ const PURE: &[&str] = &[
     "frameworks/chronos/src/logic",
     "frameworks/chronos/src/api/json",
     "frameworks/chronos/src/api/schema",
-    "edge/discovery/src/logic",
-    "edge/dns/src/logic",
-    "edge/ensemble/src/logic",
-    "routing/src",
+    "lib/discovery/src/logic",
+    "services/dns/src/logic",
+    "services/ensemble/src/logic",
+    "lib/routing/src",
 ];
 
 /// Code that would make logic impure, and the reason.
@@ -157,7 +157,7 @@ const IMPURE: &[(&str, &str)] = &[
 ];
 
 /// Folders that may contain unsafe code.
-const UNSAFE: &[&str] = &["runtime/src/kernel", "runtime/src/init", "fuzz/engine"];
+const UNSAFE: &[&str] = &["runtime/src/kernel", "runtime/src/init", "tools/fuzz/engine"];
 
 const MAX_LINES: usize = 600;
 const MAX_FUNCTION_LINES: usize = 100;

@@ -1,4 +1,4 @@
-//! Many readers of a large state must not block the event loop. `bench/src/reads.rs` limits the delay that they cause.
+//! Many readers of a large state must not block the event loop. `tools/bench/src/reads.rs` limits the delay that they cause.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

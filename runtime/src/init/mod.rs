@@ -1,4 +1,4 @@
-//! PID 1 of a container: the embedded program `pid1.rs`, how it is started, and what it reports.
+//! PID 1 of a container: the embedded program `pid1/`, how it is started, and what it reports.
 //!
 //! The first process of a pid namespace has no default signal actions, so SIGTERM wouldn't end a plain program, and
 //! orphaned processes wouldn't be reaped. The init in front of the command solves both. It runs from a sealed memory

@@ -122,7 +122,7 @@ pub fn assert_breaks<S: Simulation>(
     assert_eq!(begin(seed).run().err().as_ref(), Some(&found), "seed {seed}: the run is not deterministic");
     println!("{mutation:?}: seed {seed}: {}", start_of(&found));
     if tries > FAST_SEEDS {
-        // scripts/slowest.sh shows it.
+        // tools/scripts/slowest.sh shows it.
         println!(
             "SLOW: the search for a seed that shows {mutation:?}; write into its mutations.rs: by {seed}"
         );

@@ -17,8 +17,8 @@ const METHODS: [&str; 4] = ["GET", "POST", "PUT", "DELETE"];
 
 /// The names of the calls in `master.proto` or `agent.proto`.
 fn calls_of(server: &str) -> Vec<String> {
-    let text =
-        fs::read_to_string(repository().join(format!("wire/proto/mesos/v1/{server}.proto"))).or_fail(server);
+    let text = fs::read_to_string(repository().join(format!("lib/wire/proto/mesos/v1/{server}.proto")))
+        .or_fail(server);
     let call = text.split_once("message Call").and_then(|(_, rest)| rest.split_once("enum Type {"));
     let (names, _) = call.and_then(|(_, rest)| rest.split_once('}')).or_fail("the types of calls");
     let names = names.lines().filter_map(|line| Some(line.split_once(" = ")?.0.trim().to_owned()));
@@ -29,7 +29,7 @@ fn calls_of(server: &str) -> Vec<String> {
 
 /// The paths of the console's pages, with parameters such as `{task}`.
 fn console_paths() -> Vec<String> {
-    let text = fs::read_to_string(repository().join("edge/console/src/lib.rs")).or_fail("the console");
+    let text = fs::read_to_string(repository().join("services/console/src/lib.rs")).or_fail("the console");
     let paths = text.split(".route(").skip(1).filter_map(|rest| rest.split('"').nth(1));
     // The path of single sign-on is a constant of another crate.
     let paths: Vec<String> = paths.chain(["/ui/sign-in/oidc"]).map(str::to_owned).collect();

@@ -197,7 +197,7 @@ fn no_route_shows_or_changes_what_belongs_to_others() {
     let servers = [
         (teams.marathon.address(), paths(MARATHON, "frameworks/marathon/src/api/routes.rs")),
         (teams.chronos.address(), paths(CHRONOS, "frameworks/chronos/src/api/routes.rs")),
-        (teams.gateway.address(), paths(GATEWAY, "edge/gateway/src/operators/routes.rs")),
+        (teams.gateway.address(), paths(GATEWAY, "services/gateway/src/operators/routes.rs")),
     ];
     for (name, values) in [("anna", &shop), ("anna", &other), ("ben", &other)] {
         let fill =

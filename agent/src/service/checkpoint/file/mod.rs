@@ -1,0 +1,348 @@
+//! Stores checkpoints in the work folder, in Mesos' layout (see [`Paths`]).
+//!
+//! A file is replaced by writing another and renaming it; `task.updates` is appended to. Both are on disk before the
+//! write is reported as done. Space for a task's updates is reserved when it starts, so its end is recorded even if the
+//! disk fills up later. `runs` has the files of a run.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+use model::{AgentId, ContainerId, Timestamp};
+use wire::v1;
+
+use super::disk::{
+    FRAMEWORK_INFO, Folders, LATEST, damaged, failed, file_names, read_file, remove_run, replace,
+    replace_bytes, replace_link, touched,
+};
+use super::record::{self, UpdateRecord};
+use super::resources::ResourcesFile;
+use super::runs::{self, NewTask, TASK_UPDATES};
+use super::{CheckpointError, CheckpointStore, insert, updates};
+use crate::logic::{Recovered, RecoveredFramework, RunId, Write};
+use crate::names::{decode, encode};
+use crate::service::paths::{Paths, run_of};
+
+const BOOT_ID: &str = "boot_id";
+const SLAVE_INFO: &str = "slave.info";
+
+/// Checkpoints on disk.
+#[derive(Debug)]
+pub struct FileStore {
+    paths: Paths,
+    /// A damaged checkpoint stops the agent.
+    strict: bool,
+    boot_id: String,
+    /// The boot id still has to be written, before anything else.
+    is_boot_id_unsaved: bool,
+    resources: ResourcesFile,
+}
+
+impl FileStore {
+    /// Checkpoints below this work folder. `boot_id` identifies this boot of the host.
+    pub fn new(paths: Paths, strict: bool, boot_id: impl Into<String>) -> FileStore {
+        let resources = ResourcesFile::new(paths.clone());
+        FileStore { paths, strict, boot_id: boot_id.into(), is_boot_id_unsaved: false, resources }
+    }
+
+    /// The id of this boot of the host.
+    pub fn host_boot_id() -> Result<String, CheckpointError> {
+        let path = Path::new("/proc/sys/kernel/random/boot_id");
+        let text = fs::read_to_string(path).map_err(|e| failed("read", path, e))?;
+        Ok(text.trim().to_owned())
+    }
+
+    /// Returns an error in strict mode, else only warns of it.
+    fn warn_unless_strict<T>(
+        &self,
+        outcome: Result<T, CheckpointError>,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<Option<T>, CheckpointError> {
+        match outcome {
+            Ok(value) => Ok(Some(value)),
+            Err(error) if self.strict => Err(error),
+            Err(error) => {
+                warn(error.chain());
+                Ok(None)
+            }
+        }
+    }
+
+    /// Loads the id of the last agent, and its info unless that is lost.
+    fn load_agent(
+        &self,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<Option<(AgentId, Option<v1::AgentInfo>)>, CheckpointError> {
+        let link = self.paths.meta().join("slaves").join(LATEST);
+        let target = match fs::read_link(&link) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            other => other.map_err(|e| failed("read the link", &link, e))?,
+        };
+        let name = target.file_name().and_then(|name| name.to_str());
+        // Mesos writes an absolute path.
+        if target.is_absolute() || name.is_some_and(|name| self.is_of_mesos(name)) {
+            warn(format!(
+                "{} leads to a Mesos agent, whose checkpoints are not read: this agent registers as a new one. The files of \
+                 the Mesos agent stay; delete them when you no longer need a way back",
+                link.display()
+            ));
+            return Ok(None);
+        }
+        let name = name.and_then(decode);
+        let Some(id) = name.map(AgentId::new) else {
+            return Err(damaged(&link, "it does not lead to the folder of an agent"));
+        };
+        let file = self.paths.meta_agent(&id).join(SLAVE_INFO);
+        let info: v1::AgentInfo = match read_file(&file) {
+            Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                warn(format!(
+                    "{} is gone, and the agent goes on as {id}; keep programs that remove old files (tmpwatch, \
+                     systemd-tmpfiles) away from --work_dir",
+                    file.display()
+                ));
+                return Ok(Some((id, None)));
+            }
+            read => read?,
+        };
+        if info.id.as_ref().map(AgentId::from).as_ref() != Some(&id) {
+            return Err(damaged(&file, "it names another agent"));
+        }
+        Ok(Some((id, Some(info))))
+    }
+
+    /// Whether this folder belongs to an agent of Mesos. Its files are kept, so that the operator can go back to Mesos.
+    fn is_of_mesos(&self, agent: &str) -> bool {
+        let file = self.paths.meta().join("slaves").join(agent).join(SLAVE_INFO);
+        read_file::<record::MesosAgent>(&file).is_ok_and(|info| info.checkpoint.is_some())
+    }
+
+    fn load_framework(
+        &self,
+        folder: &Path,
+        agent: &AgentId,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<Option<RecoveredFramework>, CheckpointError> {
+        let file = folder.join(FRAMEWORK_INFO);
+        if !file.exists() {
+            // If there are no runs, a crash came between creating the folder and writing the file: nothing was launched
+            // yet.
+            if !file_names(&folder.join("executors"))?.is_empty() {
+                warn(format!("{} is gone: tasks of its framework that still run are ended", file.display()));
+            }
+            return Ok(None);
+        }
+        let Some(info) = self.warn_unless_strict(read_file::<v1::FrameworkInfo>(&file), warn)? else {
+            return Ok(None);
+        };
+        let mut runs = Vec::new();
+        for executor in file_names(&folder.join("executors"))? {
+            let folder = folder.join("executors").join(&executor).join("runs");
+            for container in file_names(&folder)?.into_iter().filter(|name| name != LATEST) {
+                let framework = info.id.as_ref().map_or("", |id| id.value.as_str());
+                let run =
+                    run_of(&encode(agent.as_str()), &encode(framework), &executor, &container).map(Arc::new);
+                let Some(run) = run else { continue };
+                let loaded = runs::load(&folder.join(&container), run);
+                runs.extend(self.warn_unless_strict(loaded, warn)?.flatten());
+            }
+        }
+        Ok(Some(RecoveredFramework { info: Arc::new(info), runs }))
+    }
+
+    /// Finds sandboxes without a checkpoint.
+    fn strays(&self, recovered: &Recovered) -> Result<Vec<(Timestamp, Arc<RunId>)>, CheckpointError> {
+        let known: BTreeSet<&RunId> =
+            recovered.frameworks.values().flat_map(|f| f.runs.iter().map(|r| &*r.run)).collect();
+        let mut strays = Vec::new();
+        let root = self.paths.sandboxes();
+        for agent in file_names(&root)?.into_iter().filter(|agent| !self.is_of_mesos(agent)) {
+            let frameworks = root.join(&agent).join("frameworks");
+            for framework in file_names(&frameworks)? {
+                let executors = frameworks.join(&framework).join("executors");
+                for executor in file_names(&executors)? {
+                    let runs = executors.join(&executor).join("runs");
+                    for container in file_names(&runs)?.into_iter().filter(|name| name != LATEST) {
+                        let run = run_of(&agent, &framework, &executor, &container);
+                        if let Some(run) = run.filter(|run| !known.contains(run)) {
+                            let at = touched(&runs.join(&container)).unwrap_or_default();
+                            strays.push((at, Arc::new(run)));
+                        }
+                    }
+                }
+            }
+        }
+        let of_clients = self.paths.client_sandboxes();
+        for name in file_names(&of_clients)? {
+            if let Some(container) = decode(&name).map(ContainerId::new) {
+                let at = touched(&of_clients.join(&name)).unwrap_or_default();
+                strays.push((at, Arc::new(RunId::of_client(container))));
+            }
+        }
+        Ok(strays)
+    }
+
+    /// Removes the checkpoints of earlier agent ids, once none of their sandboxes exists any more.
+    fn remove_former_agents(
+        &self,
+        recovered: &Recovered,
+        warn: &mut dyn FnMut(String),
+    ) -> Result<(), CheckpointError> {
+        let id = recovered.agent.as_ref().and_then(|info| info.id.as_ref()).map(AgentId::from);
+        let current = id.or(recovered.id_without_info.clone()).map(|id| encode(id.as_str()));
+        let waiting: BTreeSet<String> =
+            recovered.strays.iter().map(|(_, run)| encode(run.agent.as_str())).collect();
+        let meta = self.paths.meta().join("slaves");
+        for root in [&meta, &self.paths.sandboxes()] {
+            for name in file_names(root)? {
+                let former = current.as_ref() != Some(&name) && !waiting.contains(&name);
+                // Folders whose name is not an encoded id don't belong to the agent.
+                if former && name != LATEST && decode(&name).is_some() && !self.is_of_mesos(&name) {
+                    let folder = root.join(&name);
+                    let removed = images::remove_tree(&folder).map_err(|e| failed("remove", &folder, e));
+                    removed.unwrap_or_else(|error| warn(error.chain()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn write_task(&self, framework: &v1::FrameworkInfo, task: &NewTask<'_>) -> Result<(), CheckpointError> {
+        let mut folders = Folders::default();
+        let written = self
+            .write_framework(&task.run.agent, framework, &mut folders)
+            .and_then(|()| task.write(&self.paths, &mut folders))
+            .and_then(|()| folders.sync());
+        if written.is_err() {
+            // Removes the incomplete checkpoint.
+            let _ = task.remove(&self.paths);
+        }
+        written
+    }
+
+    fn write_framework(
+        &self,
+        agent: &AgentId,
+        info: &v1::FrameworkInfo,
+        folders: &mut Folders,
+    ) -> Result<(), CheckpointError> {
+        let Some(id) = info.id.as_ref().map(Into::into) else { return Ok(()) };
+        let folder = self.paths.meta_framework(agent, &id);
+        folders.make(&folder)?;
+        let file = folder.join(FRAMEWORK_INFO);
+        if read_file::<v1::FrameworkInfo>(&file).is_ok_and(|have| have == *info) {
+            return Ok(());
+        }
+        replace(&file, info)?;
+        folders.changed.insert(folder);
+        Ok(())
+    }
+
+    fn append(&self, run: &RunId, entry: &UpdateRecord) -> Result<(), CheckpointError> {
+        updates::append(&self.paths.meta_task(run).join(TASK_UPDATES), entry)
+    }
+}
+
+impl CheckpointStore for FileStore {
+    fn load(&mut self, warn: &mut dyn FnMut(String)) -> Result<Recovered, CheckpointError> {
+        let meta = self.paths.meta();
+        let mut folders = Folders::default();
+        folders.make(&meta.join("slaves"))?;
+        let mut recovered = Recovered::default();
+        folders.sync()?;
+        // The new boot id is written only after the effects of a reboot are on disk. If this start fails before, the
+        // next one has to detect the reboot again.
+        let before = fs::read_to_string(meta.join(BOOT_ID)).ok();
+        recovered.rebooted = before.as_deref().is_some_and(|before| before.trim() != self.boot_id);
+        let resources = self.resources.load();
+        recovered.resources = self.warn_unless_strict(resources, warn)?.unwrap_or_default();
+        let agent = self.load_agent(warn);
+        if let Some((id, info)) = self.warn_unless_strict(agent, warn)?.flatten() {
+            recovered.id_without_info = info.is_none().then(|| id.clone());
+            recovered.agent = info;
+            let frameworks = self.paths.meta_agent(&id).join("frameworks");
+            for name in file_names(&frameworks)? {
+                if let Some(framework) = self.load_framework(&frameworks.join(name), &id, warn)? {
+                    insert(&mut recovered, framework);
+                }
+            }
+        }
+        recovered.strays = self.strays(&recovered)?;
+        self.remove_former_agents(&recovered, warn)?;
+        Ok(recovered)
+    }
+
+    fn save_boot_id(&mut self) -> Result<(), CheckpointError> {
+        self.is_boot_id_unsaved = true;
+        let meta = self.paths.meta();
+        replace_bytes(&meta.join(BOOT_ID), self.boot_id.as_bytes())?;
+        let mut folders = Folders::default();
+        folders.changed.insert(meta);
+        folders.sync()?;
+        self.is_boot_id_unsaved = false;
+        Ok(())
+    }
+
+    fn write(&mut self, write: &Write) -> Result<(), CheckpointError> {
+        if self.is_boot_id_unsaved {
+            self.save_boot_id()?;
+        }
+        match write {
+            Write::Agent(info) => {
+                let Some(id) = info.id.as_ref().map(AgentId::from) else { return Ok(()) };
+                let folder = self.paths.meta_agent(&id);
+                let slaves = self.paths.meta().join("slaves");
+                let mut folders = Folders::default();
+                folders.make(&folder)?;
+                replace(&folder.join(SLAVE_INFO), &**info)?;
+                folders.changed.insert(folder);
+                replace_link(&slaves.join(LATEST), &encode(id.as_str()))?;
+                folders.changed.insert(slaves);
+                folders.sync()
+            }
+            Write::Resources { saved, volumes } => self.resources.write(saved, volumes),
+            Write::Framework { agent, info } => {
+                let mut folders = Folders::default();
+                self.write_framework(agent, info, &mut folders)?;
+                folders.sync()
+            }
+            Write::Task { run, framework, executor, task, launch, group } => {
+                let executor = executor.as_deref();
+                self.write_task(framework, &NewTask { run, executor, task, launch, group })
+            }
+            Write::Update { run, status } => {
+                let update = Some((**status).clone());
+                self.append(run, &UpdateRecord { update, ..UpdateRecord::default() })
+            }
+            Write::LateUpdate { run, status } => {
+                let (update, acknowledged) = (Some((**status).clone()), status.uuid.clone());
+                self.append(run, &UpdateRecord { update, acknowledged, launch: None })
+            }
+            Write::Acknowledged { run, uuid } => {
+                let acknowledged = Some(uuid.clone());
+                self.append(run, &UpdateRecord { acknowledged, ..UpdateRecord::default() })
+            }
+            Write::Forget { run } => {
+                let folder = self.paths.meta_task(run);
+                images::remove_tree(&folder).map_err(|e| failed("remove", &folder, e))
+            }
+            Write::Done { run } => runs::write_end(&self.paths.meta_run(run)),
+        }
+    }
+
+    fn collect(&mut self, run: &RunId) -> Result<(), CheckpointError> {
+        remove_run(&self.paths.meta_run(run))
+    }
+
+    fn forget_agent(&mut self) -> Result<(), CheckpointError> {
+        let link = self.paths.meta().join("slaves").join(LATEST);
+        match fs::remove_file(&link) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", &link, error)),
+            _ => Ok(()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,180 @@
+//! The checkpoint of reservations, volumes and operations: one file that is replaced as a whole.
+//!
+//! The folder of a new volume exists before the file names it. Files of a volume are deleted or moved only after the
+//! file says so, and it keeps saying so until that is done: a restarted agent completes it.
+
+use std::io;
+use std::path::PathBuf;
+
+use model::{Resource, Resources};
+use prost::Message;
+use wire::v1;
+
+use super::CheckpointError;
+use super::disk::{Folders, damaged, failed, read_file, replace};
+use crate::logic::{SavedResources, VolumeChange};
+use crate::service::paths::Paths;
+use crate::service::trash::Trash;
+use crate::service::volume_folders::{VolumeFolder, delete_destroyed};
+
+/// Content of the file. Append-only: fields are added, never changed.
+#[derive(Clone, PartialEq, Message)]
+struct ResourcesRecord {
+    /// Always set, since no record may be empty.
+    #[prost(bool, tag = "1")]
+    is_present: bool,
+    #[prost(message, repeated, tag = "2")]
+    resources: Vec<v1::Resource>,
+    #[prost(message, repeated, tag = "3")]
+    operations: Vec<v1::Operation>,
+    /// Volumes whose files may still have to be deleted or moved, oldest first.
+    #[prost(message, repeated, tag = "4")]
+    departures: Vec<Departure>,
+}
+
+/// A volume that has left its folder.
+#[derive(Clone, PartialEq, Message)]
+struct Departure {
+    #[prost(message, required, tag = "1")]
+    from: v1::Resource,
+    /// The volume with its new role; none if it was destroyed.
+    #[prost(message, optional, tag = "2")]
+    to: Option<v1::Resource>,
+}
+
+/// The file, and the folders of volumes.
+#[derive(Debug)]
+pub(super) struct ResourcesFile {
+    paths: Paths,
+    /// The content on disk, without the departures that are done.
+    record: ResourcesRecord,
+}
+
+impl ResourcesFile {
+    pub(super) fn new(paths: Paths) -> ResourcesFile {
+        ResourcesFile { paths, record: ResourcesRecord { is_present: true, ..Default::default() } }
+    }
+
+    fn folder(&self) -> PathBuf {
+        self.paths.meta().join("resources")
+    }
+
+    /// Mesos' file beside it has another name, and stays as it is.
+    fn file(&self) -> PathBuf {
+        self.folder().join("reservations.info")
+    }
+
+    pub(super) fn load(&mut self) -> Result<SavedResources, CheckpointError> {
+        let record: ResourcesRecord = match read_file(&self.file()) {
+            Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
+                return Ok(SavedResources::default());
+            }
+            read => read?,
+        };
+        let checkpointed =
+            Resources::from_wire(&record.resources).map_err(|bad| damaged(&self.file(), &bad.to_string()))?;
+        let operations = record.operations.clone();
+        self.record = record;
+        delete_destroyed(&self.paths, checkpointed.iter());
+        self.finish_departures();
+        Ok(SavedResources { checkpointed, operations })
+    }
+
+    pub(super) fn write(
+        &mut self,
+        saved: &SavedResources,
+        changes: &[VolumeChange],
+    ) -> Result<(), CheckpointError> {
+        self.finish_departures();
+        let mut departures = self.record.departures.clone();
+        for change in changes {
+            departures.extend(self.prepare(change)?);
+        }
+        let (resources, operations) = (saved.checkpointed.to_wire(), saved.operations.clone());
+        let record = ResourcesRecord { is_present: true, resources, operations, departures };
+        if let Err(error) = self.store(&record) {
+            // The file may have been replaced without being synced.
+            let _ = self.store(&self.record);
+            return Err(error);
+        }
+        self.record = record;
+        self.finish_departures();
+        Ok(())
+    }
+
+    /// Does what comes before the checkpoint, and returns what comes after it.
+    fn prepare(&self, change: &VolumeChange) -> Result<Option<Departure>, CheckpointError> {
+        Ok(match change {
+            VolumeChange::Create(volume) => {
+                let folder = self.vacant_folder(volume)?;
+                Trash::new(&self.paths).prepare(volume, &folder)?;
+                folder.create().map(|()| None)?
+            }
+            VolumeChange::Destroy(volume) => Some(Departure { from: volume.to_wire(), to: None }),
+            // The folder of such a volume doesn't depend on its role.
+            VolumeChange::Move { from, .. } if from.is_on_mount_disk() => None,
+            VolumeChange::Move { from, to } => {
+                self.vacant_folder(to)?.make_room()?;
+                Some(Departure { from: from.to_wire(), to: Some(to.to_wire()) })
+            }
+        })
+    }
+
+    /// The folder of a new volume, unless it still has the files of an earlier one.
+    fn vacant_folder(&self, volume: &Resource) -> Result<VolumeFolder, CheckpointError> {
+        let folder = VolumeFolder::of(&self.paths, volume)?;
+        let is_there = |departure: &Departure| self.folder_of(&departure.from).is_ok_and(|it| it == folder);
+        if self.record.departures.iter().any(is_there) {
+            let why =
+                io::Error::other("the files of an earlier volume can't be removed; see the agent's log");
+            return Err(failed("have a volume in", &folder.path, why));
+        }
+        Ok(folder)
+    }
+
+    fn volume_of(&self, message: &v1::Resource) -> Result<Resource, CheckpointError> {
+        Resource::from_wire(message).map_err(|bad| damaged(&self.file(), &bad.to_string()))
+    }
+
+    fn folder_of(&self, message: &v1::Resource) -> Result<VolumeFolder, CheckpointError> {
+        VolumeFolder::of(&self.paths, &self.volume_of(message)?)
+    }
+
+    /// Deletes and moves files. What fails is tried again with the next write or start.
+    fn finish_departures(&mut self) {
+        let departures = std::mem::take(&mut self.record.departures);
+        let count = departures.len();
+        for departure in departures {
+            // A volume that could not be moved may have been moved again, or destroyed.
+            let origin = self.folder_of(&departure.from).ok();
+            let arrives = |it: &Departure| it.to.as_ref().is_some_and(|to| self.folder_of(to).ok() == origin);
+            if self.record.departures.iter().any(arrives) || !self.depart(&departure) {
+                self.record.departures.push(departure);
+            }
+        }
+        if self.record.departures.len() < count
+            && let Err(error) = self.store(&self.record)
+        {
+            tracing::warn!("{}", error.chain());
+        }
+    }
+
+    fn depart(&self, departure: &Departure) -> bool {
+        let done = self.folder_of(&departure.from).and_then(|from| match &departure.to {
+            Some(to) => from.move_to(&self.folder_of(to)?),
+            None => Trash::new(&self.paths).add(&self.volume_of(&departure.from)?, &from),
+        });
+        done.inspect_err(|error| tracing::warn!("{}; the agent tries again later", error.chain())).is_ok()
+    }
+
+    fn store(&self, record: &ResourcesRecord) -> Result<(), CheckpointError> {
+        let mut folders = Folders::default();
+        folders.make(&self.folder())?;
+        replace(&self.file(), record)?;
+        folders.changed.insert(self.folder());
+        folders.sync()
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,244 @@
+//! Docker's `config.json`: finds the credentials for a registry.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::path::{Path, PathBuf};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+
+use super::config_json::ConfigJson;
+use super::error::RegistryError;
+use super::helper;
+use crate::reference::{RegistryRef, canonical_registry};
+
+/// Credentials per registry, from Docker's `config.json`.
+#[derive(Clone, Default)]
+pub struct DockerConfig {
+    /// By host, or by host and the first part of a repository's path.
+    auths: BTreeMap<String, Credential>,
+    /// `credHelpers`: helper programs of single registries.
+    helpers: BTreeMap<String, String>,
+    /// `credsStore`: the helper program for all other registries.
+    store: Option<String>,
+    /// The file that it was read from.
+    file: Option<PathBuf>,
+}
+
+/// Why a Docker configuration could not be read.
+#[derive(Debug, thiserror::Error)]
+pub enum DockerConfigError {
+    /// The file can't be read.
+    #[error("cannot read the Docker configuration {path}")]
+    Read {
+        path: PathBuf,
+        #[source]
+        source: std::io::Error,
+    },
+    /// The content is not valid JSON. The message doesn't show it, because it holds secrets.
+    #[error(
+        "the Docker configuration is not JSON of the form {{\"auths\": {{\"host\": {{\"auth\": \"…\"}}}}}} (line {line})"
+    )]
+    Parse {
+        /// Line of the error, from 1.
+        line: usize,
+    },
+    /// `auth` is not base64 of `user:password`.
+    #[error("the Docker configuration's \"auth\" for {registry} is not base64 of user:password")]
+    Auth {
+        /// Key in `auths`.
+        registry: String,
+    },
+}
+
+/// A credential for a registry.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Credential {
+    /// User and password, for the registry itself or its token service.
+    Login { user: String, password: String },
+    /// An OAuth2 refresh token, for the token service.
+    IdentityToken(String),
+    /// A token that is sent to the registry unchanged.
+    RegistryToken(String),
+}
+
+impl Credential {
+    /// The value of an `Authorization` header, if no request to a token service is needed.
+    pub(super) fn header(&self) -> Option<String> {
+        match self {
+            Self::Login { user, password } => {
+                Some(format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))))
+            }
+            Self::RegistryToken(token) => Some(format!("Bearer {token}")),
+            Self::IdentityToken(_) => None,
+        }
+    }
+
+    /// Identifies the credential; holds the secret, so never print it.
+    fn bytes(&self) -> String {
+        match self {
+            Self::Login { user, password } => format!("l\0{user}\0{password}"),
+            Self::IdentityToken(token) => format!("i\0{token}"),
+            Self::RegistryToken(token) => format!("r\0{token}"),
+        }
+    }
+}
+
+impl fmt::Debug for Credential {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Credential(…)")
+    }
+}
+
+impl fmt::Debug for DockerConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("DockerConfig").field("registries", &self.auths.keys()).finish_non_exhaustive()
+    }
+}
+
+impl DockerConfig {
+    /// Parses the JSON text of a `config.json`.
+    pub fn parse(text: &str) -> Result<Self, DockerConfigError> {
+        let ConfigJson { mut auths, helpers, store } = ConfigJson::parse(text)?;
+        // Keys with a higher weight come later and replace the others.
+        auths.sort_by_key(|(key, _)| precedence(key));
+        let auths = auths.into_iter().filter(|(key, _)| precedence(key) > 0);
+        Ok(Self {
+            auths: auths.map(|(key, credential)| (normalized_key(&key), credential)).collect(),
+            helpers: helpers.into_iter().map(|(key, helper)| (host_of(&key), helper)).collect(),
+            store,
+            file: None,
+        })
+    }
+
+    /// Reads a `config.json`. The file is read again whenever a registry requires a login.
+    pub fn load(path: &Path) -> Result<Self, DockerConfigError> {
+        Ok(Self { file: Some(path.into()), ..Self::parse(&read(path)?)? })
+    }
+
+    /// As [`DockerConfig::load`], for a file that may not exist yet.
+    pub fn load_if_there(path: &Path) -> Result<Self, DockerConfigError> {
+        let loaded = Self::load_unless_blank(path)?;
+        Ok(loaded.unwrap_or_else(|| Self { file: Some(path.into()), ..Self::default() }))
+    }
+
+    /// `None` when the file is missing or blank.
+    fn load_unless_blank(path: &Path) -> Result<Option<Self>, DockerConfigError> {
+        match read(path) {
+            Err(DockerConfigError::Read { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+                Ok(None)
+            }
+            Ok(text) if text.trim_start_matches('\u{feff}').trim().is_empty() => Ok(None),
+            text => Ok(Some(Self { file: Some(path.into()), ..Self::parse(&text?)? })),
+        }
+    }
+
+    /// Reads the file again; keeps the previous content if that fails. A missing or blank file is taken for one that is
+    /// being written; a file without logins has `{}`.
+    pub(super) async fn reload(self) -> Self {
+        let Some(path) = self.file.clone() else { return self };
+        match crate::pull::blocking(move || Self::load_unless_blank(&path)).await {
+            Ok(now) => now.unwrap_or(self),
+            Err(error) => {
+                tracing::warn!(%error, "using the logins that were read before");
+                self
+            }
+        }
+    }
+
+    /// Drops the helper programs: a configuration that comes with a task must not start programs on this host.
+    pub(crate) fn without_helpers(mut self) -> Self {
+        (self.helpers, self.store) = (BTreeMap::new(), None);
+        self
+    }
+
+    /// The credential in the file for this repository: that of the longest matching path, or else that of its registry
+    /// (containers-auth.json(5), which `skopeo login` follows).
+    pub(super) fn stored(&self, of: &RegistryRef) -> Option<&Credential> {
+        self.stored_for_path(of).or_else(|| self.auths.get(&of.registry))
+    }
+
+    fn stored_for_path(&self, of: &RegistryRef) -> Option<&Credential> {
+        let (whole, host) = (format!("{}/{}", of.registry, of.repository), of.registry.len());
+        let ends = std::iter::once(whole.len()).chain(whole.rmatch_indices('/').map(|(at, _)| at));
+        ends.take_while(|end| *end > host).find_map(|end| self.auths.get(&whole[..end]))
+    }
+
+    /// The helper program for this repository. Docker: a registry's own helper takes precedence over `credsStore`. The
+    /// latter knows only hosts, so a login for the repository's path takes precedence over it.
+    fn helper_program(&self, of: &RegistryRef) -> Option<&String> {
+        let own = self.helpers.get(&of.registry);
+        own.or_else(|| self.store.as_ref().filter(|_| self.stored_for_path(of).is_none()))
+    }
+
+    /// The credential for the repository, from the helper program or else from the file.
+    pub(super) async fn credential(&self, of: &RegistryRef) -> Result<Option<Credential>, RegistryError> {
+        let registry = of.registry.as_str();
+        let stored = self.stored(of);
+        let Some(helper_program) = self.helper_program(of) else { return Ok(stored.cloned()) };
+        match helper::get_credential(helper_program, registry).await {
+            Ok(Some(credential)) => Ok(Some(credential)),
+            Ok(None) => Ok(stored.cloned()),
+            // The credential in the file still works if `credsStore` is broken.
+            Err(error) if stored.is_some() && !self.helpers.contains_key(registry) => {
+                tracing::warn!(%error, "using the login in \"auths\" instead");
+                Ok(stored.cloned())
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The credentials in the file as bytes, to compare two configurations. Holds the secrets themselves.
+    pub(crate) fn identity(&self) -> Vec<u8> {
+        let lines = self.auths.iter().map(|(host, credential)| format!("{host}\0{}\0\0", credential.bytes()));
+        lines.collect::<String>().into_bytes()
+    }
+
+    /// Advice for a user whose anonymous pull was refused.
+    pub(super) fn hint(&self, of: &RegistryRef) -> String {
+        let registry = &of.registry;
+        if let Some(helper_program) = self.helper_program(of) {
+            return format!(
+                "docker-credential-{} knows no login for {registry}, nor has the Docker configuration one in \
+                 \"auths\"; or the image does not exist",
+                helper_program.escape_default()
+            );
+        }
+        format!(
+            "no login for {registry} is known (add one to \"auths\" in --docker_config), or the image does not exist"
+        )
+    }
+}
+
+fn read(path: &Path) -> Result<String, DockerConfigError> {
+    std::fs::read_to_string(path).map_err(|source| DockerConfigError::Read { path: path.into(), source })
+}
+
+/// Precedence of a key among those for the same registry: a plain name is above a URL, and the URL of the registry's
+/// API above others of the host. `docker login` also saves tokens for Docker's own use, which are ignored (0).
+fn precedence(key: &str) -> u8 {
+    let Some((_, rest)) = key.split_once("://") else { return 3 };
+    match rest.split_once('/').map_or("", |(_, path)| path.trim_matches('/')) {
+        "" | "v1" | "v2" => 2,
+        path if path.ends_with("access-token") || path.ends_with("refresh-token") => 0,
+        _ => 1,
+    }
+}
+
+/// Normalizes a key. Keys are hosts, hosts with the first part of a path (`host/team`), or URLs such as Docker Hub's
+/// `https://index.docker.io/v1/`, whose path is ignored.
+fn normalized_key(key: &str) -> String {
+    let (host, path) = key.trim_end_matches('/').split_once('/').unwrap_or((key, ""));
+    if key.contains("://") || path.is_empty() || matches!(path, "v1" | "v2") {
+        return host_of(key);
+    }
+    format!("{}/{path}", canonical_registry(host))
+}
+
+fn host_of(key: &str) -> String {
+    let rest = key.split_once("://").map_or(key, |(_, rest)| rest);
+    canonical_registry(rest.split('/').next().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests;

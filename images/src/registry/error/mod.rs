@@ -1,0 +1,264 @@
+//! Errors of requests to registries, with advice for the operator.
+
+use std::error::Error;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use super::backoff::SLOW_FAILURE_COST;
+use super::certificates::CERTS_DIR;
+use super::guard::NoAddress;
+
+/// A failed request to a registry. Each message names the registry (host and port) and the object that was requested.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum RegistryError {
+    /// No connection, or it broke, and retries did not help.
+    #[error("cannot reach registry {registry} for {what}; {}", advice(registry, source))]
+    Unreachable {
+        registry: String,
+        what: String,
+        #[source]
+        source: Arc<reqwest::Error>,
+    },
+    /// 404 for a manifest.
+    #[error("registry {registry} has no image {repository}:{target}; check the name and the tag")]
+    UnknownImage {
+        registry: String,
+        repository: String,
+        /// Tag or digest.
+        target: String,
+    },
+    /// 404 for a blob that a manifest names.
+    #[error("registry {registry} has a manifest in {repository} but not its {what}; push the image again")]
+    MissingBlob {
+        registry: String,
+        repository: String,
+        /// Digest of the blob.
+        what: String,
+    },
+    /// 401 or 403, even with all known credentials.
+    #[error("registry {registry} refuses access to {repository} ({status}): {hint}")]
+    Unauthorized {
+        registry: String,
+        repository: String,
+        status: u16,
+        /// The login that was used, and advice.
+        hint: String,
+    },
+    /// Any other status.
+    #[error("registry {registry} answers {status} for {what}{detail}")]
+    Status {
+        registry: String,
+        what: String,
+        status: u16,
+        /// The registry's own message, shortened; empty or beginning with a colon.
+        detail: String,
+    },
+    /// The registry sends too slowly or not at all.
+    #[error(
+        "registry {registry} stalls: {got} of {total} bytes of {what}, then fewer than {least} in {seconds} s"
+    )]
+    Stalled {
+        registry: String,
+        what: String,
+        got: u64,
+        total: u64,
+        /// Minimum number of bytes in that time.
+        least: u64,
+        /// The time in seconds.
+        seconds: u64,
+    },
+    /// The connection ended inside a body, and retries did not help.
+    #[error("the connection to registry {registry} broke after {got} of {total} bytes of {what}")]
+    Broken {
+        registry: String,
+        what: String,
+        got: u64,
+        total: u64,
+        #[source]
+        source: Arc<reqwest::Error>,
+    },
+    /// The body or its `Content-Length` is shorter or longer than the descriptor says.
+    #[error("registry {registry} sends {got} bytes of {what}, its manifest says {expected}")]
+    WrongLength { registry: String, what: String, got: u64, expected: u64 },
+    /// The body ended too early without an error, also on each retry.
+    #[error("registry {registry} sends {got} bytes of {what} and no more, its manifest says {expected}")]
+    Short { registry: String, what: String, got: u64, expected: u64 },
+    /// A document exceeds its size limit.
+    #[error("registry {registry} sends more than {limit} bytes for {what}")]
+    TooLarge { registry: String, what: String, limit: u64 },
+    /// `Docker-Content-Digest` does not match the body.
+    #[error("registry {registry} sends {what} with digest {actual} but calls it {stated}")]
+    WrongDigestHeader {
+        registry: String,
+        what: String,
+        /// The digest in the header.
+        stated: String,
+        /// The digest of the body.
+        actual: String,
+    },
+    /// The registry refers to a redirect target, token service or address that is not allowed.
+    #[error("registry {registry} refers to {to}, which tepui does not contact: {why}")]
+    Refused {
+        registry: String,
+        /// The target, without query and credentials.
+        to: String,
+        /// The rule that forbids it.
+        why: &'static str,
+    },
+    /// The registry, or a server that it refers to, is behind the fence of the pull.
+    #[error(
+        "registry {registry} is not among the agent's --insecure_registries, --docker_registry or mirrors"
+    )]
+    Fenced {
+        registry: String,
+        #[source]
+        source: crate::Fenced,
+    },
+    /// The token service returned no token.
+    #[error("the token service {realm} of registry {registry} gives no token: {why}")]
+    Token {
+        registry: String,
+        /// Host of the token service.
+        realm: String,
+        why: String,
+    },
+    /// A credential helper of the Docker configuration failed.
+    #[error("the credential helper {program} gives no login for registry {registry}: {why}")]
+    Helper {
+        registry: String,
+        program: String,
+        /// What went wrong, without the helper's output.
+        why: String,
+    },
+    /// Neither the mirrors nor the registry could provide it.
+    #[error("no mirror of registry {registry} could help ({mirrors}), so it was asked itself")]
+    Mirrors {
+        registry: String,
+        /// Each mirror with its error.
+        mirrors: String,
+        /// The registry's own error.
+        #[source]
+        source: Box<RegistryError>,
+    },
+    /// A file with certificates for the registry can't be used.
+    #[error("cannot use {path} for registry {registry}: {why}")]
+    Certificate { registry: String, path: PathBuf, why: String },
+    /// The HTTP client can't be created.
+    #[error("cannot set up HTTP for registry {registry}")]
+    Client {
+        registry: String,
+        #[source]
+        source: Arc<reqwest::Error>,
+    },
+    /// The registry's host and the repository don't form a valid URL.
+    #[error("registry {registry} and path {path:?} make no URL")]
+    Url {
+        registry: String,
+        /// Path and query.
+        path: String,
+    },
+}
+
+impl RegistryError {
+    /// Whether the network or the server failed, rather than the request being refused.
+    pub(super) fn is_transport(&self) -> bool {
+        match self {
+            Self::Unreachable { .. } | Self::Stalled { .. } | Self::Broken { .. } | Self::Short { .. } => {
+                true
+            }
+            Self::Status { status, .. } => *status >= 500,
+            _ => false,
+        }
+    }
+
+    /// How many retries the failure uses up; none if a retry would fail in the same way.
+    pub(super) fn cost(&self) -> Option<u32> {
+        match self {
+            Self::Broken { .. } | Self::Short { .. } => Some(1),
+            Self::Stalled { .. } => Some(SLOW_FAILURE_COST),
+            Self::Unreachable { source, .. } => connection_cost(source),
+            _ => None,
+        }
+    }
+
+    /// Short description for progress messages during retries.
+    pub(super) fn summary(&self) -> String {
+        match self {
+            Self::Unreachable { registry, source, .. } => {
+                format!("registry {registry} can't be reached ({})", root_cause(source.as_ref()))
+            }
+            Self::Stalled { registry, .. } => format!("registry {registry} stalls"),
+            Self::Broken { registry, .. } | Self::Short { registry, .. } => {
+                format!("the connection to registry {registry} broke")
+            }
+            other => other.to_string(),
+        }
+    }
+}
+
+/// A registry that is just starting refuses or closes connections, so these failures are cheap. An unknown or silent
+/// host probably doesn't exist, and a certificate that isn't trusted stays so.
+fn connection_cost(error: &reqwest::Error) -> Option<u32> {
+    let name = causes(error).find_map(|cause| cause.downcast_ref::<NoAddress>());
+    match (name, tls_error(error)) {
+        _ if error.is_builder() => None,
+        (Some(NoAddress::Forbidden(_)), _) => None,
+        (Some(NoAddress::Unknown(_)), _) => Some(SLOW_FAILURE_COST),
+        // The server may be restarting or changing its configuration.
+        (None, Some(rustls::Error::AlertReceived(_))) => Some(SLOW_FAILURE_COST),
+        (None, Some(_)) => None,
+        (None, None) if error.is_timeout() => Some(SLOW_FAILURE_COST),
+        (None, None) => Some(1),
+    }
+}
+
+/// Advice for an operator whose registry can't be reached.
+fn advice(registry: &str, error: &reqwest::Error) -> String {
+    use rustls::{AlertDescription, CertificateError};
+    match causes(error).find_map(|cause| cause.downcast_ref()) {
+        Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))) => {
+            format!(
+                "this host doesn't trust the authority that signed its certificate: put the authority's certificate into \
+                 {CERTS_DIR}/{registry}/ca.crt, or name the file with --registry_ca_file"
+            )
+        }
+        Some(rustls::Error::InvalidCertificate(_)) => {
+            "its certificate isn't valid: have it renewed, or use a name that it is for".to_owned()
+        }
+        Some(rustls::Error::AlertReceived(
+            AlertDescription::BadCertificate
+            | AlertDescription::CertificateRequired
+            | AlertDescription::HandshakeFailure
+            | AlertDescription::UnknownCA,
+        )) => format!(
+            "it may want a client certificate that it trusts: put client.cert and client.key into {CERTS_DIR}/{registry}"
+        ),
+        _ => "check its address, that it runs, and (for one without TLS) that it is listed in --insecure_registries"
+            .to_owned(),
+    }
+}
+
+/// The TLS error of a failed connection.
+fn tls_error(error: &reqwest::Error) -> Option<&rustls::Error> {
+    causes(error).filter(|_| error.is_connect()).find_map(|cause| cause.downcast_ref())
+}
+
+fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |error: &&'a (dyn Error + 'static)| source_of(*error))
+}
+
+/// The cause of an error. `io::Error::source` skips the error that it wraps, so that one is returned here.
+fn source_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+        Some(inner) => Some(inner),
+        None => error.source(),
+    }
+}
+
+fn root_cause(error: &(dyn Error + 'static)) -> String {
+    causes(error).last().map(ToString::to_string).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,82 @@
+# Functions that the scripts share: progress with times, commands as root, free ports.
+# shellcheck shell=bash
+
+: "${STARTED:=$(date +%s)}"
+export STARTED
+
+STEPS=()
+
+step() {
+    local now
+    now=$(($(date +%s) - STARTED))
+    STEPS+=("$now $*")
+    printf '\n== [%3d s] %s\n' "$now" "$*"
+}
+
+# A table of the steps so far, each with what it took.
+seconds_per_step() {
+    local number from to text
+    STEPS+=("$(($(date +%s) - STARTED)) in all")
+    printf '\nseconds per step:\n'
+    for ((number = 0; number + 1 < ${#STEPS[@]}; number++)); do
+        read -r from text <<<"${STEPS[number]}"
+        to=${STEPS[number + 1]%% *}
+        [ "$to" -eq "$from" ] || printf '%7d s  %s\n' "$((to - from))" "$text"
+    done
+    printf '%7d s  in all\n' "$to"
+}
+
+die() {
+    printf 'error: %s\n' "$*" >&2
+    exit 1
+}
+
+# Runs a command as root: directly, or by sudo where there is one.
+as_root() {
+    if [ "$(id -u)" -eq 0 ]; then
+        "$@"
+    elif command -v sudo >/dev/null; then
+        sudo "$@"
+    else
+        die "root is needed for: $*; run make as root, or install sudo"
+    fi
+}
+
+# Replaces the entities of XML on standard input with their characters.
+unescape_xml() {
+    sed -e 's/&apos;/'"'"'/g; s/&quot;/"/g; s/&lt;/</g; s/&gt;/>/g; s/&amp;/\&/g'
+}
+
+# Where cargo puts what it builds.
+target_dir() {
+    printf '%s\n' "${CARGO_TARGET_DIR:-$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)/target}"
+}
+
+# Checks formatting, then builds all programs and tests. Clippy runs as part of that build.
+build_with_lints() {
+    step "formatting"
+    cargo fmt --all --check
+    step "building and lints"
+    export RUSTC_WORKSPACE_WRAPPER=$PWD/tools/scripts/rustc_with_lints.sh
+    cargo build --workspace --all-targets --locked
+}
+
+# One ZooKeeper ensemble for all tests that don't stop its servers; it ends with this script.
+share_ensemble() {
+    [ -x /usr/bin/java ] || return 0
+    coproc ENSEMBLE { exec "$(target_dir)/debug/ensemble"; }
+    read -r SHARED_ENSEMBLE <&"${ENSEMBLE[0]}" || die "the ensemble that tests share did not start"
+    export SHARED_ENSEMBLE
+}
+
+# Programs that tools/scripts/deps.sh installs.
+PATH=$PATH:$(target_dir)/tools
+
+# A port of the loopback that nobody listens on, from $1 upwards.
+free_port() {
+    local port=$1
+    while (exec 3<>"/dev/tcp/127.0.0.1/$port") 2>/dev/null; do
+        port=$((port + 1))
+    done
+    printf '%s\n' "$port"
+}

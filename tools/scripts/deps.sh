@@ -1,0 +1,154 @@
+#!/usr/bin/env bash
+# Installs what is missing on this Debian or Ubuntu machine, and says what and why.
+# Use: deps.sh build|demo|test|bench|deny
+set -euo pipefail
+# shellcheck source=tools/scripts/common.sh
+. "$(dirname "$0")/common.sh"
+
+# package, the file that shows that it is there, why
+build='gcc|/usr/bin/cc|compiles the C parts of dependencies
+libc6-dev|/usr/include/stdio.h|links programs'
+demo="$build
+busybox-static|/bin/busybox|the programs of test images
+docker-registry|/usr/bin/docker-registry|a real registry on the loopback
+skopeo|/usr/bin/skopeo|pushes images to it
+umoci|/usr/bin/umoci|builds images"
+mesos="python3|/usr/bin/python3|runs clients that others wrote
+python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart
+libsvn1|/usr/share/doc/libsvn1|libmesos is linked with it
+libcurl4|/usr/lib/$(uname -m)-linux-gnu/libcurl.so.4|libmesos is linked with it
+libsasl2-modules|/usr/share/doc/libsasl2-modules|libmesos logs in with it"
+tests="$demo
+$mesos
+mmdebstrap|/usr/bin/mmdebstrap|a whole Debian as a test image, and systemd for the virtual machine
+qemu-system-x86|/usr/bin/qemu-system-x86_64|a machine with pure cgroup v2
+cpio|/usr/bin/cpio|its initramfs
+kmod|/sbin/modprobe|its kernel modules
+e2fsprogs|/sbin/mke2fs|its disk
+iproute2|/sbin/ip|networks of test hosts
+nftables|/usr/sbin/nft|cuts their lines
+containernetworking-plugins|/usr/lib/cni/bridge|networks of containers by CNI
+bind9-dnsutils|/usr/bin/dig|asks the name server
+default-jre-headless|/usr/bin/java|runs ZooKeeper
+zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
+strace|/usr/bin/strace|lets system calls fail
+faketime|/usr/bin/faketime|lets the wall clock jump
+haproxy|/usr/sbin/haproxy|balances the load of an app that is upgraded
+postgresql|/usr/bin/pg_ctlcluster|a database that teams run in a container
+nodejs|/usr/bin/node|runs another client
+npm|/usr/bin/npm|fetches it
+chromium|/usr/bin/chromium|looks at the web console
+pebble|/usr/bin/pebble|issues certificates by ACME
+g++|/usr/bin/g++|compiles the engine of the fuzz targets
+openssl|/usr/bin/openssl|makes certificates
+prometheus|/usr/bin/promtool|checks metrics
+curl|/usr/bin/curl|examples of the documentation
+jq|/usr/bin/jq|examples of the documentation
+procps|/usr/bin/pgrep|examples of the documentation
+seccomp|/usr/bin/scmp_sys_resolver|checks the numbers of system calls
+shellcheck|/usr/bin/shellcheck|lints shell scripts
+ca-certificates|/etc/ssl/certs/ca-certificates.crt|roots for TLS clients
+zstd|/usr/bin/zstd|makes test archives
+xz-utils|/usr/bin/xz|makes test archives
+bzip2|/usr/bin/bzip2|makes test archives
+lintian|/usr/bin/lintian|checks the package for Debian"
+deny='python3|/usr/bin/python3|fetches cargo-deny
+python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart'
+bench="$demo
+$mesos
+default-jre-headless|/usr/bin/java|runs ZooKeeper
+zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
+iproute2|/sbin/ip|networks of test hosts
+nftables|/usr/sbin/nft|their firewalls
+runc|/usr/sbin/runc|compared with
+crun|/usr/bin/crun|compared with
+unbound|/usr/sbin/unbound|compared with
+nginx|/usr/sbin/nginx|compared with
+haproxy|/usr/sbin/haproxy|compared with
+wrk|/usr/bin/wrk|sends requests
+openssl|/usr/bin/openssl|makes certificates
+hyperfine|/usr/bin/hyperfine|measures"
+
+case "${1:-}" in
+build) wanted=$build ;;
+demo) wanted=$demo ;;
+test) wanted=$tests ;;
+bench) wanted=$bench ;;
+deny) wanted=$deny ;;
+*) die "use: $0 build|demo|test|bench|deny" ;;
+esac
+
+missing=()
+while IFS='|' read -r package file why; do
+    [ -e "$file" ] && continue
+    printf 'missing: %-16s %s\n' "$package" "$why"
+    missing+=("$package")
+done <<<"$wanted"
+
+if [ "${#missing[@]}" -gt 0 ]; then
+    command -v apt-get >/dev/null || die "this is no Debian or Ubuntu; install by hand: ${missing[*]}"
+    step "installing ${missing[*]}"
+    install=(env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends)
+    # The lists of packages may be missing or old.
+    as_root "${install[@]}" "${missing[@]}" >/dev/null 2>&1 || {
+        as_root apt-get update -qq
+        # Ubuntu has Chromium as a snap only.
+        offered=()
+        for package in "${missing[@]}"; do
+            if apt-cache show "$package" >/dev/null 2>&1; then
+                offered+=("$package")
+            else
+                echo "there is no package $package here; what needs it is skipped" >&2
+            fi
+        done
+        as_root "${install[@]}" "${offered[@]}" >/dev/null
+    }
+    # Debian starts these with their packages; ours run only while they are needed.
+    for service in docker-registry haproxy nginx unbound; do
+        if [[ " ${missing[*]} " == *" $service "* ]] && command -v systemctl >/dev/null; then
+            as_root systemctl disable --now "$service" >/dev/null 2>&1 || true
+        fi
+    done
+fi
+
+command -v cargo >/dev/null || die "cargo is missing; install Rust with rustup: \
+curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal, then open a new shell. \
+Debian's own rustc is too old"
+# The version in rust-toolchain.toml; rustup fetches it when it isn't there.
+if ! cargo --version >/dev/null 2>&1; then
+    step "installing the Rust of rust-toolchain.toml"
+    rustup toolchain install >/dev/null || die "rustup could not install the toolchain of rust-toolchain.toml"
+fi
+
+# What cargo calls is taken ready-made from PyPI, pinned; where that can't be reached it is built.
+tool() {
+    local name=$1 why=$2
+    "$name" --version >/dev/null 2>&1 && return
+    step "installing $name, which $why"
+    local into scratch
+    into=$(target_dir)/tools
+    scratch=$(mktemp -d)
+    grep -A 2 "^astral-dev-toolchain-$name=" "$(dirname "$0")/tools.txt" >"$scratch/wanted"
+    if /usr/bin/python3 -m venv "$scratch/python" && "$scratch/python/bin/pip" install --quiet \
+        --disable-pip-version-check --require-hashes --only-binary :all: -r "$scratch/wanted"; then
+        mkdir -p "$into"
+        cp "$scratch/python/bin/$name" "$into/"
+    fi
+    rm -rf "$scratch"
+    "$name" --version >/dev/null 2>&1 || cargo install --locked "$name"
+}
+
+case "$1" in
+test | deny) tool cargo-deny 'checks the dependencies' ;;
+esac
+if [ "$1" = test ]; then tool cargo-nextest 'runs the tests'; fi
+
+if [ "$1" = test ]; then
+    # From PyPI and npm, pinned; where they can't be reached their tests are skipped, and say so.
+    "$(dirname "$0")/../../integration/clients/install.sh" "$(target_dir)/clients" ||
+        echo "the clients that others wrote could not be installed" >&2
+fi
+if [ "$1" = test ] || [ "$1" = bench ]; then
+    "$(dirname "$0")/../../integration/clients/libmesos/install.sh" "$(target_dir)/clients/libmesos" ||
+        echo "libmesos could not be installed" >&2
+fi

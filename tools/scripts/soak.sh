@@ -1,0 +1,82 @@
+#!/usr/bin/env bash
+# Runs for hours: 100,000 seeds of the simulation and its largest cluster, the long form of every test, 10,000 real tasks,
+# 20 seeds of the whole-system test, long fuzzing, and an hour in which the leader of 5,000 agents is killed again and again.
+# Usage: soak.sh [seeds|tests|system|fuzz|kills]…     all of them if none is named
+#   SIM_SEEDS=100000   seeds of the simulation; SIM_FIRST=0 is the first
+#   SIM_CONTENDING     seeds with masters that contend, as many as SIM_SEEDS
+#   SIM_MARATHONS      seeds of the Marathon scheduler, as many as SIM_SEEDS
+#   SIM_CHRONOS_COUNT  seeds of the Chronos scheduler, as many as SIM_SEEDS
+#   TASKS=10000        tasks through one agent
+#   TERMS=50           leaders that lose their sessions, one after another
+#   SYSTEM_SEEDS=20    seeds of the whole-system test
+#   FUZZ_SECONDS=300   for each fuzz target
+#   KILLS=180          leaders killed under 5,000 agents, one every 20 s
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+# shellcheck source=tools/scripts/common.sh
+. tools/scripts/common.sh
+
+# Shows the output at once, since it has the progress. The build is optimised, but with all checks of a test build.
+seeds() {
+    step "the simulation: ${SIM_SEEDS:=100000} seeds"
+    SIM_SEEDS="$SIM_SEEDS" SIM_AUDIT="${SIM_AUDIT:-7}" cargo nextest run --profile soak --cargo-profile soak --no-capture \
+        -p simulation -E 'test(=seeds::seeds)'
+    step "the simulation: ${SIM_CONTENDING:=$SIM_SEEDS} seeds with masters that contend"
+    SIM_SEEDS="$SIM_CONTENDING" SIM_AUDIT="${SIM_AUDIT:-7}" cargo nextest run --profile soak --cargo-profile soak --no-capture \
+        -p simulation -E 'test(=seeds::whatever_happens_to_masters_and_ensemble_no_task_is_lost)'
+    step "the simulation: as many elections as seeds"
+    SIM_ELECTIONS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
+        -p simulation -E 'test(/^election::/)'
+    step "the simulation: ${SIM_MARATHONS:=$SIM_SEEDS} seeds of the Marathon scheduler"
+    SIM_MARATHONS="$SIM_MARATHONS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
+        -p simulation -E 'test(=marathon::seeds::whatever_happens_apps_run_as_they_should)'
+    step "the simulation: ${SIM_CHRONOS_COUNT:=$SIM_SEEDS} seeds of the Chronos scheduler"
+    SIM_CHRONOS_COUNT="$SIM_CHRONOS_COUNT" cargo nextest run --profile soak --cargo-profile soak --no-capture \
+        -p simulation -E 'test(=chronos::seeds::whatever_happens_each_due_run_starts_once_or_is_reported)'
+    step "the simulation: as many seeds with changes of quota"
+    SIM_SEEDS="$SIM_SEEDS" cargo nextest run --profile soak --cargo-profile soak --no-capture \
+        -p simulation -E 'test(/^sharing::/)'
+    step "the simulation: 50,000 agents and 500,000 tasks"
+    SOAK=1 cargo nextest run --profile soak --cargo-profile soak --no-capture -p simulation -E 'test(/^large::/)'
+}
+
+tests() {
+    step "building"
+    cargo build --workspace --all-targets --locked
+    step "every test in its long form, ${TASKS:=10000} tasks through one agent"
+    share_ensemble
+    SOAK=1 TASKS="$TASKS" TERMS="${TERMS:-50}" tools/scripts/nextest.sh soak \
+        'not test(/^large::|^election::/) and not test(/^seeds::(seeds|whatever)|^(marathon|chronos)::seeds::/)'
+}
+
+system() {
+    step "building"
+    cargo build --workspace --all-targets --locked
+    local seed
+    for seed in $(seq "${SYSTEM_SEEDS:-20}"); do
+        step "the whole system: seed $seed"
+        SOAK=1 SYSTEM_SEED="$seed" tools/scripts/nextest.sh soak 'test(/^whole_system::/)'
+    done
+}
+
+fuzz() {
+    step "fuzzing each parser for ${FUZZ_SECONDS:=300} s"
+    tools/scripts/fuzz.sh "$FUZZ_SECONDS"
+}
+
+kills() {
+    step "${KILLS:=180} leaders killed under 5,000 agents with 50,000 tasks"
+    tools/scripts/deps.sh bench
+    cargo build --profile dist --workspace --bins --locked
+    KILLS="$KILLS" "$(target_dir)/dist/bench" kills
+}
+
+tools/scripts/deps.sh test
+if [ $# -eq 0 ]; then set -- seeds tests system fuzz kills; fi
+for part in "$@"; do
+    case "$part" in
+    seeds | tests | system | fuzz | kills) "$part" ;;
+    *) die "use: $0 [seeds|tests|system|fuzz|kills]…" ;;
+    esac
+done
+step "all passed"

@@ -1,0 +1,54 @@
+#!/usr/bin/env bash
+# Runs all tests: formatting, lints, units, properties, simulation, documentation, and integration with real components.
+# Prints at the end how long each step took, and why tests failed.
+#   ONLY='test(NAME)'   builds, and runs only the tests that this nextest filter selects
+set -euo pipefail
+cd "$(dirname "$0")/../.."
+# shellcheck source=tools/scripts/common.sh
+. tools/scripts/common.sh
+junit=$(target_dir)/nextest/default/junit.xml
+rm -f "$junit"
+trap 'tools/scripts/slowest.sh "$junit"; seconds_per_step; tools/scripts/failures.sh "$junit"' EXIT
+
+# Packages that tests need, and what their virtual machine is made of.
+prepare() {
+    tools/scripts/deps.sh test
+    if [ "$(id -u)" -eq 0 ] && grep -qx ID=debian /etc/os-release; then
+        integration/vm/kernel.sh target/vm
+        integration/vm/debian.sh target/vm
+    fi
+}
+
+step "what this machine lacks"
+tools/scripts/deps.sh build
+mkdir -p target
+if [ "$(id -u)" -eq 0 ]; then
+    # It mostly downloads, and is needed only once everything is compiled.
+    prepare >target/prepare.log 2>&1 &
+    preparing=$!
+else
+    # In the foreground, since sudo may ask for a password.
+    prepare
+fi
+
+build_with_lints
+
+step "what tests need beside it"
+if [ -n "${preparing:-}" ]; then
+    wait "$preparing" || die "$(cat target/prepare.log)"
+    cat target/prepare.log
+fi
+
+if [ -z "${ONLY:-}" ]; then
+    step "lints of scripts and workflows"
+    tools/scripts/lint_scripts.sh
+    step "licences, sources and duplicates of dependencies"
+    cargo deny --log-level error check bans licenses sources
+    step "examples in doc comments"
+    cargo test --workspace --locked --doc --quiet >target/examples.log 2>&1 || die "$(cat target/examples.log)"
+fi
+
+step "tests"
+share_ensemble
+tools/scripts/nextest.sh default "${ONLY:-}" || die "tests failed"
+step "all passed"
