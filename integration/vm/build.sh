@@ -21,7 +21,7 @@ echo "$SCENARIO" >"$root/scenario"
 echo "${TEST_TIMEOUT_SCALE:-1}" >"$root/timeout-scale"
 strip -o "$dir/tepui" "$tepui"
 for version in 1 2; do
-    COMPRESSION=none ONLY_PACKAGE=1 "$here/../../scripts/packages.sh" "$dir/tepui" "$root/packages" "$version"
+    COMPRESSION=none ONLY_PACKAGE=1 "$here/../../tools/scripts/packages.sh" "$dir/tepui" "$root/packages" "$version"
     [ "$SCENARIO" = units ] || break
 done
 rm "$dir/tepui"
