@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::process::Command;
 
 use integration::client::{get_index, post};
 use integration::eventually::default_timeout;
@@ -116,6 +117,12 @@ fn apps_reach_each_other_on_other_hosts_but_not_in_other_networks() {
 fn check_nothing_left(agent: &mut Cluster, host: &Host) {
     eventually("all containers have ended", || {
         agent.agent_state("/containers").as_array()?.is_empty().then_some(())
+    });
+    // The cleanup follows the exit. If the agent stops before it, the next one does it.
+    eventually("the runtime directory has no file with a container's UUID", || {
+        let mut find = Command::new("find");
+        find.arg(agent.runtime_dir()).args(["-name", "*????????-????-????-????-????????????*"]);
+        find.output().ok().filter(|found| found.status.success() && found.stdout.is_empty())
     });
     agent.end_agent(Signal::TERM);
     eventually(format!("no device, route or table is left on {}", host.ip), || {
