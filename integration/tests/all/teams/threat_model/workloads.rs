@@ -54,7 +54,7 @@ fn query(cluster: &SharedCluster, team: &str, member: &str, sql: &str) -> String
 #[ignore = "needs root"]
 fn two_teams_each_run_a_database_a_pod_and_a_web_app() {
     needs!("setpriv");
-    let cluster = SharedCluster::start();
+    let mut cluster = SharedCluster::start();
     let postgres = cluster.add_image("postgres", &postgres::image());
     for (team, member) in TEAMS {
         deploy_stack(&cluster, team, member, &postgres);
@@ -69,8 +69,21 @@ fn two_teams_each_run_a_database_a_pod_and_a_web_app() {
         cluster.tasks_of(&format!("/{team}/db"));
         query(&cluster, team, member, &format!("create table owner as select '{team}'"));
     }
+    // The teams and their policies are in the registry.
+    cluster.master.kill_master();
+    cluster.master.start_master();
+    eventually("the agents are back", || {
+        (cluster.cli("ops", "agents list").stdout.matches(" active").count() == 2).then_some(())
+    });
+    assert_refused(&cluster.run("anna", "--network=host", "true"), "host-network");
     cluster.cli("anna", "app restart /shop/db").expect(0);
     assert_eq!(query(&cluster, "shop", "anna", "table owner").trim(), "shop");
+
+    let job = format!("job create --name=report --schedule=R1/2100-01-01T00:00:00Z/PT1H --image={postgres}");
+    let report =
+        "--command=! grep -q '^ *0 *0 ' /proc/self/uid_map && psql -h db.shop.marathon.mesos -U postgres -l";
+    cluster.cli_with("anna", &job, &[report]).expect(0);
+    cluster.cli("anna", "job run report").expect(0);
 
     // Root in the container is no user of the host, and neither are the owners of its files.
     let ids = cluster.exec("anna", "shop/db", "id -u; cat /proc/self/uid_map").expect(0).stdout;
