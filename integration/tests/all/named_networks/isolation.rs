@@ -3,6 +3,7 @@
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::thread::{self, JoinHandle};
 
 use integration::client::{get_index, post};
 use integration::eventually::default_timeout;
@@ -41,10 +42,7 @@ fn app(id: &str, image: &str, network: &Value, labels: &Value) -> Value {
 fn expect_reach(from: &Instance, open: &[SocketAddr], blocked: &[SocketAddr]) {
     let connect = |at: &SocketAddr| from.container.run(|| TcpStream::connect_timeout(at, default_timeout()));
     for at in open {
-        // A connection that was opened while the rules changed may never be answered.
-        let attempt = || TcpStream::connect_timeout(at, testkit::timeout_secs(2));
-        let log = |error: &std::io::Error| eprintln!("{} to {at}: {error}", from.id);
-        eventually(format!("{} reaches {at}", from.id), || from.container.run(attempt).inspect_err(log).ok());
+        eventually(format!("{} reaches {at}", from.id), || connect(at).ok());
     }
     for at in blocked {
         let error = eventually(format!("{} doesn't reach {at}", from.id), || connect(at).err());
@@ -52,10 +50,10 @@ fn expect_reach(from: &Instance, open: &[SocketAddr], blocked: &[SocketAddr]) {
     }
 }
 
-/// A server that accepts nothing, with room for all connections of the test.
-fn listen(port: u16) -> Option<TcpListener> {
+/// Starts a server that closes each connection. It must accept them, since polling makes more than a backlog holds.
+fn listen(port: u16) -> Option<JoinHandle<()>> {
     let listener = TcpListener::bind(("0.0.0.0", port)).ok()?;
-    rustix::net::listen(&listener, 4096).ok().map(|()| listener)
+    Some(thread::spawn(move || listener.incoming().for_each(drop)))
 }
 
 /// Addresses at which servers listen, by whether the team `shop` may reach them.
