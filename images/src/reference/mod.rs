@@ -112,6 +112,10 @@ impl RegistryRef {
         if !is_host(&registry) {
             return Err("the registry is not a host with an optional port");
         }
+        // In lower case, the name would be read as that of a local image the next time.
+        if ["oci:", "docker-archive:", "oci-archive:"].iter().any(|prefix| registry.starts_with(prefix)) {
+            return Err("write oci:, docker-archive: and oci-archive: in lower case");
+        }
         if !is_repository(&repository) {
             return Err(
                 "a repository has lower-case letters, digits, and single separators . _ __ - between them",
