@@ -173,7 +173,7 @@ async fn pull_options(
     let secret = secret.map_err(|error| {
         // Not in the task's status: the error may contain a part of the secret.
         tracing::debug!("{}", model::error_chain(&error));
-        invalid("The image's config is no config.json as Docker writes it")
+        invalid("The image's config is not a valid Docker config.json")
     })?;
     Ok(PullOptions { force: wanted.force, secret, fence: super::fence::of(start).await?, excluded_dirs })
 }
