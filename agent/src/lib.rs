@@ -73,28 +73,28 @@ pub enum AgentError {
     #[error(transparent)]
     Audit(#[from] serving::audit::AuditError),
     #[error("can't {operation} {path}")]
-    Folder {
+    Directory {
         operation: &'static str,
         path: PathBuf,
         #[source]
         source: std::io::Error,
     },
-    #[error("{folder} is in use by another agent; give each agent a --{flag} of its own")]
+    #[error("{directory} is in use by another agent; give each agent a --{flag} of its own")]
     InUse {
-        folder: PathBuf,
-        /// The flag that sets the folder.
+        directory: PathBuf,
+        /// The flag that sets the directory.
         flag: &'static str,
     },
-    /// The runtime folder contains containers of another agent, which is not running now.
+    /// The runtime directory contains containers of another agent, which is not running now.
     #[error(
         "{runtime_dir} holds the containers of the agent with --work_dir={owner}; give each agent a --runtime_dir of its own \
          (if that one never comes back, remove {link}, and this one ends its containers)"
     )]
     ForeignContainers {
         runtime_dir: PathBuf,
-        /// The other agent's work folder.
+        /// The other agent's work directory.
         owner: PathBuf,
-        /// The link in the runtime folder that names the work folder.
+        /// The link in the runtime directory that names the work directory.
         link: PathBuf,
     },
     #[error("this host can't run containers")]
@@ -111,7 +111,7 @@ pub enum AgentError {
         /// Advice for the operator.
         remedy: &'static str,
     },
-    /// The runtime folder or the keeper's program can't be used.
+    /// The runtime directory or the keeper's program can't be used.
     #[error("can't prepare the container runtime")]
     Runtime(#[source] runtime::LaunchError),
     #[error("can't open the image store {path}")]

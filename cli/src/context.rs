@@ -131,7 +131,7 @@ impl Invocation {
 
     /// Reads the flags of a command from all sources, and starts logging.
     pub fn flags(&self, table: &FlagSet, matches: &ArgMatches, level: Level) -> Result<Flags, CommandError> {
-        let (folders, files) = legacy_places(self.legacy);
+        let (directories, files) = legacy_places(self.legacy);
         let command = self.arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default();
         // Variables of schedulers begin with the scheduler's name, except one for its login. Names with CMD come from
         // the start scripts of their packages.
@@ -153,8 +153,10 @@ impl Invocation {
                 .or_else(|| (flag == "HTTP_CREDENTIALS").then(|| given("MESOSPHERE_HTTP_CREDENTIALS"))?),
             _ => variable_in_any_case(name),
         };
-        let flags =
-            table.resolve(matches, &FlagSources { variable: &variable, folders: &folders, files: &files })?;
+        let flags = table.resolve(
+            matches,
+            &FlagSources { variable: &variable, directories: &directories, files: &files },
+        )?;
         logging::start(flags.values.text("log_format").unwrap_or("text"), level).map_err(usage)?;
         flags.log();
         for (name, _) in of_package.iter().filter(|(_, value)| value.is_none()) {

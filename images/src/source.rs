@@ -1,4 +1,4 @@
-//! Interface between pulls and the sources of manifests and blobs: registries, folders and archives.
+//! Interface between pulls and the sources of manifests and blobs: registries, directories and archives.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub enum SourceError {
     Registry(Arc<RegistryError>),
     /// An OCI layout on disk can't be used.
     #[error(transparent)]
-    Folder(Arc<LayoutError>),
+    Directory(Arc<LayoutError>),
     /// An archive of `docker save` can't be used.
     #[error(transparent)]
     Archive(Arc<ArchiveError>),
@@ -31,7 +31,7 @@ impl SourceError {
     pub(crate) fn is_content_error(&self) -> bool {
         match self {
             Self::Registry(error) => matches!(**error, RegistryError::WrongLength { .. }),
-            Self::Folder(_) | Self::Archive(_) => true,
+            Self::Directory(_) | Self::Archive(_) => true,
         }
     }
 }
@@ -44,7 +44,7 @@ impl From<RegistryError> for SourceError {
 
 impl From<LayoutError> for SourceError {
     fn from(error: LayoutError) -> Self {
-        Self::Folder(Arc::new(error))
+        Self::Directory(Arc::new(error))
     }
 }
 

@@ -31,7 +31,7 @@ pub enum Validity {
 }
 
 impl Authority {
-    /// Makes an authority with this name in a new folder.
+    /// Makes an authority with this name in a new directory.
     #[track_caller]
     pub fn new(dir: &Path, name: &str) -> Authority {
         let dir = dir.join(name);

@@ -25,8 +25,8 @@ impl WallClock {
 
     /// The path of libfaketime in Debian's package, if it is installed.
     pub fn library() -> Option<PathBuf> {
-        let folders = fs::read_dir("/usr/lib").ok()?.flatten();
-        let mut found = folders.map(|folder| folder.path().join("faketime/libfaketime.so.1"));
+        let directories = fs::read_dir("/usr/lib").ok()?.flatten();
+        let mut found = directories.map(|directory| directory.path().join("faketime/libfaketime.so.1"));
         found.find(|library| library.is_file())
     }
 
@@ -106,7 +106,7 @@ pub struct HostClock {
 }
 
 impl HostClock {
-    /// A clock that shows the right time, with its files in a new folder.
+    /// A clock that shows the right time, with its files in a new directory.
     #[track_caller]
     pub fn new(dir: PathBuf) -> HostClock {
         fs::create_dir_all(dir.join("etc")).or_fail(dir.display());

@@ -1,4 +1,4 @@
-//! A cluster of real processes for tests: a master and an agent of the built binary, with their own address, folders
+//! A cluster of real processes for tests: a master and an agent of the built binary, with their own address, directories
 //! and cgroups.
 
 use std::fs;
@@ -34,11 +34,11 @@ pub struct Options {
     pub resources: Option<String>,
     /// A fixed port for the agent.
     pub agent_port: Option<u16>,
-    /// Puts the agent's work folder on a separate disk with this many MB. Only the agent and its containers see it.
+    /// Puts the agent's work directory on a separate disk with this many MB. Only the agent and its containers see it.
     pub disk_mb: Option<u32>,
-    /// Puts the agent's runtime folder on that disk, too.
+    /// Puts the agent's runtime directory on that disk, too.
     pub runtime_on_disk: bool,
-    /// Puts the master's work folder on a separate disk with this many MB.
+    /// Puts the master's work directory on a separate disk with this many MB.
     pub master_disk_mb: Option<u32>,
     /// The master's address that the agent gets, if not the real one: a proxy, for example.
     pub agent_master: Option<SocketAddr>,
@@ -50,7 +50,7 @@ pub struct Options {
     pub host: Option<Host>,
     /// A command prefix (program and arguments) that starts the agent.
     pub agent_prefix: Vec<String>,
-    /// Folder for the logs of master and agent, if not their own.
+    /// Directory for the logs of master and agent, if not their own.
     pub logs: Option<PathBuf>,
     /// Additional environment variables of the master.
     pub master_env: Vec<(String, String)>,
@@ -139,12 +139,12 @@ impl Cluster {
         &mut self.options
     }
 
-    /// The disk of the agent's work folder. Needs [`Options::disk_mb`].
+    /// The disk of the agent's work directory. Needs [`Options::disk_mb`].
     pub fn disk(&self) -> &Disk {
         self.disk.as_ref().or_fail("a disk of the agent's own")
     }
 
-    /// The disk of the master's work folder. Needs [`Options::master_disk_mb`].
+    /// The disk of the master's work directory. Needs [`Options::master_disk_mb`].
     pub fn master_disk(&self) -> &Disk {
         self.master_disk.as_ref().or_fail("a disk of the master's own")
     }
@@ -167,7 +167,7 @@ impl Cluster {
         address
     }
 
-    /// A path in the cluster's folder.
+    /// A path in the cluster's directory.
     pub fn path(&self, name: &str) -> PathBuf {
         self.env.dir().join(name)
     }
@@ -406,7 +406,7 @@ impl Cluster {
         Scope {
             cgroups_root: self.cgroups_root().to_owned(),
             dir: self.env.dir().to_owned(),
-            folders: vec![work.clone(), self.runtime_dir()],
+            directories: vec![work.clone(), self.runtime_dir()],
             // Sandboxes are kept for a week, checkpoints as long as their sandbox.
             expected_files: vec![work.join("slaves"), work.join("meta"), work.join("audit.log")],
             known,

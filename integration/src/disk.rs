@@ -1,4 +1,4 @@
-//! A separate disk for a folder, visible only to processes that are started on it. While they run, a test can fill it
+//! A separate disk for a directory, visible only to processes that are started on it. While they run, a test can fill it
 //! to the last file or byte, make it read-only, and repair it.
 
 use std::path::{Path, PathBuf};
@@ -23,7 +23,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Mounts a disk of that many MB at an existing folder.
+    /// Mounts a disk of that many MB at an existing directory.
     #[track_caller]
     pub fn mount(dir: &Path, megabytes: u32, log: &Path) -> Disk {
         let script =
@@ -60,7 +60,7 @@ impl Disk {
             .join(path.strip_prefix("/").unwrap_or(path))
     }
 
-    /// Leaves room for this many more files, folders and links. The size of their content isn't limited.
+    /// Leaves room for this many more files, directories and links. The size of their content isn't limited.
     #[track_caller]
     pub fn leave_files(&self, files: u64) {
         eventually("the disk takes its new number of files", || {

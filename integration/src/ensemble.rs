@@ -109,7 +109,7 @@ impl Ensemble {
         ensemble
     }
 
-    /// A server's data folder.
+    /// A server's data directory.
     pub fn dir(&self, server: u16) -> PathBuf {
         self.env.dir().join(format!("zk{}", server + 1))
     }

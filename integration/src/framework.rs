@@ -22,7 +22,7 @@ pub trait SchedulerCommand {
     const NAME: &'static str;
 }
 
-/// A scheduler process with its own address and folder. Ends when dropped.
+/// A scheduler process with its own address and directory. Ends when dropped.
 #[derive(Debug)]
 pub struct SchedulerProcess<C: SchedulerCommand> {
     command: PhantomData<C>,
@@ -86,7 +86,7 @@ impl<C: SchedulerCommand> SchedulerProcess<C> {
         self.env.socket(0)
     }
 
-    /// The folder of its records.
+    /// The directory of its records.
     pub fn records(&self) -> PathBuf {
         self.env.dir().join("records")
     }

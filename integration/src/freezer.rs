@@ -88,10 +88,10 @@ impl Drop for Freezer {
         }
         // The process may have been killed meanwhile.
         let _ = fs::write(self.original_cgroup.join("cgroup.procs"), self.pid.to_string());
-        for folder in parts.iter().chain([&self.cgroup]) {
-            let removed = fs::remove_dir(folder);
+        for directory in parts.iter().chain([&self.cgroup]) {
+            let removed = fs::remove_dir(directory);
             if let (Err(error), false) = (removed, std::thread::panicking()) {
-                eprintln!("{} can't be removed: {error}", folder.display());
+                eprintln!("{} can't be removed: {error}", directory.display());
             }
         }
     }
@@ -111,8 +111,8 @@ fn threads(pid: u32) -> Vec<(String, String)> {
 }
 
 #[track_caller]
-fn make(folder: &Path) {
-    fs::create_dir(folder).or_fail(folder.display());
+fn make(directory: &Path) {
+    fs::create_dir(directory).or_fail(directory.display());
 }
 
 #[track_caller]

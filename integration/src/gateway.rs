@@ -11,7 +11,7 @@ use crate::{Cluster, Marathon, eventually};
 /// Number of log lines that a failed test prints.
 const LOG_LINES: usize = 80;
 
-/// A gateway process with its own folder. Ends when dropped.
+/// A gateway process with its own directory. Ends when dropped.
 #[derive(Debug)]
 pub struct Gateway {
     daemon: Daemon,

@@ -16,7 +16,7 @@ use crate::process::check_output;
 
 /// Debian's release that [`debian`] installs.
 const RELEASE: &str = "bookworm";
-/// Folders that no test needs.
+/// Directories that no test needs.
 const SUPERFLUOUS: [&str; 5] =
     ["usr/share/doc", "usr/share/locale", "usr/share/man", "var/cache/apt", "var/lib/apt/lists"];
 
@@ -117,12 +117,12 @@ impl Layer {
     /// Adds a whiteout: removes this path of lower layers.
     #[must_use]
     pub fn without(self, path: &str) -> Layer {
-        let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
-        let marker = format!("{folder}/.wh.{name}");
+        let (directory, name) = path.rsplit_once('/').unwrap_or(("", path));
+        let marker = format!("{directory}/.wh.{name}");
         self.file(marker.trim_start_matches('/'), "")
     }
 
-    /// Adds an opaque whiteout: hides everything that lower layers have in this folder.
+    /// Adds an opaque whiteout: hides everything that lower layers have in this directory.
     #[must_use]
     pub fn opaque(self, path: &str) -> Layer {
         self.dir(path).file(&format!("{path}/.wh..wh..opq"), "")
@@ -176,7 +176,7 @@ impl Image {
         self
     }
 
-    /// Writes the image as an OCI layout into a new folder, tagged `latest`.
+    /// Writes the image as an OCI layout into a new directory, tagged `latest`.
     #[track_caller]
     pub fn write(&self, layout: &Path) {
         fs::create_dir_all(layout.join("blobs/sha256")).or_fail(layout.display());
@@ -240,7 +240,7 @@ fn hex_of(bytes: &[u8]) -> String {
 }
 
 /// The OCI layout of a small Debian, with the properties of its files in `files.txt`. It is installed once from the
-/// machine's own package mirror and kept below the target folder for later runs.
+/// machine's own package mirror and kept below the target directory for later runs.
 #[track_caller]
 pub fn debian() -> PathBuf {
     let cache = target_dir().join("integration");
@@ -249,10 +249,10 @@ pub fn debian() -> PathBuf {
     lock.lock().or_fail("locking the cache");
     let layout = cache.join(format!("{RELEASE}-4"));
     if !layout.join("index.json").exists() {
-        let work = tempfile::tempdir_in(&cache).or_fail("a folder for Debian");
+        let work = tempfile::tempdir_in(&cache).or_fail("a directory for Debian");
         bootstrap(&work.path().join("root"));
         let half = work.path().join("layout");
-        Image::of(folder(&work.path().join("root"))).write(&half);
+        Image::of(directory(&work.path().join("root"))).write(&half);
         let list = "cd $1 && find . -xdev -printf '%P %y %m %U %G %l %s\\n'";
         let files = check_output(Command::new("sh").args(["-c", list, "sh"]).arg(work.path().join("root")));
         fs::write(half.join("files.txt"), files).or_fail("the list of files");
@@ -284,8 +284,8 @@ fn bootstrap(root: &Path) {
     }
 }
 
-/// Packs a whole folder as a layer, with hard links, owners and special mode bits.
-fn folder(root: &Path) -> Layer {
+/// Packs a whole directory as a layer, with hard links, owners and special mode bits.
+fn directory(root: &Path) -> Layer {
     let archive = root.with_extension("tar");
     let mut command = Command::new("tar");
     command
@@ -308,8 +308,8 @@ fn apt_setting(name: &str) -> Option<String> {
 /// The package mirror that this machine uses: the first with the release's main component, in either of apt's formats.
 fn mirror() -> String {
     let mut files = vec![PathBuf::from("/etc/apt/sources.list")];
-    let folder = fs::read_dir("/etc/apt/sources.list.d").into_iter().flatten().flatten();
-    files.extend(folder.map(|entry| entry.path()));
+    let directory = fs::read_dir("/etc/apt/sources.list.d").into_iter().flatten().flatten();
+    files.extend(directory.map(|entry| entry.path()));
     let texts = files.iter().filter_map(|path| fs::read_to_string(path).ok());
     let found = texts.filter_map(|text| mirror_in(&text)).next();
     found.or_fail(format!("a mirror of Debian {RELEASE} below /etc/apt"))
@@ -333,11 +333,12 @@ fn mirror_in(text: &str) -> Option<String> {
     one_line.or_else(stanzas)
 }
 
-/// Cargo's target folder: the test program is in `<target>/<profile>/deps`.
+/// Cargo's target directory: the test program is in `<target>/<profile>/deps`.
 pub fn target_dir() -> PathBuf {
     let program = std::env::current_exe().or_fail("the tests' own program");
-    let profile = program.ancestors().find(|path| path.join("deps").is_dir()).or_fail("a profile's folder");
-    profile.parent().or_fail("a target folder").to_owned()
+    let profile =
+        program.ancestors().find(|path| path.join("deps").is_dir()).or_fail("a profile's directory");
+    profile.parent().or_fail("a target directory").to_owned()
 }
 
 #[cfg(test)]

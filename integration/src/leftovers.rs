@@ -25,11 +25,11 @@ pub struct Inventory {
 pub struct Scope {
     /// The cgroup, in each hierarchy, that contains the cgroups of the cluster's containers.
     pub cgroups_root: String,
-    /// The folder that contains all of the cluster's files.
+    /// The directory that contains all of the cluster's files.
     pub dir: PathBuf,
-    /// Folders whose files are listed.
-    pub folders: Vec<PathBuf>,
-    /// Folders among them whose files are meant to stay.
+    /// Directories whose files are listed.
+    pub directories: Vec<PathBuf>,
+    /// Directories among them whose files are meant to stay.
     pub expected_files: Vec<PathBuf>,
     /// Processes that aren't listed, such as master and agent.
     pub known: Vec<u32>,
@@ -61,7 +61,7 @@ impl Scope {
         }
     }
 
-    /// Mounts below the cluster's folder.
+    /// Mounts below the cluster's directory.
     fn mounts(&self) -> Vec<String> {
         let table = match self.mount_ns_pid {
             Some(pid) => format!("/proc/{pid}/mountinfo"),
@@ -81,8 +81,8 @@ impl Scope {
         let mut found = Vec::new();
         for root in roots(&self.cgroups_root) {
             let mut todo = vec![root.clone()];
-            while let Some(folder) = todo.pop() {
-                let below = folders(&folder);
+            while let Some(directory) = todo.pop() {
+                let below = directories(&directory);
                 todo.extend(below.iter().cloned());
                 found.extend(below.into_iter().filter(|path| *path != root.join("keepers")));
             }
@@ -90,8 +90,8 @@ impl Scope {
         found
     }
 
-    /// Processes of the cluster that aren't in `known`: those in its cgroups, and those with open files, a root folder
-    /// or a command line in its folder.
+    /// Processes of the cluster that aren't in `known`: those in its cgroups, and those with open files, a root directory
+    /// or a command line in its directory.
     pub fn processes(&self) -> Vec<(u32, String)> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
@@ -116,7 +116,7 @@ impl Scope {
         ["root", "cwd", "fd/0", "fd/1", "fd/2"].iter().any(|name| points(name)) && !is_registry(pid)
     }
 
-    /// Files in the listed folders, except those that are meant to stay.
+    /// Files in the listed directories, except those that are meant to stay.
     fn files(&self) -> Vec<PathBuf> {
         let prefix =
             self.mount_ns_pid.map_or_else(PathBuf::new, |pid| PathBuf::from(format!("/proc/{pid}/root")));
@@ -127,13 +127,13 @@ impl Scope {
             .map(|path| if self.mount_ns_pid.is_some() { host_path(path) } else { path.clone() })
             .collect();
         let mut todo: Vec<PathBuf> = self
-            .folders
+            .directories
             .iter()
             .map(|path| if self.mount_ns_pid.is_some() { host_path(path) } else { path.clone() })
             .collect();
         let mut found = Vec::new();
-        while let Some(folder) = todo.pop() {
-            for entry in fs::read_dir(&folder).into_iter().flatten().flatten() {
+        while let Some(directory) = todo.pop() {
+            for entry in fs::read_dir(&directory).into_iter().flatten().flatten() {
                 let path = entry.path();
                 // The image store writes this marker later, when a layer's content has reached the disk.
                 if expected.contains(&path) || entry.file_name() == "settled" {
@@ -148,7 +148,7 @@ impl Scope {
         found
     }
 
-    /// A path without the agent's process id, which is in the name of its staging folder, so that it is the same after
+    /// A path without the agent's process id, which is in the name of its staging directory, so that it is the same after
     /// a restart.
     fn stable_path(&self, path: &Path) -> String {
         let own = |part: &str| {
@@ -198,11 +198,11 @@ fn kill(pid: u32) {
 /// The paths of a cgroup: one on a host with cgroup v2 alone, otherwise one in each hierarchy.
 pub fn roots(name: &str) -> Vec<PathBuf> {
     let base = Path::new(CGROUPS);
-    let all = folders(base).into_iter().chain([base.to_owned()]);
+    let all = directories(base).into_iter().chain([base.to_owned()]);
     all.map(|hierarchy| hierarchy.join(name)).filter(|root| root.is_dir()).collect()
 }
 
-fn folders(path: &Path) -> Vec<PathBuf> {
+fn directories(path: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     entries
         .filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()))
@@ -214,19 +214,19 @@ fn folders(path: &Path) -> Vec<PathBuf> {
 pub(crate) fn remove_cgroups(name: &str) {
     let mut all = roots(name);
     let mut next = 0;
-    while let Some(folder) = all.get(next) {
-        all.extend(folders(folder));
+    while let Some(directory) = all.get(next) {
+        all.extend(directories(directory));
         next += 1;
     }
     // Children come before their parents.
     all.reverse();
-    for folder in &all {
+    for directory in &all {
         // Only cgroup v2 has this file, and it contains all processes.
-        let _ = fs::write(folder.join("cgroup.kill"), "1");
+        let _ = fs::write(directory.join("cgroup.kill"), "1");
     }
     let start = Instant::now();
     loop {
-        all.retain(|folder| folder.is_dir() && fs::remove_dir(folder).is_err());
+        all.retain(|directory| directory.is_dir() && fs::remove_dir(directory).is_err());
         if all.is_empty() {
             return;
         }

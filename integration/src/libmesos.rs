@@ -18,18 +18,18 @@ use crate::test_env::TestEnv;
 use crate::third_party::script;
 use crate::{Daemon, OrFail, eventually};
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     target_dir().join("clients/libmesos")
 }
 
 #[track_caller]
 fn python(name: &str) -> Command {
     assert!(
-        folder().join("stamp").is_file(),
+        directory().join("stamp").is_file(),
         "{} lacks libmesos; `make deps` installs it on x86-64 hosts that have Python 2.7",
-        folder().display()
+        directory().display()
     );
-    let mut command = pdeathsig_command(folder().join("python"));
+    let mut command = pdeathsig_command(directory().join("python"));
     command.arg(script("libmesos").join(name));
     command
 }

@@ -17,13 +17,13 @@ const BOOT_TIMEOUT_SECONDS: u64 = 900;
 /// Commands in the machine's container image, all from busybox.
 const COMMANDS: [&str; 6] = ["sh", "cat", "grep", "tail", "dd", "sleep"];
 
-/// The root folder of the workspace.
+/// The root directory of the workspace.
 fn workspace() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().or_fail("integration lies in the workspace").to_owned()
 }
 
-/// The folder of the build that this test belongs to.
-pub fn build_folder() -> PathBuf {
+/// The directory of the build that this test belongs to.
+pub fn build_dir() -> PathBuf {
     let own = std::env::current_exe().or_fail("the tests' own program");
     own.ancestors().nth(2).or_fail("a test lies in target/PROFILE/deps").to_owned()
 }
@@ -77,7 +77,7 @@ pub struct Scenario<'a> {
 #[track_caller]
 pub fn run(scenario: &Scenario<'_>) -> Results {
     let seconds = testkit::timeout_secs(BOOT_TIMEOUT_SECONDS).as_secs();
-    let dir = build_folder().join("vm").join(scenario.name);
+    let dir = build_dir().join("vm").join(scenario.name);
     fs::create_dir_all(&dir).or_fail(dir.display());
     let shared = workspace().join("target/vm");
     for (name, fetch) in DOWNLOADS {

@@ -1,4 +1,4 @@
-//! Runs Debian's docker-registry with its own address and its blobs in a folder, so that tests can stop it, restart it
+//! Runs Debian's docker-registry with its own address and its blobs in a directory, so that tests can stop it, restart it
 //! and damage its files.
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! An environment for each test fixture: an address on the loopback interface, a folder and a name that no other
+//! An environment for each test fixture: an address on the loopback interface, a directory and a name that no other
 //! fixture has.
 //!
 //! Tests run in parallel, in one process or in many. The address in 127.0.0.0/8 is made from the process id, so it
@@ -15,12 +15,12 @@ use crate::leftovers::remove_cgroups;
 
 /// Prefix of the names of all fixtures.
 const PREFIX: &str = "tepui-it-";
-/// Prefix of folders that are kept: the next test run doesn't remove them.
+/// Prefix of directories that are kept: the next test run doesn't remove them.
 const KEPT_PREFIX: &str = "tepui-kept-";
-/// Parent folder of the fixtures' folders, on a file system that overlayfs can write to.
-const PARENT_FOLDER: &str = "/var/tmp";
+/// Parent directory of the fixtures' directories, on a file system that overlayfs can write to.
+const PARENT_DIR: &str = "/var/tmp";
 
-/// An address, a folder and a name that no other fixture has.
+/// An address, a directory and a name that no other fixture has.
 #[derive(Debug)]
 pub struct TestEnv {
     name: String,
@@ -36,7 +36,7 @@ impl TestEnv {
         CLEANED.call_once(remove_leftovers);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let name = format!("{PREFIX}{}-{number}", std::process::id());
-        let dir = Path::new(PARENT_FOLDER).join(&name);
+        let dir = Path::new(PARENT_DIR).join(&name);
         fs::create_dir(&dir).or_fail(format!("making {}", dir.display()));
         TestEnv { name, dir, number }
     }
@@ -45,7 +45,7 @@ impl TestEnv {
         &self.name
     }
 
-    /// The folder. It is removed when this is dropped.
+    /// The directory. It is removed when this is dropped.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
@@ -69,7 +69,7 @@ impl Drop for TestEnv {
         // A failure of a soak test can't be repeated at will, so its logs are kept.
         let is_soak_failure = std::thread::panicking() && testkit::is_soak();
         if is_soak_failure || std::env::var_os("TEPUI_KEEP").is_some() {
-            let kept = Path::new(PARENT_FOLDER).join(self.name.replacen(PREFIX, KEPT_PREFIX, 1));
+            let kept = Path::new(PARENT_DIR).join(self.name.replacen(PREFIX, KEPT_PREFIX, 1));
             match fs::rename(&self.dir, &kept) {
                 Ok(()) => eprintln!("kept: {}", kept.display()),
                 Err(error) => eprintln!("kept: {} (until tests run again: {error})", self.dir.display()),
@@ -82,14 +82,14 @@ impl Drop for TestEnv {
     }
 }
 
-/// Removes the leftovers of killed test processes: their clusters' processes, cgroups and folders.
+/// Removes the leftovers of killed test processes: their clusters' processes, cgroups and directories.
 fn remove_leftovers() {
     let dead = |name: &str| {
         let owner = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next());
         owner.is_some_and(|pid| pid.parse::<u32>().is_ok() && !Path::new("/proc").join(pid).exists())
     };
-    let names = |folder: &str| {
-        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let names = |directory: &str| {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         entries
             .filter_map(|entry| entry.file_name().into_string().ok())
             .filter(|n| dead(n))
@@ -101,8 +101,8 @@ fn remove_leftovers() {
             remove_cgroups(&name);
         }
     }
-    for name in names(PARENT_FOLDER) {
-        // Another test process may remove the same folder at the same time.
-        let _ = fs::remove_dir_all(Path::new(PARENT_FOLDER).join(name));
+    for name in names(PARENT_DIR) {
+        // Another test process may remove the same directory at the same time.
+        let _ = fs::remove_dir_all(Path::new(PARENT_DIR).join(name));
     }
 }

@@ -51,7 +51,7 @@ pub struct ThirdPartyClient {
 }
 
 impl ThirdPartyClient {
-    /// Starts the client in a cluster's folder.
+    /// Starts the client in a cluster's directory.
     #[track_caller]
     pub fn start(command: &mut Command, cluster: &Cluster) -> ThirdPartyClient {
         let log = cluster.path("client.err");

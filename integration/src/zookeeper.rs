@@ -146,7 +146,7 @@ pub struct Transaction {
     pub refused: bool,
 }
 
-/// All transactions in a server's data folder, in order. The server may be running.
+/// All transactions in a server's data directory, in order. The server may be running.
 pub fn transactions(data: &Path) -> io::Result<Vec<Transaction>> {
     let mut all = BTreeMap::new();
     let entries = fs::read_dir(data.join("version-2"))?.flatten().map(|entry| entry.path());

@@ -1,4 +1,4 @@
-//! Settings of the runtime: its folders, cgroups and keeper program.
+//! Settings of the runtime: its directories, cgroups and keeper program.
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
@@ -8,12 +8,12 @@ use crate::spec::ContainerId;
 /// Settings that all containers of one agent share.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RuntimeConfig {
-    /// Folder for sockets and records; best on a tmpfs such as `/run/tepui`. It is created with mode 0700.
+    /// Directory for sockets and records; best on a tmpfs such as `/run/tepui`. It is created with mode 0700.
     pub runtime_dir: PathBuf,
     /// Cgroup below which all containers live, relative to each hierarchy's root.
     /// Mesos: `--cgroups_root`, default `mesos`.
     pub cgroups_root: String,
-    /// Other cgroups in which containers of this runtime folder may still run, because `cgroups_root` was changed.
+    /// Other cgroups in which containers of this runtime directory may still run, because `cgroups_root` was changed.
     #[serde(default)]
     pub earlier_cgroups_roots: Vec<String>,
     /// The program whose `main` calls [`crate::supervise_main`]. Default: the running executable,
@@ -39,12 +39,12 @@ impl RuntimeConfig {
         self.runtime_dir.join("containers")
     }
 
-    pub(crate) fn folder(&self, id: &ContainerId) -> ContainerDir {
+    pub(crate) fn directory(&self, id: &ContainerId) -> ContainerDir {
         ContainerDir(self.containers().join(id.as_str()))
     }
 }
 
-/// The folder of one container in the runtime folder, and its file names.
+/// The directory of one container in the runtime directory, and its file names.
 #[derive(Clone, Debug)]
 pub(crate) struct ContainerDir(PathBuf);
 

@@ -137,7 +137,7 @@ fn missing_controllers(layout: &Layout, wanted: &Isolation) -> Result<Vec<Missin
     Ok(missing.collect())
 }
 
-fn missing_namespaces(wanted: &Isolation, folder: &Path) -> Vec<Missing> {
+fn missing_namespaces(wanted: &Isolation, directory: &Path) -> Vec<Missing> {
     let all = [
         ("mnt", true),
         ("pid", wanted.pid),
@@ -146,7 +146,7 @@ fn missing_namespaces(wanted: &Isolation, folder: &Path) -> Vec<Missing> {
         ("cgroup", wanted.cgroup),
         ("net", wanted.network != Network::Host),
     ];
-    let absent = all.into_iter().filter(|(name, on)| *on && !folder.join(name).exists());
+    let absent = all.into_iter().filter(|(name, on)| *on && !directory.join(name).exists());
     let missing = absent.map(|(name, _)| {
         let why = format!("the kernel was built without {name} namespaces");
         Missing::new(format!("namespaces/{name}"), why, "use a kernel that has them")

@@ -30,7 +30,7 @@ impl HostUser {
         Self { uid: u32::MAX, groups: Vec::new() }
     }
 
-    /// Whether a file's or folder's mode allows this access: 4 to read, 1 to enter.
+    /// Whether a file's or directory's mode allows this access: 4 to read, 1 to enter.
     #[must_use]
     pub fn may(&self, bits: u32, stat: &Stat) -> bool {
         let shift = if stat.st_uid == self.uid {

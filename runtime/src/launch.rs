@@ -1,4 +1,4 @@
-//! The caller's part of a launch: the container's folder, the keeper's process, the first connection.
+//! The caller's part of a launch: the container's directory, the keeper's process, the first connection.
 use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -46,12 +46,12 @@ pub struct Runtime {
 /// Why a container could not be launched.
 #[derive(Debug, thiserror::Error)]
 pub enum LaunchError {
-    /// A container of this name, or its folder, still exists.
+    /// A container of this name, or its directory, still exists.
     #[error("the container {0} exists already; clean it up first")]
     Exists(ContainerId),
-    /// The runtime folder can't be used.
+    /// The runtime directory can't be used.
     #[error("can't prepare {path}")]
-    Folder {
+    Directory {
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -63,11 +63,11 @@ pub enum LaunchError {
         #[source]
         source: io::Error,
     },
-    /// The start failed. Only the container's folder with this record is left.
+    /// The start failed. Only the container's directory with this record is left.
     #[error("the container {id} can't be started: {failure}")]
     Failed { id: ContainerId, failure: Failure },
     /// The keeper ended without a report.
-    #[error("the keeper of {id} ended without a report; see keeper.log in its runtime folder")]
+    #[error("the keeper of {id} ended without a report; see keeper.log in its runtime directory")]
     KeeperLost {
         id: ContainerId,
         /// Error of the connection.
@@ -90,14 +90,14 @@ impl Runtime {
     /// it), so that neither an upgrade nor a task can change the program of keepers.
     ///
     /// # Errors
-    /// When the runtime folder can't be made with mode 0700, or the executable can't be opened.
+    /// When the runtime directory can't be made with mode 0700, or the executable can't be opened.
     pub fn new(config: RuntimeConfig, host: Host) -> Result<Self, LaunchError> {
-        let folder = |path: &Path, source| LaunchError::Folder { path: path.to_owned(), source };
+        let directory = |path: &Path, source| LaunchError::Directory { path: path.to_owned(), source };
         for path in [&config.runtime_dir, &config.containers()] {
-            private_folder(path).map_err(|source| folder(path, source))?;
+            private_dir(path).map_err(|source| directory(path, source))?;
         }
         let own = config.executable.as_path();
-        let executable = hold_executable(own).map_err(|source| folder(own, source))?;
+        let executable = hold_executable(own).map_err(|source| directory(own, source))?;
         Ok(Self { config, host, executable, zygote: Mutex::new(None), requests: Mutex::new(()) })
     }
 
@@ -112,17 +112,17 @@ impl Runtime {
     ///
     /// # Errors
     /// [`LaunchError::Failed`] for a spec that no host could run, or if a container whose network, IPC or limits it is to
-    /// share doesn't run; otherwise when the folder or the process can't be created. Nothing is left behind then.
+    /// share doesn't run; otherwise when the directory or the process can't be created. Nothing is left behind then.
     pub fn launch(&self, spec: &ContainerSpec) -> Result<KeeperHandle, LaunchError> {
         let failed = |failure| LaunchError::Failed { id: spec.id.clone(), failure };
         plan::check(spec).map_err(failed)?;
         let parents = self.find_parents(spec).map_err(failed)?;
         let outer_cgroup = self.outer_cgroup(spec).map_err(failed)?;
-        let folder = self.config.folder(&spec.id);
-        make_folder(&folder, &spec.id)?;
-        let spawned = self.spawn(spec, (parents, outer_cgroup), &folder);
+        let directory = self.config.directory(&spec.id);
+        make_dir(&directory, &spec.id)?;
+        let spawned = self.spawn(spec, (parents, outer_cgroup), &directory);
         spawned.map_err(|source| {
-            let _ = fs::remove_dir_all(folder.path());
+            let _ = fs::remove_dir_all(directory.path());
             LaunchError::Spawn { id: spec.id.clone(), source }
         })
     }
@@ -131,22 +131,22 @@ impl Runtime {
         &self,
         spec: &ContainerSpec,
         (parents, outer_cgroup): (Vec<FirstProcess>, String),
-        folder: &ContainerDir,
+        directory: &ContainerDir,
     ) -> io::Result<KeeperHandle> {
         if spec.shares_limits_with.is_some() {
             // Later callers know only the container's id.
-            symlink(&outer_cgroup, folder.join(ContainerDir::OUTER_CGROUP))?;
+            symlink(&outer_cgroup, directory.join(ContainerDir::OUTER_CGROUP))?;
         }
         let (config, layout) = (self.config.clone(), self.host.layout.clone());
         let request = LaunchRequest { config, layout, spec: spec.clone(), parents, outer_cgroup };
         let mut tries = 0;
         loop {
             tries += 1;
-            match self.try_spawn(&request, folder) {
+            match self.try_spawn(&request, directory) {
                 Ok(handle) => return Ok(handle),
                 Err(ForkError::ZygoteGone(why)) if tries < MAX_ZYGOTES => {
                     tracing::warn!("{why}; it is started again");
-                    fs::remove_file(folder.join(ContainerDir::LOG))?;
+                    fs::remove_file(directory.join(ContainerDir::LOG))?;
                 }
                 Err(
                     ForkError::ZygoteGone(error) | ForkError::Failed(error) | ForkError::NoResponse(error),
@@ -155,8 +155,12 @@ impl Runtime {
         }
     }
 
-    fn try_spawn(&self, request: &LaunchRequest, folder: &ContainerDir) -> Result<KeeperHandle, ForkError> {
-        let path = folder.join(ContainerDir::LOG);
+    fn try_spawn(
+        &self,
+        request: &LaunchRequest,
+        directory: &ContainerDir,
+    ) -> Result<KeeperHandle, ForkError> {
+        let path = directory.join(ContainerDir::LOG);
         let file = request_file(request).map_err(ForkError::Failed)?;
         let log = open_log(&path).map_err(ForkError::Failed)?;
         let (ours, theirs) = UnixStream::pair().map_err(ForkError::Failed)?;
@@ -298,15 +302,15 @@ impl KeeperHandle {
     }
 }
 
-fn make_folder(folder: &ContainerDir, id: &ContainerId) -> Result<(), LaunchError> {
-    DirBuilder::new().mode(0o700).create(folder.path()).map_err(|source| match source.kind() {
+fn make_dir(directory: &ContainerDir, id: &ContainerId) -> Result<(), LaunchError> {
+    DirBuilder::new().mode(0o700).create(directory.path()).map_err(|source| match source.kind() {
         io::ErrorKind::AlreadyExists => LaunchError::Exists(id.clone()),
-        _ => LaunchError::Folder { path: folder.path().to_owned(), source },
+        _ => LaunchError::Directory { path: directory.path().to_owned(), source },
     })
 }
 
-/// Creates a folder that only root can enter, regardless of the umask and of its previous owner.
-fn private_folder(path: &Path) -> io::Result<()> {
+/// Creates a directory that only root can enter, regardless of the umask and of its previous owner.
+fn private_dir(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(path)?;
     let metadata = fs::symlink_metadata(path)?;
     if !metadata.is_dir() || metadata.uid() != rustix::process::geteuid().as_raw() {

@@ -8,7 +8,7 @@
 //! * the **keeper's half** ([`supervise_main`]): one single-threaded process per container, which
 //!   prepares, starts, supervises and kills it, and writes the exit record. It outlives the caller.
 //!
-//! They communicate through a Unix socket in the container's runtime folder, with the messages of [`protocol`]. That
+//! They communicate through a Unix socket in the container's runtime directory, with the messages of [`protocol`]. That
 //! module does no I/O itself, so it suits blocking and asynchronous callers.
 //!
 //! # Use
@@ -99,7 +99,7 @@ pub use recover::{CleanupError, ContainerState, RecoveredContainer};
 pub use requests::ResizeError;
 pub use spec::{
     Capability, ContainerId, ContainerKind, ContainerSpec, Controller, HugetlbLimit, IdRange, InvalidId,
-    IoMax, Isolation, Limits, MemoryFolder, Network, PortMapping, PreparedNetwork, Protocol, PublishedPorts,
+    IoMax, Isolation, Limits, MemoryDir, Network, PortMapping, PreparedNetwork, Protocol, PublishedPorts,
     Rlimit, Rootfs, RotateBy, Rotation, SandboxMount, Secret, Stdin, VethNetwork, Volume, VolumeSource,
     WindowSize,
 };

@@ -82,7 +82,7 @@ pub struct ExitRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// Reading the launch request, preparing the runtime folder and the socket.
+    /// Reading the launch request, preparing the runtime directory and the socket.
     Prepare,
     /// Mounting and checking the root filesystem.
     Rootfs,

@@ -9,7 +9,7 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
 use crate::cgroups::{Cgroups, Error as CgroupError, Statistics};
 use crate::config::ContainerDir;
-use crate::keeper::{finish, through_folder};
+use crate::keeper::{finish, through_dir};
 use crate::launch::{KEEPER_START_TIMEOUT, Runtime};
 use crate::liveness::{self, KeeperState, wait_until};
 use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage};
@@ -21,7 +21,7 @@ const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest record that is read, in bytes.
 const MAX_RECORD: u64 = 1 << 20;
 
-/// A container whose folder was found.
+/// A container whose directory was found.
 #[derive(Debug)]
 pub struct RecoveredContainer {
     pub id: ContainerId,
@@ -56,9 +56,9 @@ pub enum CleanupError {
         #[source]
         source: CgroupError,
     },
-    /// The folder could not be removed.
+    /// The directory could not be removed.
     #[error("can't remove {path}")]
-    Folder {
+    Directory {
         path: PathBuf,
         #[source]
         source: io::Error,
@@ -95,7 +95,7 @@ impl Runtime {
             match self.connect(id) {
                 Ok(stream) if has_keeper => Some(ContainerState::Running(stream)),
                 _ if has_keeper => None,
-                _ if finish::has_reserved(&self.config.folder(id)) => Some(ContainerState::Lost),
+                _ if finish::has_reserved(&self.config.directory(id)) => Some(ContainerState::Lost),
                 _ => Some(ContainerState::NeverStarted),
             }
         });
@@ -120,7 +120,7 @@ impl Runtime {
     }
 
     fn keeper_state(&self, id: &ContainerId) -> KeeperState {
-        liveness::keeper_state(&self.config.folder(id).join(ContainerDir::LOG))
+        liveness::keeper_state(&self.config.directory(id).join(ContainerDir::LOG))
     }
 
     /// Whether a container's keeper runs or is being started.
@@ -133,7 +133,7 @@ impl Runtime {
     #[must_use]
     pub fn outcome(&self, id: &ContainerId) -> Option<ContainerOutcome> {
         let mut text = Vec::with_capacity(4096);
-        let file = File::open(self.config.folder(id).join(ContainerDir::EXIT)).ok()?;
+        let file = File::open(self.config.directory(id).join(ContainerDir::EXIT)).ok()?;
         file.take(MAX_RECORD).read_to_end(&mut text).ok()?;
         serde_json::from_slice(&text).ok()
     }
@@ -162,7 +162,7 @@ impl Runtime {
     /// The cgroups of a container, in that of another one or below the current or an earlier root.
     fn cgroups(&self, id: &ContainerId) -> Result<Cgroups, CgroupError> {
         let open = |root: &str| Cgroups::open(&self.host.layout, root, id);
-        if let Ok(outer) = fs::read_link(self.config.folder(id).join(ContainerDir::OUTER_CGROUP)) {
+        if let Ok(outer) = fs::read_link(self.config.directory(id).join(ContainerDir::OUTER_CGROUP)) {
             return open(&outer.to_string_lossy());
         }
         let current = open(&self.config.cgroups_root)?;
@@ -192,10 +192,10 @@ impl Runtime {
         if !self.has_keeper(id) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        through_folder(&self.config.folder(id).join(ContainerDir::SOCKET), |short| UnixStream::connect(short))
+        through_dir(&self.config.directory(id).join(ContainerDir::SOCKET), |short| UnixStream::connect(short))
     }
 
-    /// Removes the remains of a container: processes, cgroups, its folder. Missing ones are no error.
+    /// Removes the remains of a container: processes, cgroups, its directory. Missing ones are no error.
     ///
     /// # Errors
     /// [`CleanupError::Running`] while its keeper runs; otherwise the part that could not be removed.
@@ -209,10 +209,10 @@ impl Runtime {
         if cgroups.exists() {
             cgroups.kill().and_then(|()| cgroups.remove(CLEANUP_TIMEOUT)).map_err(failed)?;
         }
-        let path = self.config.folder(id).path().to_owned();
+        let path = self.config.directory(id).path().to_owned();
         match fs::remove_dir_all(&path) {
             Err(source) if source.kind() != io::ErrorKind::NotFound => {
-                Err(CleanupError::Folder { path, source })
+                Err(CleanupError::Directory { path, source })
             }
             _ => Ok(()),
         }

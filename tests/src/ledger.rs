@@ -21,8 +21,8 @@ pub struct Ledger {
     ids: BTreeSet<String>,
     /// The sum of these operations, since the disk was wiped.
     expected: Resources,
-    /// Folders of volumes.
-    folders: BTreeSet<(Role, String)>,
+    /// Directories of volumes.
+    directories: BTreeSet<(Role, String)>,
     /// The first write that was wrong.
     violation: Option<String>,
 }
@@ -36,17 +36,17 @@ pub struct Outcomes {
     pub counts: [u64; 4],
 }
 
-fn folder(volume: &Resource) -> (Role, String) {
+fn directory(volume: &Resource) -> (Role, String) {
     (volume.reserved_for(), volume.volume_id().unwrap_or_default().to_owned())
 }
 
 impl Ledger {
     /// The ledger after the disk was wiped.
     pub fn wiped(self) -> Ledger {
-        Ledger { expected: Resources::none(), folders: BTreeSet::new(), ..self }
+        Ledger { expected: Resources::none(), directories: BTreeSet::new(), ..self }
     }
 
-    /// Checks that a write has exactly the results of the operations so far, each once, and a folder for each volume.
+    /// Checks that a write has exactly the results of the operations so far, each once, and a directory for each volume.
     pub fn record(&mut self, saved: &SavedResources, changes: &[VolumeChange]) {
         let is_finished = |it: &&v1::Operation| it.latest_status.state() == OperationState::OperationFinished;
         let mut is_right = true;
@@ -62,15 +62,15 @@ impl Ledger {
         }
         for change in changes {
             is_right &= match change {
-                VolumeChange::Create(volume) => self.folders.insert(folder(volume)),
-                VolumeChange::Destroy(volume) => self.folders.remove(&folder(volume)),
+                VolumeChange::Create(volume) => self.directories.insert(directory(volume)),
+                VolumeChange::Destroy(volume) => self.directories.remove(&directory(volume)),
                 VolumeChange::Move { from, to } => {
-                    self.folders.remove(&folder(from)) && self.folders.insert(folder(to))
+                    self.directories.remove(&directory(from)) && self.directories.insert(directory(to))
                 }
             };
         }
-        let folders: BTreeSet<_> = saved.checkpointed.volumes().map(folder).collect();
-        if !is_right || self.expected != saved.checkpointed || self.folders != folders {
+        let directories: BTreeSet<_> = saved.checkpointed.volumes().map(directory).collect();
+        if !is_right || self.expected != saved.checkpointed || self.directories != directories {
             let why =
                 format!("{saved:?} with {changes:?} is written, but the operations make {}", self.expected);
             self.violation.get_or_insert(why);

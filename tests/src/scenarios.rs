@@ -30,11 +30,11 @@ fn run(scenario: &str) -> String {
 
 #[test]
 fn scenarios_match_their_golden_text() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
     let update = std::env::var_os("UPDATE").is_some();
-    let mut files: Vec<_> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
+    let mut files: Vec<_> = fs::read_dir(&directory).unwrap().map(|entry| entry.unwrap().path()).collect();
     files.sort();
-    assert!(files.len() >= 20, "only {} stories in {}", files.len(), folder.display());
+    assert!(files.len() >= 20, "only {} stories in {}", files.len(), directory.display());
     let mut wrong = Vec::new();
     for path in &files {
         let expected = fs::read_to_string(path).unwrap();

@@ -1,7 +1,7 @@
 //! Admission of exec sessions and of nested and standalone containers: the workload policy and `run_tasks`.
 //!
 //! A process in a task's container obeys the rules of the task's path and framework, whoever starts it. The checks
-//! of the container itself are in `service/contain/policy.rs`.
+//! of the container itself are in `service/containerizer/policy.rs`.
 
 use std::fs;
 

@@ -96,7 +96,7 @@ fn client_within(view: &View, run: &RunId, path: &[&str]) -> Option<(usize, Sand
 /// The possible names of the run in a path, and the number of segments that name it.
 fn run_names(segments: &[&str], paths: &Paths) -> Option<(usize, Vec<RunName>)> {
     if let ["frameworks", framework, "executors", executor, "runs", "latest", ..] = *segments {
-        // The ids may be encoded as in the names of folders.
+        // The ids may be encoded as in the names of directories.
         let ids =
             [Some((framework.to_owned(), executor.to_owned())), decode(framework).zip(decode(executor))];
         let newest = |(framework, executor): (String, String)| RunName {

@@ -13,18 +13,18 @@ use super::dirs::dirs;
 pub struct Fetcher {
     /// Size limit of the cache in bytes; 0 turns it off.
     pub cache_size: u64,
-    /// Directory of the cache, if not in the work folder.
+    /// Directory of the cache, if not in the work directory.
     pub cache_dir: Option<PathBuf>,
     /// A download fails after so long without at least a byte a second.
     pub stall_timeout: Duration,
-    /// Folders whose files tasks may fetch by path.
+    /// Directories whose files tasks may fetch by path.
     pub local_dirs: Vec<PathBuf>,
-    /// Base folder of relative paths.
+    /// Base directory of relative paths.
     pub frameworks_home: Option<PathBuf>,
 }
 
 impl Fetcher {
-    /// Configured folders that don't exist, each with its flag.
+    /// Configured directories that don't exist, each with its flag.
     pub(crate) fn missing_dirs(&self) -> Vec<(&'static str, &Path)> {
         let local = self.local_dirs.iter().map(|dir| ("fetcher_local_dirs", dir.as_path()));
         let home = self.frameworks_home.iter().map(|dir| ("frameworks_home", dir.as_path()));
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folders_that_are_missing_are_named() {
+    fn directories_that_are_missing_are_named() {
         let dir = tempfile::tempdir().unwrap();
         let (there, gone) = (dir.path().to_owned(), dir.path().join("gone"));
         let mut settings = fetcher(&FlagValues::defaults(crate::FLAGS)).unwrap();
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn mesos_flags_and_folders_of_the_host() {
+    fn mesos_flags_and_directories_of_the_host() {
         let read = |flags: &[(&str, &str)]| {
             let mut values = FlagValues::defaults(crate::FLAGS);
             flags.iter().for_each(|(name, value)| values.set(name, *value));

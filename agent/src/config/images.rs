@@ -13,7 +13,7 @@ use super::dirs::dirs;
 /// Settings for pulling and storing images.
 #[derive(Clone, Debug)]
 pub struct Images {
-    /// Directory of layers, if not `images` in the work folder.
+    /// Directory of layers, if not `images` in the work directory.
     pub store_dir: Option<PathBuf>,
     /// Registry of image names without one.
     pub registry: Option<String>,
@@ -27,7 +27,7 @@ pub struct Images {
     pub mirrors: Mirrors,
     /// Registries and the hosts of their token services, where these differ.
     pub token_services: Vec<(String, String)>,
-    /// Folders below which tasks may name images as `oci:` and `docker-archive:`; without it, all folders.
+    /// Directories below which tasks may name images as `oci:` and `docker-archive:`; without it, all directories.
     pub local_dirs: Option<Vec<PathBuf>>,
     /// Garbage collection of unused images, if turned on.
     pub collection: Option<ImageCollection>,
@@ -74,15 +74,15 @@ pub(super) fn images(values: &FlagValues) -> Result<Images, BadFlag> {
     })
 }
 
-/// Mesos takes a URL or a folder of saved images; here folders have a flag of their own.
+/// Mesos takes a URL or a directory of saved images; here directories have a flag of their own.
 fn registry(text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
     let plain = text.strip_prefix("http://");
     let bare = plain.or(text.strip_prefix("https://")).unwrap_or(text).trim_end_matches('/');
     // Parsed in the same way as a task's short image name.
     let usable = !bare.is_empty() && ImageName::parse("name", bare).is_ok();
     if !usable || text.starts_with('/') {
-        let why = "expected a registry such as registry.example.com:5000; for images in a folder name them \
-                   oci:/folder or docker-archive:/file.tar";
+        let why = "expected a registry such as registry.example.com:5000; for images in a directory name them \
+                   oci:/directory or docker-archive:/file.tar";
         return Err(invalid_flag("docker_registry", &without_login(text), why));
     }
     if plain.is_some() {

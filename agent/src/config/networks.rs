@@ -137,7 +137,7 @@ fn cni(values: &FlagValues) -> Result<Option<CniSettings>, BadFlag> {
             return Err(invalid_flag(config_flag, config_dir, "it needs --network_cni_plugins_dir as well"));
         }
     };
-    let plugins = plugins.split(':').filter(|folder| !folder.is_empty()).map(PathBuf::from).collect();
+    let plugins = plugins.split(':').filter(|directory| !directory.is_empty()).map(PathBuf::from).collect();
     let persists = values.bool("network_cni_root_dir_persist")?;
     Ok(Some(CniSettings { plugins, config_dir: config_dir.into(), persists }))
 }

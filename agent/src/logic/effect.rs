@@ -13,7 +13,7 @@ use super::event::{ConnectionId, LinkId, Ticket};
 use super::operations::{SavedResources, VolumeChange};
 use super::state::{LaunchId, LaunchKey};
 
-/// Identifies one run of an executor, or a task in it, and so all its folders.
+/// Identifies one run of an executor, or a task in it, and so all its directories.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct RunId {
     pub agent: AgentId,
@@ -196,7 +196,7 @@ pub enum Write {
 /// Everything needed to start a container.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Launch {
-    /// Names the container and its folders. For an executor `task` is its id.
+    /// Names the container and its directories. For an executor `task` is its id.
     pub run: Arc<RunId>,
     pub framework: Arc<v1::FrameworkInfo>,
     /// The paths whose workload policy applies: that of the task, or those of the executor's tasks.

@@ -86,7 +86,7 @@ pub enum Event {
     RemoveContainer { container: ContainerId },
     /// A client has received the exit status of a container.
     ExitReported { container: ContainerId },
-    /// Share of the work folder's disk that is used, from 0 to 1.
+    /// Share of the work directory's disk that is used, from 0 to 1.
     DiskUsage { used: f64 },
     /// A problem that keeps the agent from running new tasks has appeared or gone.
     ProblemChanged {

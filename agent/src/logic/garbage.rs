@@ -1,4 +1,4 @@
-//! Garbage collection: decides when the folders of finished tasks are deleted.
+//! Garbage collection: decides when the directories of finished tasks are deleted.
 //!
 //! Mesos: after `--gc_delay` (1 week), sooner when the disk fills: age = gc_delay * max(0, 1 - headroom - used).
 

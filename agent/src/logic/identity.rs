@@ -53,7 +53,7 @@ impl State {
             Err(why) => Err(format!(
                 "This agent is not what it was when it registered as {}: {why}. Start it as it was (or with \
                  --reconfiguration_policy=additive if it only has more than before), or give up its tasks: end it \
-                 with SIGUSR1, or remove meta/slaves/latest from its work folder",
+                 with SIGUSR1, or remove meta/slaves/latest from its work directory",
                 id.value
             )),
         }

@@ -29,11 +29,11 @@ pub struct SavedResources {
 /// What an operation does to the files of a volume.
 #[derive(Clone, Debug, PartialEq)]
 pub enum VolumeChange {
-    /// Create its folder, before the checkpoint is written.
+    /// Create its directory, before the checkpoint is written.
     Create(Resource),
     /// Delete its files, after the checkpoint is written.
     Destroy(Resource),
-    /// Move its files to the folder of another role, after the checkpoint is written.
+    /// Move its files to the directory of another role, after the checkpoint is written.
     Move { from: Resource, to: Resource },
 }
 
@@ -79,7 +79,7 @@ impl State {
             format!(
                 "The resources of this agent ({}) have no room for {}. All its reservations and volumes are: \
                  {checkpointed}. Start it with its earlier --resources, and release them first (tepui reservation \
-                 release). To give up all of them, remove meta/resources/reservations.info from its work folder; the \
+                 release). To give up all of them, remove meta/resources/reservations.info from its work directory; the \
                  files of volumes stay",
                 configured.mesos_text(),
                 missing.mesos_text()

@@ -258,7 +258,7 @@ impl State {
 
     pub(super) fn agent_checkpointed(&mut self, outcome: Result<(), String>) {
         if let Err(why) = outcome {
-            self.exit(false, format!("The agent could not write its id to its work folder: {why}"));
+            self.exit(false, format!("The agent could not write its id to its work directory: {why}"));
         }
     }
 }

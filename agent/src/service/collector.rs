@@ -58,8 +58,8 @@ impl Drop for Collector {
 }
 
 async fn remove(sandbox: &Path) -> bool {
-    let folder = sandbox.to_owned();
-    match spawn_blocking(move || remove_run(&folder)).await {
+    let directory = sandbox.to_owned();
+    match spawn_blocking(move || remove_run(&directory)).await {
         Ok(Ok(())) => true,
         Ok(Err(error)) => {
             tracing::warn!("{}", error.chain());

@@ -1,4 +1,4 @@
-//! Prepares the agent's folders on the host, and locks them against other agents.
+//! Prepares the agent's directories on the host, and locks them against other agents.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io;
@@ -11,19 +11,19 @@ use rustix::io::Errno;
 
 use crate::AgentError;
 
-/// Mode of the work folder: tasks of all users pass through it to their sandboxes, but only root can list it.
+/// Mode of the work directory: tasks of all users pass through it to their sandboxes, but only root can list it.
 const WORK_DIR_MODE: u32 = 0o711;
-/// Link in the runtime folder to the work folder of the agent that owns its containers.
+/// Link in the runtime directory to the work directory of the agent that owns its containers.
 pub(super) const OWNER_LINK: &str = "work_dir";
-/// File in the runtime folder with the parent cgroups of its containers, one a line.
+/// File in the runtime directory with the parent cgroups of its containers, one a line.
 const CGROUPS_ROOTS_FILE: &str = "cgroups_roots";
 
 fn failed(operation: &'static str, path: &Path) -> impl FnOnce(io::Error) -> AgentError {
     let path = path.to_owned();
-    move |source| AgentError::Folder { operation, path, source }
+    move |source| AgentError::Directory { operation, path, source }
 }
 
-/// Creates the work folder and locks it until the file is dropped.
+/// Creates the work directory and locks it until the file is dropped.
 pub(super) fn lock_work_dir(work_dir: &Path) -> Result<File, AgentError> {
     let meta = work_dir.join("meta");
     make(work_dir, WORK_DIR_MODE)?;
@@ -34,7 +34,7 @@ pub(super) fn lock_work_dir(work_dir: &Path) -> Result<File, AgentError> {
     take(file.map_err(failed("open", &path))?, work_dir, "work_dir")
 }
 
-/// Warns if the work folder is on an overlay filesystem, where tasks with an image fail.
+/// Warns if the work directory is on an overlay filesystem, where tasks with an image fail.
 pub(super) fn warn_of_overlay(work_dir: &Path) {
     // OVERLAYFS_SUPER_MAGIC
     if statfs(work_dir).is_ok_and(|found| found.f_type == 0x794c_7630) {
@@ -46,7 +46,7 @@ pub(super) fn warn_of_overlay(work_dir: &Path) {
     }
 }
 
-/// Creates the runtime folder and locks it until the file is dropped.
+/// Creates the runtime directory and locks it until the file is dropped.
 ///
 /// # Errors
 /// [`AgentError::InUse`] while another agent has it.
@@ -55,11 +55,11 @@ pub fn lock_runtime_dir(runtime_dir: &Path) -> Result<File, AgentError> {
     take(File::open(runtime_dir).map_err(failed("open", runtime_dir))?, runtime_dir, "runtime_dir")
 }
 
-/// Timeout for the lock of a folder. A killed agent, and a process that it was just starting, keep its locks for a
+/// Timeout for the lock of a directory. A killed agent, and a process that it was just starting, keep its locks for a
 /// moment: on a busy host for more than a second.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(3);
 
-fn take(file: File, folder: &Path, flag: &'static str) -> Result<File, AgentError> {
+fn take(file: File, directory: &Path, flag: &'static str) -> Result<File, AgentError> {
     let start = Instant::now();
     loop {
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -67,13 +67,15 @@ fn take(file: File, folder: &Path, flag: &'static str) -> Result<File, AgentErro
             Err(Errno::WOULDBLOCK) if start.elapsed() < LOCK_TIMEOUT => {
                 std::thread::park_timeout(Duration::from_millis(10));
             }
-            Err(Errno::WOULDBLOCK) => return Err(AgentError::InUse { folder: folder.to_owned(), flag }),
-            Err(error) => return Err(failed("lock", folder)(error.into())),
+            Err(Errno::WOULDBLOCK) => {
+                return Err(AgentError::InUse { directory: directory.to_owned(), flag });
+            }
+            Err(error) => return Err(failed("lock", directory)(error.into())),
         }
     }
 }
 
-/// Records which agent owns the containers in the runtime folder. Another agent is refused: it doesn't know these
+/// Records which agent owns the containers in the runtime directory. Another agent is refused: it doesn't know these
 /// containers and would destroy them.
 pub(super) fn own_runtime_dir(
     runtime_dir: &Path,
@@ -108,16 +110,16 @@ pub(super) fn earlier_cgroups_roots(runtime_dir: &Path, current: &str) -> Result
     Ok(roots)
 }
 
-/// Creates a folder with exactly this mode, whatever the umask or its present mode is.
-fn make(folder: &Path, mode: u32) -> Result<(), AgentError> {
+/// Creates a directory with exactly this mode, whatever the umask or its present mode is.
+fn make(directory: &Path, mode: u32) -> Result<(), AgentError> {
     let made = || {
-        DirBuilder::new().recursive(true).mode(mode).create(folder)?;
-        if fs::metadata(folder)?.permissions().mode() & 0o7777 != mode {
-            fs::set_permissions(folder, Permissions::from_mode(mode))?;
+        DirBuilder::new().recursive(true).mode(mode).create(directory)?;
+        if fs::metadata(directory)?.permissions().mode() & 0o7777 != mode {
+            fs::set_permissions(directory, Permissions::from_mode(mode))?;
         }
         Ok(())
     };
-    made().map_err(failed("make", folder))
+    made().map_err(failed("make", directory))
 }
 
 #[cfg(test)]

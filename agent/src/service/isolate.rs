@@ -71,21 +71,21 @@ fn refuse_impossible(config: &Config, host: &Host) -> Result<(), AgentError> {
 }
 
 /// Tries a container with a user namespace, which has all but a command. Only this shows whether kernel and filesystems
-/// support idmapped mounts of images. `layers` is the folder of images, `folder` a new one for root filesystems.
+/// support idmapped mounts of images. `layers` is the directory of images, `directory` a new one for root filesystems.
 pub(super) fn try_user_namespace(
     config: &Config,
     runtime: &Runtime,
     layers: &Path,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<(), AgentError> {
     let Some(ids) = config.user_namespace else { return Ok(()) };
     let id = ContainerId::new("trial").expect("the name is a plain word");
-    let [lower, upper, work] = [layers.join("trial"), folder.join("upper"), folder.join("work")];
+    let [lower, upper, work] = [layers.join("trial"), directory.join("upper"), directory.join("work")];
     // An interrupted trial may have left files.
     let clean = || {
         let removed = runtime.cleanup(&id).map_err(|error| model::error_chain(&error));
-        let folders = [lower.as_path(), folder].into_iter().try_for_each(images::remove_tree);
-        removed.and(folders.map_err(|error| error.to_string()))
+        let directories = [lower.as_path(), directory].into_iter().try_for_each(images::remove_tree);
+        removed.and(directories.map_err(|error| error.to_string()))
     };
     let attempt = || {
         let make =

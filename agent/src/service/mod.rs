@@ -3,7 +3,7 @@
 pub(crate) mod checkpoint;
 mod collector;
 mod confinement;
-mod contain;
+mod containerizer;
 mod disk;
 mod driver;
 mod executors;
@@ -17,12 +17,12 @@ mod sessions;
 mod start;
 pub(crate) mod trash;
 mod tunnels;
-mod volume_folders;
+mod volume_dirs;
 mod waiters;
 
 pub use checkpoint::{CheckpointError, CheckpointStore, FileStore, MemoryStore};
 pub(crate) use confinement::Confinement;
-pub(crate) use contain::join_request;
+pub(crate) use containerizer::join_request;
 pub(crate) use disk::DiskUsage;
 pub(crate) use driver::{Handle, LaunchError};
 pub(crate) use executors::{CallRefusal, ExecutorAccess, ExecutorCall, ExecutorEvents, ExecutorStreams};

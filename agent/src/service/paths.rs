@@ -1,11 +1,11 @@
-//! Paths in the work folder, in Apache Mesos' layout.
+//! Paths in the work directory, in Apache Mesos' layout.
 //!
 //! ```text
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>   sandbox; runs/latest -> <container>
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/containers/<container>   that of a task within one
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/tasks/<task>   link to the latter
 //! containers/<container>                                           sandbox of a container that an API call launched
-//! volumes/roles/<role>/<id>                                        persistent volume, see `volume_folders`
+//! volumes/roles/<role>/<id>                                        persistent volume, see `volume_dirs`
 //! meta/boot_id
 //! meta/resources/reservations.info                                 reservations, volumes and operations
 //! meta/slaves/latest -> <agent>
@@ -31,13 +31,13 @@ use crate::logic::{RunId, SandboxName};
 use crate::names::{decode, encode};
 use crate::service::host::OWNER_LINK;
 
-/// Folder in an executor's sandbox with the sandboxes of the containers within its own; also the one in the work folder
+/// Directory in an executor's sandbox with the sandboxes of the containers within its own; also the one in the work directory
 /// for those of API calls.
 pub(crate) const CONTAINERS: &str = "containers";
-/// Folder in an executor's sandbox with links to those of its tasks.
+/// Directory in an executor's sandbox with links to those of its tasks.
 pub(crate) const TASKS: &str = "tasks";
 
-/// Paths in the work folder.
+/// Paths in the work directory.
 #[derive(Clone, Debug)]
 pub struct Paths {
     work_dir: PathBuf,
@@ -64,7 +64,7 @@ impl Paths {
 
     /// Sandboxes of containers that API calls launched.
     pub fn client_sandboxes(&self) -> PathBuf {
-        // If this is the runtime folder as well, that has a folder of this name.
+        // If this is the runtime directory as well, that has a directory of this name.
         let is_runtime_dir = self.work_dir.join(OWNER_LINK).is_symlink();
         self.work_dir.join(if is_runtime_dir { "client_containers" } else { CONTAINERS })
     }
@@ -93,7 +93,7 @@ impl Paths {
         self.fetches().join(encode(container.as_str()))
     }
 
-    /// Image layers, unless the operator sets another folder.
+    /// Image layers, unless the operator sets another directory.
     pub fn images(&self) -> PathBuf {
         self.work_dir.join("images")
     }
@@ -157,7 +157,7 @@ fn below_slaves(run: &RunId) -> PathBuf {
     parts.iter().collect()
 }
 
-/// Parses the path of a run's sandbox or checkpoint folder below `slaves`.
+/// Parses the path of a run's sandbox or checkpoint directory below `slaves`.
 pub(crate) fn run_of(agent: &str, framework: &str, executor: &str, container: &str) -> Option<RunId> {
     let executor = decode(executor)?;
     Some(RunId {

@@ -17,7 +17,7 @@ use wire::v1;
 
 use super::checkpoint::{self, CheckpointCommand, CheckpointStore, FileStore};
 use super::collector::Collector;
-use super::contain::{RuntimeContainerizer, close_earlier_sandboxes};
+use super::containerizer::{RuntimeContainerizer, close_earlier_sandboxes};
 use super::disk::{DiskUsage, DiskWatch, watch_free_space};
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
@@ -88,7 +88,7 @@ pub(crate) async fn start(
         policy.clone(),
     )?;
     let collection = config.images.collection.clone();
-    // These background tasks end with the agent, like the locks on its folders.
+    // These background tasks end with the agent, like the locks on its directories.
     let collecting =
         collection.map(|collection| Background(tokio::spawn(containers.clone().collect_images(collection))));
     let maintaining = Background(tokio::spawn(containers.clone().maintain_network()));
@@ -100,7 +100,7 @@ pub(crate) async fn start(
     begin(config, detector, parts, port, tokens, policy, held).await
 }
 
-/// Starts an agent with other components. Its work folder then contains only sandboxes.
+/// Starts an agent with other components. Its work directory then contains only sandboxes.
 pub async fn start_with(
     mut config: Config,
     detector: Arc<dyn LeaderDetector>,
@@ -332,7 +332,7 @@ fn docker_config(given: Option<&str>) -> Result<Option<DockerConfig>, AgentError
         None => {
             let Some(home) = std::env::var_os("HOME") else { return Ok(None) };
             let path = Path::new(&home).join(".docker/config.json");
-            // Without access to the folder, the file counts as missing.
+            // Without access to the directory, the file counts as missing.
             if path.try_exists().is_err() {
                 return Ok(None);
             }

@@ -18,11 +18,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use model::Resource;
 use serde::{Deserialize, Serialize};
 
-use super::checkpoint::{CheckpointError, Folders, failed, replace_bytes};
+use super::checkpoint::{CheckpointError, Directories, failed, replace_bytes};
 use super::disk::is_short_of_space;
 use super::paths::Paths;
 use super::start::random;
-use super::volume_folders::{DESTROYED, VolumeFolder, rename};
+use super::volume_dirs::{DESTROYED, VolumeDir, rename};
 use crate::config::MinFreeDisk;
 
 const TRASH: &str = "volumes/trash";
@@ -118,7 +118,7 @@ impl Trash {
     fn store(&self, entry: &TrashEntry) -> Result<(), CheckpointError> {
         let file = self.record_file(entry);
         let json = serde_json::to_vec(entry).map_err(|error| failed("write", &file, error.into()))?;
-        let mut directories = Folders::default();
+        let mut directories = Directories::default();
         directories.make(&self.records)?;
         replace_bytes(&file, &json)?;
         directories.changed.insert(self.records.clone());
@@ -127,7 +127,7 @@ impl Trash {
 
     /// Moves the data of a destroyed volume here, unless that was done before. A full disk has no room for that, and
     /// the data is deleted.
-    pub(super) fn add(&self, volume: &Resource, directory: &VolumeFolder) -> Result<(), CheckpointError> {
+    pub(super) fn add(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
         let _guard = lock();
         match self.move_in(volume, directory) {
             Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
@@ -141,7 +141,7 @@ impl Trash {
         }
     }
 
-    fn move_in(&self, volume: &Resource, directory: &VolumeFolder) -> Result<(), CheckpointError> {
+    fn move_in(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
         let id: String = random::<6>().iter().map(|byte| format!("{byte:02x}")).collect();
         let path = match &directory.root {
             Some(_) if !directory.path.exists() => return Ok(()),
@@ -162,7 +162,7 @@ impl Trash {
                 .as_ref()
                 .and_then(|disk| disk.persistence.as_ref()?.principal.clone()),
             size: volume.size().as_f64(),
-            disk: super::volume_folders::source_root(volume).map(str::to_owned),
+            disk: super::volume_dirs::source_root(volume).map(str::to_owned),
             is_mount,
             destroyed: now_secs(),
             path,
@@ -170,7 +170,7 @@ impl Trash {
         });
         self.store(&entry)?;
         if is_mount {
-            Folders::default().make(&entry.path)?;
+            Directories::default().make(&entry.path)?;
             move_children(&directory.find()?, &entry.path)?;
         } else {
             rename(&directory.path, &entry.path)?;
@@ -189,7 +189,7 @@ impl Trash {
 
     /// Prepares the directory of a new volume: moves the entry that is assigned to it there. A MOUNT disk belongs to the
     /// new volume as a whole, so any other entry on it is deleted.
-    pub(super) fn prepare(&self, volume: &Resource, directory: &VolumeFolder) -> Result<(), CheckpointError> {
+    pub(super) fn prepare(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
         let _guard = lock();
         let role = volume.reserved_for().to_string();
         let assigned = Some(Assignment { role, volume: volume.volume_id().unwrap_or_default().to_owned() });
@@ -310,14 +310,14 @@ mod tests {
 
     const DAY: Duration = Duration::from_secs(86_400);
 
-    fn volume(paths: &Paths, role: &str, id: &str) -> (Resource, VolumeFolder) {
+    fn volume(paths: &Paths, role: &str, id: &str) -> (Resource, VolumeDir) {
         let json = serde_json::json!({
             "name": "disk", "type": "SCALAR", "scalar": {"value": 1},
             "reservations": [{"type": "DYNAMIC", "role": role}], "disk": {"persistence": {"id": id}},
         });
         let volume =
             Resource::from_wire(&wire::json::from_slice(json.to_string().as_bytes()).unwrap()).unwrap();
-        let directory = VolumeFolder::of(paths, &volume).unwrap();
+        let directory = VolumeDir::of(paths, &volume).unwrap();
         (volume, directory)
     }
 

@@ -76,8 +76,8 @@ async fn a_nested_container_is_found_within_the_one_around_it() {
     fs::create_dir_all(&sandbox).unwrap();
     fs::write(sandbox.join("stdout"), "hello").unwrap();
     let around = set.paths().sandbox(&set.fake.launched(0).await.0.run);
-    for folder in [sandbox, around.join("containers/c")] {
-        let path = format!("/files/read?path={}/stdout&offset=0", folder.display());
+    for directory in [sandbox, around.join("containers/c")] {
+        let path = format!("/files/read?path={}/stdout&offset=0", directory.display());
         let answer = get(at, &path).await;
         assert_eq!(answer.text(), r#"{"data":"hello","offset":0}"#, "{path}");
     }

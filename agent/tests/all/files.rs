@@ -12,7 +12,7 @@ use crate::fake::TestAgent;
 struct Sandbox {
     set: TestAgent,
     agent: Running,
-    folder: PathBuf,
+    directory: PathBuf,
 }
 
 async fn sandbox(id: &str) -> Sandbox {
@@ -21,10 +21,10 @@ async fn sandbox(id: &str) -> Sandbox {
     set.master.register().await;
     set.master.run(&framework("F", true), task(id, "true")).await;
     let (launch, _) = set.fake.launched(0).await;
-    let folder = set.paths().sandbox(&launch.run);
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join("stdout"), "hello").unwrap();
-    Sandbox { set, agent, folder }
+    let directory = set.paths().sandbox(&launch.run);
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join("stdout"), "hello").unwrap();
+    Sandbox { set, agent, directory }
 }
 
 fn encoded(text: &str) -> String {
@@ -41,13 +41,13 @@ impl Sandbox {
 #[tokio::test]
 async fn a_file_has_three_names() {
     let it = sandbox("t").await;
-    let real = it.folder.to_str().unwrap().to_owned();
-    let latest = it.folder.with_file_name("latest").to_str().unwrap().to_owned();
+    let real = it.directory.to_str().unwrap().to_owned();
+    let latest = it.directory.with_file_name("latest").to_str().unwrap().to_owned();
     let debug = get(it.agent.address(), "/files/debug").await.json();
-    for folder in [real.as_str(), &latest, "/frameworks/F/executors/t/runs/latest"] {
-        let read = it.read(&format!("{folder}/stdout"), "&offset=0").await;
-        assert_eq!(read, (200, r#"{"data":"hello","offset":0}"#.to_owned()), "{folder}");
-        assert_eq!(debug[folder], real.as_str());
+    for directory in [real.as_str(), &latest, "/frameworks/F/executors/t/runs/latest"] {
+        let read = it.read(&format!("{directory}/stdout"), "&offset=0").await;
+        assert_eq!(read, (200, r#"{"data":"hello","offset":0}"#.to_owned()), "{directory}");
+        assert_eq!(debug[directory], real.as_str());
     }
     it.agent.stop().await.unwrap();
 }
@@ -68,14 +68,14 @@ async fn each_run_of_a_task_has_its_own_files() {
     let second = it.set.paths().sandbox(&launch.run);
     fs::create_dir_all(&second).unwrap();
     fs::write(second.join("stdout"), "again").unwrap();
-    for (folder, text) in [
-        (it.folder.display().to_string(), "hello"),
+    for (directory, text) in [
+        (it.directory.display().to_string(), "hello"),
         (second.display().to_string(), "again"),
         (second.with_file_name("latest").display().to_string(), "again"),
         ("/frameworks/F/executors/t/runs/latest".to_owned(), "again"),
     ] {
-        let read = it.read(&format!("{folder}/stdout"), "&offset=0").await;
-        assert_eq!(read, (200, format!(r#"{{"data":"{text}","offset":0}}"#)), "{folder}");
+        let read = it.read(&format!("{directory}/stdout"), "&offset=0").await;
+        assert_eq!(read, (200, format!(r#"{{"data":"{text}","offset":0}}"#)), "{directory}");
     }
     it.agent.stop().await.unwrap();
 }
@@ -127,7 +127,7 @@ async fn offsets_and_lengths() {
     }
     // 16 pages at most, and no character is split.
     let long = "é".repeat(40_000);
-    fs::write(it.folder.join("long"), format!("x{long}")).unwrap();
+    fs::write(it.directory.join("long"), format!("x{long}")).unwrap();
     let answer = get(
         it.agent.address(),
         &format!("/files/read?offset=0&path={}", encoded(&path.replace("stdout", "long"))),
@@ -144,12 +144,12 @@ async fn hostile_files_are_not_followed() {
     let it = sandbox("t").await;
     let canary = it.set.dir.path().join("canary");
     fs::write(&canary, "secret").unwrap();
-    let at = |name: &str| it.folder.join(name);
+    let at = |name: &str| it.directory.join(name);
     symlink(&canary, at("absolute")).unwrap();
     symlink("../../../../../../../../../../canary", at("relative")).unwrap();
     symlink("/proc/self/environ", at("environ")).unwrap();
     symlink("/proc/self/root", at("root")).unwrap();
-    symlink(it.set.dir.path(), at("folder")).unwrap();
+    symlink(it.set.dir.path(), at("directory")).unwrap();
     symlink("loop", at("loop")).unwrap();
     fs::remove_file(at("stdout")).unwrap();
     symlink(&canary, at("stdout")).unwrap();
@@ -170,7 +170,7 @@ async fn hostile_files_are_not_followed() {
         "environ",
         "root",
         "root/etc/passwd",
-        "folder/canary",
+        "directory/canary",
         "loop",
         "stdout",
         "pipe",
@@ -199,16 +199,16 @@ async fn hostile_files_are_not_followed() {
         assert!(matches!(it.read(path, "&offset=0").await.0, 400 | 404), "{path}");
     }
     assert_eq!(it.read(&format!("{top}/inside"), "&offset=0").await.1, r#"{"data":"mine","offset":0}"#);
-    let browse = get(it.agent.address(), &format!("/files/browse?path={top}/folder")).await;
+    let browse = get(it.agent.address(), &format!("/files/browse?path={top}/directory")).await;
     assert_eq!(browse.status, 400, "{}", browse.text());
     it.agent.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn folders_are_listed() {
+async fn directories_are_listed() {
     let it = sandbox("t").await;
-    fs::create_dir(it.folder.join("dir")).unwrap();
-    symlink("/etc/passwd", it.folder.join("link")).unwrap();
+    fs::create_dir(it.directory.join("dir")).unwrap();
+    symlink("/etc/passwd", it.directory.join("link")).unwrap();
     let top = "/frameworks/F/executors/t/runs/latest";
     let answer = get(it.agent.address(), &format!("/files/browse?path={top}/")).await;
     let list = answer.json();
@@ -237,7 +237,7 @@ async fn folders_are_listed() {
 async fn downloads_are_whole() {
     let it = sandbox("t").await;
     let content: Vec<u8> = (0..300_000u32).map(|n| n.to_le_bytes()[n as usize % 3]).collect();
-    fs::write(it.folder.join("odd \"name\".json"), &content).unwrap();
+    fs::write(it.directory.join("odd \"name\".json"), &content).unwrap();
     let path = encoded("/frameworks/F/executors/t/runs/latest/odd \"name\".json");
     let answer = get(it.agent.address(), &format!("/files/download?path={path}")).await;
     assert_eq!(answer.status, 200);

@@ -87,10 +87,10 @@ async fn a_group_is_shown_within_its_executor() {
     let sandbox = set.paths().sandbox_of_group_task(&run, &"launch-a".into());
     fs::create_dir_all(&sandbox).unwrap();
     fs::write(sandbox.join("stdout"), "hello").unwrap();
-    for folder in ["tasks/a", "containers/launch-a"] {
-        let path = format!("/frameworks/F/executors/e/runs/latest/{folder}/stdout");
+    for directory in ["tasks/a", "containers/launch-a"] {
+        let path = format!("/frameworks/F/executors/e/runs/latest/{directory}/stdout");
         let answer = get(at, &format!("/files/read?path={path}&offset=0")).await;
-        assert_eq!(answer.text(), r#"{"data":"hello","offset":0}"#, "{folder}");
+        assert_eq!(answer.text(), r#"{"data":"hello","offset":0}"#, "{directory}");
     }
 
     // The rest of the group follows, and then the executor.

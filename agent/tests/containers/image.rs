@@ -27,7 +27,7 @@ pub fn altered(layout: &Path, fill: impl Fn(&Path), words: &BTreeMap<String, Str
     layered(layout, fill, &[], words);
 }
 
-/// As [`altered`], with a second layer that repeats some files without entries for their folders.
+/// As [`altered`], with a second layer that repeats some files without entries for their directories.
 pub fn layered(layout: &Path, fill: impl Fn(&Path), again: &[&str], words: &BTreeMap<String, String>) {
     configured(layout, fill, again, words, |_| {});
 }
@@ -41,8 +41,8 @@ pub fn configured(
     configure: impl Fn(&mut Value),
 ) {
     let root = layout.with_extension("root");
-    for folder in ["bin", "etc", "tmp", "app", "dev", "proc", "sys"] {
-        fs::create_dir_all(root.join(folder)).unwrap();
+    for directory in ["bin", "etc", "tmp", "app", "dev", "proc", "sys"] {
+        fs::create_dir_all(root.join(directory)).unwrap();
     }
     fs::copy("/bin/busybox", root.join("bin/busybox"))
         .expect("the Debian package busybox-static is installed");

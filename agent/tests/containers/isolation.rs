@@ -61,7 +61,7 @@ async fn users(world: &mut World) {
     // Files that the task creates belong to its user inside the namespace, and are readable as in other sandboxes.
     assert_eq!(fs::metadata(world.sandbox("t").join("mine")).unwrap().uid(), 0);
 
-    // A folder without an entry in the image's upper layer also belongs to the container's root.
+    // A directory without an entry in the image's upper layer also belongs to the container's root.
     let layout = world.path("layered");
     let private = |root: &Path| {
         fs::write(root.join("app/new"), "").unwrap();
@@ -131,8 +131,8 @@ async fn no_network(world: &mut World) {
 fn disk_of(path: &Path) -> Option<String> {
     let device = fs::metadata(path).unwrap().dev();
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let folder = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-    let whole = if folder.join("partition").exists() { folder.parent()?.to_owned() } else { folder };
+    let directory = fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+    let whole = if directory.join("partition").exists() { directory.parent()?.to_owned() } else { directory };
     Some(fs::read_to_string(whole.join("dev")).ok()?.trim().to_owned())
 }
 

@@ -222,7 +222,7 @@ async fn restart(world: &mut World) {
     eventually("one task ends meanwhile", async || !std::path::Path::new(&ended).exists()).await;
     let lives = format!("/proc/{}", pids["on"]);
     assert!(std::path::Path::new(&lives).exists());
-    eventually("the work folder is free again", async || {
+    eventually("the work directory is free again", async || {
         let lock = fs::File::open(world.path("work/meta/lock")).unwrap();
         rustix::fs::flock(&lock, rustix::fs::FlockOperation::NonBlockingLockExclusive).is_ok()
     })

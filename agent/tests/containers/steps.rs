@@ -44,7 +44,7 @@ async fn failures(world: &mut World) {
     });
     let mut user = with_image(task("user", "true"), &image);
     user.command.as_mut().unwrap().user = Some("nobody-there".to_owned());
-    // A file blocks the folder of this task's sandbox.
+    // A file blocks the directory of this task's sandbox.
     let executors = world.path("work/slaves/A-S0/frameworks/F/executors");
     fs::create_dir_all(&executors).unwrap();
     fs::write(executors.join("sandbox"), "").unwrap();
@@ -100,9 +100,9 @@ async fn undone_up_to(count: usize) -> Vec<String> {
     all
 }
 
-/// Whether the folder has entries.
-fn filled(folder: PathBuf) -> bool {
-    fs::read_dir(folder).is_ok_and(|mut entries| entries.next().is_some())
+/// Whether the directory has entries.
+fn filled(directory: PathBuf) -> bool {
+    fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_some())
 }
 
 /// Sends SIGKILL, and waits for the end.
@@ -123,8 +123,9 @@ async fn killed(world: &mut World) {
             "image" => spin(|| filled(world.path("work/provisioner/containers"))),
             "launch" => spin(|| filled(world.path("run/containers"))),
             "keeper" => spin(|| {
-                let mut folders = fs::read_dir(world.path("run/containers")).into_iter().flatten().flatten();
-                folders.any(|folder| folder.path().join("keeper.sock").exists())
+                let mut directories =
+                    fs::read_dir(world.path("run/containers")).into_iter().flatten().flatten();
+                directories.any(|directory| directory.path().join("keeper.sock").exists())
             }),
             _ => while world.master.status().await.state() != v1::TaskState::TaskRunning {},
         }
@@ -141,8 +142,8 @@ async fn killed(world: &mut World) {
         // Once it has a keeper, the container runs on without the agent, and is recovered.
         let lives = ["keeper", "command"].contains(&step);
         assert!(!lives || last.starts_with("TASK_KILLED"), "killed at {step}: {last}");
-        for folder in ["run/containers", "work/provisioner/containers"] {
-            eventually("nothing is left", async || !filled(world.path(folder))).await;
+        for directory in ["run/containers", "work/provisioner/containers"] {
+            eventually("nothing is left", async || !filled(world.path(directory))).await;
         }
         world.stop().await;
     }

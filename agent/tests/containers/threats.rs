@@ -19,7 +19,7 @@ use crate::world::{Scenario, World};
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("k01_links_of_an_image_never_reach_the_host", |world| Box::pin(links(world))),
     ("k16_hostile_users_cost_an_agent_nothing", |world| Box::pin(users(world))),
-    ("k17_hostile_ids_stay_in_the_work_folder", |world| Box::pin(ids(world))),
+    ("k17_hostile_ids_stay_in_the_work_directory", |world| Box::pin(ids(world))),
     ("k21_what_is_unpacked_is_closed_to_others", |world| Box::pin(modes(world))),
 ];
 
@@ -129,7 +129,7 @@ async fn users(world: &mut World) {
     assert!(peak() < before + 4096, "{before} KiB before, {} KiB at most", peak());
 }
 
-/// All paths below a folder.
+/// All paths below a directory.
 fn tree(top: &Path) -> BTreeSet<PathBuf> {
     let mut waiting = vec![top.to_owned()];
     let mut found = BTreeSet::new();
@@ -195,10 +195,10 @@ async fn ids(world: &mut World) {
     world.start().await;
     assert_eq!(outside(world), before);
     canary.assert_untouched();
-    for folder in ["/", "/tmp", "/var", "/var/tmp", "/run", "/sys/fs/cgroup"] {
-        let names = fs::read_dir(folder).unwrap().flatten().map(|entry| entry.file_name());
+    for directory in ["/", "/tmp", "/var", "/var/tmp", "/run", "/sys/fs/cgroup"] {
+        let names = fs::read_dir(directory).unwrap().flatten().map(|entry| entry.file_name());
         let strange: Vec<_> = names.filter(|name| name.to_string_lossy().contains(MARK)).collect();
-        assert!(strange.is_empty(), "{folder}: {strange:?}");
+        assert!(strange.is_empty(), "{directory}: {strange:?}");
     }
 }
 
@@ -210,11 +210,11 @@ async fn modes(world: &mut World) {
     });
     world.master.run(&framework("F", true), with_image(task("t", "echo up; sleep 600"), &image)).await;
     while world.master.status().await.state() != v1::TaskState::TaskRunning {}
-    for folder in ["work/images", "work/provisioner", "run"] {
-        let mode = fs::metadata(world.path(folder)).unwrap().permissions().mode();
-        assert_eq!(mode & 0o077, 0, "{folder} has {mode:o}");
+    for directory in ["work/images", "work/provisioner", "run"] {
+        let mode = fs::metadata(world.path(directory)).unwrap().permissions().mode();
+        assert_eq!(mode & 0o077, 0, "{directory} has {mode:o}");
     }
-    // The test's own folder hides everything, so it is opened: only the agent's permissions remain.
+    // The test's own directory hides everything, so it is opened: only the agent's permissions remain.
     fs::set_permissions(world.dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let find = |uid: u32| {
         let mut find = Command::new("/bin/busybox");

@@ -23,7 +23,7 @@ struct Listener;
 
 impl Subscriber for Listener {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.target() == "agent::service::contain::steps"
+        metadata.target() == "agent::service::containerizer::steps"
     }
 
     fn event(&self, event: &Event<'_>) {

@@ -145,7 +145,7 @@ async fn missing(world: &mut World) {
     assert!(last.starts_with("TASK_FAILED REASON_CONTAINER_LAUNCH_FAILED: Can't mount "), "{last}");
     assert!(last.contains("/allowed/none: it is not there on the agent's host"), "{last}");
     assert_eq!(fs::read_dir(&allowed).unwrap().count(), 0);
-    // `docker run -v` creates missing folders.
+    // `docker run -v` creates missing directories.
     let mut docker = mounting("docker", "touch /data/x", "", volume(&allowed.join("new")));
     let container = docker.container.as_mut().unwrap();
     container.set_type(v1::container_info::Type::Docker);

@@ -16,7 +16,7 @@ use crate::image;
 /// A test that runs in a [`World`].
 pub type Scenario = for<'a> fn(&'a mut World) -> Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-/// The test's folders, cgroup, image and master.
+/// The test's directories, cgroup, image and master.
 pub struct World {
     pub dir: tempfile::TempDir,
     pub master: TestMaster,
@@ -147,7 +147,7 @@ impl World {
         }
         let (path, root, before) =
             (self.dir.path().to_owned(), self.cgroups_root.clone(), self.before.clone());
-        eventually("no mount, cgroup, process or folder of a container is left", async || {
+        eventually("no mount, cgroup, process or directory of a container is left", async || {
             let left: Vec<String> = leftovers(&path, &root).difference(&before).cloned().collect();
             if !left.is_empty() {
                 eprintln!("left: {left:?}");
@@ -162,16 +162,16 @@ impl World {
 /// Removes the test's cgroup and that of its keepers, which an agent leaves in place.
 fn remove_cgroups(root: &str) -> bool {
     let hierarchies = fs::read_dir("/sys/fs/cgroup").unwrap().flatten();
-    let folders: Vec<PathBuf> = hierarchies.map(|hierarchy| hierarchy.path().join(root)).collect();
-    for folder in &folders {
+    let directories: Vec<PathBuf> = hierarchies.map(|hierarchy| hierarchy.path().join(root)).collect();
+    for directory in &directories {
         // A keeper may end a moment after its container.
-        let _ = fs::remove_dir(folder.join("keepers"));
-        let _ = fs::remove_dir(folder);
+        let _ = fs::remove_dir(directory.join("keepers"));
+        let _ = fs::remove_dir(directory);
     }
-    folders.iter().all(|folder| !folder.exists())
+    directories.iter().all(|directory| !directory.exists())
 }
 
-/// Finds mounts below the folder, cgroups below the root, keepers and tasks that name the folder, and folders of
+/// Finds mounts below the directory, cgroups below the root, keepers and tasks that name the directory, and directories of
 /// containers.
 fn leftovers(dir: &Path, cgroups_root: &str) -> BTreeSet<String> {
     let text = dir.to_str().unwrap();
@@ -181,8 +181,8 @@ fn leftovers(dir: &Path, cgroups_root: &str) -> BTreeSet<String> {
     for hierarchy in fs::read_dir("/sys/fs/cgroup").unwrap().flatten() {
         // Only the keepers' own cgroup stays below the root.
         let Ok(entries) = fs::read_dir(hierarchy.path().join(cgroups_root)) else { continue };
-        let folders = entries.flatten().filter(|e| e.path().is_dir() && e.file_name() != "keepers");
-        all.extend(folders.map(|entry| format!("cgroup {}", entry.path().display())));
+        let directories = entries.flatten().filter(|e| e.path().is_dir() && e.file_name() != "keepers");
+        all.extend(directories.map(|entry| format!("cgroup {}", entry.path().display())));
     }
     for process in fs::read_dir("/proc").unwrap().flatten() {
         let Ok(environ) = fs::read(process.path().join("environ")) else { continue };
@@ -190,9 +190,9 @@ fn leftovers(dir: &Path, cgroups_root: &str) -> BTreeSet<String> {
             all.insert(format!("process {}", process.path().display()));
         }
     }
-    for folder in ["run/containers", "work/provisioner/containers", "work/fetcher/containers"] {
-        let Ok(entries) = fs::read_dir(dir.join(folder)) else { continue };
-        all.extend(entries.flatten().map(|entry| format!("folder {}", entry.path().display())));
+    for directory in ["run/containers", "work/provisioner/containers", "work/fetcher/containers"] {
+        let Ok(entries) = fs::read_dir(dir.join(directory)) else { continue };
+        all.extend(entries.flatten().map(|entry| format!("directory {}", entry.path().display())));
     }
     all
 }

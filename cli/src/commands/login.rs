@@ -91,8 +91,8 @@ async fn sign_in(client: &SignInClient) -> anyhow::Result<SignedIn> {
 
 /// Replaces the file at once, since running commands read it again. Only this user can read it.
 fn write_token(file: &Path, token: &str) -> io::Result<()> {
-    if let Some(folder) = file.parent() {
-        DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    if let Some(directory) = file.parent() {
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     }
     let new = file.with_added_extension(format!("{}.new", std::process::id()));
     let mut opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;

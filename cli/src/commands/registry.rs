@@ -20,7 +20,7 @@ use crate::print;
 
 const ZK: Flag = option("zk", FlagType::Text, "The ensemble that keeps it, as for `tepui master`.");
 const WORK_DIR: Flag =
-    option("work_dir", FlagType::Path, "The folder of a single master that keeps it; it must not run.");
+    option("work_dir", FlagType::Path, "The directory of a single master that keeps it; it must not run.");
 const FORCE: Flag = switch("force", "Put the imported registry in the place of another one.");
 const EXPORT: FlagSet = FlagSet { flags: &[ZK, WORK_DIR], shared: &[], ignored: &[] };
 const IMPORT: FlagSet = FlagSet { flags: &[ZK, WORK_DIR, FORCE, api::JSON], shared: &[], ignored: &[] };
@@ -78,7 +78,7 @@ fn registry_location(flags: &Flags) -> Result<RegistryLocation, CommandError> {
             Ok(RegistryLocation::Ensemble(url))
         }
         (None, Some(directory)) => Ok(RegistryLocation::File(directory)),
-        _ => Err(usage("give --zk=zk://host1:2181,…/path or --work_dir=FOLDER, one of both")),
+        _ => Err(usage("give --zk=zk://host1:2181,…/path or --work_dir=DIRECTORY, one of both")),
     }
 }
 

@@ -3,7 +3,7 @@
 //!
 //! Each command has a [`FlagSet`]. Names are Mesos', with underscores; `--work-dir` is the same as `--work_dir`.
 
-mod folder;
+mod directory;
 mod spelling;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -68,7 +68,7 @@ pub enum BadUsage {
     #[error("--{flag}={value}: can't be read")]
     ValueFile { flag: String, value: String, source: std::io::Error },
     #[error(transparent)]
-    Folder(#[from] folder::FolderError),
+    Directory(#[from] directory::DirError),
     #[error("the environment variable {0} is not valid UTF-8")]
     NotText(String),
     #[error(transparent)]
@@ -164,11 +164,11 @@ impl FlagSet {
         self.command_line(matches, &mut found);
         self.environment(sources, &mut found)?;
         let mut notes = Vec::new();
-        for (folder, wanted) in self.folders(&found, sources) {
-            let entries = folder::read(&folder, wanted)?;
-            self.folder(&entries, &mut found)?;
+        for (directory, wanted) in self.directories(&found, sources) {
+            let entries = directory::read(&directory, wanted)?;
+            self.directory(&entries, &mut found)?;
             notes.push(Note::Read(entries.iter().map(|entry| entry.path.clone()).collect()));
-            notes.extend(folder::warnings(&folder).into_iter().map(Note::Ignored));
+            notes.extend(directory::warnings(&directory).into_iter().map(Note::Ignored));
         }
         self.single_files(sources, &mut found, &mut notes);
         notes.retain(|note| *note != Note::Read(Vec::new()));
@@ -239,16 +239,16 @@ impl FlagSet {
     }
 
     /// The directory in --config_dir, or else the default ones, and whether each must exist.
-    fn folders(&self, found: &FoundValues, sources: &FlagSources<'_>) -> Vec<(PathBuf, bool)> {
+    fn directories(&self, found: &FoundValues, sources: &FlagSources<'_>) -> Vec<(PathBuf, bool)> {
         match found.values.get(CONFIG_DIR.name) {
-            Some((_, folder)) => {
-                vec![(PathBuf::from(folder.strip_prefix("file://").unwrap_or(folder)), true)]
+            Some((_, directory)) => {
+                vec![(PathBuf::from(directory.strip_prefix("file://").unwrap_or(directory)), true)]
             }
-            None => sources.folders.iter().map(|folder| (folder.clone(), false)).collect(),
+            None => sources.directories.iter().map(|directory| (directory.clone(), false)).collect(),
         }
     }
 
-    fn folder(&self, entries: &[folder::Entry], found: &mut FoundValues) -> Result<(), BadUsage> {
+    fn directory(&self, entries: &[directory::Entry], found: &mut FoundValues) -> Result<(), BadUsage> {
         for entry in entries {
             let name = spelling::underscored(&entry.name);
             // Mesos' packages also accept a file `no-name` without the mark '?'.
@@ -315,7 +315,7 @@ pub struct FlagSources<'a> {
     /// Reads a variable of the environment.
     pub variable: &'a dyn Fn(&str) -> Option<OsString>,
     /// Directories to read if they exist and --config_dir is not given.
-    pub folders: &'a [PathBuf],
+    pub directories: &'a [PathBuf],
     /// Single files that each hold the value of one flag.
     pub files: &'a [(PathBuf, &'static str)],
 }

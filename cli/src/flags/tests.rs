@@ -22,12 +22,12 @@ const TABLE: FlagSet = FlagSet {
     ignored: &[&["quorum"], &["launcher_dir", "quorum"]],
 };
 
-/// Arguments, environment and folder of one case.
+/// Arguments, environment and directory of one case.
 #[derive(Default)]
 struct Case {
     arguments: Vec<&'static str>,
     environment: BTreeMap<&'static str, &'static str>,
-    folder: Option<PathBuf>,
+    directory: Option<PathBuf>,
 }
 
 impl Case {
@@ -39,8 +39,8 @@ impl Case {
         let command = TABLE.add_to(Command::new("agent").no_binary_name(true));
         let matches = command.try_get_matches_from(normalise(self.arguments.iter().map(OsString::from)))?;
         let variable = |name: &str| self.environment.get(name).map(OsString::from);
-        let folders: Vec<_> = self.folder.iter().cloned().collect();
-        TABLE.resolve(&matches, &FlagSources { variable: &variable, folders: &folders, files: &[] })
+        let directories: Vec<_> = self.directory.iter().cloned().collect();
+        TABLE.resolve(&matches, &FlagSources { variable: &variable, directories: &directories, files: &[] })
     }
 
     fn text(&self, name: &str) -> Option<String> {
@@ -48,12 +48,12 @@ impl Case {
     }
 }
 
-fn folder(files: &[(&str, &str)]) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
+fn directory(files: &[(&str, &str)]) -> tempfile::TempDir {
+    let directory = tempfile::tempdir().unwrap();
     for (name, content) in files {
-        std::fs::write(folder.path().join(name), content).unwrap();
+        std::fs::write(directory.path().join(name), content).unwrap();
     }
-    folder
+    directory
 }
 
 #[test]
@@ -89,8 +89,8 @@ fn an_older_name_is_remembered_wherever_it_was_given() {
     assert_eq!(shown(Case::arguments(&["--slave_ping_timeout=1secs"])), older);
     let environment = BTreeMap::from([("MESOS_SLAVE_PING_TIMEOUT", "1secs")]);
     assert_eq!(shown(Case { environment: environment.clone(), ..Case::default() }), older);
-    let folder = folder(&[("slave_ping_timeout", "1secs")]);
-    assert_eq!(shown(Case { folder: Some(folder.path().to_owned()), ..Case::default() }), older);
+    let directory = directory(&[("slave_ping_timeout", "1secs")]);
+    assert_eq!(shown(Case { directory: Some(directory.path().to_owned()), ..Case::default() }), older);
     let now = Some("agent_ping_timeout=2secs".to_owned());
     assert_eq!(shown(Case { environment, ..Case::arguments(&["--agent_ping_timeout=2secs"]) }), now);
     assert_eq!(shown(Case::default()), None);
@@ -155,9 +155,9 @@ fn flags_without_meaning_get_one_note_each() {
 }
 
 #[test]
-fn the_order_is_command_line_environment_folder_default() {
-    let folder = folder(&[("port", "4\n"), ("resources", "cpus:1"), ("work_dir", "/folder")]);
-    let mut case = Case { folder: Some(folder.path().to_owned()), ..Case::default() };
+fn the_order_is_command_line_environment_directory_default() {
+    let directory = directory(&[("port", "4\n"), ("resources", "cpus:1"), ("work_dir", "/directory")]);
+    let mut case = Case { directory: Some(directory.path().to_owned()), ..Case::default() };
     assert_eq!(case.text("port").as_deref(), Some("4"));
     case.environment.insert("MESOS_PORT", "3");
     assert_eq!(case.text("port").as_deref(), Some("3"));
@@ -171,11 +171,11 @@ fn the_order_is_command_line_environment_folder_default() {
 }
 
 #[test]
-fn folders_hold_switches_and_older_names() {
-    let folder =
-        folder(&[("?no-strict", ""), ("slave_ping_timeout", "2secs"), ("quorum", "1"), (".hidden", "x")]);
-    std::fs::create_dir(folder.path().join("sub")).unwrap();
-    let case = Case { folder: Some(folder.path().to_owned()), ..Case::default() };
+fn directories_hold_switches_and_older_names() {
+    let directory =
+        directory(&[("?no-strict", ""), ("slave_ping_timeout", "2secs"), ("quorum", "1"), (".hidden", "x")]);
+    std::fs::create_dir(directory.path().join("sub")).unwrap();
+    let case = Case { directory: Some(directory.path().to_owned()), ..Case::default() };
     assert_eq!(case.text("strict").as_deref(), Some("false"));
     assert_eq!(case.text("agent_ping_timeout").as_deref(), Some("2secs"));
     let notes = case.resolve().unwrap().notes;
@@ -183,13 +183,13 @@ fn folders_hold_switches_and_older_names() {
 }
 
 #[test]
-fn folders_as_the_packages_and_puppet_write_them() {
-    let folder = folder(&[("no-strict", "\n"), ("?no-logger", ""), ("?no-quorum", "text")]);
-    std::fs::create_dir(folder.path().join("resources")).unwrap();
+fn directories_as_the_packages_and_puppet_write_them() {
+    let directory = directory(&[("no-strict", "\n"), ("?no-logger", ""), ("?no-quorum", "text")]);
+    std::fs::create_dir(directory.path().join("resources")).unwrap();
     for (name, value) in [("cpus", "4\n"), ("ports", "[1-5]\r\n"), (".hidden", "x")] {
-        std::fs::write(folder.path().join("resources").join(name), value).unwrap();
+        std::fs::write(directory.path().join("resources").join(name), value).unwrap();
     }
-    let case = Case { folder: Some(folder.path().to_owned()), ..Case::default() };
+    let case = Case { directory: Some(directory.path().to_owned()), ..Case::default() };
     assert_eq!(case.text("strict").as_deref(), Some("false"));
     assert_eq!(case.text("resources").as_deref(), Some("cpus:4;ports:[1-5]"));
     let notes = case.resolve().unwrap().notes;
@@ -198,21 +198,24 @@ fn folders_as_the_packages_and_puppet_write_them() {
 }
 
 #[test]
-fn a_folder_that_can_not_be_used_is_named() {
-    let wrong = folder(&[("prot", "1")]);
-    let case = Case { folder: Some(wrong.path().to_owned()), ..Case::default() };
+fn a_directory_that_can_not_be_used_is_named() {
+    let wrong = directory(&[("prot", "1")]);
+    let case = Case { directory: Some(wrong.path().to_owned()), ..Case::default() };
     let text = case.resolve().unwrap_err().to_string();
     assert!(text.ends_with("prot: there is no flag 'prot'; did you mean 'port'?"), "{text}");
-    let missing = Case::arguments(&["--config_dir=/nonexistent/folder"]).resolve().unwrap_err();
-    assert!(missing.to_string().starts_with("--config_dir=/nonexistent/folder: can't be read"), "{missing}");
-    let default = Case { folder: Some("/nonexistent/folder".into()), ..Case::default() };
+    let missing = Case::arguments(&["--config_dir=/nonexistent/directory"]).resolve().unwrap_err();
+    assert!(
+        missing.to_string().starts_with("--config_dir=/nonexistent/directory: can't be read"),
+        "{missing}"
+    );
+    let default = Case { directory: Some("/nonexistent/directory".into()), ..Case::default() };
     assert!(default.resolve().is_ok());
 }
 
 #[test]
 fn a_value_can_stand_in_a_file() {
-    let folder = folder(&[("r", "cpus:3\n")]);
-    let url = format!("file://{}", folder.path().join("r").display());
+    let directory = directory(&[("r", "cpus:3\n")]);
+    let url = format!("file://{}", directory.path().join("r").display());
     let mut case = Case::default();
     let variables: &'static str = Box::leak(url.clone().into_boxed_str());
     case.environment = BTreeMap::from([("MESOS_RESOURCES", variables), ("MESOS_WORK_DIR", variables)]);
@@ -231,14 +234,14 @@ fn a_file_with_a_password_must_not_be_open() {
     for (value, mode, warns) in
         [(login, open, true), (login, private, false), ("zk://h:2181/mesos", open, false)]
     {
-        let folder = folder(&[("master", value)]);
-        let file = folder.path().join("master");
+        let directory = directory(&[("master", value)]);
+        let file = directory.path().join("master");
         std::fs::set_permissions(&file, std::fs::Permissions::from_mode(mode)).unwrap();
         let url: &'static str = Box::leak(format!("file://{}", file.display()).into_boxed_str());
         let environment = BTreeMap::from([("TEPUI_MASTER", url)]);
         let in_variable = Case { environment, ..Case::default() };
-        let in_folder = Case { folder: Some(folder.path().to_owned()), ..Case::default() };
-        for case in [in_variable, in_folder] {
+        let in_dir = Case { directory: Some(directory.path().to_owned()), ..Case::default() };
+        for case in [in_variable, in_dir] {
             let flags = case.resolve().unwrap();
             assert_eq!(flags.values.text("master"), Some(value));
             let warning = |note: &Note| match note {
@@ -255,8 +258,8 @@ fn a_file_with_a_password_must_not_be_open() {
 /// Mesos: JSON flags also accept a path, other flags only with `file://`.
 #[test]
 fn json_can_stand_in_a_file_named_by_its_path() {
-    let folder = folder(&[("d", "{\"a\":1}\n")]);
-    let path: &'static str = Box::leak(folder.path().join("d").display().to_string().into_boxed_str());
+    let directory = directory(&[("d", "{\"a\":1}\n")]);
+    let path: &'static str = Box::leak(directory.path().join("d").display().to_string().into_boxed_str());
     let url: &'static str = Box::leak(format!("file://{path}").into_boxed_str());
     for (given, read) in [(path, r#"{"a":1}"#), (url, r#"{"a":1}"#), (r#"{"b":2}"#, r#"{"b":2}"#)] {
         let case = Case { environment: BTreeMap::from([("MESOS_DOMAIN", given)]), ..Case::default() };

@@ -51,14 +51,14 @@ pub(crate) struct DecompressOptions<'a> {
 
 impl ArchiveSource {
     /// Opens the archive and finds the image; none if it is the known archive, unchanged. The archive must be inside
-    /// one of the allowed folders, if any are set. Blocks on the disk.
+    /// one of the allowed directories, if any are set. Blocks on the disk.
     pub(crate) fn open(
         reference: &ArchiveRef,
         limits: &Limits,
-        folders: &host_files::AllowedDirs,
+        directories: &host_files::AllowedDirs,
         options: &DecompressOptions<'_>,
     ) -> Result<Option<Self>, ArchiveError> {
-        let Some(archive) = Archive::open(&reference.file, limits, folders, options)? else {
+        let Some(archive) = Archive::open(&reference.file, limits, directories, options)? else {
             return Ok(None);
         };
         let listing = archive.members.find("manifest.json");
@@ -94,12 +94,12 @@ impl<'a> Archive<'a> {
     fn open(
         path: &'a Path,
         limits: &'a Limits,
-        folders: &host_files::AllowedDirs,
+        directories: &host_files::AllowedDirs,
         options: &DecompressOptions<'_>,
     ) -> Result<Option<Self>, ArchiveError> {
         let failed = |source| ArchiveError::Read { path: path.into(), source };
         let found = host_files::open_path(path).map_err(failed)?;
-        if !folders.contains(&found).map_err(failed)? {
+        if !directories.contains(&found).map_err(failed)? {
             return Err(ArchiveError::Outside { path: path.into() });
         }
         let file = host_files::open_regular(&found).map_err(failed)?;

@@ -15,7 +15,7 @@ use crate::source::{BlobBody, SourceError};
 /// The kind of image that the file belongs to, for messages.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
-    Folder,
+    Directory,
     Archive,
 }
 
@@ -33,7 +33,7 @@ impl FileBody {
     fn failed(&self, source: io::Error) -> SourceError {
         let path = self.path.clone();
         match self.kind {
-            Kind::Folder => LayoutError::Read { path, source }.into(),
+            Kind::Directory => LayoutError::Read { path, source }.into(),
             Kind::Archive => ArchiveError::Read { path, source }.into(),
         }
     }

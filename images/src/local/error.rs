@@ -18,9 +18,9 @@ pub enum LayoutError {
         #[source]
         source: io::Error,
     },
-    /// The layout is outside the folders that may hold local images.
+    /// The layout is outside the directories that may hold local images.
     #[error(
-        "the image layout {path} lies outside of the folders that local images may be in (--local_image_dirs)"
+        "the image layout {path} lies outside of the directories that local images may be in (--local_image_dirs)"
     )]
     Outside { path: PathBuf },
     /// A device, pipe or directory instead of a file.
@@ -57,9 +57,9 @@ pub enum ArchiveError {
         #[source]
         source: io::Error,
     },
-    /// The archive is outside the folders that may hold local images.
+    /// The archive is outside the directories that may hold local images.
     #[error(
-        "the image archive {path} lies outside of the folders that local images may be in (--local_image_dirs)"
+        "the image archive {path} lies outside of the directories that local images may be in (--local_image_dirs)"
     )]
     Outside { path: PathBuf },
     /// The path leads to a device, pipe or directory.

@@ -1,4 +1,4 @@
-//! Opens files and folders whose paths come from users. The type is checked before anything is opened, because opening
+//! Opens files and directories whose paths come from users. The type is checked before anything is opened, because opening
 //! a device has side effects: it can arm a watchdog, rewind a tape or take over a terminal. The file that is opened is
 //! the one that was checked.
 
@@ -19,12 +19,14 @@ pub fn real_path(found: &OwnedFd) -> io::Result<PathBuf> {
     std::fs::read_link(descriptor_path(found))
 }
 
-/// Whether the file's real path is inside one of the folders; always true if no folders are given.
-pub fn is_below(found: &OwnedFd, folders: Option<&[PathBuf]>) -> io::Result<bool> {
-    let Some(folders) = folders else { return Ok(true) };
+/// Whether the file's real path is inside one of the directories; always true if no directories are given.
+pub fn is_below(found: &OwnedFd, directories: Option<&[PathBuf]>) -> io::Result<bool> {
+    let Some(directories) = directories else { return Ok(true) };
     let real = real_path(found)?;
-    let below = |folder: &PathBuf| std::fs::canonicalize(folder).is_ok_and(|folder| real.starts_with(folder));
-    Ok(folders.iter().any(below))
+    let below = |directory: &PathBuf| {
+        std::fs::canonicalize(directory).is_ok_and(|directory| real.starts_with(directory))
+    };
+    Ok(directories.iter().any(below))
 }
 
 /// The directories that local images may be in; by default all.
@@ -69,24 +71,24 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let path = |name: &str| place.path().join(name);
         let (allowed, other) = (path("allowed"), path("other"));
-        for folder in [&allowed, &other] {
-            fs::create_dir(folder).unwrap();
-            fs::write(folder.join("image"), folder.file_name().unwrap().as_encoded_bytes()).unwrap();
+        for directory in [&allowed, &other] {
+            fs::create_dir(directory).unwrap();
+            fs::write(directory.join("image"), directory.file_name().unwrap().as_encoded_bytes()).unwrap();
         }
         let link = path("link");
         let lead = |to: &Path| {
             let _ = fs::remove_file(&link);
             symlink(to, &link).unwrap();
         };
-        let folders = [allowed.clone()];
+        let directories = [allowed.clone()];
         lead(&allowed);
         let found = open_path(&link.join("image")).unwrap();
         lead(&other);
-        assert!(is_below(&found, Some(&folders)).unwrap());
+        assert!(is_below(&found, Some(&directories)).unwrap());
         let (file, size) = open_regular(&found).unwrap().unwrap();
         assert_eq!((io::read_to_string(file).unwrap().as_str(), size), ("allowed", 7));
         let found = open_path(&link.join("image")).unwrap();
-        assert!(!is_below(&found, Some(&folders)).unwrap());
+        assert!(!is_below(&found, Some(&directories)).unwrap());
         assert!(is_below(&found, None).unwrap());
         assert!(open_regular(open_path(&other).unwrap()).unwrap().is_none());
         assert!(open_regular(open_path(Path::new("/dev/null")).unwrap()).unwrap().is_none());

@@ -1,4 +1,4 @@
-//! Chooses an image from the `index.json` of an OCI layout, in a folder or an archive.
+//! Chooses an image from the `index.json` of an OCI layout, in a directory or an archive.
 
 use crate::limits::Limits;
 use crate::manifest::{Descriptor, Document, ManifestError, Platform};

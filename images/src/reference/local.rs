@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{DEFAULT_REGISTRY, RegistryRef, is_tag, split_tag};
 
-/// An image in a folder.
+/// An image in a directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LayoutRef {
     /// Absolute path of the directory that holds `oci-layout`. Names and paths may both have colons, so only the disk
@@ -26,7 +26,7 @@ pub struct ArchiveRef {
     pub is_layout: bool,
 }
 
-const NAME_RULE: &str = "after the folder comes the image's name: letters, digits and _ . - + : @ /";
+const NAME_RULE: &str = "after the directory comes the image's name: letters, digits and _ . - + : @ /";
 
 impl LayoutRef {
     pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
@@ -147,12 +147,12 @@ mod tests {
     }
 
     #[test]
-    fn the_disk_tells_where_a_folder_ends_and_a_name_begins() {
+    fn the_disk_tells_where_a_directory_ends_and_a_name_begins() {
         let place = tempfile::tempdir().unwrap();
         let dir = |name: &str| place.path().join(name);
         std::fs::create_dir_all(dir("x")).unwrap();
         std::fs::create_dir_all(dir("a:b/img")).unwrap();
-        for (name, folder, tag) in [
+        for (name, directory, tag) in [
             ("x:localhost/y:1", "x", Some("localhost/y:1")),
             ("x:v1.0+build5", "x", Some("v1.0+build5")),
             ("x:team/app", "x", Some("team/app")),
@@ -164,7 +164,7 @@ mod tests {
             ("none:v1", "none", Some("v1")),
         ] {
             let reference = LayoutRef::parse(&dir(name).display().to_string()).unwrap();
-            let expected = LayoutRef { dir: dir(folder), tag: tag.map(str::to_owned) };
+            let expected = LayoutRef { dir: dir(directory), tag: tag.map(str::to_owned) };
             assert_eq!(reference.located(), expected, "{name}");
         }
     }

@@ -1,4 +1,4 @@
-//! Reads certificates that an operator provides for registries: authorities for all of them, and Docker's folders for
+//! Reads certificates that an operator provides for registries: authorities for all of them, and Docker's directories for
 //! single ones.
 //!
 //! ```text
@@ -18,7 +18,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use super::error::RegistryError;
 use super::verifier;
 
-/// Docker's folder of certificates.
+/// Docker's directory of certificates.
 pub(crate) const CERTS_DIR: &str = "/etc/docker/certs.d";
 
 /// Where to find certificates for registries.
@@ -60,7 +60,7 @@ impl CertificateFiles {
         let dir = self.dir.join(registry.to_ascii_lowercase());
         let mut files: Vec<PathBuf> = match fs::read_dir(&dir) {
             Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
-            // Docker may have created its folder for root only.
+            // Docker may have created its directory for root only.
             Err(error)
                 if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) =>
             {

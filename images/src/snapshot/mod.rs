@@ -17,7 +17,7 @@ use rustix::fs::Mode;
 
 use crate::unpack::owner;
 
-/// The folder for the extra layer of [`Snapshot::inherit`].
+/// The directory for the extra layer of [`Snapshot::inherit`].
 const INHERITED: &str = "inherited";
 
 /// Directories for one container's root file system.
@@ -154,7 +154,7 @@ fn visible(layers: &[LayerDir]) -> Vec<&LayerDir> {
 }
 
 /// Sets owner and mode of the root directory from the topmost layer with an entry for it; 0755 of root if none has one.
-/// Tars made from a temporary folder have its mode 0700, so access for all users is added.
+/// Tars made from a temporary directory have its mode 0700, so access for all users is added.
 fn set_root_metadata(path: &Path, topmost_first: &[&LayerDir]) -> Result<(), SnapshotError> {
     let failed = |e: rustix::io::Errno| SnapshotError::new("set the owner and mode of", path, e);
     let (mode, uid, gid) = topmost_first.iter().find_map(|layer| layer.root).unwrap_or((0o755, 0, 0));

@@ -20,14 +20,14 @@ pub struct StoreConfig {
     pub insecure_registries: Vec<String>,
     /// A PEM file with authorities for certificates of registries, besides those that the host trusts.
     pub registry_ca_file: Option<PathBuf>,
-    /// Docker's folder with certificates for single registries.
+    /// Docker's directory with certificates for single registries.
     pub registry_certs_dir: PathBuf,
     /// Mirrors that are tried before the registries themselves.
     pub mirrors: Mirrors,
     /// Registries (`host[:port]`) and the hosts of their token services that may receive their logins, if these are not
     /// the registries' own hosts: (`registry.example.com`, `gitlab.example.com`).
     pub token_services: Vec<(String, String)>,
-    /// Folders that must contain local images; none to allow any place.
+    /// Directories that must contain local images; none to allow any place.
     pub local_dirs: Option<Vec<PathBuf>>,
     /// Limits of one pull.
     pub limits: Limits,

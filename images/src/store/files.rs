@@ -25,7 +25,7 @@ pub(crate) struct Root {
 }
 
 impl Root {
-    /// Whether the directory is a store, rather than some other folder. If it can't be read, the answer is yes, and
+    /// Whether the directory is a store, rather than some other directory. If it can't be read, the answer is yes, and
     /// opening it reports the error.
     pub(super) fn is_at(path: &Path) -> bool {
         ["staging", "layers", "names", "snapshots"].iter().all(|name| match fs::metadata(path.join(name)) {

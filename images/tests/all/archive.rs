@@ -325,13 +325,13 @@ async fn what_is_no_file_is_not_opened() {
 }
 
 #[tokio::test]
-async fn an_image_outside_of_the_folders_for_local_images_is_refused() {
+async fn an_image_outside_of_the_directories_for_local_images_is_refused() {
     let place = tempfile::tempdir().unwrap();
     let (allowed, other) = (place.path().join("allowed"), place.path().join("other"));
-    for folder in [&allowed, &other] {
-        fs::create_dir(folder).unwrap();
-        fs::write(folder.join("image.tar"), "").unwrap();
-        fs::create_dir(folder.join("layout")).unwrap();
+    for directory in [&allowed, &other] {
+        fs::create_dir(directory).unwrap();
+        fs::write(directory.join("image.tar"), "").unwrap();
+        fs::create_dir(directory.join("layout")).unwrap();
     }
     std::os::unix::fs::symlink(&other, allowed.join("link")).unwrap();
     let config = StoreConfig {
@@ -339,13 +339,14 @@ async fn an_image_outside_of_the_folders_for_local_images_is_refused() {
         ..crate::kit::config(&place.path().join("store"))
     };
     let store = ImageStore::open(config).await.unwrap();
-    for (folder, outside) in [
+    for (directory, outside) in [
         (allowed.clone(), false),
         (other, true),
         (allowed.join("link"), true),
         (allowed.join("../other"), true),
     ] {
-        for name in [name(&folder.join("image.tar"), ""), format!("oci:{}", folder.join("layout").display())]
+        for name in
+            [name(&directory.join("image.tar"), ""), format!("oci:{}", directory.join("layout").display())]
         {
             let error = pull_error(&store, &name).await;
             assert_eq!(error.contains("--local_image_dirs"), outside, "{error}");

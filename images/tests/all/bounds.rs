@@ -14,7 +14,7 @@ use crate::kit::{config, pull, pull_error, rerun_test, run_expecting, short_limi
 
 /// Memory that a hostile layer may take in addition to that of an honest one, in kilobytes.
 const MAX_EXTRA_KB: u64 = 64 << 10;
-/// Environment variable with the folder of the images to measure.
+/// Environment variable with the directory of the images to measure.
 const IMAGES_DIR: &str = "TEPUI_TEST_BOMBS";
 
 /// A line of `/proc/self/status`, in kilobytes.

@@ -1,4 +1,4 @@
-//! A process of the same user replaces folders by links wherever images are being unpacked, while two images with
+//! A process of the same user replaces directories by links wherever images are being unpacked, while two images with
 //! shared layers are pulled (threat I4). Nothing outside the store may change, nothing may panic, and manipulated
 //! layers must be detected. `SOAK=1` runs a thousand rounds.
 
@@ -14,23 +14,23 @@ use crate::kit::layout::{Blobs, BuiltImage, Compression, OCI_MANIFEST, build};
 use crate::kit::tars::{Member, dir, file, noise, symlink, tar};
 use crate::kit::{config, describe, in_memory, list, pull, rerun_test};
 
-/// Environment variable with the folder that the attacker works in and the file that it tries to change.
+/// Environment variable with the directory that the attacker works in and the file that it tries to change.
 const STORES: &str = "TEPUI_TEST_STORES";
 const CANARY: &str = "TEPUI_TEST_CANARY";
 
-/// Nested folders with files, some with other owners, and links: many targets for the attacker.
+/// Nested directories with files, some with other owners, and links: many targets for the attacker.
 fn layer(number: u64) -> Vec<u8> {
     let mut members: Vec<Member> = Vec::new();
     for n in 0..60 {
-        let folder = format!("t{}/a{n}/b", n % 4);
-        members.push(dir(&format!("{folder}/")).mode(0o777).owner(5, 5));
+        let directory = format!("t{}/a{n}/b", n % 4);
+        members.push(dir(&format!("{directory}/")).mode(0o777).owner(5, 5));
         members.push(
-            Member { data: noise(2000, number + n), ..file(&format!("{folder}/file"), "") }.mode(0o4755),
+            Member { data: noise(2000, number + n), ..file(&format!("{directory}/file"), "") }.mode(0o4755),
         );
-        members.push(file(&format!("{folder}/new{number}"), "new").owner(7, 7));
-        members.push(file(&format!("{folder}/.wh.gone"), ""));
+        members.push(file(&format!("{directory}/new{number}"), "new").owner(7, 7));
+        members.push(file(&format!("{directory}/.wh.gone"), ""));
         members.push(file(&format!("t{}/a{n}/.wh..wh..opq", n % 4), ""));
-        members.push(symlink(&format!("{folder}/link"), "file"));
+        members.push(symlink(&format!("{directory}/link"), "file"));
     }
     tar(&members)
 }
@@ -41,7 +41,7 @@ fn image(numbers: &[u64]) -> BuiltImage {
 }
 
 /// The test that runs [`attacker`] in a child process.
-const CHILD_TEST: &str = "race::folders_that_turn_into_links_while_layers_are_unpacked";
+const CHILD_TEST: &str = "race::directories_that_turn_into_links_while_layers_are_unpacked";
 
 /// Runs as a process of its own, until it is killed.
 fn attacker() {
@@ -51,14 +51,14 @@ fn attacker() {
     println!("attacking");
     loop {
         for store in list(&stores) {
-            let Ok(staging) = openat(CWD, store.join("staging"), OPEN_FOLDER, Mode::empty()) else {
+            let Ok(staging) = openat(CWD, store.join("staging"), OPEN_DIR, Mode::empty()) else {
                 continue;
             };
-            // Mostly the top folders of layers, each of which is created only once.
+            // Mostly the top directories of layers, each of which is created only once.
             for _ in 0..SHALLOW_ATTACKS {
-                attack_folder(&staging, &canary, 0, 1);
+                attack_dir(&staging, &canary, 0, 1);
             }
-            attack_folder(&staging, &canary, 0, MAX_DEPTH);
+            attack_dir(&staging, &canary, 0, MAX_DEPTH);
         }
     }
 }
@@ -70,30 +70,30 @@ const SHALLOW_ATTACKS: usize = 50;
 
 /// The attacker itself follows no links: otherwise one that it left behind could lead it to the canary, and it would
 /// make the change itself.
-const OPEN_FOLDER: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+const OPEN_DIR: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
 
-/// Replaces every folder by a link to the canary for a moment, and every link by a folder.
-fn attack_folder(folder: &OwnedFd, canary: &Path, depth: usize, max_depth: usize) {
-    let Ok(entries) = Dir::read_from(folder) else { return };
+/// Replaces every directory by a link to the canary for a moment, and every link by a directory.
+fn attack_dir(directory: &OwnedFd, canary: &Path, depth: usize, max_depth: usize) {
+    let Ok(entries) = Dir::read_from(directory) else { return };
     for name in entries.flatten().map(|entry| entry.file_name().to_owned()) {
         let mut aside = name.to_bytes().to_owned();
         if matches!(name.to_bytes(), b"." | b"..") || aside.ends_with(b"~") {
             continue;
         }
         aside.push(b'~');
-        let is_folder = openat(folder, &name, OPEN_FOLDER, Mode::empty()).is_ok();
-        let target = if is_folder { canary.to_owned() } else { canary.join("file") };
+        let is_dir = openat(directory, &name, OPEN_DIR, Mode::empty()).is_ok();
+        let target = if is_dir { canary.to_owned() } else { canary.join("file") };
         // Failures are expected: the unpacker was faster.
-        if depth > 0 && symlinkat(&target, folder, &aside[..]).is_ok() {
-            let _ = renameat_with(folder, &name, folder, &aside[..], RenameFlags::EXCHANGE);
+        if depth > 0 && symlinkat(&target, directory, &aside[..]).is_ok() {
+            let _ = renameat_with(directory, &name, directory, &aside[..], RenameFlags::EXCHANGE);
             std::thread::yield_now();
-            let _ = renameat_with(folder, &name, folder, &aside[..], RenameFlags::EXCHANGE);
-            let _ = unlinkat(folder, &aside[..], AtFlags::empty());
+            let _ = renameat_with(directory, &name, directory, &aside[..], RenameFlags::EXCHANGE);
+            let _ = unlinkat(directory, &aside[..], AtFlags::empty());
         }
         if depth < max_depth
-            && let Ok(below) = openat(folder, &name, OPEN_FOLDER, Mode::empty())
+            && let Ok(below) = openat(directory, &name, OPEN_DIR, Mode::empty())
         {
-            attack_folder(&below, canary, depth + 1, max_depth);
+            attack_dir(&below, canary, depth + 1, max_depth);
         }
     }
 }
@@ -109,7 +109,7 @@ impl Drop for AttackerProcess {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs root"]
-async fn folders_that_turn_into_links_while_layers_are_unpacked() {
+async fn directories_that_turn_into_links_while_layers_are_unpacked() {
     if crate::kit::is_child() {
         return attacker();
     }
@@ -154,7 +154,7 @@ async fn folders_that_turn_into_links_while_layers_are_unpacked() {
         }
         assert_eq!(describe(&canary), before, "round {round}: something outside changed");
         for layer in list(&root.join("layers/sha256")) {
-            assert!(layer.symlink_metadata().unwrap().is_dir(), "{} is no folder", layer.display());
+            assert!(layer.symlink_metadata().unwrap().is_dir(), "{} is no directory", layer.display());
         }
         damaged += count_damaged(&store).await;
         drop(store);

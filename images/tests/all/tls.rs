@@ -265,7 +265,7 @@ async fn given(place: &Path, registry: &Registry) {
             StoreConfig { registry_certs_dir: certs.clone(), ..crate::kit::config(&place.join(name)) };
         ImageStore::open(config)
     };
-    let store = open("with-folder").await.unwrap();
+    let store = open("with-directory").await.unwrap();
     let dir = certs.join(&strict.address);
     std::fs::create_dir_all(&dir).unwrap();
     std::fs::copy(&files[2], dir.join("ca.crt")).unwrap();

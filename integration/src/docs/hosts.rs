@@ -102,7 +102,7 @@ impl Hosts {
         };
         command.args(["--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc"]);
         command.arg("--propagation=private").current_dir(repository());
-        let programs = binary().parent().or_fail("the program's folder").to_owned();
+        let programs = binary().parent().or_fail("the program's directory").to_owned();
         let path = std::env::var("PATH").unwrap_or_default();
         command.env("PATH", format!("{}:{path}", programs.display())).env("TEPUI_DOCKER_REGISTRY", HUB);
         command.envs([("LC_ALL", "C.UTF-8"), ("TZ", "UTC")]).env_remove("RUST_LOG");
@@ -139,7 +139,7 @@ impl Drop for Hosts {
             Scope {
                 cgroups_root: self.cgroups_root(host),
                 dir: self.env.dir().to_owned(),
-                folders: Vec::<PathBuf>::new(),
+                directories: Vec::<PathBuf>::new(),
                 expected_files: Vec::new(),
                 known: Vec::new(),
                 mount_ns_pid: None,

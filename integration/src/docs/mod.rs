@@ -35,9 +35,9 @@ use shell::Shell;
 /// Timeout of one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The root folder of the workspace.
+/// The root directory of the workspace.
 pub fn repository() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().or_fail("the workspace's folder").to_owned()
+    Path::new(env!("CARGO_MANIFEST_DIR")).parent().or_fail("the workspace's directory").to_owned()
 }
 
 /// Runs every command of a page. Fails with a list of all whose output differs from the page.

@@ -123,7 +123,7 @@ fn mirrors_are_used_first_and_the_registry_when_they_fail() {
 
 #[test]
 #[ignore = "needs root"]
-fn local_images_must_be_in_allowed_folders() {
+fn local_images_must_be_in_allowed_directories() {
     needs!("skopeo");
     let mut cluster = Cluster::empty(Options::default());
     let (allowed, other) = (cluster.path("allowed"), cluster.path("other"));
@@ -138,7 +138,7 @@ fn local_images_must_be_in_allowed_folders() {
             &archive,
         ]));
     }
-    // A link that leads out of the allowed folder.
+    // A link that leads out of the allowed directory.
     std::os::unix::fs::symlink(&other, allowed.join("link")).or_fail("a link");
     let names = |dir: &Path| {
         [

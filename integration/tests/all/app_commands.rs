@@ -32,7 +32,7 @@ impl Dev {
         let scope = Scope {
             cgroups_root: env.name().to_owned(),
             dir: env.dir().to_owned(),
-            folders: Vec::new(),
+            directories: Vec::new(),
             expected_files: Vec::new(),
             known: Vec::new(),
             mount_ns_pid: None,

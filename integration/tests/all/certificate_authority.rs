@@ -8,7 +8,7 @@ use integration::cluster::binary;
 use integration::process::pdeathsig_command;
 use integration::{Cluster, CommandOutput, Daemon, Options, OrFail, eventually, needs};
 
-/// Starts an authority with the folders `NAME` and `NAME-tls`, at another address than master and agent.
+/// Starts an authority with the directories `NAME` and `NAME-tls`, at another address than master and agent.
 fn start_authority(cluster: &Cluster, name: &str, lifetime: &str) -> Daemon {
     let IpAddr::V4(ip) = cluster.master().ip() else { panic!("tests use IPv4") };
     let [first, second, third, fourth] = ip.octets();

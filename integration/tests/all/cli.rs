@@ -128,7 +128,7 @@ fn unusable_arguments_exit_with_2_and_name_the_flag() {
         ("master --registry=nonsense", "--registry"),
         ("master", "--work_dir"),
         ("master --registry=in_memory --log_format=xml", "--log_format"),
-        ("master --registry=in_memory --config_dir=/no/such/folder", "--config_dir"),
+        ("master --registry=in_memory --config_dir=/no/such/directory", "--config_dir"),
         ("master --registry=in_memory --authenticate_agents", "--authenticate_agents"),
         ("master --registry=in_memory --agent_ping_timeout=soon", "--agent_ping_timeout"),
         ("master --registry=in_memory --port=1 --port=2", "--port"),
@@ -208,18 +208,18 @@ fn an_unreachable_server_is_reported() {
 
 #[test]
 #[ignore = "needs root"]
-fn command_line_environment_and_folder_take_precedence_in_this_order() {
+fn command_line_environment_and_directory_take_precedence_in_this_order() {
     needs!();
     let env = TestEnv::new();
-    let folder = env.dir().join("config");
-    fs::create_dir(&folder).unwrap();
+    let directory = env.dir().join("config");
+    fs::create_dir(&directory).unwrap();
     let value = env.dir().join("cluster-name");
     fs::write(&value, "from a file\n").unwrap();
     for (name, content) in [
         ("registry", "in_memory\n"),
         ("ip", "127.0.0.2"),
         ("port", "1"),
-        ("hostname", "of-the-folder"),
+        ("hostname", "of-the-directory"),
         ("?no-root_submissions", ""),
         ("quorum", "2"),
         ("cluster", &format!("file://{}", value.display())),
@@ -227,10 +227,10 @@ fn command_line_environment_and_folder_take_precedence_in_this_order() {
         ("weights", "web=2"),
         ("authenticate", "true"),
     ] {
-        fs::write(folder.join(name), content).unwrap();
+        fs::write(directory.join(name), content).unwrap();
     }
     let mut command = pdeathsig_command(binary());
-    command.arg("master").arg(format!("--config-dir={}", folder.display()));
+    command.arg("master").arg(format!("--config-dir={}", directory.display()));
     command.arg(format!("--port={}", env.socket(0).port())).arg(format!("--ip={}", env.socket(0).ip()));
     // Mesos ignores arguments that are no flags.
     command.args(["--no-hostname_lookup", "true"]);
@@ -259,7 +259,7 @@ fn command_line_environment_and_folder_take_precedence_in_this_order() {
     {
         assert!(log.contains(warning), "{warning}: {log}");
     }
-    fs::write(folder.join("hostnaem"), "x").unwrap();
+    fs::write(directory.join("hostnaem"), "x").unwrap();
     let result = TestCommand::start(&mut command, env.dir()).wait().expect(2);
     assert!(result.stderr.contains("hostnaem") && result.stderr.contains("'hostname'"), "{}", result.stderr);
 }

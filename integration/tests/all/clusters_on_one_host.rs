@@ -10,7 +10,7 @@ use integration::test_env::TestEnv;
 use integration::{Network, OrFail, TestCommand, eventually, needs};
 use rustix::process::Signal;
 
-/// Starts `tepui dev` with its state in a folder of this name, and waits for its agent.
+/// Starts `tepui dev` with its state in a directory of this name, and waits for its agent.
 fn start_dev(env: &TestEnv, name: &str) -> (Daemon, SocketAddr) {
     let mut command = pdeathsig_command(binary());
     command.args(["dev", "--ensemble=false"]).arg(format!("--work_dir={}", env.dir().join(name).display()));
@@ -56,14 +56,14 @@ fn development_clusters_run_side_by_side() {
     // A port that the user gives is not replaced by another one. If another cluster has it, the command fails and
     // changes nothing there.
     let port = format!("--port={}", one.port());
-    let folder = format!("--work_dir={}", env.dir().join("third").display());
-    let refused = TestCommand::start(pdeathsig_command(binary()).args(["dev", &port, &folder]), env.dir())
+    let directory = format!("--work_dir={}", env.dir().join("third").display());
+    let refused = TestCommand::start(pdeathsig_command(binary()).args(["dev", &port, &directory]), env.dir())
         .wait()
         .expect(1);
     assert!(refused.stderr.contains(&port), "{}", refused.stderr);
     let agent = agents(one).pop_first().or_fail("an agent");
     let port = format!("--agent_port={}", agent.rsplit(':').next().or_fail("a port"));
-    let refused = TestCommand::start(pdeathsig_command(binary()).args(["dev", &port, &folder]), env.dir())
+    let refused = TestCommand::start(pdeathsig_command(binary()).args(["dev", &port, &directory]), env.dir())
         .wait()
         .expect(1);
     assert!(refused.stderr.contains(&port), "{}", refused.stderr);

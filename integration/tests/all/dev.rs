@@ -35,7 +35,7 @@ impl Dev {
         for name in ["work_dir", "runtime_dir"] {
             command.arg(format!("--{name}={}", env.dir().join(name).display()));
         }
-        let log = env.dir().join(format!("log-{}", env.dir().read_dir().or_fail("a folder").count()));
+        let log = env.dir().join(format!("log-{}", env.dir().read_dir().or_fail("a directory").count()));
         let mut daemon = Daemon::start("tepui dev", &mut command, &log);
         let addresses = eventually("the addresses are printed", || {
             assert!(daemon.runs(), "{}", daemon.log());
@@ -51,7 +51,7 @@ impl Dev {
         address.parse().or_fail(address)
     }
 
-    /// Runs a command in the cluster's folder, and returns its output.
+    /// Runs a command in the cluster's directory, and returns its output.
     #[track_caller]
     fn run(&self, arguments: &[&str]) -> String {
         let mut command = pdeathsig_command(binary());
@@ -72,7 +72,7 @@ impl Dev {
         hosts
     }
 
-    /// Ends the cluster as Ctrl-C does, and returns its folder for the next start.
+    /// Ends the cluster as Ctrl-C does, and returns its directory for the next start.
     #[track_caller]
     fn end(mut self) -> TestEnv {
         self.daemon.signal(Signal::INT);
@@ -83,7 +83,7 @@ impl Dev {
             let scope = Scope {
                 cgroups_root: format!("{}{suffix}", self.env.name()),
                 dir: self.env.dir().to_owned(),
-                folders: Vec::new(),
+                directories: Vec::new(),
                 expected_files: Vec::new(),
                 known: Vec::new(),
                 mount_ns_pid: None,

@@ -17,7 +17,7 @@ use integration::{Cluster, Masters, Network, Options, OrFail, eventually, needs}
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-/// A name server with its own addresses and folder. Ends when dropped.
+/// A name server with its own addresses and directory. Ends when dropped.
 pub(crate) struct NameServer {
     daemon: Daemon,
     env: TestEnv,

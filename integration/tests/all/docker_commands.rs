@@ -125,7 +125,7 @@ fn options_of_docker_run_work() {
         cluster.run(&arguments).expect(0).stdout
     };
     assert_eq!(run(&["--pull", "always"]), "entry\n");
-    assert_eq!(sh(&["-w", "/new/folder", "-u", "1000:1000"], "pwd; id -u"), "/new/folder\n1000\n");
+    assert_eq!(sh(&["-w", "/new/directory", "-u", "1000:1000"], "pwd; id -u"), "/new/directory\n1000\n");
     assert_eq!(sh(&["-h", "box", "-m", "64m"], "hostname"), "box\n");
     assert_eq!(
         sh(&["--memory=64M", "--network=none", "--init", "--restart=no"], "ls /sys/class/net"),
@@ -253,7 +253,7 @@ fn shells_complete_commands_flags_and_tasks() {
         COMP_LINE=$1 COMP_POINT=${#1}
         _tepui
         echo \"${COMPREPLY[*]}\"";
-    let programs = binary().parent().or_fail("the program's folder").to_owned();
+    let programs = binary().parent().or_fail("the program's directory").to_owned();
     let complete = |proxy: &str| {
         let mut command = pdeathsig_command("bash");
         command.args(["--noprofile", "--norc", "-c", script, "bash", proxy]);

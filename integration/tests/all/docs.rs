@@ -361,8 +361,8 @@ fn files_targets_and_headings_in_the_documents_exist() {
             }
         }
         for (target, heading) in links(&page) {
-            let folder = if root.join(&page.name).exists() { root.clone() } else { root.join("docs") };
-            let path = if target.is_empty() { folder.join(&page.name) } else { folder.join(&target) };
+            let directory = if root.join(&page.name).exists() { root.clone() } else { root.join("docs") };
+            let path = if target.is_empty() { directory.join(&page.name) } else { directory.join(&target) };
             let text =
                 fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
             if !text.lines().any(|line| line.starts_with('#') && anchor(line) == heading) {
@@ -390,16 +390,16 @@ fn anchor(line: &str) -> String {
 /// The source code of the product, with multi-line strings joined.
 fn sources() -> String {
     let root = repository();
-    let mut folders: Vec<_> =
+    let mut directories: Vec<_> =
         ["cli", "master", "agent", "images", "runtime", "lib", "frameworks", "services"]
             .map(|name| root.join(name))
             .into();
     let mut text = String::new();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).or_fail(folder.display()) {
-            let path = entry.or_fail(folder.display()).path();
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(&directory).or_fail(directory.display()) {
+            let path = entry.or_fail(directory.display()).path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 text.push_str(&fs::read_to_string(&path).or_fail(path.display()));
             }

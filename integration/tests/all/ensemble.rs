@@ -27,7 +27,7 @@ const FAST: [&str; 4] = [
     "--java_options=-Xshare:auto -XX:TieredStopAtLevel=1 -XX:+UseSerialGC",
 ];
 
-/// Members on hosts of their own, each with its data folder.
+/// Members on hosts of their own, each with its data directory.
 struct Members {
     hosts: Vec<Host>,
     members: Vec<Option<Daemon>>,

@@ -208,27 +208,27 @@ fn an_executor_in_a_network_of_its_own_reaches_its_agent() {
 /// The executor's container has a loopback interface of its own, so only tasks in it reach each other there.
 #[test]
 #[ignore = "needs root"]
-fn tasks_in_a_group_share_a_folder_and_localhost_and_their_fate() {
+fn tasks_in_a_group_share_a_directory_and_localhost_and_their_fate() {
     needs!("python3");
     let options = Options::default().agent("--isolation=cgroups,namespaces,namespaces/net");
     let cluster = Cluster::start_with(options);
     let before = cluster.inventory();
     let mut scheduler = cluster.scheduler();
     let offer = scheduler.offer();
-    let with_folder = |mut task: Value| {
+    let with_dir = |mut task: Value| {
         let source = json!({"type": "SANDBOX_PATH", "sandbox_path": {"type": "PARENT", "path": "shared"}});
         let volume = json!({"mode": "RW", "container_path": "data", "source": source});
         task["container"] = json!({"type": "MESOS", "volumes": [volume]});
         task
     };
     let serve = "echo hello >data/page; exec python3 -m http.server --bind 127.0.0.1 --directory data 8000";
-    let server = with_folder(task("server", &offer, shell(serve)));
+    let server = with_dir(task("server", &offer, shell(serve)));
     let fetch =
         "import urllib.request as web; print(web.urlopen('http://127.0.0.1:8000/page').read().decode())";
     let until_served = format!("until [ \"$(python3 -c \"{fetch}\")\" = hello ]; do sleep 0.1; done");
     let get = format!("{until_served}; [ $(cat data/page) = hello ] && exit 3");
-    let mut client = with_folder(task("client", &offer, shell(&get)));
-    // Its sandbox lies in folders that it may not enter on the host.
+    let mut client = with_dir(task("client", &offer, shell(&get)));
+    // Its sandbox lies in directories that it may not enter on the host.
     client["command"]["user"] = json!("nobody");
     let group = executor("group", scheduler.id(), None);
     scheduler.launch_group(&offer, &group, vec![server, client]);

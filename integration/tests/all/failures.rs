@@ -232,7 +232,7 @@ fn a_missing_program() {
 
 #[test]
 #[ignore = "needs root"]
-fn an_unknown_user_and_a_missing_folder() {
+fn an_unknown_user_and_a_missing_directory() {
     needs!("docker-registry", "skopeo");
     let (cluster, registry, working_image) = setup();
     assert_failure(

@@ -129,7 +129,7 @@ fn masked_paths_are_empty_and_the_kernels_settings_read_only() {
 fn a_container_has_only_three_descriptors_and_the_usual_devices() {
     needs!("docker-registry", "skopeo");
     let (cluster, _registry, image) = setup();
-    // The fourth descriptor is the folder that ls reads.
+    // The fourth descriptor is the directory that ls reads.
     let output = cluster.run(&["--image", &image, "--quiet", "--", "ls", "/proc/self/fd"]).expect(0).stdout;
     assert_eq!(output, "0\n1\n2\n3\n");
     let script = "readlink /proc/self/fd/0; ls /dev; head -c 2 /dev/zero | wc -c; head -c 3 /dev/urandom | wc -c; \

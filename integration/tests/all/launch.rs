@@ -78,7 +78,7 @@ fn without_an_image_the_task_sees_the_host() {
 
 #[test]
 #[ignore = "needs root"]
-fn entrypoint_cmd_environment_and_folder_of_an_image() {
+fn entrypoint_cmd_environment_and_directory_of_an_image() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     let cluster = Cluster::start();
@@ -181,7 +181,7 @@ fn a_debian_image_has_the_same_files_as_its_installation() {
         ];
         let rows = text.lines().filter_map(|line| line.split_once(' '));
         let rows = rows.filter(|(path, _)| !own.contains(path) && !path.starts_with("dev/"));
-        // The size of a folder depends on the file system.
+        // The size of a directory depends on the file system.
         let shown = |rest: &str| {
             if rest.starts_with('d') {
                 rest.rsplit_once(' ').or_fail(rest).0.to_owned()

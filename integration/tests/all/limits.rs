@@ -19,8 +19,9 @@ fn setup() -> (Cluster, Registry, String) {
 
 /// A file of a container's cgroup on the host, in the hierarchy that has it.
 fn read_setting(cluster: &Cluster, container: &str, file: &str) -> Option<String> {
-    let folders = roots(cluster.cgroups_root()).into_iter().map(|root| root.join(container));
-    let found: Vec<PathBuf> = folders.map(|folder| folder.join(file)).filter(|path| path.is_file()).collect();
+    let directories = roots(cluster.cgroups_root()).into_iter().map(|root| root.join(container));
+    let found: Vec<PathBuf> =
+        directories.map(|directory| directory.join(file)).filter(|path| path.is_file()).collect();
     Some(fs::read_to_string(found.first()?).or_fail(file).trim().to_owned())
 }
 
@@ -59,8 +60,8 @@ fn limits_are_set_in_the_hosts_cgroups() {
     // The container's processes are in these cgroups.
     let own = eventually("its processes", || {
         let procs = roots(cluster.cgroups_root()).into_iter().flat_map(|root| {
-            let folder = root.join(&id);
-            [folder.join("cgroup.procs"), folder.join("leaf/cgroup.procs")]
+            let directory = root.join(&id);
+            [directory.join("cgroup.procs"), directory.join("leaf/cgroup.procs")]
         });
         let counts: Vec<usize> =
             procs.filter_map(|path| Some(fs::read_to_string(path).ok()?.lines().count())).collect();

@@ -73,7 +73,7 @@ fn metrics_are_those_of_mesos() {
     needs!();
     let cluster = Cluster::start();
     // Some keys appear with the first event: a task that ends with a reason, and a pull.
-    cluster.run(&["--image=oci:/no/such/folder", "--", "true"]).expect(1);
+    cluster.run(&["--image=oci:/no/such/directory", "--", "true"]).expect(1);
     let mut scheduler = cluster.scheduler();
     scheduler.offer();
     let mut wrong = Vec::new();

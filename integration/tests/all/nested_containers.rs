@@ -53,7 +53,7 @@ fn a_container_within_a_task_has_a_sandbox_and_an_end_of_its_own() {
     let launch = json!({"container_id": id, "command": command, "container": container});
     call(&cluster, "LAUNCH_CONTAINER", &launch).expect(200);
     assert_eq!(wait(&cluster, &id), 3 << 8);
-    // Its folder for files that others see is in the sandbox of the task.
+    // Its directory for files that others see is in the sandbox of the task.
     let copy = cluster.sandbox(scheduler.id(), "sleeper").join("shared/copy");
     assert_eq!(fs::read_to_string(&copy).or_fail(copy.display()), "red\nnobody\n");
     let own =

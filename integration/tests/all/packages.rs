@@ -15,15 +15,15 @@ fn version(program: &Path) -> String {
     check_output(pdeathsig_command(program).arg("--version"))
 }
 
-/// Checks that the systemd units in a folder are those of the repository, for a binary in the folder `bin_dir`.
+/// Checks that the systemd units in a directory are those of the repository, for a binary in the directory `bin_dir`.
 #[track_caller]
-fn assert_units(folder: &Path, bin_dir: &str) {
+fn assert_units(directory: &Path, bin_dir: &str) {
     let units = repository().join("packaging/systemd");
     let mut count = 0;
     for entry in fs::read_dir(&units).or_fail(units.display()) {
         let unit = entry.or_fail(units.display());
         let ours = fs::read_to_string(unit.path()).or_fail(unit.path().display());
-        let packed = folder.join("lib/systemd/system").join(unit.file_name());
+        let packed = directory.join("lib/systemd/system").join(unit.file_name());
         let packed = fs::read_to_string(&packed).or_fail(packed.display());
         assert_eq!(packed, ours.replace("/usr/bin/tepui", &format!("{bin_dir}/tepui")));
         assert!(packed.contains(&format!("\nExecStart={bin_dir}/tepui ")), "{packed}");
@@ -36,7 +36,7 @@ fn assert_units(folder: &Path, bin_dir: &str) {
 #[ignore = "needs dpkg-deb"]
 fn a_package_and_an_archive_contain_the_binary_and_its_files() {
     testkit::require_programs(&["dpkg-deb"]);
-    let dir = tempfile::tempdir().or_fail("a folder");
+    let dir = tempfile::tempdir().or_fail("a directory");
     let script = repository().join("tools/scripts/packages.sh");
     let made = check_output(Command::new(script).arg(binary()).arg(dir.path()).env("COMPRESSION", "none"));
     let made: Vec<PathBuf> = made.lines().map(PathBuf::from).collect();
@@ -87,7 +87,7 @@ fn a_package_and_an_archive_contain_the_binary_and_its_files() {
 #[ignore = "needs lintian"]
 fn a_package_of_a_candidate_is_older_than_the_release_and_passes_lintian() {
     testkit::require_programs(&["lintian"]);
-    let dir = tempfile::tempdir().or_fail("a folder");
+    let dir = tempfile::tempdir().or_fail("a directory");
     let script = repository().join("tools/scripts/packages.sh");
     let mut make = Command::new(script);
     make.arg(binary()).arg(dir.path()).arg("0.2.0-rc.1").envs([

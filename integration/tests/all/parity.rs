@@ -153,8 +153,8 @@ fn row(line: &str) -> Row {
     Row { file: file.to_owned(), test: test.to_owned(), verdict, ours: ours.to_owned() }
 }
 
-/// The folder of a crate that the list names.
-fn folder(of: &str) -> PathBuf {
+/// The directory of a crate that the list names.
+fn directory(of: &str) -> PathBuf {
     match of {
         "sdk" => root().join("frameworks/sdk"),
         "simulation" => root().join("tests"),
@@ -179,15 +179,17 @@ fn the_list_has_every_test_of_mesos_once_and_in_order() {
     assert_eq!(rows.len(), names.len());
 }
 
-/// The names of all test functions below a folder, and of the scenarios of the agent's own test harness.
-fn tests_below(folder: &Path) -> BTreeSet<String> {
+/// The names of all test functions below a directory, and of the scenarios of the agent's own test harness.
+fn tests_below(directory: &Path) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).unwrap_or_else(|error| panic!("{}: {error}", folder.display())) {
+    let mut directories = vec![directory.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in
+            fs::read_dir(&directory).unwrap_or_else(|error| panic!("{}: {error}", directory.display()))
+        {
             let path = entry.unwrap().path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|ending| ending == "rs") {
                 found.extend(tests_in(&fs::read_to_string(&path).unwrap()));
             }
@@ -224,7 +226,9 @@ fn every_test_in_the_list_exists() {
             let (of, test) = name.split_once("::").unwrap_or_else(|| panic!("crate::test: {name}"));
             let exists = match of {
                 "scenario" => root().join(format!("tests/scenarios/{test}.txt")).is_file(),
-                of => known.entry(of.to_owned()).or_insert_with(|| tests_below(&folder(of))).contains(test),
+                of => {
+                    known.entry(of.to_owned()).or_insert_with(|| tests_below(&directory(of))).contains(test)
+                }
             };
             if !exists {
                 missing.push(format!("{} of {}: there is no {name}", row.test, row.file));

@@ -19,7 +19,7 @@ rm orders/fail
 exit 1
 "#;
 
-/// A web server from an image, and a helper that writes its pages with the programs of the host. `orders` is a folder of
+/// A web server from an image, and a helper that writes its pages with the programs of the host. `orders` is a directory of
 /// the host.
 fn pod(image: &str, orders: &str) -> Value {
     let check = json!({

@@ -85,7 +85,7 @@ fn a_moved_tag_is_pulled_again_on_request() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_default_registry_and_a_folder() {
+fn the_default_registry_and_a_directory() {
     needs!("docker-registry", "skopeo");
     let registry = Registry::start();
     registry.push("library/plain", &busybox().config("Cmd", json!(["echo", "by its short name"])));
@@ -95,10 +95,10 @@ fn the_default_registry_and_a_folder() {
     assert_eq!(output, "by its short name\n");
     // A local OCI layout needs no registry at all.
     let layout = cluster.path("layout");
-    busybox().config("Cmd", json!(["echo", "from a folder"])).write(&layout);
+    busybox().config("Cmd", json!(["echo", "from a directory"])).write(&layout);
     let output =
         cluster.run(&[&format!("--image=oci:{}:latest", layout.display()), "--quiet"]).expect(0).stdout;
-    assert_eq!(output, "from a folder\n");
+    assert_eq!(output, "from a directory\n");
 }
 
 #[test]

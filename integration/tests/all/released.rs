@@ -17,9 +17,9 @@ use serde_json::{Value, json};
 /// An agent keeps its id only if its port stays the same.
 const AGENT_PORT: u16 = 57_749;
 const ZK_PATH: &str = "/mesos";
-/// The folders in an archive; `stored.json` lists the expected content. Releases without Marathon and Chronos have no
+/// The directories in an archive; `stored.json` lists the expected content. Releases without Marathon and Chronos have no
 /// `schedulers`.
-const FOLDERS: [&str; 4] = ["master", "agent", "zookeeper", "schedulers"];
+const DIRECTORIES: [&str; 4] = ["master", "agent", "zookeeper", "schedulers"];
 /// Keys of apps and jobs whose values change by themselves.
 const VOLATILE: [&str; 14] = [
     "deployments",
@@ -54,15 +54,15 @@ fn options() -> Options {
 }
 
 fn archives() -> Vec<PathBuf> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
-    let entries = fs::read_dir(&folder).or_fail(folder.display()).flatten().map(|entry| entry.path());
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
+    let entries = fs::read_dir(&directory).or_fail(directory.display()).flatten().map(|entry| entry.path());
     let found: Vec<PathBuf> =
         entries.filter(|path| path.extension().is_some_and(|kind| kind == "gz")).collect();
-    assert!(!found.is_empty(), "no archives in {}", folder.display());
+    assert!(!found.is_empty(), "no archives in {}", directory.display());
     found
 }
 
-/// Unpacks an archive into a folder and returns its `stored.json`.
+/// Unpacks an archive into a directory and returns its `stored.json`.
 #[track_caller]
 fn unpack(archive: &Path, into: &Path) -> Value {
     println!("{}", archive.display());
@@ -143,13 +143,13 @@ fn scheduler_paths(ensemble: &Ensemble) -> [String; 2] {
     ["/marathon", "/chronos"].map(|path| format!("--zk={}", ensemble.url(path)))
 }
 
-/// Starts Marathon and Chronos with the records of a release, in a folder or where the flags point, and compares its
+/// Starts Marathon and Chronos with the records of a release, in a directory or where the flags point, and compares its
 /// apps and jobs.
 #[track_caller]
 fn check_definitions(cluster: &Cluster, stored: &Value, flags: &[String], records: Option<&Path>) {
     let Some(defined) = stored.get("defined") else { return };
     let with_agent = records.is_some();
-    let records = |name: &str| records.map(|folder| folder.join(name));
+    let records = |name: &str| records.map(|directory| directory.join(name));
     let marathon = Marathon::start_with(cluster, flags.get(..1).unwrap_or_default(), records("marathon"));
     let chronos = Chronos::start_with(cluster, flags.get(1..).unwrap_or_default(), records("chronos"));
     let now = definitions(&marathon, &chronos);
@@ -263,7 +263,7 @@ fn write_an_archive() {
     let archive = format!("{stem}.tar.gz");
     let mut tar = Command::new("tar");
     tar.args(["--xattrs", "--xattrs-include=*", "--numeric-owner", "--sparse", "--exclude=*/log", "-czf"]);
-    check_output(tar.arg(&archive).arg("-C").arg(cluster.path("")).arg("stored.json").args(FOLDERS));
+    check_output(tar.arg(&archive).arg("-C").arg(cluster.path("")).arg("stored.json").args(DIRECTORIES));
     println!("wrote {archive}");
     let offered = format!("{stem}.txt");
     fs::write(&offered, crate::released_interfaces::current_interfaces()).or_fail(offered);

@@ -42,9 +42,9 @@ const LONG_COMMAND: &str = "exec sleep 1000";
 
 /// The lines of all these files: `tepui COMMAND` with its flags, `SERVER PAGE` with its keys.
 fn released() -> Vec<(String, Vec<String>)> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("released");
     let mut all = Vec::new();
-    for entry in fs::read_dir(&folder).or_fail(folder.display()).flatten() {
+    for entry in fs::read_dir(&directory).or_fail(directory.display()).flatten() {
         let path = entry.path();
         if path.extension().is_some_and(|kind| kind == "txt") {
             let text = fs::read_to_string(&path).or_fail(path.display());
@@ -56,7 +56,7 @@ fn released() -> Vec<(String, Vec<String>)> {
             );
         }
     }
-    assert!(!all.is_empty(), "no files in {}", folder.display());
+    assert!(!all.is_empty(), "no files in {}", directory.display());
     all
 }
 

@@ -22,7 +22,7 @@ fn volume(id: &str, path: &str) -> Value {
     volume
 }
 
-fn folder(cluster: &Cluster, id: &str) -> PathBuf {
+fn directory(cluster: &Cluster, id: &str) -> PathBuf {
     cluster.work_dir().join("volumes/roles/db").join(id)
 }
 
@@ -150,9 +150,9 @@ fn a_volume_survives_kills_a_reboot_and_a_new_agent_id() {
     cluster.end_agent(Signal::USR1);
     cluster.start_agent();
     eventually("the volume is back", || (rows(&cluster).len() == 1).then_some(()));
-    assert_eq!(fs::read_to_string(folder(&cluster, "v1").join("table")).or_fail("the file"), "rows\n");
+    assert_eq!(fs::read_to_string(directory(&cluster, "v1").join("table")).or_fail("the file"), "rows\n");
     call(&cluster, "DESTROY_VOLUMES", json!({"volumes": [data]}), 202);
-    assert!(!folder(&cluster, "v1").exists());
+    assert!(!directory(&cluster, "v1").exists());
     cluster.kill_agent();
     cluster.start_agent();
     let total = cluster.agent_state("/state")["reserved_resources_full"]["db"].clone();
@@ -176,7 +176,7 @@ fn volumes_are_mounted_for_the_users_of_tasks_and_groups() {
             json!([{"mode": "RW", "host_path": "data", "container_path": "/var/lib/db"}]);
     });
     expect_finished(&mut db, "image");
-    assert_eq!(fs::metadata(folder(&cluster, "v1")).or_fail("the folder").uid(), 33);
+    assert_eq!(fs::metadata(directory(&cluster, "v1")).or_fail("the directory").uid(), 33);
     start(&mut db, "host", &volume("v1", "other"), "grep a other/a && touch other/b", |task| {
         task["command"]["user"] = json!("nobody");
     });
@@ -215,7 +215,7 @@ fn tasks_share_a_volume_only_if_it_is_a_shared_one() {
     // The volume of a removed framework is offered at once, while its task still writes to it.
     let slow = "trap 'sleep 1.5; rm data/lock; exit' TERM; touch data/lock; while :; do sleep 0.05; done";
     start(&mut db, "slow", &own, slow, |_| {});
-    eventually("the lock", || folder(&cluster, "own").join("lock").exists().then_some(()));
+    eventually("the lock", || directory(&cluster, "own").join("lock").exists().then_some(()));
     db.send(json!({"type": "TEARDOWN"}));
     let mut next = scheduler(&cluster);
     start(&mut next, "next", &own, "test ! -e data/lock", |_| {});
@@ -238,7 +238,7 @@ fn a_task_that_fills_its_volume_is_killed_and_the_files_stay() {
         end["message"].as_str().is_some_and(|why| why.contains("(2MB) in the persistent volume 'v1'")),
         "{end}"
     );
-    assert!(folder(&cluster, "v1").join("large").exists());
+    assert!(directory(&cluster, "v1").join("large").exists());
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn an_operation_that_the_disk_refuses_fails_with_what_depends_on_it() {
     needs!();
     let cluster = Cluster::start();
     call(&cluster, "RESERVE_RESOURCES", json!({"resources": [reserved(2.0)]}), 202);
-    fs::write(cluster.work_dir().join("volumes"), "no folder").or_fail("writing a file");
+    fs::write(cluster.work_dir().join("volumes"), "no directory").or_fail("writing a file");
     let (mut db, data) = (scheduler(&cluster), volume("v1", "data"));
     let offer = db.offer();
     let user = with_resource(task::task("user", &offer, task::shell("true")), &data);

@@ -72,8 +72,8 @@ impl Fixture {
         serde_json::from_str(&self.cluster.tepui(&all).wait().expect(0).stdout).or_fail("JSON")
     }
 
-    /// The folder of a task's first volume on the agent.
-    fn folder(&self, task: &Value) -> PathBuf {
+    /// The directory of a task's first volume on the agent.
+    fn directory(&self, task: &Value) -> PathBuf {
         let id = task["localVolumes"][0]["persistenceId"].as_str().or_fail(format!("a volume in {task}"));
         self.cluster.work_dir().join("volumes/roles/marathon").join(id)
     }
@@ -106,9 +106,9 @@ impl Fixture {
 }
 
 /// Waits until this many instances have written to a volume, and checks that each began after the one before.
-fn wait_for_log(folder: &Path, instances: usize) {
-    let writers = eventually(format!("instance {instances} in {}", folder.display()), || {
-        let log = fs::read_to_string(folder.join("log")).ok()?;
+fn wait_for_log(directory: &Path, instances: usize) {
+    let writers = eventually(format!("instance {instances} in {}", directory.display()), || {
+        let log = fs::read_to_string(directory.join("log")).ok()?;
         let mut writers: Vec<String> = log.lines().map(str::to_owned).collect();
         writers.dedup();
         Some(writers).filter(|writers| writers.len() >= instances)
@@ -137,8 +137,8 @@ fn kill_everything_under_a_database(mut fixture: Fixture) {
     let command = format!("--command={DATABASE}");
     fixture.app(&["create", "--id=db", &image, "--volume=data:/var/lib/db,10MiB", &command]);
     let mut task = fixture.marathon.wait_running("db", 1).remove(0);
-    let folder = fixture.folder(&task);
-    wait_for_log(&folder, 1);
+    let directory = fixture.directory(&task);
+    wait_for_log(&directory, 1);
     let orders = [
         [Agent, Masters, Marathon],
         [Agent, Marathon, Masters],
@@ -157,18 +157,18 @@ fn kill_everything_under_a_database(mut fixture: Fixture) {
         task = eventually(format!("another instance after {order:?}"), || {
             Some(fixture.marathon.wait_running("db", 1).remove(0)).filter(|new| new["id"] != task["id"])
         });
-        assert_eq!(fixture.folder(&task), folder);
-        wait_for_log(&folder, round + 2);
+        assert_eq!(fixture.directory(&task), directory);
+        wait_for_log(&directory, round + 2);
     }
 
     fixture.app(&["wipe", "db", task["id"].as_str().or_fail("an id")]);
     let empty = eventually("an instance with another volume", || {
-        Some(fixture.folder(&fixture.marathon.wait_running("db", 1)[0])).filter(|new| *new != folder)
+        Some(fixture.directory(&fixture.marathon.wait_running("db", 1)[0])).filter(|new| *new != directory)
     });
     wait_for_log(&empty, 1);
     fixture.app(&["delete", "db"]);
     fixture.wait_released();
-    eventually("the data is gone", || (!folder.exists() && !empty.exists()).then_some(()));
+    eventually("the data is gone", || (!directory.exists() && !empty.exists()).then_some(()));
 }
 
 #[test]
@@ -184,13 +184,13 @@ fn a_pod_keeps_its_data_while_it_is_scaled_down() {
     fixture.marathon.send("POST", "/v2/pods", &pod).expect(201);
     let status = || fixture.marathon.send("GET", "/v2/pods/db::status", &Value::Null).expect(200).json();
     let stable = eventually("the pod runs", || Some(status()).filter(|status| status["status"] == "STABLE"));
-    let folder = fixture.folder(&stable["instances"][0]);
-    wait_for_log(&folder, 1);
+    let directory = fixture.directory(&stable["instances"][0]);
+    wait_for_log(&directory, 1);
     fixture.app(&["scale", "db", "0", "--force"]);
     assert_eq!(status()["instances"][0]["status"], "TERMINAL");
     assert!(fixture.app(&["show", "db"]).contains(" kept "));
     fixture.app(&["scale", "db", "1"]);
-    wait_for_log(&folder, 2);
+    wait_for_log(&directory, 2);
     fixture.app(&["delete", "db"]);
     fixture.wait_released();
 }
@@ -244,8 +244,8 @@ fn a_database_grows_and_comes_back_from_the_trash() {
         |id: &str| fixture.app(&["create", id, "--cpus=0.1", "--mem=32", "--volume=data,10", command]);
     create("--id=db");
     let task = marathon.wait_running("db", 1).remove(0);
-    let folder = fixture.folder(&task);
-    wait_for_log(&folder, 1);
+    let directory = fixture.directory(&task);
+    wait_for_log(&directory, 1);
 
     let secret = json!({"env": {"KEY": {"secret": "key"}}, "secrets": {"key": {"source": "/key"}}});
     for (body, why) in [(json!({"mem": 100_000_000}), "lacks room"), (secret, "there is no secret /key")] {
@@ -267,7 +267,7 @@ fn a_database_grows_and_comes_back_from_the_trash() {
     assert_eq!(marathon.wait_running("db", 1)[0]["id"], task["id"]);
 
     fixture.app(&["update", "db", "--mem=64", "--volume=data,20"]);
-    wait_for_log(&folder, 2);
+    wait_for_log(&directory, 2);
     assert_eq!(fixture.volume(&["list"])["volumes"][0]["size"], 20.0);
 
     let trashed = || {
@@ -279,12 +279,12 @@ fn a_database_grows_and_comes_back_from_the_trash() {
     };
     fixture.app(&["delete", "db"]);
     create("--id=again");
-    let empty = fixture.folder(&marathon.wait_running("again", 1)[0]);
+    let empty = fixture.directory(&marathon.wait_running("again", 1)[0]);
     fixture.volume(&["restore", &trashed(), "again"]);
     // The last task of the replaced volume stays in the list.
     let restored = eventually("an instance on the restored volume", || {
         let task = marathon.app("again")["tasks"][0].take();
-        (task["state"] == "TASK_RUNNING").then(|| fixture.folder(&task)).filter(|new| *new != empty)
+        (task["state"] == "TASK_RUNNING").then(|| fixture.directory(&task)).filter(|new| *new != empty)
     });
     wait_for_log(&restored, 3);
     fixture.app(&["delete", "again"]);

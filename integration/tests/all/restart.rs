@@ -236,14 +236,14 @@ fn an_agent_killed_during_launches_ends_each_task_once() {
     assert_eq!(entries(&provisioner).collect::<Vec<_>>(), Vec::<PathBuf>::new());
 }
 
-fn entries(folder: &std::path::Path) -> impl Iterator<Item = PathBuf> + use<> {
-    fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path())
+fn entries(directory: &std::path::Path) -> impl Iterator<Item = PathBuf> + use<> {
+    fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path())
 }
 
-/// Whether something below a folder matches a shell pattern. `executors` matches at any depth, other parts match one
+/// Whether something below a directory matches a shell pattern. `executors` matches at any depth, other parts match one
 /// level.
-fn has_match(folder: &std::path::Path, pattern: &str) -> bool {
-    let mut found = vec![folder.to_owned()];
+fn has_match(directory: &std::path::Path, pattern: &str) -> bool {
+    let mut found = vec![directory.to_owned()];
     for part in pattern.split('/') {
         let fits = |path: &PathBuf| {
             let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -253,18 +253,22 @@ fn has_match(folder: &std::path::Path, pattern: &str) -> bool {
             }
         };
         let below = found.iter().flat_map(|path| entries(path));
-        found = if part == "executors" { find_folders(&found, part) } else { below.filter(fits).collect() };
+        found = if part == "executors" { find_dirs(&found, part) } else { below.filter(fits).collect() };
     }
     !found.is_empty()
 }
 
-/// All folders with this name at any depth.
-fn find_folders(from: &[PathBuf], name: &str) -> Vec<PathBuf> {
-    let mut folders = from.to_vec();
+/// All directories with this name at any depth.
+fn find_dirs(from: &[PathBuf], name: &str) -> Vec<PathBuf> {
+    let mut directories = from.to_vec();
     let mut found = Vec::new();
-    while let Some(folder) = folders.pop() {
-        for path in entries(&folder).filter(|path| path.is_dir() && !path.is_symlink()) {
-            if path.file_name().is_some_and(|n| n == name) { found.push(path) } else { folders.push(path) }
+    while let Some(directory) = directories.pop() {
+        for path in entries(&directory).filter(|path| path.is_dir() && !path.is_symlink()) {
+            if path.file_name().is_some_and(|n| n == name) {
+                found.push(path)
+            } else {
+                directories.push(path)
+            }
         }
     }
     found

@@ -113,7 +113,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("bench", &["wire", "model", "coordination", "sdk", "scheduling", "runtime", "master", "integration"]),
 ];
 
-/// Folders whose code does no input or output.
+/// Directories whose code does no input or output.
 const PURE: &[&str] = &[
     "master/src/logic",
     "master/src/allocator",
@@ -156,7 +156,7 @@ const IMPURE: &[(&str, &str)] = &[
     ("getrandom", "randomness is seeded"),
 ];
 
-/// Folders that may contain unsafe code.
+/// Directories that may contain unsafe code.
 const UNSAFE: &[&str] = &["runtime/src/kernel", "runtime/src/init", "tools/fuzz/engine"];
 
 const MAX_LINES: usize = 600;
@@ -183,23 +183,23 @@ fn all<'a>(of: &'a Value, name: &str) -> impl Iterator<Item = &'a Value> {
     of[name].as_array().into_iter().flatten()
 }
 
-/// The folder of a file in that description, relative to the root, with a slash at its end.
-fn folder(of: &Value, file: &str) -> String {
-    let folder = Path::new(text(of, file)).parent().expect("a file has a folder");
-    format!("{}/", folder.strip_prefix(root()).unwrap().display())
+/// The directory of a file in that description, relative to the root, with a slash at its end.
+fn directory(of: &Value, file: &str) -> String {
+    let directory = Path::new(text(of, file)).parent().expect("a file has a directory");
+    format!("{}/", directory.strip_prefix(root()).unwrap().display())
 }
 
 /// All source files of the workspace, with paths relative to the root.
 fn sources() -> Vec<(String, String)> {
     let root = root();
     let mut found = Vec::new();
-    let mut folders: Vec<PathBuf> =
-        packages().iter().map(|package| root.join(folder(package, "manifest_path"))).collect();
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(&folder).unwrap() {
+    let mut directories: Vec<PathBuf> =
+        packages().iter().map(|package| root.join(directory(package, "manifest_path"))).collect();
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(&directory).unwrap() {
             let path = entry.unwrap().path();
             if path.is_dir() && path.file_name().is_some_and(|n| n != "target") {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|e| e == "rs") {
                 let name = path.strip_prefix(&root).unwrap().to_string_lossy().into_owned();
                 found.push((name, fs::read_to_string(&path).unwrap()));
@@ -288,10 +288,10 @@ fn every_test_is_run() {
     let sources = sources();
     let mut violations = Vec::new();
     for package in packages() {
-        let tests = format!("{}tests/", folder(&package, "manifest_path"));
+        let tests = format!("{}tests/", directory(&package, "manifest_path"));
         let built = |target: &&Value| all(target, "kind").any(|kind| kind == "lib" || kind == "bin");
         let untested = all(&package, "targets").filter(built).filter(|target| target["test"] == false);
-        for own in untested.map(|target| folder(target, "src_path")) {
+        for own in untested.map(|target| directory(target, "src_path")) {
             let marked =
                 sources.iter().filter(|(name, text)| name.starts_with(&own) && text.contains("#[test]"));
             for (name, _) in marked {
@@ -310,7 +310,7 @@ fn every_test_is_run() {
 fn logic_is_pure() {
     let mut violations = Vec::new();
     for (name, text) in sources() {
-        if !PURE.iter().any(|folder| name.starts_with(folder)) || is_test(&name) {
+        if !PURE.iter().any(|directory| name.starts_with(directory)) || is_test(&name) {
             continue;
         }
         for (number, line) in product(&text) {
@@ -326,10 +326,10 @@ fn logic_is_pure() {
 }
 
 #[test]
-fn unsafe_code_is_only_in_allowed_folders() {
+fn unsafe_code_is_only_in_allowed_directories() {
     let mut violations = Vec::new();
     for (name, text) in sources() {
-        let is_allowed = UNSAFE.iter().any(|folder| name.starts_with(folder));
+        let is_allowed = UNSAFE.iter().any(|directory| name.starts_with(directory));
         for (number, line) in text.lines().enumerate() {
             let code = line.split("//").next().unwrap_or(line);
             let uses =
@@ -412,10 +412,10 @@ fn links_in_the_documents_are_valid() {
     let mut dead = Vec::new();
     for document in documents.iter().filter(|d| d.ends_with(".md")) {
         let text = fs::read_to_string(root.join(document)).unwrap_or_else(|e| panic!("{document}: {e}"));
-        let folder = root.join(document).parent().expect("a file has a folder").to_owned();
+        let directory = root.join(document).parent().expect("a file has a directory").to_owned();
         for target in text.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
             let path = target.split('#').next().unwrap_or(target);
-            if !path.is_empty() && !path.contains("://") && !folder.join(path).exists() {
+            if !path.is_empty() && !path.contains("://") && !directory.join(path).exists() {
                 dead.push(format!("{document}: {target}"));
             }
         }

@@ -15,13 +15,13 @@ fn run_unprivileged(program: &Path, arguments: &[&str]) -> (bool, String) {
     (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The real path of a sandbox. Checks that an unprivileged user can reach the work folder, so that only the agent's own
+/// The real path of a sandbox. Checks that an unprivileged user can reach the work directory, so that only the agent's own
 /// permissions protect the sandbox.
 fn sandbox(cluster: &Cluster, framework: &str, id: &str) -> PathBuf {
     let control = cluster.work_dir().join("control");
     std::fs::write(&control, "reached").or_fail("a file that all may read");
     let (_, read) = run_unprivileged(Path::new("/bin/cat"), &[control.to_str().or_fail("a path")]);
-    assert_eq!(read, "reached", "the way to the work folder is open");
+    assert_eq!(read, "reached", "the way to the work directory is open");
     cluster.sandbox(framework, id).canonicalize().or_fail("the sandbox")
 }
 

@@ -39,7 +39,7 @@ fn assert_fails(output: CommandOutput, part: &str) {
     assert!(error.contains(part), "{error}");
 }
 
-/// All regular files below a folder.
+/// All regular files below a directory.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let of_entry = |entry: fs::DirEntry| match entry.file_type() {
@@ -137,9 +137,9 @@ fn a_secret_is_nowhere_in_the_clear() {
         let seen = events(stream);
         assert!(seen.contains(expected) && !leaks_in(seen.as_bytes()), "{seen}");
     }
-    let folders =
+    let directories =
         [cluster.path(""), cluster.runtime_dir(), marathon.dir().to_owned(), chronos.dir().to_owned()];
-    let all: Vec<PathBuf> = folders.iter().flat_map(|folder| files(folder)).collect();
+    let all: Vec<PathBuf> = directories.iter().flat_map(|directory| files(directory)).collect();
     for expected in ["registry.redb", "master.log", "agent.log", "stdout"] {
         assert!(all.iter().any(|path| path.ends_with(expected)), "{expected} wasn't searched");
     }
@@ -264,9 +264,10 @@ fn several_masters_share_secrets_by_one_key() {
     let keyless = Masters::start(1, &[]);
     let put = Request::new("PUT", "/secrets/a").body("x").send(keyless.address(0)).unwrap();
     assert!(put.expect(409).text().contains("give all masters the same --secrets_key_file"));
-    let folder = Cluster::empty(Options::default());
-    fs::write(folder.path("key"), "0123456789abcdef0123456789abcdef\n").unwrap();
-    let mut masters = Masters::start(2, &[&format!("--secrets_key_file={}", folder.path("key").display())]);
+    let directory = Cluster::empty(Options::default());
+    fs::write(directory.path("key"), "0123456789abcdef0123456789abcdef\n").unwrap();
+    let mut masters =
+        Masters::start(2, &[&format!("--secrets_key_file={}", directory.path("key").display())]);
     let cluster = masters.agent(Options::default());
     set(&cluster, "/shop/db", CANARY).expect(0);
     let first = masters.leader();
@@ -275,7 +276,7 @@ fn several_masters_share_secrets_by_one_key() {
     masters.successor(first);
     run_check(&cluster).expect(0);
 
-    fs::write(folder.path("key"), "fedcba9876543210fedcba9876543210\n").unwrap();
+    fs::write(directory.path("key"), "fedcba9876543210fedcba9876543210\n").unwrap();
     masters.resume(first);
     integration::eventually("the standby reports its wrong key", || {
         let metrics = Request::new("GET", "/metrics/snapshot").send(masters.address(first)).ok()?;

@@ -74,7 +74,7 @@ fn a_command_in_a_task_has_its_own_streams_and_exit_code() {
     // Without -i the command's input is empty and ends at once.
     assert_eq!(exec(&cluster, &["--", "cat"]).wait().expect(0).stdout, "");
     let arguments = ["--env=COLOUR=red", "--user=nobody", "--", "sh", "-c", "echo $COLOUR; id -un; pwd"];
-    // A user without access to the sandbox, which is the default working folder.
+    // A user without access to the sandbox, which is the default working directory.
     assert_eq!(exec(&cluster, &arguments).wait().expect(0).stdout, "red\nnobody\n/\n");
     exec(&cluster, &["--", "sh", "-c", "[ \"$(pwd)\" = \"$MESOS_SANDBOX\" ]"]).wait().expect(0);
     let result = exec(&cluster, &["--", "no-such-program"]).wait().expect(1);
@@ -294,9 +294,9 @@ fn a_task_without_a_terminal_gets_input() {
     assert_eq!(scheduler.wait_for_end("reader")["state"], "TASK_FAILED");
 }
 
-/// All files below a folder: mode, and content or link target.
-fn read_tree(folder: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
-    let (mut found, mut paths) = (BTreeMap::new(), vec![folder.to_owned()]);
+/// All files below a directory: mode, and content or link target.
+fn read_tree(directory: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
+    let (mut found, mut paths) = (BTreeMap::new(), vec![directory.to_owned()]);
     while let Some(path) = paths.pop() {
         let metadata = fs::symlink_metadata(&path).or_fail(path.display());
         let content = if metadata.is_symlink() {
@@ -307,7 +307,7 @@ fn read_tree(folder: &Path) -> BTreeMap<PathBuf, (u32, Vec<u8>)> {
         } else {
             fs::read(&path).or_fail(path.display())
         };
-        let name = path.strip_prefix(folder).or_fail("a path below").to_owned();
+        let name = path.strip_prefix(directory).or_fail("a path below").to_owned();
         found.insert(name, (metadata.mode(), content));
     }
     found
@@ -331,7 +331,7 @@ fn files_with_any_names_are_copied_both_ways() {
         b"$(id)",
         &[b'n'; 255],
     ];
-    fs::create_dir_all(site.join("deep/empty")).or_fail("a folder");
+    fs::create_dir_all(site.join("deep/empty")).or_fail("a directory");
     for name in names {
         let path = site.join(OsStr::from_bytes(name));
         fs::write(&path, name).or_fail(path.display());
@@ -351,7 +351,7 @@ fn files_with_any_names_are_copied_both_ways() {
     cluster.cli(&["task", "cp", &format!("{from}/-x"), "sleeper:site/a b"]).wait().expect(0);
     assert_eq!(exec(&cluster, &["--", "cat", "site/a b"]).wait().expect(0).stdout, "-x");
 
-    // Copies the content of a folder into an existing folder and into new ones.
+    // Copies the content of a directory into an existing directory and into new ones.
     let contents = format!("{from}/.");
     exec(&cluster, &["--", "mkdir", "there"]).wait().expect(0);
     for to in ["there", "new", "slash/"] {

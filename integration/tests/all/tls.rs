@@ -228,14 +228,14 @@ fn clients_without_a_certificate_are_refused_if_it_is_required() {
     needs!("openssl", "curl", "faketime");
     let (mut cluster, certificates) = Certificates::cluster();
     let authority = &certificates.authority;
-    // A folder with the authority and files that are no certificates.
-    let folder = cluster.path("authorities");
-    std::fs::create_dir(&folder).or_fail(folder.display());
-    std::fs::copy(authority.file(), folder.join("ours.pem")).or_fail("copying the authority");
-    std::fs::write(folder.join("README"), "certificate authorities").or_fail("writing a file");
+    // A directory with the authority and files that are no certificates.
+    let directory = cluster.path("authorities");
+    std::fs::create_dir(&directory).or_fail(directory.display());
+    std::fs::copy(authority.file(), directory.join("ours.pem")).or_fail("copying the authority");
+    std::fs::write(directory.join("README"), "certificate authorities").or_fail("writing a file");
     let flags = &mut cluster.options().master;
     flags.retain(|flag| !flag.starts_with("--ssl_ca_file"));
-    flags.push(format!("--ssl_ca_dir={}", folder.display()));
+    flags.push(format!("--ssl_ca_dir={}", directory.display()));
     flags.push("--ssl_require_client_cert".to_owned());
     cluster.launch_master();
     let url = format!("https://{}/health", cluster.master());

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use integration::cluster::binary;
-use integration::machine::{Results, Scenario, build_folder, run};
+use integration::machine::{Results, Scenario, build_dir, run};
 use integration::{OrFail, needs};
 
 /// Tests of the runtime that run in the machine.
@@ -34,7 +34,7 @@ const RUNTIME_TESTS: [&str; 17] = [
 
 /// The runtime's test program from this build.
 fn runtime_tests() -> PathBuf {
-    let deps = build_folder().join("deps");
+    let deps = build_dir().join("deps");
     let programs = fs::read_dir(&deps).or_fail(deps.display()).flatten().map(|entry| entry.path());
     let named = |path: &PathBuf| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();

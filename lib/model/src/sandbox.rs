@@ -4,11 +4,11 @@
 const POD_EXECUTOR: &str = "instance-";
 
 /// The path of a task's sandbox, in the latest run of its executor. Mesos: a command task's executor has the task's id,
-/// and other executors share their sandbox with their tasks, but each task of a pod has a folder in it.
+/// and other executors share their sandbox with their tasks, but each task of a pod has a directory in it.
 pub fn sandbox_path(framework: &str, executor: &str, task: &str) -> String {
     let run = format!("/frameworks/{framework}/executors/{executor}/runs/latest");
-    let has_folder = executor != task && executor.starts_with(POD_EXECUTOR);
-    if has_folder { format!("{run}/tasks/{task}") } else { run }
+    let has_dir = executor != task && executor.starts_with(POD_EXECUTOR);
+    if has_dir { format!("{run}/tasks/{task}") } else { run }
 }
 
 #[cfg(test)]
@@ -16,7 +16,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_tasks_of_pods_have_folders_in_the_sandbox_of_their_executor() {
+    fn only_tasks_of_pods_have_directories_in_the_sandbox_of_their_executor() {
         for (executor, task, path) in [
             ("web.1", "web.1", "/frameworks/F/executors/web.1/runs/latest"),
             ("custom", "t", "/frameworks/F/executors/custom/runs/latest"),

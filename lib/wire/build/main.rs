@@ -49,10 +49,10 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
 }
 
 fn proto_files(root: &Path) -> Result<Vec<PathBuf>, std::io::Error> {
-    let folder = root.join("mesos/v1");
-    println!("cargo::rerun-if-changed={}", folder.display());
+    let directory = root.join("mesos/v1");
+    println!("cargo::rerun-if-changed={}", directory.display());
     let mut files = vec![root.join("tepui/link/link.proto")];
-    for entry in std::fs::read_dir(folder)? {
+    for entry in std::fs::read_dir(directory)? {
         files.push(entry?.path());
     }
     files.sort();

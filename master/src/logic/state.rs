@@ -1,4 +1,4 @@
-//! State of a leading master, as plain data. The other files of this folder contain the code that changes it.
+//! State of a leading master, as plain data. The other files of this directory contain the code that changes it.
 //!
 //! Rows are `Arc`s in copy-on-write tables. So publishing a view (see `crate::view`) takes microseconds, and views
 //! share unchanged rows.

@@ -110,7 +110,7 @@ impl<'a> One<'a> {
 
     fn members<K: Ord>(
         &mut self,
-        folder: &str,
+        directory: &str,
         family: &str,
         members: impl Iterator<Item = (K, &'static str)>,
         counts: &BTreeMap<K, u64>,
@@ -119,7 +119,7 @@ impl<'a> One<'a> {
         for (member, name) in members {
             let name = name.to_ascii_lowercase();
             let count = counts.get(&member).copied().unwrap_or(0);
-            self.put(&format!("{folder}/{name}"), (kind, count), family, Some(("type", &name)));
+            self.put(&format!("{directory}/{name}"), (kind, count), family, Some(("type", &name)));
         }
     }
 

@@ -1,7 +1,7 @@
 //! Tests of the whole master over real sockets, with an HTTP scheduler and an agent on the gRPC link.
 //!
 //! The table lists the test of each fact about Mesos' behaviour that the design is based on, by file (http, behaviour, metrics,
-//! flags) and section. A test is `module::name` in this folder, or a story of the simulation. [`parity`] checks that it exists.
+//! flags) and section. A test is `module::name` in this directory, or a story of the simulation. [`parity`] checks that it exists.
 //!
 //! | fact | test |
 //! |---|---|

@@ -121,8 +121,8 @@ mod tests {
 
     #[test]
     fn tables_and_numbers_are_read_and_other_lines_skipped() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("file");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("file");
         fs::write(&path, "a 1\nb\nc x\n\nd 18446744073709551615\n").unwrap();
         let table = read_table(&path).unwrap();
         assert_eq!(table.into_iter().collect::<Vec<_>>(), [("a".to_owned(), 1), ("d".to_owned(), u64::MAX)]);
@@ -130,13 +130,13 @@ mod tests {
         assert_eq!(read_number(&path).unwrap(), None);
         fs::write(&path, "42\n").unwrap();
         assert_eq!(read_number(&path).unwrap(), Some(42));
-        assert_eq!(read_number(&folder.path().join("none")).unwrap(), None);
+        assert_eq!(read_number(&directory.path().join("none")).unwrap(), None);
     }
 
     #[test]
     fn writing_never_creates_a_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("memory.max");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("memory.max");
         let error = write(&path, "1").unwrap_err();
         assert!(error.to_string().contains("memory.max"), "{error}");
         assert!(!path.exists());
@@ -144,13 +144,13 @@ mod tests {
 
     #[test]
     fn a_tree_is_listed_parents_first() {
-        let folder = tempfile::tempdir().unwrap();
-        fs::create_dir_all(folder.path().join("a/b/c")).unwrap();
-        fs::create_dir_all(folder.path().join("d")).unwrap();
-        let all = tree(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        fs::create_dir_all(directory.path().join("a/b/c")).unwrap();
+        fs::create_dir_all(directory.path().join("d")).unwrap();
+        let all = tree(directory.path()).unwrap();
         let at = |name: &str| all.iter().position(|path| path.ends_with(name)).unwrap();
         assert_eq!(all.len(), 5);
         assert!(at("a") < at("b") && at("b") < at("c"));
-        assert!(tree(&folder.path().join("none")).unwrap().is_empty());
+        assert!(tree(&directory.path().join("none")).unwrap().is_empty());
     }
 }

@@ -134,10 +134,10 @@ impl Cgroups {
         Ok(Self { layout: layout.clone(), root: relative(root)?, id })
     }
 
-    /// The folders with the container's limits, by the names below `/sys/fs/cgroup` that programs expect; on v2 that is
-    /// the folder itself. A container that may change the host (`exposes_host`) gets the cgroup of its processes there,
+    /// The directories with the container's limits, by the names below `/sys/fs/cgroup` that programs expect; on v2 that is
+    /// the directory itself. A container that may change the host (`exposes_host`) gets the cgroup of its processes there,
     /// in which it can create others.
-    pub(crate) fn shown_folders(&self, exposes_host: bool) -> Vec<(&'static str, PathBuf)> {
+    pub(crate) fn shown_dirs(&self, exposes_host: bool) -> Vec<(&'static str, PathBuf)> {
         if !self.layout.is_hybrid() {
             let v2_path = self.v2_path();
             return vec![("", if exposes_host { v2_path.join(LEAF) } else { v2_path })];
@@ -245,7 +245,7 @@ impl Cgroups {
         if setting.optional && absent(&done) { Ok(()) } else { done }
     }
 
-    /// The folder that contains a setting's file.
+    /// The directory that contains a setting's file.
     fn setting_dir(&self, setting: &values::Setting) -> Result<PathBuf, Error> {
         self.controller_path(setting.controller).ok_or_else(|| Error::Read {
             path: PathBuf::from(setting.controller),
@@ -261,9 +261,9 @@ impl Cgroups {
         }
         let path = self.v2_path();
         let attach = || {
-            let folder = std::fs::File::open(&path)?;
+            let directory = std::fs::File::open(&path)?;
             let program = bpf::load_device_program(&policy.program())?;
-            bpf::attach_device_program(folder.as_fd(), program.as_fd())
+            bpf::attach_device_program(directory.as_fd(), program.as_fd())
         };
         attach().map_err(|source| Error::Devices { path: path.clone(), source })
     }

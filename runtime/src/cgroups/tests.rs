@@ -329,25 +329,25 @@ fn a_busy_cgroup_is_not_removed_but_its_nested_ones_are() {
 /// Tries to open devices inside the container, against v1's list or v2's program.
 const OPEN_DEVICES: &str = "
     for node in null zero full urandom tty0 kmsg sda; do
-        if head -c 0 $FOLDER/$node 2>/dev/null; then echo $node yes; else echo $node no; fi
+        if head -c 0 $DIRECTORY/$node 2>/dev/null; then echo $node yes; else echo $node no; fi
     done
-    if mknod $FOLDER/made b 8 1 2>/dev/null; then echo mknod yes; else echo mknod no; fi";
+    if mknod $DIRECTORY/made b 8 1 2>/dev/null; then echo mknod yes; else echo mknod no; fi";
 
-/// Nodes of the tested devices, in a temporary folder.
+/// Nodes of the tested devices, in a temporary directory.
 fn nodes() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let list = [("null", 'c', 1, 3), ("zero", 'c', 1, 5), ("full", 'c', 1, 7), ("urandom", 'c', 1, 9)];
     for (name, kind, major, minor) in list.into_iter().chain([("kmsg", 'c', 1, 11), ("sda", 'b', 7, 200)]) {
         let numbers = [kind.to_string(), major.to_string(), minor.to_string()];
         assert!(
-            Command::new("mknod").arg(folder.path().join(name)).args(numbers).status().unwrap().success()
+            Command::new("mknod").arg(directory.path().join(name)).args(numbers).status().unwrap().success()
         );
     }
-    folder
+    directory
 }
 
-fn devices_seen(cgroups: &Cgroups, folder: &Path) -> Vec<String> {
-    let script = OPEN_DEVICES.replace("$FOLDER", folder.to_str().unwrap()).replace("tty0 ", "");
+fn devices_seen(cgroups: &Cgroups, directory: &Path) -> Vec<String> {
+    let script = OPEN_DEVICES.replace("$DIRECTORY", directory.to_str().unwrap()).replace("tty0 ", "");
     let (text, _) = output(shell(cgroups, &script));
     text.lines().map(str::to_owned).collect()
 }
@@ -358,9 +358,9 @@ const SEEN: [&str; 7] = ["null yes", "zero yes", "full yes", "urandom yes", "kms
 #[ignore = "needs root"]
 fn devices_outside_the_list_cannot_be_opened() {
     let root = Root::new("devices");
-    let folder = nodes();
+    let directory = nodes();
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
-    assert_eq!(devices_seen(&cgroups, folder.path()), SEEN);
+    assert_eq!(devices_seen(&cgroups, directory.path()), SEEN);
     cgroups.remove(wait_timeout()).unwrap();
 }
 
@@ -368,7 +368,7 @@ fn devices_outside_the_list_cannot_be_opened() {
 #[ignore = "needs root"]
 fn the_kernel_applies_the_program_for_v2() {
     let root = Root::new("program");
-    let folder = nodes();
+    let directory = nodes();
     // The v2 tree is there on a hybrid host too; without its v1 mounts the layout is that of a pure v2 host.
     let layout = Layout { v1: Vec::new(), ..root.layout.clone() };
     let bare = Isolation { controllers: [Controller::Devices].into(), ..Isolation::default() };
@@ -378,12 +378,12 @@ fn the_kernel_applies_the_program_for_v2() {
     };
     let cgroups = create(&devices::Policy::standard());
     let own = cgroups.v2_path();
-    assert_eq!(cgroups.shown_folders(false), [("", own.clone())]);
-    assert_eq!(cgroups.shown_folders(true), [("", own.join("leaf"))]);
-    assert_eq!(devices_seen(&cgroups, folder.path()), SEEN);
+    assert_eq!(cgroups.shown_dirs(false), [("", own.clone())]);
+    assert_eq!(cgroups.shown_dirs(true), [("", own.join("leaf"))]);
+    assert_eq!(devices_seen(&cgroups, directory.path()), SEEN);
     // A nested cgroup doesn't escape the policy.
     fs::create_dir(cgroups.v2_path().join("leaf/below")).unwrap();
-    let mut child = shell(&cgroups, &format!("read again; head -c 0 {}/kmsg", folder.path().display()));
+    let mut child = shell(&cgroups, &format!("read again; head -c 0 {}/kmsg", directory.path().display()));
     files::write(&cgroups.v2_path().join("leaf/below/cgroup.procs"), &child.id().to_string()).unwrap();
     child.stdin.as_mut().unwrap().write_all(b"now\n").unwrap();
     assert!(!child.wait().unwrap().success());
@@ -392,7 +392,7 @@ fn the_kernel_applies_the_program_for_v2() {
     let mut policy = devices::Policy::standard();
     assert!(policy.allow("c 1:11 r".parse().unwrap()));
     let cgroups = create(&policy);
-    assert!(devices_seen(&cgroups, folder.path()).contains(&"kmsg yes".to_owned()));
+    assert!(devices_seen(&cgroups, directory.path()).contains(&"kmsg yes".to_owned()));
     cgroups.remove(wait_timeout()).unwrap();
 }
 

@@ -42,9 +42,9 @@ impl Cgroups {
 
     /// The hard limit of memory in bytes, if there is one.
     pub(crate) fn memory_limit(&self) -> Result<Option<u64>, Error> {
-        let Some(folder) = self.controller_path("memory") else { return Ok(None) };
+        let Some(directory) = self.controller_path("memory") else { return Ok(None) };
         let name = if self.layout.is_hybrid() { "memory.limit_in_bytes" } else { "memory.max" };
-        Ok(files::read_number(&folder.join(name))?.filter(|limit| *limit < UNLIMITED))
+        Ok(files::read_number(&directory.join(name))?.filter(|limit| *limit < UNLIMITED))
     }
 
     fn would_lower(&self, setting: &Setting) -> Result<bool, Error> {

@@ -1,4 +1,4 @@
-//! Copies files and folders into a container or out of it, as a stream of bytes.
+//! Copies files and directories into a container or out of it, as a stream of bytes.
 //!
 //! Both ends are tepui code: the one in the container runs with the rights of its command, and needs no program of the
 //! image. The receiver doesn't trust the stream: names must be single path components, and links are created but never
@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! stream := entry end
-//! entry  := 'd' head entry* 'u'                     a folder, and up again
+//! entry  := 'd' head entry* 'u'                     a directory, and up again
 //!         | 'f' head (length:4 bytes)* 0:4          a file, in parts
 //!         | 'l' head length:2 target                a symbolic link
 //! head   := length:2 name mode:4 modified:8         numbers are big endian, times are seconds since 1970
@@ -28,20 +28,20 @@ pub use send::{send, send_content};
 /// Name of the program that a [`crate::protocol::JoinRequest`] gives for a copy: the keeper then runs its own code
 /// instead of a program. The arguments are [`GET`], [`PUT`] or [`FILL`] and a path in the container.
 pub const PROGRAM: &str = "tepui-copy";
-/// Sends the file or folder at the path to the standard output.
+/// Sends the file or directory at the path to the standard output.
 pub const GET: &str = "get";
-/// Creates the file or folder at the path from the standard input.
+/// Creates the file or directory at the path from the standard input.
 pub const PUT: &str = "put";
-/// Like [`PUT`] for the content of a folder, which goes into the folder at the path.
+/// Like [`PUT`] for the content of a directory, which goes into the directory at the path.
 pub const FILL: &str = "fill";
 
-const FOLDER: u8 = b'd';
+const DIRECTORY: u8 = b'd';
 const FILE: u8 = b'f';
 const LINK: u8 = b'l';
 const UP: u8 = b'u';
 const END: u8 = b'e';
 
-/// Deepest nesting of folders: each level has a descriptor open.
+/// Deepest nesting of directories: each level has a descriptor open.
 const MAX_DEPTH: usize = 200;
 /// Longest chunk of a file in bytes.
 const MAX_PART: usize = 64 << 10;
@@ -49,14 +49,14 @@ const MAX_PART: usize = 64 << 10;
 /// Which part of a copy is created at its destination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CopyScope<'a> {
-    /// The file or folder, under its own name if the destination is a folder. Contains the requested name, if known:
-    /// the sender must not choose another one in a folder that has other files (CVE-2019-6111).
+    /// The file or directory, under its own name if the destination is a directory. Contains the requested name, if known:
+    /// the sender must not choose another one in a directory that has other files (CVE-2019-6111).
     Whole(Option<&'a OsStr>),
-    /// Only the content of the folder.
+    /// Only the content of the directory.
     Content,
 }
 
-/// Whether a path names the content of a folder and not the folder itself. As for `cp -r`, that is so if the path has
+/// Whether a path names the content of a directory and not the directory itself. As for `cp -r`, that is so if the path has
 /// no name at its end: `site/.`, `.`, `..` and `/`.
 pub fn is_content(path: &Path) -> bool {
     let path = path.as_os_str().as_bytes();

@@ -12,15 +12,15 @@ use std::time::{Duration, SystemTime};
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, mkdirat, openat, symlinkat, unlinkat};
 use rustix::io::Errno;
 
-use super::{CopyScope, END, FILE, FOLDER, LINK, MAX_DEPTH, MAX_PART, UP, on};
+use super::{CopyScope, DIRECTORY, END, FILE, LINK, MAX_DEPTH, MAX_PART, UP, on};
 
-const FOLDER_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+const DIR_FLAGS: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 /// Longest name of a file, and longest target of a link, in bytes.
 const MAX_NAME: usize = 255;
 const MAX_TARGET: usize = 4096;
 
-/// Creates the files of a stream: in the folder `at` if that exists, else under that name. Existing files are replaced,
-/// and the content of existing folders stays. `note` is called with a message for each attribute that could not be
+/// Creates the files of a stream: in the directory `at` if that exists, else under that name. Existing files are replaced,
+/// and the content of existing directories stays. `note` is called with a message for each attribute that could not be
 /// applied.
 ///
 /// # Errors
@@ -36,49 +36,49 @@ pub fn receive(
     if matches!(what, CopyScope::Whole(Some(name)) if name.as_bytes() != head.name) {
         return Err(damaged("it has another name than what was asked for"));
     }
-    // The open folders, outermost first. One that existed before keeps its mode.
-    let mut folders: Vec<(OwnedFd, Option<Head>)> = Vec::new();
-    if what == CopyScope::Content && head.kind == FOLDER && at.is_dir() {
-        let opened = openat(CWD, at, FOLDER_FLAGS, Mode::empty());
-        folders.push((opened.map_err(|errno| on("open", at, &errno))?, None));
+    // The open directories, outermost first. One that existed before keeps its mode.
+    let mut directories: Vec<(OwnedFd, Option<Head>)> = Vec::new();
+    if what == CopyScope::Content && head.kind == DIRECTORY && at.is_dir() {
+        let opened = openat(CWD, at, DIR_FLAGS, Mode::empty());
+        directories.push((opened.map_err(|errno| on("open", at, &errno))?, None));
     } else {
-        let (folder, name) = destination(at, &head)?;
-        let opened = openat(CWD, folder, FOLDER_FLAGS, Mode::empty());
-        let folder = opened.map_err(|errno| on("open", folder, &errno))?;
-        receiver.entry(folder.as_fd(), name, &head)?;
-        if head.kind == FOLDER {
-            folders.push((open_folder(folder.as_fd(), name)?, Some(head)));
+        let (directory, name) = destination(at, &head)?;
+        let opened = openat(CWD, directory, DIR_FLAGS, Mode::empty());
+        let directory = opened.map_err(|errno| on("open", directory, &errno))?;
+        receiver.entry(directory.as_fd(), name, &head)?;
+        if head.kind == DIRECTORY {
+            directories.push((open_dir(directory.as_fd(), name)?, Some(head)));
         }
     }
-    while let Some((folder, _)) = folders.last() {
-        let folder = folder.as_fd();
+    while let Some((directory, _)) = directories.last() {
+        let directory = directory.as_fd();
         let head = receiver.head()?;
         if head.kind == UP {
-            // The mode is set last, so that a read-only folder can be filled.
-            if let Some((folder, Some(head))) = folders.pop() {
-                receiver.finish(&File::from(folder), &head);
+            // The mode is set last, so that a read-only directory can be filled.
+            if let Some((directory, Some(head))) = directories.pop() {
+                receiver.finish(&File::from(directory), &head);
             }
             continue;
         }
-        receiver.entry(folder, &head.name, &head)?;
-        if head.kind == FOLDER {
-            let inner = open_folder(folder, &head.name)?;
-            if folders.len() >= MAX_DEPTH {
+        receiver.entry(directory, &head.name, &head)?;
+        if head.kind == DIRECTORY {
+            let inner = open_dir(directory, &head.name)?;
+            if directories.len() >= MAX_DEPTH {
                 return Err(damaged("its directories are nested too deep"));
             }
-            folders.push((inner, Some(head)));
+            directories.push((inner, Some(head)));
         }
     }
     receiver.end()
 }
 
-/// The folder in which the first entry is created, and its name there.
+/// The directory in which the first entry is created, and its name there.
 fn destination<'a>(at: &'a Path, head: &'a Head) -> io::Result<(&'a Path, &'a [u8])> {
     if at.is_dir() {
         return Ok((at, &head.name));
     }
-    // `new/` can only be a folder.
-    let may_be_new = head.kind == FOLDER || !at.as_os_str().as_bytes().ends_with(b"/");
+    // `new/` can only be a directory.
+    let may_be_new = head.kind == DIRECTORY || !at.as_os_str().as_bytes().ends_with(b"/");
     let name = at.file_name().filter(|_| may_be_new);
     let name = name.ok_or_else(|| on("copy to", at, &"there is no such directory"))?;
     let parent = at.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -88,12 +88,12 @@ fn destination<'a>(at: &'a Path, head: &'a Head) -> io::Result<(&'a Path, &'a [u
 /// Writes the content of the one file that a stream describes.
 ///
 /// # Errors
-/// The stream holds a folder, is damaged or ends early; or `to` can't be written to.
+/// The stream holds a directory, is damaged or ends early; or `to` can't be written to.
 pub fn receive_content(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()> {
     let mut receiver = Receiver { from, note: &mut |_: &str| {} };
     match receiver.head()?.kind {
         FILE => receiver.content(to)?,
-        FOLDER => return Err(io::Error::other("only a file can be printed, and this is a directory")),
+        DIRECTORY => return Err(io::Error::other("only a file can be printed, and this is a directory")),
         _ => return Err(damaged("it begins with no file")),
     }
     receiver.end()?;
@@ -116,8 +116,8 @@ fn damaged(why: &str) -> io::Error {
     io::Error::other(format!("the copy is damaged: {why}"))
 }
 
-fn open_folder(folder: BorrowedFd<'_>, name: &[u8]) -> io::Result<OwnedFd> {
-    let opened = openat(folder, name, FOLDER_FLAGS | OFlags::NOFOLLOW, Mode::empty());
+fn open_dir(directory: BorrowedFd<'_>, name: &[u8]) -> io::Result<OwnedFd> {
+    let opened = openat(directory, name, DIR_FLAGS | OFlags::NOFOLLOW, Mode::empty());
     opened.map_err(|errno| failed("open", name, errno))
 }
 
@@ -157,7 +157,7 @@ impl Receiver<'_> {
         if kind == UP {
             return Ok(Head { kind, name: Vec::new(), mode: 0, modified: 0 });
         }
-        if ![FOLDER, FILE, LINK].contains(&kind) {
+        if ![DIRECTORY, FILE, LINK].contains(&kind) {
             return Err(damaged("it has an entry of no known kind"));
         }
         let name = self.text(MAX_NAME)?;
@@ -168,23 +168,23 @@ impl Receiver<'_> {
         Ok(Head { kind, name, mode, modified })
     }
 
-    fn entry(&mut self, folder: BorrowedFd<'_>, name: &[u8], head: &Head) -> io::Result<()> {
+    fn entry(&mut self, directory: BorrowedFd<'_>, name: &[u8], head: &Head) -> io::Result<()> {
         match head.kind {
-            FOLDER => match mkdirat(folder, name, Mode::RWXU) {
+            DIRECTORY => match mkdirat(directory, name, Mode::RWXU) {
                 Ok(()) | Err(Errno::EXIST) => Ok(()),
                 Err(errno) => Err(failed("make", name, errno)),
             },
             FILE => {
                 let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-                let make = || openat(folder, name, flags, Mode::RUSR | Mode::WUSR);
-                let file = File::from(replacing(folder, name, make)?);
+                let make = || openat(directory, name, flags, Mode::RUSR | Mode::WUSR);
+                let file = File::from(replacing(directory, name, make)?);
                 self.content(&mut &file).map_err(|error| failed("write", name, error))?;
                 self.finish(&file, head);
                 Ok(())
             }
             LINK => {
                 let target = self.text(MAX_TARGET)?;
-                replacing(folder, name, || symlinkat(target.as_slice(), folder, name))
+                replacing(directory, name, || symlinkat(target.as_slice(), directory, name))
             }
             _ => Err(damaged("it begins with no entry")),
         }
@@ -223,16 +223,16 @@ impl Receiver<'_> {
     }
 }
 
-/// Creates a file or link, replacing an existing one of that name unless that is a folder. The target of an existing
+/// Creates a file or link, replacing an existing one of that name unless that is a directory. The target of an existing
 /// link stays untouched.
 fn replacing<T>(
-    folder: BorrowedFd<'_>,
+    directory: BorrowedFd<'_>,
     name: &[u8],
     make: impl Fn() -> rustix::io::Result<T>,
 ) -> io::Result<T> {
     match make() {
         Err(Errno::EXIST) => {
-            unlinkat(folder, name, AtFlags::empty()).map_err(|errno| failed("replace", name, errno))?;
+            unlinkat(directory, name, AtFlags::empty()).map_err(|errno| failed("replace", name, errno))?;
             make().map_err(|errno| failed("make", name, errno))
         }
         made => made.map_err(|errno| failed("make", name, errno)),

@@ -11,12 +11,12 @@ use std::time::SystemTime;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, openat, readlinkat, statat};
 use rustix::io::Errno;
 
-use super::{END, FILE, FOLDER, LINK, MAX_DEPTH, MAX_PART, UP, on};
+use super::{DIRECTORY, END, FILE, LINK, MAX_DEPTH, MAX_PART, UP, on};
 
 /// Doesn't block on a FIFO or a device.
 const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY).union(OFlags::CLOEXEC);
 
-/// Sends a file, or a folder with its content. Other kinds, such as sockets and devices, are left out, and `note` is
+/// Sends a file, or a directory with its content. Other kinds, such as sockets and devices, are left out, and `note` is
 /// called with a message.
 ///
 /// # Errors
@@ -31,7 +31,7 @@ pub fn send(path: &Path, to: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::
     let file = File::from(opened);
     let stat = file.metadata().map_err(|error| on("read", path, &error))?;
     if stat.is_dir() {
-        sender.folder(&file.into(), &name, &stat, &mut path.to_owned(), 0)?;
+        sender.directory(&file.into(), &name, &stat, &mut path.to_owned(), 0)?;
     } else if stat.is_file() {
         sender.file(file, &name, &stat, path)?;
     } else {
@@ -92,10 +92,10 @@ impl Sender<'_> {
         }
     }
 
-    /// `path` is only for messages: files are opened relative to the open folder.
-    fn folder(
+    /// `path` is only for messages: files are opened relative to the open directory.
+    fn directory(
         &mut self,
-        folder: &OwnedFd,
+        directory: &OwnedFd,
         name: &[u8],
         stat: &Metadata,
         path: &mut PathBuf,
@@ -107,10 +107,10 @@ impl Sender<'_> {
                 path.display()
             )));
         }
-        self.head(FOLDER, name, stat.mode(), stat.mtime())?;
-        for name in names(folder).map_err(|errno| on("list", path, &errno))? {
+        self.head(DIRECTORY, name, stat.mode(), stat.mtime())?;
+        for name in names(directory).map_err(|errno| on("list", path, &errno))? {
             path.push(OsStr::from_bytes(&name));
-            self.entry(folder.as_fd(), &name, path, depth)?;
+            self.entry(directory.as_fd(), &name, path, depth)?;
             path.pop();
         }
         self.to.write_all(&[UP])
@@ -118,12 +118,12 @@ impl Sender<'_> {
 
     fn entry(
         &mut self,
-        folder: BorrowedFd<'_>,
+        directory: BorrowedFd<'_>,
         name: &[u8],
         path: &mut PathBuf,
         depth: usize,
     ) -> io::Result<()> {
-        let kind = match statat(folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+        let kind = match statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => FileType::from_raw_mode(stat.st_mode),
             // It was removed meanwhile.
             Err(Errno::NOENT) => return Ok(()),
@@ -132,16 +132,16 @@ impl Sender<'_> {
         match kind {
             FileType::Symlink => {
                 let target =
-                    readlinkat(folder, name, Vec::new()).map_err(|errno| on("read", path, &errno))?;
+                    readlinkat(directory, name, Vec::new()).map_err(|errno| on("read", path, &errno))?;
                 self.head(LINK, name, 0, 0)?;
                 self.text(target.as_bytes())
             }
             FileType::Directory | FileType::RegularFile => {
-                let opened = openat(folder, name, READ | OFlags::NOFOLLOW, Mode::empty());
+                let opened = openat(directory, name, READ | OFlags::NOFOLLOW, Mode::empty());
                 let file = File::from(opened.map_err(|errno| on("open", path, &errno))?);
                 let stat = file.metadata().map_err(|error| on("read", path, &error))?;
                 if stat.is_dir() {
-                    self.folder(&file.into(), name, &stat, path, depth + 1)
+                    self.directory(&file.into(), name, &stat, path, depth + 1)
                 } else {
                     self.file(file, name, &stat, path)
                 }
@@ -154,10 +154,10 @@ impl Sender<'_> {
     }
 }
 
-/// The names in a folder, sorted.
-fn names(folder: &OwnedFd) -> rustix::io::Result<Vec<Vec<u8>>> {
+/// The names in a directory, sorted.
+fn names(directory: &OwnedFd) -> rustix::io::Result<Vec<Vec<u8>>> {
     let mut names = Vec::new();
-    for entry in Dir::read_from(folder)? {
+    for entry in Dir::read_from(directory)? {
         let name = entry?.file_name().to_bytes().to_vec();
         if name != b"." && name != b".." {
             names.push(name);

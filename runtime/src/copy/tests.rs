@@ -18,14 +18,15 @@ fn received(mut stream: &[u8], at: &Path) -> Result<(), String> {
         .map_err(|error| error.to_string())
 }
 
-/// All entries below a folder: names, kinds, contents.
-fn tree(folder: &Path) -> Vec<String> {
-    let (mut found, mut todo) = (Vec::new(), vec![folder.to_owned()]);
+/// All entries below a directory: names, kinds, contents.
+fn tree(directory: &Path) -> Vec<String> {
+    let (mut found, mut todo) = (Vec::new(), vec![directory.to_owned()]);
     while let Some(at) = todo.pop() {
         for entry in fs::read_dir(&at).unwrap() {
             let path = entry.unwrap().path();
             let metadata = fs::symlink_metadata(&path).unwrap();
-            let name = path.strip_prefix(folder).unwrap().as_os_str().as_bytes().escape_ascii().to_string();
+            let name =
+                path.strip_prefix(directory).unwrap().as_os_str().as_bytes().escape_ascii().to_string();
             if metadata.is_dir() {
                 found.push(format!("{name}/"));
                 todo.push(path);
@@ -68,7 +69,7 @@ fn a_tree_with_unusual_names_is_copied() {
 }
 
 #[test]
-fn the_content_of_a_folder_goes_into_another() {
+fn the_content_of_a_directory_goes_into_another() {
     for (path, is_its_content) in [
         (".", true),
         ("./", true),
@@ -207,8 +208,9 @@ fn k24_hostile_copy_streams_are_refused() {
         [file(b""), vec![END]].concat(),
         [file(b"a\0b"), vec![END]].concat(),
         [file(&[b'n'; 300]), vec![END]].concat(),
-        // A folder that was replaced by a link meanwhile is not entered.
-        [entry(FOLDER, b"d", &[]), link, entry(FOLDER, b"l", &[]), file(b"x"), vec![UP, UP, END]].concat(),
+        // A directory that was replaced by a link meanwhile is not entered.
+        [entry(DIRECTORY, b"d", &[]), link, entry(DIRECTORY, b"l", &[]), file(b"x"), vec![UP, UP, END]]
+            .concat(),
         [file(b"x"), vec![UP]].concat(),
         vec![UP, END],
         entry(FILE, b"x", &[0xff; 4]),
@@ -220,6 +222,6 @@ fn k24_hostile_copy_streams_are_refused() {
         assert!(received(&stream, &to).is_err(), "{}", stream.escape_ascii());
     }
     assert_eq!(fs::read_dir(&outside).unwrap().count(), 0);
-    let deep = entry(FOLDER, b"d", &[]).repeat(MAX_DEPTH + 2);
+    let deep = entry(DIRECTORY, b"d", &[]).repeat(MAX_DEPTH + 2);
     assert!(received(&deep, &to).unwrap_err().contains("too deep"));
 }

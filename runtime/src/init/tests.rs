@@ -26,12 +26,12 @@ struct Setup<'a> {
     /// The user to switch to before the init is executed.
     user: Option<u32>,
     env: &'a [&'a str],
-    folder: &'a Path,
+    directory: &'a Path,
 }
 
 impl Default for Setup<'_> {
     fn default() -> Self {
-        Self { namespace: false, user: None, env: &["PATH=/usr/bin:/bin"], folder: Path::new("/") }
+        Self { namespace: false, user: None, env: &["PATH=/usr/bin:/bin"], directory: Path::new("/") }
     }
 }
 
@@ -50,7 +50,7 @@ impl Running {
         let env: Vec<CString> = setup.env.iter().map(cstring).collect();
         let args: Vec<CString> = args.iter().map(cstring).collect();
         let program = cstring(&program);
-        let folder = CString::new(setup.folder.as_os_str().as_bytes()).unwrap();
+        let directory = CString::new(setup.directory.as_os_str().as_bytes()).unwrap();
         let image = image().unwrap();
         let pipe = || pipe_with(PipeFlags::CLOEXEC).unwrap();
         let ((reports, report), (child_input, input), (output, child_output)) = (pipe(), pipe(), pipe());
@@ -64,7 +64,7 @@ impl Running {
                 libc::dup2(child_input.as_raw_fd(), 0);
                 libc::dup2(child_output.as_raw_fd(), 1);
                 libc::dup2(child_output.as_raw_fd(), 50);
-                libc::chdir(folder.as_ptr());
+                libc::chdir(directory.as_ptr());
                 if let Some(user) = setup.user {
                     libc::setgroups(0, std::ptr::null());
                     libc::setresgid(user, user, user);
@@ -353,9 +353,9 @@ fn failing(setup: Setup<'_>, program: &str) -> (InitReport, i32) {
     (report, init.end())
 }
 
-/// Creates a file in a test's folder.
-fn file(folder: &Path, name: &str, content: &[u8], mode: u32) -> String {
-    let path = folder.join(name);
+/// Creates a file in a test's directory.
+fn file(directory: &Path, name: &str, content: &[u8], mode: u32) -> String {
+    let path = directory.join(name);
     fs::create_dir_all(path.parent().unwrap()).unwrap();
     let mut file = fs::OpenOptions::new().create_new(true).write(true).mode(mode).open(&path).unwrap();
     file.write_all(content).unwrap();
@@ -363,11 +363,11 @@ fn file(folder: &Path, name: &str, content: &[u8], mode: u32) -> String {
 }
 
 fn a_program_that_can_not_run_is_reported_with_a_reason(setup: Setup<'_>) {
-    let folder = tempfile::tempdir().unwrap();
-    let plain = file(folder.path(), "plain", b"#!/bin/sh\nexit 0\n", 0o644);
-    let junk = file(folder.path(), "junk", b"no header, and no shell either\n", 0o755);
-    let script = file(folder.path(), "script", b"#!/no/such/interpreter\n", 0o755);
-    let empty = file(folder.path(), "empty", b"", 0o755);
+    let directory = tempfile::tempdir().unwrap();
+    let plain = file(directory.path(), "plain", b"#!/bin/sh\nexit 0\n", 0o644);
+    let junk = file(directory.path(), "junk", b"no header, and no shell either\n", 0o755);
+    let script = file(directory.path(), "script", b"#!/no/such/interpreter\n", 0o755);
+    let empty = file(directory.path(), "empty", b"", 0o755);
     let inside = format!("{plain}/inside");
     for (program, errno, program_found, code) in [
         ("no-such-program", libc::ENOENT, false, 127),
@@ -375,7 +375,7 @@ fn a_program_that_can_not_run_is_reported_with_a_reason(setup: Setup<'_>) {
         ("", libc::ENOENT, false, 127),
         (script.as_str(), libc::ENOENT, true, 127),
         (plain.as_str(), libc::EACCES, false, 126),
-        (folder.path().to_str().unwrap(), libc::EACCES, false, 126),
+        (directory.path().to_str().unwrap(), libc::EACCES, false, 126),
         (inside.as_str(), libc::ENOTDIR, false, 126),
         (junk.as_str(), libc::ENOEXEC, false, 126),
         (empty.as_str(), libc::ENOEXEC, false, 126),
@@ -387,18 +387,18 @@ fn a_program_that_can_not_run_is_reported_with_a_reason(setup: Setup<'_>) {
 
 #[test]
 fn the_path_of_the_environment_is_searched() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let script = |word: &str| format!("#!/bin/sh\necho {word}\n").into_bytes();
-    file(folder.path(), "one/tool", &script("one"), 0o644);
-    file(folder.path(), "two/tool", &script("two"), 0o755);
-    file(folder.path(), "here", &script("here"), 0o755);
-    file(folder.path(), "one/barred", &script("barred"), 0o644);
-    let (one, two) = (folder.path().join("one"), folder.path().join("two"));
+    file(directory.path(), "one/tool", &script("one"), 0o644);
+    file(directory.path(), "two/tool", &script("two"), 0o755);
+    file(directory.path(), "here", &script("here"), 0o755);
+    file(directory.path(), "one/barred", &script("barred"), 0o644);
+    let (one, two) = (directory.path().join("one"), directory.path().join("two"));
     let path = format!("PATH=/no/such:/etc/passwd:{}:{}", one.display(), two.display());
     let long = format!("PATH=/{}:{}", "x".repeat(5000), two.display());
 
     let run = |env: &[&str], program: &str| {
-        let setup = Setup { env, folder: folder.path(), ..Setup::default() };
+        let setup = Setup { env, directory: directory.path(), ..Setup::default() };
         let mut init = Running::start(setup, program, &[program]);
         let report = init.report();
         if !matches!(report, Some(InitReport::Running { .. })) {
@@ -409,7 +409,11 @@ fn the_path_of_the_environment_is_searched() {
         Ok(init.output().trim().to_owned())
     };
     assert_eq!(run(&[&path], "tool"), Ok("two".to_owned()), "what can't be executed is passed over");
-    assert_eq!(run(&["PATH=:/bin"], "here"), Ok("here".to_owned()), "an empty entry is the working folder");
+    assert_eq!(
+        run(&["PATH=:/bin"], "here"),
+        Ok("here".to_owned()),
+        "an empty entry is the working directory"
+    );
     assert_eq!(run(&[&long], "tool"), Ok("two".to_owned()), "an entry that is too long is passed over");
     assert_eq!(run(&[], "true"), Ok(String::new()), "there is a default");
     let barred = InitReport::ExecFailed { errno: libc::EACCES, program_found: false };
@@ -424,7 +428,7 @@ fn the_task_gets_three_descriptors_and_default_signals(setup: Setup<'_>) {
     init.expect_running();
     let output = init.output();
     let lines: Vec<&str> = output.lines().collect();
-    // 3 is the folder that ls itself reads. Rust ignores SIGPIPE in this process, which must not be inherited.
+    // 3 is the directory that ls itself reads. Rust ignores SIGPIPE in this process, which must not be inherited.
     assert_eq!(lines[..4], ["0", "1", "2", "3"], "{output}");
     assert_eq!(lines[4..], ["0000000000000000", "0000000000000000"], "blocked, ignored: {output}");
 }

@@ -9,7 +9,7 @@ use crate::kernel::{NO_PROGRAMS, NO_SETUID, NO_WRITING, PLAIN_FILES};
 use crate::outcome::{Failure, Stage};
 use crate::spec::ContainerSpec;
 
-/// Hidden paths: each that exists is covered by an empty read-only folder or by `/dev/null`. Mesos' list and the later
+/// Hidden paths: each that exists is covered by an empty read-only directory or by `/dev/null`. Mesos' list and the later
 /// additions of the container engines.
 pub(crate) const MASKED: [&str; 13] = [
     "/proc/acpi",
@@ -52,7 +52,7 @@ pub(crate) fn is_in_dev<const N: usize>(path: &Path, names: [&str; N]) -> bool {
 /// The group of terminals, with the same id on every distribution.
 const TTY_GROUP: u32 = 5;
 
-/// Mount points that must be real folders of the image before anything is mounted or linked there.
+/// Mount points that must be real directories of the image before anything is mounted or linked there.
 pub(crate) const MOUNT_POINTS: [&str; 3] = ["dev", "proc", "sys"];
 
 /// A filesystem that is mounted for a container.
@@ -153,7 +153,7 @@ mod tests {
 
     /// Without an image, the command could find files of other containers there.
     #[test]
-    fn the_runtime_folder_is_masked_without_an_image() {
+    fn the_runtime_directory_is_masked_without_an_image() {
         let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), vec!["true".into()]);
         let ours = Path::new("/run/tepui");
         spec.rootfs = Rootfs::Directory("/srv/rootfs".into());

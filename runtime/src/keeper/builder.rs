@@ -23,8 +23,8 @@ use nix::sched::{CloneFlags, unshare};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 
 use super::devices::DeviceNode;
+use super::directories::{self, Top};
 use super::executor::InitExecutor;
-use super::folders::{self, Top};
 use super::input::{self, Input};
 use super::launch_request::LaunchRequest;
 use super::parents::{self, Parent, SharedMounts};
@@ -172,9 +172,9 @@ impl BuilderProcess<'_> {
         userns::check(spec.user_namespace, &identity)?;
         if spec.rootfs.is_image() {
             mount_points::check(root)?;
-            make_missing_folders(spec, root, spec.user_namespace.and_then(|ids| ids.on_host(0)));
+            make_missing_dirs(spec, root, spec.user_namespace.and_then(|ids| ids.on_host(0)));
         }
-        let output = ends.folder.take();
+        let output = ends.directory.take();
         filesystems::mount(mounts, spec, root, &limits, (output.as_ref(), shared.memory.as_ref()))?;
         match &spec.isolation.network {
             Network::Veth(_) | Network::Prepared(_) => {
@@ -185,7 +185,7 @@ impl BuilderProcess<'_> {
             Network::Host | Network::None => {}
         }
         let mounter =
-            VolumeMounter { mounts, spec, users, identity: &identity, root, folder: &scratch.files };
+            VolumeMounter { mounts, spec, users, identity: &identity, root, directory: &scratch.files };
         let own_devices = mounter.mount(copies, || show_sandbox(mounts, spec, root, users))?;
         let mut nodes = hosts_devices(spec)?;
         nodes.extend(own_devices);
@@ -237,21 +237,22 @@ fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Fail
 /// Creates missing mount points of a root filesystem, and checks them.
 fn create_mount_points(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<(), Failure> {
     mount_points::check(root)?;
-    make_missing_folders(spec, root, None);
+    make_missing_dirs(spec, root, None);
     if spec.isolation.network != Network::None {
         host_files::prepare(root)?;
     }
-    spec.sandbox.as_ref().map_or(Ok(()), |sandbox| sandbox::folder(root, &sandbox.target).map(drop))
+    spec.sandbox.as_ref().map_or(Ok(()), |sandbox| sandbox::directory(root, &sandbox.target).map(drop))
 }
 
-/// Creates folders that commands need and images may lack, as Docker does: the working directory, data folders, and
+/// Creates directories that commands need and images may lack, as Docker does: the working directory, data directories, and
 /// `/etc` for the files of name resolution. Obstacles are only logged here, and reported when the command starts.
-fn make_missing_folders(spec: &ContainerSpec, root: BorrowedFd<'_>, owner: Option<u32>) {
-    let all =
-        [Path::new("/etc"), spec.cwd.as_path()].into_iter().chain(spec.folders.iter().map(PathBuf::as_path));
-    for folder in all {
-        if let Err(obstacle) = folders::make(Top::root(root), folder, owner) {
-            tracing::warn!(?obstacle, folder = %folder.display(), "a folder of the image is missing");
+fn make_missing_dirs(spec: &ContainerSpec, root: BorrowedFd<'_>, owner: Option<u32>) {
+    let all = [Path::new("/etc"), spec.cwd.as_path()]
+        .into_iter()
+        .chain(spec.directories.iter().map(PathBuf::as_path));
+    for directory in all {
+        if let Err(obstacle) = directories::make(Top::root(root), directory, owner) {
+            tracing::warn!(?obstacle, directory = %directory.display(), "a directory of the image is missing");
         }
     }
 }

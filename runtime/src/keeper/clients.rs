@@ -51,7 +51,7 @@ impl Clients {
         clients
     }
 
-    /// Listens at `path`, which must lie in a folder that only root may enter.
+    /// Listens at `path`, which must lie in a directory that only root may enter.
     pub(crate) fn listen(&mut self, path: &Path) -> io::Result<()> {
         let listener = bind(path)?;
         listener.set_nonblocking(true)?;
@@ -229,7 +229,7 @@ pub(super) fn send_report(caller: &UnixStream, report: &Report, fds: &[BorrowedF
 /// the path through a descriptor is always shorter.)
 fn bind(path: &Path) -> io::Result<UnixListener> {
     let before = rustix::process::umask(Mode::from_raw_mode(0o177));
-    let listener = super::through_folder(path, |short| UnixListener::bind(short));
+    let listener = super::through_dir(path, |short| UnixListener::bind(short));
     rustix::process::umask(before);
     listener
 }
@@ -268,7 +268,7 @@ mod tests {
         let mut clients = Clients::new(ours);
         clients.listen(&path).unwrap();
         clients.announce(&Report::Started { pid: 7, at_ms: 1 });
-        let mut late = super::super::through_folder(&path, |short| UnixStream::connect(short)).unwrap();
+        let mut late = super::super::through_dir(&path, |short| UnixStream::connect(short)).unwrap();
         clients.accept();
         let reports = read_all(&mut late, &mut Decoder::default());
         assert!(matches!(reports[..], [Report::Hello { .. }, Report::Started { pid: 7, .. }]), "{reports:?}");

@@ -10,9 +10,9 @@ use rustix::fs::{
 };
 use rustix::io::Errno;
 
-use super::folders::{self, Top};
+use super::directories::{self, Top};
 use crate::isolators::filesystem::{DEVICES, LINKS};
-use crate::kernel::{ANYTHING, FOLDER, chown, openat2};
+use crate::kernel::{ANYTHING, DIRECTORY, chown, openat2};
 use crate::outcome::{Failure, OrFailure, Stage};
 
 /// Entries of `/dev` that belong to the container and aren't copied from the host.
@@ -47,21 +47,21 @@ impl DeviceNode {
             return Err(io::ErrorKind::InvalidInput.into());
         };
         let made;
-        let folder = if above.as_os_str().is_empty() {
+        let directory = if above.as_os_str().is_empty() {
             dev
         } else {
-            let found = folders::make(Top::folder(dev), above, None);
-            made = found.map_err(|_| io::Error::other("a volume has something else in its way"))?.folder;
+            let found = directories::make(Top::directory(dev), above, None);
+            made = found.map_err(|_| io::Error::other("a volume has something else in its way"))?.directory;
             made.as_fd()
         };
         let (kind, permissions) = (FileType::from_raw_mode(self.mode), Mode::from_raw_mode(self.mode));
-        mknodat(folder, name, kind, permissions, self.number)?;
+        mknodat(directory, name, kind, permissions, self.number)?;
         let on_host = |id| if id == 0 { root_user } else { id };
-        chown(folder, name, (on_host(self.owner.0), on_host(self.owner.1)))
+        chown(directory, name, (on_host(self.owner.0), on_host(self.owner.1)))
     }
 }
 
-/// All device nodes in a folder of the host and below it; the folder is `/dev` except in tests.
+/// All device nodes in a directory of the host and below it; the directory is `/dev` except in tests.
 pub(super) fn list(dev: &Path) -> Result<Vec<DeviceNode>, Failure> {
     let mut devices = Vec::new();
     let what = format_args!("can't list the devices in {}", dev.display());
@@ -69,8 +69,8 @@ pub(super) fn list(dev: &Path) -> Result<Vec<DeviceNode>, Failure> {
     Ok(devices)
 }
 
-fn collect(folder: &Path, shown: &Path, devices: &mut Vec<DeviceNode>) -> io::Result<()> {
-    for entry in fs::read_dir(folder)? {
+fn collect(directory: &Path, shown: &Path, devices: &mut Vec<DeviceNode>) -> io::Result<()> {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let (path, shown) = (entry.path(), shown.join(entry.file_name()));
         if CONTAINER_ENTRIES.iter().any(|own| shown == Path::new("/dev").join(own)) {
@@ -100,7 +100,7 @@ pub(super) fn make(root: BorrowedFd<'_>, mut nodes: Vec<DeviceNode>, root_user: 
     let failed = |path: &Path, error: &io::Error| {
         Failure::host(Stage::Rootfs, format_args!("can't make the container's {}", path.display()), error)
     };
-    let dev = openat2(root, "dev", FOLDER, Mode::empty(), INSIDE);
+    let dev = openat2(root, "dev", DIRECTORY, Mode::empty(), INSIDE);
     let dev = dev.map_err(|errno| failed(Path::new("/dev"), &errno.into()))?;
     // The permissions must not be reduced by the umask.
     let mask = rustix::process::umask(Mode::empty());

@@ -14,20 +14,20 @@ use rustix::io::Errno;
 
 use crate::cgroups::Cgroups;
 use crate::isolators::filesystem::filesystems;
-use crate::kernel::{FOLDER, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, PLAIN_FILES, openat2};
+use crate::kernel::{DIRECTORY, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, PLAIN_FILES, openat2};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::ContainerSpec;
 
-/// The folder in which programs look for the output of PID 1.
+/// The directory in which programs look for the output of PID 1.
 const OUTPUT: &str = "proc/1/fd";
 const CGROUPS: &str = "sys/fs/cgroup";
 const SHM: &str = "dev/shm";
 
-/// A detached mount of a cgroup folder with limits, and its name.
-pub(super) type LimitFolder = (&'static str, OwnedFd);
+/// A detached mount of a cgroup directory with limits, and its name.
+pub(super) type LimitDir = (&'static str, OwnedFd);
 
-/// Opens the cgroup folders with the limits, while the host's cgroups are still visible.
-pub(super) fn open_limits(mounts: &dyn Mounts, spec: &ContainerSpec, cgroups: &Cgroups) -> Vec<LimitFolder> {
+/// Opens the cgroup directories with the limits, while the host's cgroups are still visible.
+pub(super) fn open_limits(mounts: &dyn Mounts, spec: &ContainerSpec, cgroups: &Cgroups) -> Vec<LimitDir> {
     // Without a cgroup namespace the container sees no cgroups.
     if !spec.isolation.cgroup {
         return Vec::new();
@@ -39,20 +39,20 @@ pub(super) fn open_limits(mounts: &dyn Mounts, spec: &ContainerSpec, cgroups: &C
             }
             Ok(mount)
         });
-        // Folders of unused controllers don't exist.
+        // Directories of unused controllers don't exist.
         mount.ok().map(|mount| (name, mount))
     };
-    cgroups.shown_folders(spec.exposes_host).into_iter().filter_map(open).collect()
+    cgroups.shown_dirs(spec.exposes_host).into_iter().filter_map(open).collect()
 }
 
-/// Mounts all filesystems below `root`, whose `dev`, `proc` and `sys` must be real folders. The calling process must be
+/// Mounts all filesystems below `root`, whose `dev`, `proc` and `sys` must be real directories. The calling process must be
 /// the container's first. `output` and `memory` are detached mounts for `/proc/1/fd`, and for `/dev/shm` if another
 /// container's is used.
 pub(super) fn mount(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
     root: BorrowedFd<'_>,
-    limits: &[LimitFolder],
+    limits: &[LimitDir],
     (output, memory): (Option<&OwnedFd>, Option<&OwnedFd>),
 ) -> Result<(), Failure> {
     for one in filesystems(spec) {
@@ -83,30 +83,30 @@ fn show_limits(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
     root: BorrowedFd<'_>,
-    limits: &[LimitFolder],
+    limits: &[LimitDir],
 ) -> io::Result<()> {
     match limits {
         [] => return Ok(()),
         [("", only)] => return attach(mounts, only.as_fd(), root, CGROUPS),
         _ => {}
     }
-    let folder = mounts.tmpfs(0o755)?;
+    let directory = mounts.tmpfs(0o755)?;
     for (name, _) in limits {
-        mkdirat(&folder, *name, Mode::from_raw_mode(0o755))?;
+        mkdirat(&directory, *name, Mode::from_raw_mode(0o755))?;
     }
     if !spec.exposes_host {
-        mounts.restrict(folder.as_fd(), NO_WRITING)?;
+        mounts.restrict(directory.as_fd(), NO_WRITING)?;
     }
-    attach(mounts, folder.as_fd(), root, CGROUPS)?;
+    attach(mounts, directory.as_fd(), root, CGROUPS)?;
     limits
         .iter()
         .try_for_each(|(name, mount)| attach(mounts, mount.as_fd(), root, &format!("{CGROUPS}/{name}")))
 }
 
-/// Attaches a mount to a folder below `root`, and creates the last component of the path if missing.
+/// Attaches a mount to a directory below `root`, and creates the last component of the path if missing.
 fn attach(mounts: &dyn Mounts, mount: BorrowedFd<'_>, root: BorrowedFd<'_>, at: &str) -> io::Result<()> {
     let open = |at: &str| {
-        openat2(root, at, FOLDER, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS)
+        openat2(root, at, DIRECTORY, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS)
     };
     let target = match open(at) {
         Err(Errno::NOENT) => {
@@ -136,7 +136,7 @@ mod tests {
         spec
     }
 
-    /// Mounts everything below a folder with the minimum content of an image.
+    /// Mounts everything below a directory with the minimum content of an image.
     fn mounted(kernel: &Recording, spec: &ContainerSpec, prepare: impl Fn(&Path)) -> Result<(), Failure> {
         let dir = tempfile::tempdir().unwrap();
         for name in ["dev", "proc/1/fd", "sys/fs/cgroup"] {

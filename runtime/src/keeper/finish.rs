@@ -21,22 +21,22 @@ const CGROUP_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 const RESERVED_BYTES: u64 = 4 << 10;
 
 /// Reserves space for the exit record, so that it can be written even if the disk is full later.
-pub(crate) fn reserve(folder: &ContainerDir) -> Result<(), Failure> {
-    let made = open_draft(&draft(folder.path())).and_then(|file| {
+pub(crate) fn reserve(directory: &ContainerDir) -> Result<(), Failure> {
+    let made = open_draft(&draft(directory.path())).and_then(|file| {
         match fallocate(&file, FallocateFlags::KEEP_SIZE, 0, RESERVED_BYTES) {
             // Some filesystems don't support it.
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
             Err(errno) => Err(errno.into()),
         }
     });
-    let what = format_args!("can't make room for the exit record in {}", folder.path().display());
+    let what = format_args!("can't make room for the exit record in {}", directory.path().display());
     made.or_failure(Stage::Prepare, what)
 }
 
 /// Whether a keeper has called [`reserve`], which it does before it creates any process. True if that can't be
 /// determined.
-pub(crate) fn has_reserved(folder: &ContainerDir) -> bool {
-    [draft(folder.path()), folder.join(ContainerDir::EXIT)]
+pub(crate) fn has_reserved(directory: &ContainerDir) -> bool {
+    [draft(directory.path()), directory.join(ContainerDir::EXIT)]
         .iter()
         .any(|file| file.try_exists().unwrap_or(true))
 }
@@ -44,11 +44,11 @@ pub(crate) fn has_reserved(folder: &ContainerDir) -> bool {
 /// Writes the exit record, removes the container's remains, and returns the final record.
 pub(crate) fn finish(
     mut outcome: ContainerOutcome,
-    folder: &ContainerDir,
+    directory: &ContainerDir,
     cgroups: Option<&Cgroups>,
 ) -> ContainerOutcome {
     let mut left = Vec::new();
-    if let Err(error) = write_record(folder.path(), &outcome) {
+    if let Err(error) = write_record(directory.path(), &outcome) {
         left.push(format!("the exit record could not be written: {error}"));
     }
     if let Some(cgroups) = cgroups
@@ -63,7 +63,7 @@ pub(crate) fn finish(
             Err(error) => left.push(chain(&error)),
         }
     }
-    match fs::remove_file(folder.join(ContainerDir::SOCKET)) {
+    match fs::remove_file(directory.join(ContainerDir::SOCKET)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => left.push(error.to_string()),
         _ => {}
     }
@@ -72,7 +72,7 @@ pub(crate) fn finish(
     }
     if let (ContainerOutcome::Exited(record), false) = (&mut outcome, left.is_empty()) {
         record.left_behind = left;
-        if let Err(error) = write_record(folder.path(), &outcome) {
+        if let Err(error) = write_record(directory.path(), &outcome) {
             tracing::error!(%error, "the exit record could not be written");
         }
     }
@@ -84,19 +84,19 @@ fn reap_all() {
     while let Ok(_) | Err(Errno::INTR) = wait(WaitOptions::empty()) {}
 }
 
-fn write_record(folder: &Path, outcome: &ContainerOutcome) -> io::Result<()> {
+fn write_record(directory: &Path, outcome: &ContainerOutcome) -> io::Result<()> {
     let bytes = serde_json::to_vec(outcome)?;
-    let draft = draft(folder);
+    let draft = draft(directory);
     let mut file = open_draft(&draft)?;
     file.write_all(&bytes)?;
     file.set_len(bytes.len() as u64)?;
     file.sync_all()?;
-    // The folder needs no flush: after a power loss the container is gone as well.
-    fs::rename(&draft, folder.join(ContainerDir::EXIT))
+    // The directory needs no flush: after a power loss the container is gone as well.
+    fs::rename(&draft, directory.join(ContainerDir::EXIT))
 }
 
-fn draft(folder: &Path) -> PathBuf {
-    folder.join("exit.json.tmp")
+fn draft(directory: &Path) -> PathBuf {
+    directory.join("exit.json.tmp")
 }
 
 /// Doesn't truncate the file, which would release the reserved space.
@@ -116,23 +116,23 @@ mod tests {
     #[test]
     fn the_record_is_written_into_its_reserved_space() {
         let dir = tempfile::tempdir().unwrap();
-        let folder = RuntimeConfig::new(dir.path()).folder(&ContainerId::new("c").unwrap());
-        fs::create_dir_all(folder.path()).unwrap();
-        reserve(&folder).unwrap();
-        let room = fs::metadata(draft(folder.path())).unwrap();
+        let directory = RuntimeConfig::new(dir.path()).directory(&ContainerId::new("c").unwrap());
+        fs::create_dir_all(directory.path()).unwrap();
+        reserve(&directory).unwrap();
+        let room = fs::metadata(draft(directory.path())).unwrap();
         assert!((room.len(), room.blocks() * 512 >= RESERVED_BYTES) == (0, true), "{room:?}");
         assert_eq!(room.mode() & 0o777, 0o600);
         let outcome = ContainerOutcome::Failed(Failure::new(Stage::Build, FailureKind::Host, "why"));
-        let mut longer = open_draft(&draft(folder.path())).unwrap();
+        let mut longer = open_draft(&draft(directory.path())).unwrap();
         assert!(
             longer.metadata().unwrap().blocks() * 512 >= RESERVED_BYTES,
             "the room is kept when it is opened"
         );
         longer.write_all(&[b'x'; 2000]).unwrap();
-        write_record(folder.path(), &outcome).unwrap();
-        let record = fs::metadata(folder.join(ContainerDir::EXIT)).unwrap();
+        write_record(directory.path(), &outcome).unwrap();
+        let record = fs::metadata(directory.join(ContainerDir::EXIT)).unwrap();
         assert_eq!(record.ino(), room.ino());
-        let text = fs::read(folder.join(ContainerDir::EXIT)).unwrap();
+        let text = fs::read(directory.join(ContainerDir::EXIT)).unwrap();
         assert_eq!(serde_json::from_slice::<ContainerOutcome>(&text).unwrap(), outcome);
     }
 

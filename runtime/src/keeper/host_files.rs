@@ -7,7 +7,9 @@ use std::path::Path;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, unlinkat};
 use rustix::io::Errno;
 
-use crate::kernel::{ANYTHING, FOLDER, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, file_type, find, openat2};
+use crate::kernel::{
+    ANYTHING, DIRECTORY, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, file_type, find, openat2,
+};
 use crate::outcome::{Failure, OrFailure, Stage};
 
 /// Files of `/etc` for name resolution.
@@ -53,12 +55,12 @@ fn find_in_etc(root: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
 }
 
 /// Opens the file to mount on, and creates it when missing; `None` when the image has something else there (no `/etc`,
-/// a folder).
+/// a directory).
 pub(super) fn target(root: BorrowedFd<'_>, name: &str) -> io::Result<Option<OwnedFd>> {
     if !matches!(find_in_etc(root, name), Err(Errno::NOENT)) {
         return existing(root, name);
     }
-    let etc = match find(root, "etc", FOLDER) {
+    let etc = match find(root, "etc", DIRECTORY) {
         Ok(etc) => etc,
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(None),
         Err(errno) => return Err(errno.into()),

@@ -23,7 +23,7 @@ use crate::cgroups::{Cgroups, Layout};
 use crate::config::ContainerDir;
 use crate::isolators::devices::Policy;
 use crate::isolators::seccomp::Filter;
-use crate::kernel::{linux, open_folder};
+use crate::kernel::{linux, open_dir};
 use crate::liveness;
 use crate::network::dns_forwarder;
 use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage, chain};
@@ -35,12 +35,12 @@ mod builder;
 mod checks;
 mod clients;
 mod devices;
+mod directories;
 mod event_loop;
 mod executor;
 mod exit_status;
 mod filesystems;
 pub(crate) mod finish;
-mod folders;
 mod handover;
 mod host_files;
 mod input;
@@ -117,9 +117,9 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>) -> i32 {
         tracing::error!(%error, "a later caller will take this keeper for dead");
     }
     daemonize();
-    let folder = request.config.folder(&request.spec.id);
+    let directory = request.config.directory(&request.spec.id);
     let mut clients = Clients::new(caller);
-    let (outcome, mounts) = run_container(request, &folder, &mut clients);
+    let (outcome, mounts) = run_container(request, &directory, &mut clients);
     clients.announce(&match outcome {
         ContainerOutcome::Exited(record) => Report::Exited(record),
         ContainerOutcome::Failed(failure) => Report::Failed(failure),
@@ -148,21 +148,21 @@ fn daemonize() {
 /// Runs a container from the launch request to the outcome, and cleans up all but its mount namespace.
 fn run_container(
     request: LaunchRequest,
-    folder: &ContainerDir,
+    directory: &ContainerDir,
     clients: &mut Clients,
 ) -> (ContainerOutcome, Option<File>) {
     let prepared = clients
-        .listen(&folder.join(ContainerDir::SOCKET))
+        .listen(&directory.join(ContainerDir::SOCKET))
         .or_failure(Stage::Prepare, "the keeper can't open its socket")
-        .and_then(|()| finish::reserve(folder))
+        .and_then(|()| finish::reserve(directory))
         .and_then(|()| make_cgroups(&request));
     match prepared {
         Ok(cgroups) => {
             let ended = supervise(request, &cgroups, clients);
             let (outcome, mounts) = ended.unwrap_or_else(|failure| (ContainerOutcome::Failed(failure), None));
-            (finish::finish(outcome, folder, Some(&cgroups)), mounts)
+            (finish::finish(outcome, directory, Some(&cgroups)), mounts)
         }
-        Err(failure) => (finish::finish(ContainerOutcome::Failed(failure), folder, None), None),
+        Err(failure) => (finish::finish(ContainerOutcome::Failed(failure), directory, None), None),
     }
 }
 
@@ -211,12 +211,12 @@ pub(crate) fn unix_ms() -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Calls `act` with a short path for `path`, through a descriptor of its folder: a socket address holds 107 bytes, and
+/// Calls `act` with a short path for `path`, through a descriptor of its directory: a socket address holds 107 bytes, and
 /// a container's path may be longer.
-pub(crate) fn through_folder<T>(path: &Path, act: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
-    let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
+pub(crate) fn through_dir<T>(path: &Path, act: impl FnOnce(&Path) -> io::Result<T>) -> io::Result<T> {
+    let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::Error::from(io::ErrorKind::InvalidInput));
     };
-    let folder = open_folder(folder)?;
-    act(&Path::new("/proc/self/fd").join(folder.as_raw_fd().to_string()).join(name))
+    let directory = open_dir(directory)?;
+    act(&Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(name))
 }

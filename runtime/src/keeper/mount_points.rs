@@ -1,7 +1,7 @@
 //! Checks an image's mount points.
 //!
-//! An image whose `/dev` is a link to a folder of the host would have devices made there (CVE-2026-41579 in runc). So
-//! the mount points are opened without following links, created when missing, and refused when they aren't folders.
+//! An image whose `/dev` is a link to a directory of the host would have devices made there (CVE-2026-41579 in runc). So
+//! the mount points are opened without following links, created when missing, and refused when they aren't directories.
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat};
 use rustix::io::Errno;
 
 use crate::isolators::filesystem::MOUNT_POINTS;
-use crate::kernel::{FOLDER, openat2};
+use crate::kernel::{DIRECTORY, openat2};
 use crate::outcome::{Failure, Stage};
 
 /// Checks the mount points of the container's own filesystems below `root`, and creates missing ones.
@@ -40,7 +40,7 @@ fn check_one(root: BorrowedFd<'_>, name: &str) -> Result<(), Failure> {
 
 fn open(root: BorrowedFd<'_>, name: &str) -> rustix::io::Result<OwnedFd> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-    openat2(root, name, FOLDER | OFlags::NOFOLLOW, Mode::empty(), resolve)
+    openat2(root, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty(), resolve)
 }
 
 #[cfg(test)]

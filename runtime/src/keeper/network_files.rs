@@ -14,13 +14,13 @@ use crate::kernel::{Mounts, chown};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::ContainerSpec;
 
-/// Creates the files in `folder`, which is removed with the container, and binds them over the files of that name below
+/// Creates the files in `directory`, which is removed with the container, and binds them over the files of that name below
 /// `root`.
 pub(crate) fn bind(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
     root: BorrowedFd<'_>,
-    folder: &Path,
+    directory: &Path,
 ) -> Result<(), Failure> {
     let (name, network) = (host_name(spec), &spec.isolation.network);
     let files = [
@@ -30,7 +30,7 @@ pub(crate) fn bind(
     ];
     files.iter().try_for_each(|(file, content)| {
         let what = format_args!("can't make /etc/{file} of the container");
-        bind_one(mounts, spec, root, &folder.join(file), content).or_failure(Stage::Rootfs, what)
+        bind_one(mounts, spec, root, &directory.join(file), content).or_failure(Stage::Rootfs, what)
     })
 }
 

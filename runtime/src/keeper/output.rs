@@ -9,7 +9,7 @@ use rustix::fs::{FileType, Mode, OFlags, openat};
 
 use super::ownership;
 use super::rotate::StdioPipes;
-use crate::kernel::{chown, file_type, open_folder};
+use crate::kernel::{chown, file_type, open_dir};
 use crate::outcome::{Failure, FailureKind, Stage};
 use crate::plan::ExecUser;
 use crate::spec::ContainerSpec;
@@ -23,7 +23,7 @@ pub(super) fn open(
 ) -> Result<[Option<OwnedFd>; 3], Failure> {
     let owner = &ownership::on_disk(spec, identity);
     if let Some(sandbox) = &spec.sandbox {
-        own_folder(&sandbox.source, owner, spec.owns_sandbox_content)
+        own_dir(&sandbox.source, owner, spec.owns_sandbox_content)
             .map_err(|error| failed("give the sandbox to its user", &sandbox.source, &error))?;
     }
     for path in [&spec.stdout, &spec.stderr].into_iter().flatten() {
@@ -58,20 +58,20 @@ fn failed(what: &str, path: &Path, error: &io::Error) -> Failure {
     Failure::new(Stage::Output, kind, format!("can't {what} {}: {error}", path.display()))
 }
 
-fn own_folder(path: &Path, identity: &ExecUser, with_content: bool) -> io::Result<()> {
+fn own_dir(path: &Path, identity: &ExecUser, with_content: bool) -> io::Result<()> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let folder = rustix::fs::open(path, flags, Mode::empty())?;
+    let directory = rustix::fs::open(path, flags, Mode::empty())?;
     if with_content {
-        ownership::give_content(&folder, identity)?;
+        ownership::give_content(&directory, identity)?;
     }
-    chown(folder, "", (identity.uid, identity.gid))
+    chown(directory, "", (identity.uid, identity.gid))
 }
 
 fn open_file(path: &Path, identity: &ExecUser) -> io::Result<OwnedFd> {
-    let (Some(folder), Some(name)) = (path.parent(), path.file_name()) else {
+    let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
         return Err(io::Error::other("it names no file"));
     };
-    let folder = open_folder(folder)?;
+    let directory = open_dir(directory)?;
     // NONBLOCK: opening a FIFO of that name must not wait for a reader.
     let flags = OFlags::WRONLY
         | OFlags::APPEND
@@ -80,7 +80,7 @@ fn open_file(path: &Path, identity: &ExecUser) -> io::Result<OwnedFd> {
         | OFlags::NONBLOCK
         | OFlags::NOCTTY
         | OFlags::CLOEXEC;
-    let file = openat(&folder, name, flags, Mode::from_raw_mode(0o644))?;
+    let file = openat(&directory, name, flags, Mode::from_raw_mode(0o644))?;
     if file_type(&file)? != FileType::RegularFile {
         return Err(io::Error::other("it is not a regular file; remove what lies there"));
     }
@@ -103,16 +103,16 @@ mod tests {
     }
 
     #[test]
-    fn a_link_a_fifo_and_a_folder_in_the_way_are_refused() {
+    fn a_link_a_fifo_and_a_directory_in_the_way_are_refused() {
         let dir = tempfile::tempdir().unwrap();
         let canary = dir.path().join("canary");
         fs::write(&canary, "kept").unwrap();
-        let (link, fifo, folder) =
-            (dir.path().join("link"), dir.path().join("fifo"), dir.path().join("folder"));
+        let (link, fifo, directory) =
+            (dir.path().join("link"), dir.path().join("fifo"), dir.path().join("directory"));
         symlink(&canary, &link).unwrap();
         rustix::fs::mknodat(rustix::fs::CWD, &fifo, FileType::Fifo, Mode::RWXU, 0).unwrap();
-        fs::create_dir(&folder).unwrap();
-        for path in [&link, &fifo, &folder] {
+        fs::create_dir(&directory).unwrap();
+        for path in [&link, &fifo, &directory] {
             assert!(open_file(path, &me()).is_err(), "{}", path.display());
         }
         assert_eq!(fs::read_to_string(canary).unwrap(), "kept");

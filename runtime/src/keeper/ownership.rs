@@ -19,7 +19,7 @@ use crate::liveness::wait_until;
 use crate::plan::ExecUser;
 use crate::spec::ContainerSpec;
 
-const FOLDER: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
+const DIR: OFlags = OFlags::RDONLY.union(OFlags::DIRECTORY).union(OFlags::CLOEXEC);
 const INSIDE: ResolveFlags =
     ResolveFlags::BENEATH.union(ResolveFlags::NO_SYMLINKS).union(ResolveFlags::NO_XDEV);
 
@@ -52,7 +52,7 @@ pub(super) fn on_disk(spec: &ContainerSpec, user: &ExecUser) -> ExecUser {
 pub(super) fn grant_volume(volume: &OwnedFd, spec: &ContainerSpec, user: &ExecUser) -> io::Result<()> {
     let is_root = user.uid == 0;
     let user = on_disk(spec, user);
-    let directory = openat(volume, ".", FOLDER, Mode::empty())?;
+    let directory = openat(volume, ".", DIR, Mode::empty())?;
     if !is_root && fstat(&directory)?.st_uid == user.uid {
         return Ok(());
     }
@@ -102,9 +102,9 @@ fn add_acl_entry(directory: &OwnedFd, mode: u32, uid: u32) -> Result<(), Errno> 
     fsetxattr(directory, ACL_ATTRIBUTE, &acl, XattrFlags::empty())
 }
 
-/// Gives the folder's content to the user, but not the folder itself.
-pub(super) fn give_content(folder: &OwnedFd, user: &ExecUser) -> io::Result<()> {
-    walk(folder, |parent, name, _| chown(parent, name, (user.uid, user.gid)))
+/// Gives the directory's content to the user, but not the directory itself.
+pub(super) fn give_content(dir: &OwnedFd, user: &ExecUser) -> io::Result<()> {
+    walk(dir, |parent, name, _| chown(parent, name, (user.uid, user.gid)))
 }
 
 /// Replaces the uid and gid 0 by the id of the container's root in a directory tree, if the two differ. Containers
@@ -130,7 +130,7 @@ pub(super) fn remap_root(directory: &OwnedFd, spec: &ContainerSpec) -> io::Resul
 fn walk(top: &OwnedFd, visit: impl Fn(&OwnedFd, &CStr, &Stat) -> io::Result<()>) -> io::Result<()> {
     let mut waiting = vec![PathBuf::from(".")];
     while let Some(path) = waiting.pop() {
-        let parent = match openat2(top, path.as_path(), FOLDER, Mode::empty(), INSIDE) {
+        let parent = match openat2(top, path.as_path(), DIR, Mode::empty(), INSIDE) {
             Err(Errno::XDEV | Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::NAMETOOLONG) => continue,
             other => other?,
         };
@@ -163,20 +163,20 @@ mod tests {
 
     #[test]
     #[ignore = "needs root"]
-    fn only_the_content_of_the_folder_changes_its_owner() {
+    fn only_the_content_of_the_directory_changes_its_owner() {
         testkit::require_root();
         let outside = tempfile::tempdir().unwrap();
-        let folder = outside.path().join("folder");
-        fs::create_dir_all(folder.join("a/b")).unwrap();
-        fs::write(folder.join("a/b/tool"), "").unwrap();
-        fs::set_permissions(folder.join("a/b/tool"), fs::Permissions::from_mode(0o4755)).unwrap();
+        let dir = outside.path().join("directory");
+        fs::create_dir_all(dir.join("a/b")).unwrap();
+        fs::write(dir.join("a/b/tool"), "").unwrap();
+        fs::set_permissions(dir.join("a/b/tool"), fs::Permissions::from_mode(0o4755)).unwrap();
         fs::write(outside.path().join("canary"), "").unwrap();
-        symlink("../canary", folder.join("link")).unwrap();
-        symlink("..", folder.join("up")).unwrap();
+        symlink("../canary", dir.join("link")).unwrap();
+        symlink("..", dir.join("up")).unwrap();
         let user = ExecUser { uid: 33, gid: 34, ..ExecUser::default() };
-        give_content(&File::open(&folder).unwrap().into(), &user).unwrap();
+        give_content(&File::open(&dir).unwrap().into(), &user).unwrap();
         let owner = |name: &str| {
-            let found = fs::symlink_metadata(folder.join(name)).unwrap();
+            let found = fs::symlink_metadata(dir.join(name)).unwrap();
             (found.uid(), found.gid())
         };
         for name in ["a", "a/b", "a/b/tool", "link", "up"] {
@@ -186,6 +186,6 @@ mod tests {
             assert_eq!(owner(name), (0, 0), "{name}");
         }
         // The kernel removes the set-uid bit when a file changes its owner.
-        assert_eq!(fs::metadata(folder.join("a/b/tool")).unwrap().mode() & 0o7777, 0o755);
+        assert_eq!(fs::metadata(dir.join("a/b/tool")).unwrap().mode() & 0o7777, 0o755);
     }
 }

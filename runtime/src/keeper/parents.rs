@@ -21,7 +21,7 @@ use rustix::process::{Pid, PidfdFlags, chroot, fchdir, pidfd_open};
 use super::host_files;
 use super::launch_request::{FirstProcess, LaunchRequest};
 use crate::config::{ContainerDir, RuntimeConfig};
-use crate::kernel::{FOLDER, Mounts, PLAIN_FILES, find, open_folder};
+use crate::kernel::{DIRECTORY, Mounts, PLAIN_FILES, find, open_dir};
 use crate::liveness::{self, KeeperState};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan;
@@ -101,7 +101,7 @@ impl Parent {
     }
 
     fn join(&self, mounts: &dyn Mounts, shared: &mut SharedMounts) -> io::Result<()> {
-        let (home, root) = (File::open("/proc/thread-self/ns/mnt")?, open_folder(Path::new("/"))?);
+        let (home, root) = (File::open("/proc/thread-self/ns/mnt")?, open_dir(Path::new("/"))?);
         setns(&self.process, self.kinds | CloneFlags::CLONE_NEWNS)?;
         let copied = self.copy_mounts(mounts, shared);
         setns(&home, CloneFlags::CLONE_NEWNS)?;
@@ -113,14 +113,14 @@ impl Parent {
 
     /// Must be called in the parent's mount namespace.
     fn copy_mounts(&self, mounts: &dyn Mounts, shared: &mut SharedMounts) -> io::Result<()> {
-        let root = open_folder(Path::new("/"))?;
+        let root = open_dir(Path::new("/"))?;
         let copy = |found: OwnedFd| {
             let mount = mounts.clone_found(found.as_fd())?;
             mounts.restrict(mount.as_fd(), PLAIN_FILES)?;
             Ok::<OwnedFd, io::Error>(mount)
         };
         if self.kinds.contains(CloneFlags::CLONE_NEWIPC) {
-            shared.memory = Some(copy(find(&root, "dev/shm", FOLDER)?)?);
+            shared.memory = Some(copy(find(&root, "dev/shm", DIRECTORY)?)?);
         }
         if self.kinds.contains(CloneFlags::CLONE_NEWNET) {
             for name in host_files::FILES {
@@ -149,7 +149,7 @@ fn own_namespaces(pid: i32) -> io::Result<CloneFlags> {
 fn is_first_process(first: &FirstProcess, config: &RuntimeConfig) -> io::Result<bool> {
     let status = fs::read_to_string(format!("/proc/{}/status", first.pid))?;
     let parent = status.lines().find_map(|line| line.strip_prefix("PPid:")).map(str::trim);
-    let log = config.folder(&first.container).join(ContainerDir::LOG);
+    let log = config.directory(&first.container).join(ContainerDir::LOG);
     let is_keeper = liveness::keeper_state(&log) == KeeperState::Running(first.keeper);
     Ok(is_keeper && parent == Some(first.keeper.to_string().as_str()))
 }

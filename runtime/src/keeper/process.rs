@@ -151,7 +151,7 @@ impl ContainerProcess {
 
     /// The last steps that can be refused with a reason. The process has the command's user and capabilities.
     pub(super) fn finish_setup(&self, reports: BorrowedFd<'_>) -> Result<(), Failure> {
-        self.enter_folder()?;
+        self.enter_dir()?;
         match &self.action {
             Action::Execute { program, env, .. } => program::find(program, env).map(drop)?,
             Action::Wait { .. } => {}
@@ -180,7 +180,7 @@ impl ContainerProcess {
 
     /// Changes to the working directory. access(2) checks without the capabilities that are dropped when the command
     /// starts.
-    fn enter_folder(&self) -> Result<(), Failure> {
+    fn enter_dir(&self) -> Result<(), Failure> {
         let own = self.cwd.as_path();
         let is_closed = self.may_start_in_root && access(own, Access::EXEC_OK).is_err();
         let cwd = if is_closed { Path::new("/") } else { own };

@@ -17,7 +17,7 @@ pub(super) fn enter(cwd: &Path) -> Result<(), Failure> {
     if let Err(error) = std::env::set_current_dir(cwd) {
         return refused(error.to_string());
     }
-    // A folder of the host that leaked in as a descriptor has no path in here (CVE-2024-21626).
+    // A directory of the host that leaked in as a descriptor has no path in here (CVE-2024-21626).
     match rustix::process::getcwd(Vec::new()) {
         Ok(path) if path.as_bytes().first() == Some(&b'/') => Ok(()),
         _ => refused("it lies outside of the container".to_owned()),
@@ -32,8 +32,8 @@ pub(super) fn find(program: &str, env: &[CString]) -> Result<PathBuf, Failure> {
     let path = env.iter().find_map(|entry| entry.to_bytes().strip_prefix(b"PATH="));
     let path = String::from_utf8_lossy(path.unwrap_or_default()).into_owned();
     let mut refused = None;
-    for folder in path.split(':') {
-        let file = Path::new(if folder.is_empty() { "." } else { folder }).join(program);
+    for directory in path.split(':') {
+        let file = Path::new(if directory.is_empty() { "." } else { directory }).join(program);
         match check_file(&file) {
             Ok(()) => return Ok(file),
             Err(failure) if failure.kind == FailureKind::ProgramNotFound => {}

@@ -8,7 +8,7 @@ use rustix::io::Errno;
 use crate::kernel::{self, ANYTHING, Mounts, NO_WRITING, PLAIN_FILES, file_type};
 use crate::outcome::{Failure, OrFailure, Stage};
 
-/// Below `root`, covers files at the `masked` paths with `null` and folders with empty ones, and makes the `read_only`
+/// Below `root`, covers files at the `masked` paths with `null` and directories with empty ones, and makes the `read_only`
 /// paths read-only. Missing paths are skipped.
 pub(super) fn protect(
     mounts: &dyn Mounts,
@@ -59,8 +59,8 @@ mod tests {
 
     fn protected(kernel: &Recording) -> Result<(), Failure> {
         let dir = tempfile::tempdir().unwrap();
-        for folder in ["proc/sys", "sys/firmware"] {
-            fs::create_dir_all(dir.path().join(folder)).unwrap();
+        for directory in ["proc/sys", "sys/firmware"] {
+            fs::create_dir_all(dir.path().join(directory)).unwrap();
         }
         fs::write(dir.path().join("proc/kcore"), "").unwrap();
         let (root, null) = (File::open(dir.path()).unwrap(), File::open("/dev/null").unwrap());

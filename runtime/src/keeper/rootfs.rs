@@ -1,7 +1,7 @@
 //! Mounts the root filesystem where only the builder sees it.
 //!
 //! Everything is in a small tmpfs that covers the host's cgroups, in a private mount namespace: `rootfs/` (the mount
-//! point), `files/` (files generated for the container), and for a user namespace `layers/`. The cgroups' folder exists
+//! point), `files/` (files generated for the container), and for a user namespace `layers/`. The cgroups' directory exists
 //! on every host, and every user can access it. When the builder leaves the namespace or exits, all mounts are gone.
 use std::fs;
 use std::io;
@@ -9,14 +9,14 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use super::userns::UserNamespace;
-use crate::kernel::{Mounts, NO_DEVICES, Overlay, open_folder};
+use crate::kernel::{Mounts, NO_DEVICES, Overlay, open_dir};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::Rootfs;
 
 /// Mount point of the host's cgroups, until a tmpfs covers them.
 pub(super) const CGROUPS: &str = "/sys/fs/cgroup";
 
-/// The folders in the tmpfs.
+/// The directories in the tmpfs.
 #[derive(Clone, Debug)]
 pub(crate) struct ScratchDirs {
     pub rootfs: PathBuf,
@@ -36,7 +36,7 @@ impl ScratchDirs {
 /// Assembles and mounts a root filesystem.
 pub(crate) struct RootfsMounter<'a> {
     pub mounts: &'a dyn Mounts,
-    /// The folder on which the tmpfs with everything else is mounted.
+    /// The directory on which the tmpfs with everything else is mounted.
     pub mount: &'a Path,
     /// The container's own user namespace, if it has one.
     pub users: Option<&'a UserNamespace>,
@@ -52,7 +52,7 @@ impl RootfsMounter<'_> {
 
     /// Enters the private namespace, which starts with the host's mounts.
     pub(crate) fn enter(&self, rootfs: &Rootfs) -> Result<(), Failure> {
-        check_folders(rootfs)?;
+        check_dirs(rootfs)?;
         let entered = self.mounts.enter_private_namespace();
         entered.map_err(|error| self.failed("make a private mount namespace", &error))
     }
@@ -75,8 +75,8 @@ impl RootfsMounter<'_> {
         let tmpfs = mounts.tmpfs(0o711).map_err(|error| failed("make a tmpfs", error))?;
         attach(mounts, &tmpfs, self.mount).map_err(|error| failed("mount a tmpfs", error))?;
         let scratch = ScratchDirs::new(self.mount);
-        for folder in [&scratch.rootfs, &scratch.files] {
-            fs::create_dir_all(folder).map_err(|error| failed("make folders", error))?;
+        for directory in [&scratch.rootfs, &scratch.files] {
+            fs::create_dir_all(directory).map_err(|error| failed("make directories", error))?;
         }
         let tree = match (rootfs, copy) {
             (Rootfs::Overlay { lower, upper, work }, _) => self.overlay(&scratch, lower, upper, work)?,
@@ -85,7 +85,7 @@ impl RootfsMounter<'_> {
         };
         attach(mounts, &tree, &scratch.rootfs)
             .map_err(|error| failed("attach the root filesystem", error))?;
-        open_folder(&scratch.rootfs).map_err(|error| failed("open the root filesystem", error))
+        open_dir(&scratch.rootfs).map_err(|error| failed("open the root filesystem", error))
     }
 
     fn directory(&self, path: &Path) -> Result<OwnedFd, Failure> {
@@ -146,13 +146,13 @@ fn copy(mounts: &dyn Mounts, path: &Path) -> Result<OwnedFd, Failure> {
 }
 
 fn attach(mounts: &dyn Mounts, mount: &OwnedFd, target: &Path) -> io::Result<()> {
-    let target = open_folder(target)?;
+    let target = open_dir(target)?;
     mounts.attach(mount.as_fd(), target.as_fd())
 }
 
-/// Finds the missing folder, which the kernel's own error doesn't name.
-fn check_folders(rootfs: &Rootfs) -> Result<(), Failure> {
-    let folders: Vec<&PathBuf> = match rootfs {
+/// Finds the missing directory, which the kernel's own error doesn't name.
+fn check_dirs(rootfs: &Rootfs) -> Result<(), Failure> {
+    let directories: Vec<&PathBuf> = match rootfs {
         Rootfs::Overlay { lower, .. } if lower.is_empty() => {
             let message = "the overlay has no lower layer; give at least one";
             return Err(Failure::refused(Stage::Rootfs, message));
@@ -161,9 +161,9 @@ fn check_folders(rootfs: &Rootfs) -> Result<(), Failure> {
         Rootfs::Directory(path) => vec![path],
         Rootfs::Host | Rootfs::Empty => Vec::new(),
     };
-    for folder in folders {
-        let what = format_args!("can't open the folder {} of the root filesystem", folder.display());
-        open_folder(folder).or_failure(Stage::Rootfs, what)?;
+    for directory in directories {
+        let what = format_args!("can't open the directory {} of the root filesystem", directory.display());
+        open_dir(directory).or_failure(Stage::Rootfs, what)?;
     }
     Ok(())
 }

@@ -3,8 +3,8 @@
 //! Pipes are needed because programs reopen `/dev/stdout`, which would truncate a file. They are FIFOs, so that they
 //! can also appear in the container under `/proc/1/fd` ([`super::filesystems`]).
 //!
-//! The files are in the sandbox, where the command may remove them or replace them by links, FIFOs or folders. So the
-//! folder is held by its descriptor, links are never followed, and a new file is always created exclusively. If an
+//! The files are in the sandbox, where the command may remove them or replace them by links, FIFOs or directories. So the
+//! directory is held by its descriptor, links are never followed, and a new file is always created exclusively. If an
 //! entry can't be renamed or removed, the keeper continues with the file that it has open, within the size limit. A
 //! command that writes faster than the disk waits; output that can't be written is discarded.
 use std::io;
@@ -17,7 +17,7 @@ use rustix::pipe::{PipeFlags, pipe_with};
 
 use super::output_times::{OUTPUT_TIMES, OutputTimes};
 use crate::kernel::linux::Linux;
-use crate::kernel::{chown, open_folder};
+use crate::kernel::{chown, open_dir};
 use crate::spec::{ContainerSpec, RotateBy, Rotation, Stdin};
 
 /// Minimum size of a rotated file; Mesos: a page.
@@ -41,7 +41,7 @@ pub(crate) struct StdioPipes {
     pub stdout: Option<OwnedFd>,
     pub stderr: Option<OwnedFd>,
     /// A detached mount with the output pipes as FIFOs, named by their descriptor numbers.
-    pub folder: Option<OwnedFd>,
+    pub directory: Option<OwnedFd>,
 }
 
 /// The output files of one container.
@@ -64,7 +64,7 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
     }
     // `/proc/1/fd` of a command that is PID 1 shows its own descriptors.
     if spec.isolation.pid && !spec.own_init {
-        ends.folder = Some(Linux.tmpfs_for(2)?);
+        ends.directory = Some(Linux.tmpfs_for(2)?);
     }
     let mut files = Vec::new();
     let outputs = [
@@ -73,8 +73,8 @@ pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)
     ];
     for (number, path, by, end) in outputs {
         let Some(path) = path else { continue };
-        let (pipe, theirs) = match &ends.folder {
-            Some(folder) => make_fifo(folder, number)?,
+        let (pipe, theirs) = match &ends.directory {
+            Some(directory) => make_fifo(directory, number)?,
             None => pipe_with(PipeFlags::CLOEXEC)?,
         };
         files.push(OutputFile::new(path, by, Some(pipe))?);
@@ -93,11 +93,11 @@ fn times(spec: &ContainerSpec, output: &Path) -> io::Result<OutputTimes> {
 }
 
 /// Creates a FIFO and returns its two ends, the keeper's first.
-fn make_fifo(folder: &OwnedFd, name: &str) -> io::Result<(OwnedFd, OwnedFd)> {
-    mknodat(folder, name, FileType::Fifo, Mode::empty(), 0)?;
+fn make_fifo(directory: &OwnedFd, name: &str) -> io::Result<(OwnedFd, OwnedFd)> {
+    mknodat(directory, name, FileType::Fifo, Mode::empty(), 0)?;
     // Independent of the umask.
-    chmodat(folder, name, Mode::from_raw_mode(PIPE_MODE), AtFlags::empty())?;
-    let open = |flags| openat(folder, name, flags | OFlags::CLOEXEC, Mode::empty());
+    chmodat(directory, name, Mode::from_raw_mode(PIPE_MODE), AtFlags::empty())?;
+    let open = |flags| openat(directory, name, flags | OFlags::CLOEXEC, Mode::empty());
     // Opened for reading and writing, so that it doesn't close when all writers are gone: others may come later.
     let ours = open(OFlags::RDWR)?;
     Ok((ours, open(OFlags::WRONLY)?))
@@ -133,7 +133,7 @@ impl OutputFiles {
 /// One pipe and its output file.
 pub(crate) struct OutputFile {
     pipe: Option<OwnedFd>,
-    folder: OwnedFd,
+    directory: OwnedFd,
     name: String,
     by: RotateBy,
     /// Opened with the first write, as the builder creates the file and sets its owner.
@@ -150,13 +150,13 @@ struct OpenFile {
 impl OutputFile {
     fn new(path: &Path, by: RotateBy, pipe: Option<OwnedFd>) -> io::Result<OutputFile> {
         let name = path.file_name().and_then(|name| name.to_str());
-        let (Some(folder), Some(name)) = (path.parent(), name) else {
+        let (Some(directory), Some(name)) = (path.parent(), name) else {
             return Err(io::Error::other("the output names no file"));
         };
-        let folder = open_folder(folder)?;
+        let directory = open_dir(directory)?;
         pipe.as_ref().map_or(Ok(()), |pipe| rustix::io::ioctl_fionbio(pipe, true))?;
         let by = RotateBy { max_bytes: by.max_bytes.max(MIN_FILE_BYTES), ..by };
-        Ok(OutputFile { pipe, folder, name: name.to_owned(), by, file: None, has_logged_error: false })
+        Ok(OutputFile { pipe, directory, name: name.to_owned(), by, file: None, has_logged_error: false })
     }
 
     fn pump(&mut self, chunks: usize, times: &mut OutputTimes) {
@@ -223,7 +223,7 @@ impl OutputFile {
     fn open(&self) -> io::Result<OpenFile> {
         // NONBLOCK: opening a FIFO of that name must not wait for a reader.
         let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        match openat(&self.folder, &self.name, flags | OFlags::NOCTTY, Mode::empty()) {
+        match openat(&self.directory, &self.name, flags | OFlags::NOCTTY, Mode::empty()) {
             Ok(file) => {
                 let stat = fstat(&file)?;
                 if FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile && stat.st_nlink == 1 {
@@ -234,7 +234,7 @@ impl OutputFile {
             Err(error) => return Err(error.into()),
         }
         // The command may have replaced the file by something else, which is removed.
-        let _ = rustix::fs::unlinkat(&self.folder, &self.name, AtFlags::empty());
+        let _ = rustix::fs::unlinkat(&self.directory, &self.name, AtFlags::empty());
         self.create()
     }
 
@@ -242,8 +242,8 @@ impl OutputFile {
     fn create(&self) -> io::Result<OpenFile> {
         let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
         let mode = Mode::from_raw_mode(0o644);
-        let file = openat(&self.folder, &self.name, flags | OFlags::CLOEXEC, mode)?;
-        let owner = rustix::fs::statat(&self.folder, "", AtFlags::EMPTY_PATH)?;
+        let file = openat(&self.directory, &self.name, flags | OFlags::CLOEXEC, mode)?;
+        let owner = rustix::fs::statat(&self.directory, "", AtFlags::EMPTY_PATH)?;
         chown(&file, "", (owner.st_uid, owner.st_gid))?;
         Ok(OpenFile { file, size: 0 })
     }
@@ -253,15 +253,15 @@ impl OutputFile {
         let old = |n: u32| format!("{}.{n}", self.name);
         for n in (1..self.by.keep).rev() {
             // Most of these don't exist yet. Renaming never follows a link.
-            let _ = rustix::fs::renameat(&self.folder, old(n), &self.folder, old(n + 1));
+            let _ = rustix::fs::renameat(&self.directory, old(n), &self.directory, old(n + 1));
         }
         if self.by.keep > 0 {
-            let _ = rustix::fs::renameat(&self.folder, &self.name, &self.folder, old(1));
+            let _ = rustix::fs::renameat(&self.directory, &self.name, &self.directory, old(1));
         }
         // Removes the full file if no old one is kept, or an entry that the command has put there.
-        let _ = rustix::fs::unlinkat(&self.folder, &self.name, AtFlags::empty());
+        let _ = rustix::fs::unlinkat(&self.directory, &self.name, AtFlags::empty());
         self.create().or_else(|_| {
-            // A folder has that name. The open file is truncated and used again.
+            // A directory has that name. The open file is truncated and used again.
             rustix::fs::ftruncate(&full.file, 0)?;
             Ok(OpenFile { size: 0, ..full })
         })
@@ -347,7 +347,7 @@ mod tests {
 
     /// K23: the command replaces its output by a file that it wants the keeper to write to.
     #[test]
-    fn links_fifos_and_folders_in_the_way_are_never_written_to() {
+    fn links_fifos_and_directories_in_the_way_are_never_written_to() {
         let other = tempfile::tempdir().unwrap();
         let canary = other.path().join("canary");
         fs::write(&canary, "kept").unwrap();
@@ -364,7 +364,7 @@ mod tests {
         rustix::fs::mknodat(rustix::fs::CWD, &fifo, FileType::Fifo, Mode::RWXU, 0).unwrap();
         it.write_page(b'c');
         assert_eq!(it.files(), "out=c out.1=-");
-        // A folder can't be removed: the keeper continues with its open file, which has another name, within the size
+        // A directory can't be removed: the keeper continues with its open file, which has another name, within the size
         // limit.
         fs::remove_file(&fifo).unwrap();
         fs::remove_file(it.dir.path().join("out.1")).unwrap();

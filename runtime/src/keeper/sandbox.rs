@@ -1,4 +1,4 @@
-//! Mounts the sandbox inside the container, on a folder that [`folders`] finds or creates. The folder is used through
+//! Mounts the sandbox inside the container, on a directory that [`directories`] finds or creates. The directory is used through
 //! its descriptor, as other processes may replace its path.
 //!
 //! Without an image the sandbox appears at its host path. On the host only root can access that path: otherwise any
@@ -9,13 +9,13 @@ use std::path::Path;
 
 use rustix::fs::{AtFlags, Mode, chmodat, mkdirat};
 
-use super::folders::{self, Top};
+use super::directories::{self, Top};
 use super::userns::UserNamespace;
-use crate::kernel::{FOLDER, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, find};
+use crate::kernel::{DIRECTORY, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, find};
 use crate::outcome::{Failure, Stage};
 use crate::spec::SandboxMount;
 
-/// Mode of the folder around a sandbox without an image: it can be entered, not listed.
+/// Mode of the directory around a sandbox without an image: it can be entered, not listed.
 const COVER_MODE: u32 = 0o711;
 
 /// Mounts the sandbox below `root`, with owners mapped by `users`, if given.
@@ -29,7 +29,7 @@ pub(crate) fn bind(
         let what = format_args!("can't mount the sandbox {} in the container", sandbox.source.display());
         Failure::host(Stage::Rootfs, what, &error)
     };
-    let target = folder(root, &sandbox.target)?;
+    let target = directory(root, &sandbox.target)?;
     let mount = mounts.clone_tree(&sandbox.source).map_err(failed)?;
     mounts.restrict(mount.as_fd(), NO_DEVICES | NO_SETUID).map_err(failed)?;
     if let Some(users) = users {
@@ -38,7 +38,7 @@ pub(crate) fn bind(
     mounts.attach(mount.as_fd(), target.as_fd()).map_err(failed)
 }
 
-/// Shows the sandbox at its host path in `root`, a copy of the host's tree. The folder `hidden`, or else the sandbox's
+/// Shows the sandbox at its host path in `root`, a copy of the host's tree. The directory `hidden`, or else the sandbox's
 /// parent, is covered by one that has no other entries and that every user can enter, regardless of the host's
 /// permissions.
 pub(crate) fn hide_other_sandboxes(
@@ -61,19 +61,19 @@ pub(crate) fn hide_other_sandboxes(
     mounts.attach(mount.as_fd(), inside(root, source).map_err(failed)?.as_fd()).map_err(failed)
 }
 
-/// Hides the content of a folder in `root`, a copy of the host's tree, from a command without a sandbox.
+/// Hides the content of a directory in `root`, a copy of the host's tree, from a command without a sandbox.
 pub(crate) fn hide(mounts: &dyn Mounts, root: BorrowedFd<'_>, hidden: Option<&Path>) -> Result<(), Failure> {
-    let Some(folder) = hidden else { return Ok(()) };
-    cover(mounts, root, folder, Path::new("")).map_err(|error| {
-        let what = format_args!("can't hide {} from the command", folder.display());
+    let Some(directory) = hidden else { return Ok(()) };
+    cover(mounts, root, directory, Path::new("")).map_err(|error| {
+        let what = format_args!("can't hide {} from the command", directory.display());
         Failure::host(Stage::Rootfs, what, &error)
     })
 }
 
-/// Covers a folder by one that contains only the folder `inner`, with those on the way there.
-fn cover(mounts: &dyn Mounts, root: BorrowedFd<'_>, folder: &Path, inner: &Path) -> io::Result<()> {
-    // The root folder itself can't be covered.
-    if folder.parent().is_none() {
+/// Covers a directory by one that contains only the directory `inner`, with those on the way there.
+fn cover(mounts: &dyn Mounts, root: BorrowedFd<'_>, directory: &Path, inner: &Path) -> io::Result<()> {
+    // The root directory itself can't be covered.
+    if directory.parent().is_none() {
         return Ok(());
     }
     let (cover, mode) = (mounts.tmpfs(COVER_MODE)?, Mode::from_raw_mode(COVER_MODE));
@@ -84,17 +84,17 @@ fn cover(mounts: &dyn Mounts, root: BorrowedFd<'_>, folder: &Path, inner: &Path)
         chmodat(&cover, part, mode, AtFlags::empty())?;
     }
     mounts.restrict(cover.as_fd(), NO_WRITING)?;
-    mounts.attach(cover.as_fd(), inside(root, folder)?.as_fd())
+    mounts.attach(cover.as_fd(), inside(root, directory)?.as_fd())
 }
 
-/// Opens an existing folder in `root` by its host path.
+/// Opens an existing directory in `root` by its host path.
 fn inside(root: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedFd> {
-    Ok(find(root, path, FOLDER)?)
+    Ok(find(root, path, DIRECTORY)?)
 }
 
-/// The folder to mount on, created when missing.
-pub(crate) fn folder(root: BorrowedFd<'_>, target: &Path) -> Result<OwnedFd, Failure> {
-    folders::mount_point(Top::root(root), "the sandbox", target, None)
+/// The directory to mount on, created when missing.
+pub(crate) fn directory(root: BorrowedFd<'_>, target: &Path) -> Result<OwnedFd, Failure> {
+    directories::mount_point(Top::root(root), "the sandbox", target, None)
 }
 
 #[cfg(test)]
@@ -108,12 +108,12 @@ mod tests {
     fn find(prepare: impl Fn(&Path)) -> (tempfile::TempDir, Result<OwnedFd, Failure>) {
         let dir = tempfile::tempdir().unwrap();
         prepare(dir.path());
-        let found = folder(File::open(dir.path()).unwrap().as_fd(), Path::new("/mnt/mesos/sandbox"));
+        let found = directory(File::open(dir.path()).unwrap().as_fd(), Path::new("/mnt/mesos/sandbox"));
         (dir, found)
     }
 
     #[test]
-    fn missing_folders_are_created_and_links_stay_inside() {
+    fn missing_directories_are_created_and_links_stay_inside() {
         let (dir, found) = find(|_| {});
         found.unwrap();
         assert!(dir.path().join("mnt/mesos/sandbox").is_dir());
@@ -156,6 +156,6 @@ mod tests {
         assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
         let dir = tempfile::tempdir().unwrap();
         let top = File::open(dir.path()).unwrap();
-        assert!(folder(top.as_fd(), Path::new("/a/../../b")).is_err());
+        assert!(directory(top.as_fd(), Path::new("/a/../../b")).is_err());
     }
 }

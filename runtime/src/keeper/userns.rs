@@ -80,7 +80,7 @@ impl UserNamespace {
     pub(crate) fn own(&self, upper: &Path) -> Result<(), Failure> {
         let owned = fs::metadata(upper).and_then(|metadata| {
             let shifted = |id: u32| self.ids.on_host(id).unwrap_or(id);
-            // A folder that was given away before keeps its owner.
+            // A directory that was given away before keeps its owner.
             chown(CWD, upper, (shifted(metadata.uid()), shifted(metadata.gid())))
         });
         let what = format_args!("can't give {} to the container's root", upper.display());

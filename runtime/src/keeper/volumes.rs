@@ -1,4 +1,4 @@
-//! Mounts a container's volumes, like the sandbox through descriptors, on folders that [`folders`] finds or creates.
+//! Mounts a container's volumes, like the sandbox through descriptors, on directories that [`directories`] finds or creates.
 //!
 //! Mounts of host paths are copied before the container's own filesystems are mounted ([`open`]).
 //! [`VolumeMounter::mount`] returns the devices that replace default ones, to be created instead of those.
@@ -14,19 +14,19 @@ use rustix::fs::{CWD, FileType, Mode, OFlags, ResolveFlags, openat, readlinkat};
 use rustix::io::Errno;
 
 use super::devices::DeviceNode;
-use super::folders::{self, Top};
+use super::directories::{self, Top};
 use super::rootfs::CGROUPS;
 use super::userns::UserNamespace;
 use super::{output, ownership};
 use crate::isolators::filesystem::{DEVICES, LINKS, is_in_dev};
 use crate::isolators::lies_in;
 use crate::kernel::{
-    ANYTHING, FOLDER, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, PLAIN_FILES, chown, file_type, find,
-    open_folder, openat2,
+    ANYTHING, DIRECTORY, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, PLAIN_FILES, chown, file_type, find,
+    open_dir, openat2,
 };
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::ExecUser;
-use crate::spec::{Capability, ContainerSpec, MemoryFolder, Volume, VolumeSource};
+use crate::spec::{Capability, ContainerSpec, MemoryDir, Volume, VolumeSource};
 
 /// Name of a volume in messages.
 const VOLUME: &str = "the volume";
@@ -34,13 +34,13 @@ const VOLUME: &str = "the volume";
 /// A prepared mount, and its path in the container.
 struct ReadyVolume {
     target: PathBuf,
-    is_folder: bool,
+    is_dir: bool,
     mount: OwnedFd,
 }
 
 fn failed(target: &Path, error: &io::Error) -> Failure {
     let hint = match error.raw_os_error() {
-        Some(libc::ENOTDIR) => " (one of both is a file and the other a folder)",
+        Some(libc::ENOTDIR) => " (one of both is a file and the other a directory)",
         _ => "",
     };
     Failure::host(Stage::Rootfs, format_args!("can't mount {VOLUME} at {}{hint}", target.display()), error)
@@ -69,7 +69,7 @@ pub(super) fn open(mounts: &dyn Mounts, spec: &ContainerSpec) -> Result<Vec<Opti
 fn protect_cgroups(mounts: &dyn Mounts) -> io::Result<()> {
     let cgroups = mounts.clone_tree(Path::new(CGROUPS))?;
     mounts.restrict(cgroups.as_fd(), NO_WRITING)?;
-    mounts.attach(cgroups.as_fd(), open_folder(Path::new(CGROUPS))?.as_fd())
+    mounts.attach(cgroups.as_fd(), open_dir(Path::new(CGROUPS))?.as_fd())
 }
 
 /// Mounts the volumes of one container.
@@ -81,8 +81,8 @@ pub(super) struct VolumeMounter<'a> {
     /// The user that the command runs as.
     pub identity: &'a ExecUser,
     pub root: BorrowedFd<'a>,
-    /// Folder for generated files, which is removed with the container.
-    pub folder: &'a Path,
+    /// Directory for generated files, which is removed with the container.
+    pub directory: &'a Path,
 }
 
 impl VolumeMounter<'_> {
@@ -98,7 +98,7 @@ impl VolumeMounter<'_> {
         }
         if let Some(sandbox) = &self.spec.sandbox {
             // After `prepare`, which creates the missing sources of volumes there.
-            open_folder(&sandbox.source)
+            open_dir(&sandbox.source)
                 .and_then(|sandbox| ownership::remap_root(&sandbox, self.spec))
                 .or_failure(Stage::Rootfs, "can't give the sandbox to the container's root")?;
         }
@@ -122,7 +122,7 @@ impl VolumeMounter<'_> {
             (_, Some(copy)) => copy,
             (VolumeSource::Host(_), None) => unreachable!("what is of the host was copied before"),
             (VolumeSource::Sandbox(path), None) => self.of_sandbox(path)?,
-            (VolumeSource::Memory(folder), None) => self.memory(*folder).map_err(failed)?,
+            (VolumeSource::Memory(directory), None) => self.memory(*directory).map_err(failed)?,
             (VolumeSource::Secret(secret), None) => {
                 self.secret(number, secret.content(), volume.read_only).map_err(failed)?
             }
@@ -145,8 +145,8 @@ impl VolumeMounter<'_> {
         if volume.read_only {
             self.mounts.restrict(mount.as_fd(), NO_WRITING).map_err(failed)?;
         }
-        let is_folder = file_type(&mount).map_err(|errno| failed(errno.into()))? == FileType::Directory;
-        Ok(ReadyVolume { target, is_folder, mount })
+        let is_dir = file_type(&mount).map_err(|errno| failed(errno.into()))? == FileType::Directory;
+        Ok(ReadyVolume { target, is_dir, mount })
     }
 
     /// Whether the command can write to directories of all users.
@@ -162,11 +162,11 @@ impl VolumeMounter<'_> {
             Failure::host(Stage::Rootfs, what, &error)
         };
         let source = self.spec.sandbox.as_ref().map_or(Path::new(""), |sandbox| sandbox.source.as_path());
-        let sandbox = open_folder(source).map_err(failed)?;
+        let sandbox = open_dir(source).map_err(failed)?;
         let found = match find(&sandbox, path, ANYTHING) {
             Err(Errno::NOENT) => {
-                let made = folders::make(Top::folder(sandbox.as_fd()), path, None);
-                let made = made.map_err(|obstacle| obstacle.failure(VOLUME, path))?.folder;
+                let made = directories::make(Top::directory(sandbox.as_fd()), path, None);
+                let made = made.map_err(|obstacle| obstacle.failure(VOLUME, path))?.directory;
                 chown(&made, "", (self.identity.uid, self.identity.gid)).map_err(failed)?;
                 made
             }
@@ -175,24 +175,24 @@ impl VolumeMounter<'_> {
         self.mounts.clone_found(found.as_fd()).map_err(failed)
     }
 
-    fn memory(&self, folder: MemoryFolder) -> io::Result<OwnedFd> {
+    fn memory(&self, directory: MemoryDir) -> io::Result<OwnedFd> {
         let root = self.spec.user_namespace.map_or(0, |ids| ids.base).to_string();
-        let mode = format!("{:04o}", folder.mode);
-        let size = folder.max_bytes.map(|bytes| bytes.to_string());
+        let mode = format!("{:04o}", directory.mode);
+        let size = directory.max_bytes.map(|bytes| bytes.to_string());
         let mut options = vec![("mode", mode.as_str()), ("uid", root.as_str()), ("gid", root.as_str())];
         options.extend(size.as_deref().map(|size| ("size", size)));
-        let forbidden = if folder.executable { NO_DEVICES | NO_SETUID } else { PLAIN_FILES };
+        let forbidden = if directory.executable { NO_DEVICES | NO_SETUID } else { PLAIN_FILES };
         self.mounts.filesystem("tmpfs", &options, forbidden)
     }
 
     /// A file in memory that is never swapped out. Every user in the container may read it: a command that starts as
     /// root often switches to another user.
     fn secret(&self, number: usize, content: &[u8], read_only: bool) -> io::Result<OwnedFd> {
-        let folder = self.folder.join(format!("secret{number}"));
-        fs::create_dir(&folder)?;
+        let directory = self.directory.join(format!("secret{number}"));
+        fs::create_dir(&directory)?;
         let memory = self.mounts.filesystem("ramfs", &[("mode", "0700")], PLAIN_FILES)?;
-        self.mounts.attach(memory.as_fd(), open_folder(&folder)?.as_fd())?;
-        let file = folder.join("content");
+        self.mounts.attach(memory.as_fd(), open_dir(&directory)?.as_fd())?;
+        let file = directory.join("content");
         fs::write(&file, content)?;
         fs::set_permissions(&file, Permissions::from_mode(if read_only { 0o444 } else { 0o644 }))?;
         chown(CWD, &file, output::on_host(self.spec, self.identity))?;
@@ -214,10 +214,10 @@ impl VolumeMounter<'_> {
         // without an image, to the host's own files.
         let mut tops = [Some(Path::new("/dev")), self.spec.sandbox_path()].into_iter().flatten();
         if let Some((top, inside)) = tops.find_map(|top| Some((top, target.strip_prefix(top).ok()?))) {
-            let top = find(self.root, top, FOLDER).map_err(|errno| failed(target, &errno.into()))?;
-            mount_point(Top::folder(top.as_fd()), inside, volume.is_folder)
+            let top = find(self.root, top, DIRECTORY).map_err(|errno| failed(target, &errno.into()))?;
+            mount_point(Top::directory(top.as_fd()), inside, volume.is_dir)
         } else if self.spec.rootfs.is_image() {
-            mount_point(Top::root(self.root), target, volume.is_folder)
+            mount_point(Top::root(self.root), target, volume.is_dir)
         } else {
             match find(self.root, target, ANYTHING) {
                 // Mesos: nothing may be created in the host's own filesystem.
@@ -237,20 +237,20 @@ fn missing(target: &Path) -> Failure {
     Failure::refused(Stage::Rootfs, message)
 }
 
-/// The file or folder to mount on, created when missing.
-fn mount_point(top: Top<'_>, target: &Path, is_folder: bool) -> Result<OwnedFd, Failure> {
-    if is_folder {
-        return folders::mount_point(top, VOLUME, target, None);
+/// The file or directory to mount on, created when missing.
+fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<OwnedFd, Failure> {
+    if is_dir {
+        return directories::mount_point(top, VOLUME, target, None);
     }
     let failed = |errno: Errno| failed(target, &errno.into());
     let create = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let mut at = target.to_owned();
-    for _ in 0..=folders::MAX_LINKS {
+    for _ in 0..=directories::MAX_LINKS {
         let (above, name) = (at.parent().unwrap_or(target), at.file_name().unwrap_or_default());
-        let refused = |obstacle: folders::Obstacle| obstacle.failure(VOLUME, target);
-        let above = folders::make(top, above, None).map_err(refused)?;
-        let found = match openat(&above.folder, name, ANYTHING | OFlags::NOFOLLOW, Mode::empty()) {
-            Err(Errno::NOENT) => openat(&above.folder, name, create, Mode::from_raw_mode(0o644)),
+        let refused = |obstacle: directories::Obstacle| obstacle.failure(VOLUME, target);
+        let above = directories::make(top, above, None).map_err(refused)?;
+        let found = match openat(&above.directory, name, ANYTHING | OFlags::NOFOLLOW, Mode::empty()) {
+            Err(Errno::NOENT) => openat(&above.directory, name, create, Mode::from_raw_mode(0o644)),
             found => found,
         };
         let found = match found {
@@ -306,11 +306,11 @@ mod tests {
         let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), vec!["true".into()]);
         spec.rootfs = Rootfs::Directory(path("root"));
         spec.sandbox = Some(SandboxMount { source: path("sandbox"), target: "/sandbox".into() });
-        let folder = MemoryFolder { max_bytes: Some(4096), mode: 0o1777, executable: true };
+        let directory = MemoryDir { max_bytes: Some(4096), mode: 0o1777, executable: true };
         let secret = VolumeSource::Secret(Secret::new("hush"));
         spec.volumes = vec![
             Volume { target: "conf/key".into(), source: secret, read_only: true },
-            Volume { target: "/run".into(), source: VolumeSource::Memory(folder), read_only: false },
+            Volume { target: "/run".into(), source: VolumeSource::Memory(directory), read_only: false },
         ];
         let (uid, gid) = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
         let (kernel, root) = (Recording::default(), File::open(path("root")).unwrap());
@@ -320,7 +320,7 @@ mod tests {
             users: None,
             identity: &ExecUser { uid, gid, ..ExecUser::default() },
             root: root.as_fd(),
-            folder: &path("own"),
+            directory: &path("own"),
         };
         let show_sandbox = || {
             kernel.steps.borrow_mut().push("sandbox".to_owned());
@@ -366,10 +366,10 @@ mod tests {
         symlink(top.join("host"), top.join("sandbox/out")).unwrap();
         let mut spec = ContainerSpec::new(ContainerId::new("c").unwrap(), vec!["true".into()]);
         spec.sandbox = Some(SandboxMount { source: top.join("sandbox"), target: "/sandbox".into() });
-        let memory = VolumeSource::Memory(MemoryFolder { max_bytes: None, mode: 0o755, executable: false });
+        let memory = VolumeSource::Memory(MemoryDir { max_bytes: None, mode: 0o755, executable: false });
         let volume =
             |target: &str| Volume { target: target.into(), source: memory.clone(), read_only: false };
-        spec.volumes = ["out/new", "out/folder/new", "dev/own/new"].map(volume).into();
+        spec.volumes = ["out/new", "out/directory/new", "dev/own/new"].map(volume).into();
         let (kernel, root) = (Recording::default(), File::open("/").unwrap());
         let mounter = VolumeMounter {
             mounts: &kernel,
@@ -377,7 +377,7 @@ mod tests {
             users: None,
             identity: &ExecUser::default(),
             root: root.as_fd(),
-            folder: &top,
+            directory: &top,
         };
         mounter.mount(open(&kernel, &spec).unwrap(), || Ok(())).unwrap();
         assert_eq!(fs::read_dir(top.join("host")).unwrap().count(), 0);

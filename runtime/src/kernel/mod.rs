@@ -17,7 +17,7 @@ pub(crate) mod probe;
 #[cfg(test)]
 pub(crate) mod recording;
 
-pub(crate) use open::{ANYTHING, FOLDER, chown, file_type, find, open_folder, openat2};
+pub(crate) use open::{ANYTHING, DIRECTORY, chown, file_type, find, open_dir, openat2};
 
 /// Restrictions of a mount.
 pub(crate) const NO_WRITING: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_RDONLY;
@@ -27,13 +27,13 @@ pub(crate) const NO_PROGRAMS: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOEXEC
 /// Neither devices nor programs can be used.
 pub(crate) const PLAIN_FILES: MountAttrFlags = NO_DEVICES.union(NO_SETUID).union(NO_PROGRAMS);
 
-/// The folders of an overlay, topmost lower layer first.
+/// The directories of an overlay, topmost lower layer first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Overlay<'a> {
     pub lower: &'a [PathBuf],
     pub upper: &'a Path,
     pub work: &'a Path,
-    /// An empty folder of the private mount namespace, for kernels that can't mount detached.
+    /// An empty directory of the private mount namespace, for kernels that can't mount detached.
     pub scratch: &'a Path,
 }
 
@@ -52,7 +52,7 @@ pub(crate) trait Mounts {
     fn clone_mount(&self, at: &Path) -> io::Result<OwnedFd>;
     /// A copy of the mount at a path and of all mounts below it.
     fn clone_tree(&self, at: &Path) -> io::Result<OwnedFd>;
-    /// Like [`Mounts::clone_tree`] for an open file or folder, which can't be replaced meanwhile.
+    /// Like [`Mounts::clone_tree`] for an open file or directory, which can't be replaced meanwhile.
     fn clone_found(&self, found: BorrowedFd<'_>) -> io::Result<OwnedFd>;
     /// A new filesystem of this kind. `forbidden` may include a rule for access times.
     fn filesystem(
@@ -67,6 +67,6 @@ pub(crate) trait Mounts {
     fn make_read_only(&self, mount: BorrowedFd<'_>) -> io::Result<()>;
     /// Maps the owners of files on a detached mount, and on all below it, as in a user namespace.
     fn map_ids(&self, mount: BorrowedFd<'_>, users: BorrowedFd<'_>) -> io::Result<()>;
-    /// Attaches a detached mount on an open file or folder.
+    /// Attaches a detached mount on an open file or directory.
     fn attach(&self, mount: BorrowedFd<'_>, target: BorrowedFd<'_>) -> io::Result<()>;
 }

@@ -11,21 +11,21 @@ use rustix::path::Arg;
 /// Limit of retries: other processes may constantly rename files, or hold a lease on a file.
 const MAX_TRIES: usize = 1000;
 
-/// Flags that open a file or folder as a path only, neither for reading nor for writing.
+/// Flags that open a file or directory as a path only, neither for reading nor for writing.
 pub(crate) const ANYTHING: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
-/// The same for folders only.
-pub(crate) const FOLDER: OFlags = ANYTHING.union(OFlags::DIRECTORY);
+/// The same for directories only.
+pub(crate) const DIRECTORY: OFlags = ANYTHING.union(OFlags::DIRECTORY);
 
 /// Like rustix' function of that name, with retries: within a root, openat2(2) fails with EAGAIN when a rename or a
 /// mount anywhere on the host coincides with a `..` in the path.
 pub(crate) fn openat2(
-    folder: impl AsFd,
+    directory: impl AsFd,
     path: impl Arg + Copy,
     flags: OFlags,
     mode: Mode,
     resolve: ResolveFlags,
 ) -> Result<OwnedFd, Errno> {
-    let open = || rustix::fs::openat2(folder.as_fd(), path, flags, mode, resolve);
+    let open = || rustix::fs::openat2(directory.as_fd(), path, flags, mode, resolve);
     let is_temporary = |opened: &Result<OwnedFd, Errno>| matches!(opened, Err(Errno::AGAIN | Errno::INTR));
     (1..MAX_TRIES).map(|_| open()).find(|opened| !is_temporary(opened)).unwrap_or_else(open)
 }
@@ -35,9 +35,9 @@ pub(crate) fn find(root: impl AsFd, path: impl Arg + Copy, flags: OFlags) -> Res
     openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS)
 }
 
-/// Opens a folder of the host, but not through the links of `/proc` to open files.
-pub(crate) fn open_folder(path: &Path) -> io::Result<OwnedFd> {
-    Ok(openat2(CWD, path, FOLDER, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?)
+/// Opens a directory of the host, but not through the links of `/proc` to open files.
+pub(crate) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
+    Ok(openat2(CWD, path, DIRECTORY, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?)
 }
 
 /// The type of an open file.
@@ -45,10 +45,10 @@ pub(crate) fn file_type(file: impl AsFd) -> Result<FileType, Errno> {
     Ok(FileType::from_raw_mode(fstat(file)?.st_mode))
 }
 
-/// Changes the owner of a file in a folder, or with an empty name that of an open file. Doesn't follow links.
-pub(crate) fn chown(folder: impl AsFd, name: impl Arg, (uid, gid): (u32, u32)) -> io::Result<()> {
+/// Changes the owner of a file in a directory, or with an empty name that of an open file. Doesn't follow links.
+pub(crate) fn chown(directory: impl AsFd, name: impl Arg, (uid, gid): (u32, u32)) -> io::Result<()> {
     let flags = AtFlags::SYMLINK_NOFOLLOW | AtFlags::EMPTY_PATH;
-    Ok(chownat(folder, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), flags)?)
+    Ok(chownat(directory, name, Some(Uid::from_raw(uid)), Some(Gid::from_raw(gid)), flags)?)
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ fn command(spec: &ContainerSpec) -> Result<(), Failure> {
     }
 }
 
-/// Folders with links to open descriptors are a common way out of a container (CVE-2024-21626).
+/// Directories with links to open descriptors are a common way out of a container (CVE-2024-21626).
 pub(crate) fn check_cwd(cwd: &Path) -> Result<(), Failure> {
     if cwd.is_absolute() && !lies_in(cwd, Path::new("/proc")) {
         return Ok(());

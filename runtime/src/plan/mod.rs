@@ -2,7 +2,7 @@
 //!
 //! Rights are planned as the OCI runtime spec for libcontainer's init, which applies them to the container's first
 //! process. Commands that join apply the same ones ([`process`]). Fields that the init reads and that are not set here
-//! have a harmless default: the folder `/`, no hooks.
+//! have a harmless default: the directory `/`, no hooks.
 use std::collections::BTreeSet;
 
 use oci_spec::runtime::{Linux, Process, Spec, User};
@@ -29,7 +29,7 @@ pub(crate) struct ExecUser {
     pub uid: u32,
     pub gid: u32,
     pub groups: Vec<u32>,
-    /// Home folder, for `HOME`.
+    /// Home directory, for `HOME`.
     pub home: String,
 }
 

@@ -164,7 +164,7 @@ fn a_container_without_a_command_has_nothing_to_run() {
     assert!(refused(|spec| spec.kind = ContainerKind::Command).unwrap_err().contains("empty"));
 }
 
-/// K15: of an image's configuration only command, environment, folder and user are used.
+/// K15: of an image's configuration only command, environment, directory and user are used.
 #[test]
 fn k15_plans_have_no_labels_annotations_or_hooks() {
     let plain = spec();

@@ -125,7 +125,7 @@ pub enum Report {
         /// Milliseconds until SIGKILL.
         grace_ms: u64,
     },
-    /// The command ended. Everything of the container is removed but its folder, and the keeper exits.
+    /// The command ended. Everything of the container is removed but its directory, and the keeper exits.
     Exited(ExitRecord),
     /// Resource usage.
     Statistics {

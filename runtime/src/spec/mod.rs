@@ -21,10 +21,10 @@ pub use limits::{HugetlbLimit, IoMax, Limits};
 pub(crate) use network::{DEVICES, Published, device_name, in_ipv6, mac_address};
 pub use network::{Network, PortMapping, PreparedNetwork, Protocol, PublishedPorts, VethNetwork};
 pub use rotation::{RotateBy, Rotation};
-pub use volume::{MemoryFolder, Secret, Volume, VolumeSource};
+pub use volume::{MemoryDir, Secret, Volume, VolumeSource};
 
 /// The name of a container: 1 to 242 characters of `[A-Za-z0-9._-]`, neither `.` nor `..`, so it is
-/// safe as the name of a folder, a cgroup and a file.
+/// safe as the name of a directory, a cgroup and a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ContainerId(String);
@@ -98,7 +98,7 @@ pub enum ContainerKind {
 /// One command in one container. Build it with [`ContainerSpec::new`] and set the fields that differ.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ContainerSpec {
-    /// Name of the container; it must not exist yet below the runtime folder.
+    /// Name of the container; it must not exist yet below the runtime directory.
     pub id: ContainerId,
     #[serde(default)]
     pub kind: ContainerKind,
@@ -118,7 +118,7 @@ pub struct ContainerSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forbidden_users: Vec<u32>,
     pub rootfs: Rootfs,
-    /// A host folder that the command sees and may write.
+    /// A host directory that the command sees and may write.
     pub sandbox: Option<SandboxMount>,
     /// Gives the existing content of the sandbox to the command's user as well.
     #[serde(default)]
@@ -127,16 +127,16 @@ pub struct ContainerSpec {
     /// becomes their owner.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub owned_volumes: Vec<PathBuf>,
-    /// Without an image: a folder of the host that appears empty but for the sandbox, if that is in it, and that every
-    /// user may enter. `None`: the sandbox's parent folder.
+    /// Without an image: a directory of the host that appears empty but for the sandbox, if that is in it, and that every
+    /// user may enter. `None`: the sandbox's parent directory.
     #[serde(default)]
     pub hidden: Option<PathBuf>,
     /// Additional mounts. Outer ones are mounted before those that are in them.
     #[serde(default)]
     pub volumes: Vec<Volume>,
-    /// Folders of an image that are created when missing.
-    #[serde(default)]
-    pub folders: Vec<PathBuf>,
+    /// Directories of an image that are created when missing.
+    #[serde(default, rename = "folders")]
+    pub directories: Vec<PathBuf>,
     /// Standard input of the command.
     #[serde(default)]
     pub stdin: Stdin,
@@ -238,7 +238,7 @@ impl ContainerSpec {
             owned_volumes: Vec::new(),
             hidden: None,
             volumes: Vec::new(),
-            folders: Vec::new(),
+            directories: Vec::new(),
             stdin: Stdin::Null,
             stdout: None,
             stderr: None,
@@ -290,12 +290,12 @@ pub enum Rootfs {
     Overlay {
         /// Read-only layers, topmost first; at least one.
         lower: Vec<PathBuf>,
-        /// The folder that receives changes.
+        /// The directory that receives changes.
         upper: PathBuf,
-        /// The work folder that overlayfs needs beside `upper`, empty, on the same filesystem.
+        /// The work directory that overlayfs needs beside `upper`, empty, on the same filesystem.
         work: PathBuf,
     },
-    /// A plain folder; missing mount points (`/dev`, `/proc`, `/sys`, …) are created in it.
+    /// A plain directory; missing mount points (`/dev`, `/proc`, `/sys`, …) are created in it.
     Directory(PathBuf),
     /// The host's own root filesystem, seen through a recursive bind mount.
     Host,
@@ -311,13 +311,13 @@ impl Rootfs {
     }
 }
 
-/// A host folder that is mounted as the sandbox.
+/// A host directory that is mounted as the sandbox.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SandboxMount {
-    /// The folder on the host. The keeper gives it to the command's user, and its content only if the spec requests it.
+    /// The directory on the host. The keeper gives it to the command's user, and its content only if the spec requests it.
     pub source: PathBuf,
-    /// Its path in the container (Mesos: `/mnt/mesos/sandbox`). Without an image the folder appears at its host path,
-    /// as the only entry of its parent folder, and this is ignored.
+    /// Its path in the container (Mesos: `/mnt/mesos/sandbox`). Without an image the directory appears at its host path,
+    /// as the only entry of its parent directory, and this is ignored.
     pub target: PathBuf,
 }
 
@@ -357,7 +357,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn k17_ids_that_could_leave_the_folder_are_refused() {
+    fn k17_ids_that_could_leave_the_directory_are_refused() {
         let long = "a".repeat(ContainerId::MAX + 1);
         for bad in ["", ".", "..", "a/b", "../../x", "a\0b", "ü", "a b", "a+b", "%2e", &long] {
             assert!(ContainerId::new(bad).is_err(), "{bad:?}");

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use super::ContainerSpec;
 
-/// A file or folder that is mounted in a container.
+/// A file or directory that is mounted in a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Volume {
-    /// Path in the container: absolute, or relative to the sandbox. Missing folders are created, but never in the
+    /// Path in the container: absolute, or relative to the sandbox. Missing directories are created, but never in the
     /// host's own filesystem, which a container without an image uses.
     pub target: PathBuf,
     pub source: VolumeSource,
@@ -20,19 +20,19 @@ pub struct Volume {
 /// Source of a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum VolumeSource {
-    /// A file or folder of the host, with all mounts below it. No component of the path may be a link.
+    /// A file or directory of the host, with all mounts below it. No component of the path may be a link.
     Host(PathBuf),
-    /// A file or folder of the sandbox, by its path there. A missing one is created as a folder of the command's user.
+    /// A file or directory of the sandbox, by its path there. A missing one is created as a directory of the command's user.
     Sandbox(PathBuf),
-    /// A new folder in memory.
-    Memory(MemoryFolder),
+    /// A new directory in memory.
+    Memory(MemoryDir),
     /// A new file in memory with this content.
     Secret(Secret),
 }
 
-/// A folder in memory, which counts towards the container's memory limit.
+/// A directory in memory, which counts towards the container's memory limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemoryFolder {
+pub struct MemoryDir {
     /// Maximum size in bytes; `None`: half of the host's memory.
     pub max_bytes: Option<u64>,
     /// Permission bits.

@@ -1,15 +1,15 @@
-//! A folder of the host that containers must not change, with a check that it is unchanged.
+//! A directory of the host that containers must not change, with a check that it is unchanged.
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-/// The folder, and a listing of its content from its creation.
+/// The directory, and a listing of its content from its creation.
 pub struct Canary {
     dir: tempfile::TempDir,
     before: Vec<Entry>,
 }
 
-/// A file or folder: its path, mode, owner, group, time of last change, content.
+/// A file or directory: its path, mode, owner, group, time of last change, content.
 type Entry = (PathBuf, u32, u32, u32, (i64, i64), Vec<u8>);
 
 impl Canary {

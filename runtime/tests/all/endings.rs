@@ -116,7 +116,7 @@ fn unusable_programs_are_refused_with_a_reason() {
         ("missing", "nothing", FailureKind::ProgramNotFound, "in its PATH"),
         ("absent", "/no/such", FailureKind::ProgramNotFound, "/no/such"),
         ("mode", "no-x", FailureKind::ProgramNotExecutable, "mode 0644"),
-        ("folder", "/bin", FailureKind::ProgramNotExecutable, "no regular file"),
+        ("directory", "/bin", FailureKind::ProgramNotExecutable, "no regular file"),
         ("text", "plain", FailureKind::ProgramNotExecutable, "#!"),
         ("interpreter", "lost", FailureKind::ProgramNotExecutable, "interpreter"),
     ];
@@ -137,9 +137,9 @@ fn working_directories() {
     spec.cwd = "/mnt/mesos/sandbox".into();
     world.run(&spec);
     assert_eq!(world.stdout("good"), "/mnt/mesos/sandbox\n");
-    // Images may lack folders that their configuration names.
+    // Images may lack directories that their configuration names.
     let mut made = world.script("made", "pwd; ls -d /data/sub");
-    (made.cwd, made.folders) = ("/srv/app".into(), vec!["/data/sub".into()]);
+    (made.cwd, made.directories) = ("/srv/app".into(), vec!["/data/sub".into()]);
     world.run(&made);
     assert_eq!(world.stdout("made"), "/srv/app\n/data/sub\n");
     for (id, cwd) in [("file", "/etc/passwd"), ("relative", "tmp"), ("fd", "/proc/self/fd/3")] {
@@ -218,7 +218,7 @@ fn without_an_image_the_command_sees_the_hosts_files() {
 
 #[test]
 #[ignore = "needs root"]
-fn the_runtime_folder_is_hidden_from_a_command_on_the_hosts_files() {
+fn the_runtime_directory_is_hidden_from_a_command_on_the_hosts_files() {
     let world = world();
     let mut spec = world.spec("hidden", &["/bin/sh", "-c", "ls -A \"$0\""]);
     spec.argv.push(world.config.runtime_dir.display().to_string());

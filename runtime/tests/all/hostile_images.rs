@@ -8,7 +8,7 @@ use runtime::{Exit, FailureKind, Rootfs, Stage};
 use crate::canary::Canary;
 use crate::world::{World, world};
 
-/// Busybox with `name` replaced by a link, once as overlay and once as plain folder.
+/// Busybox with `name` replaced by a link, once as overlay and once as plain directory.
 fn assert_link_is_refused(world: &World, id: &str, name: &str, target: &Path) {
     let layer = world.path(&format!("{id}-layer"));
     fs::create_dir_all(&layer).unwrap();

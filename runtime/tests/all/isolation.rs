@@ -135,7 +135,7 @@ fn k03_descriptors_of_the_caller_and_keeper_stay_out() {
     let world = world();
     let leaked = fs::File::open("/").unwrap();
     rustix::io::fcntl_setfd(&leaked, rustix::io::FdFlags::empty()).unwrap();
-    // The fourth descriptor is that of the folder that ls reads.
+    // The fourth descriptor is that of the directory that ls reads.
     let text = world.output("fds", "ls /proc/self/fd; ls /proc/1/fd 2>/dev/null | wc -l");
     assert!(text.starts_with("0\n1\n2\n3\n"), "{text}");
     assert_eq!(text.lines().count(), 5, "{text}");
@@ -191,12 +191,12 @@ fn pipes_break_as_they_should() {
 fn k20_the_socket_is_private_to_root() {
     let world = world();
     let keeper = world.start(&world.spec("socket", &["sleep", "100"]));
-    let folder = world.config.runtime_dir.join("containers/socket");
+    let directory = world.config.runtime_dir.join("containers/socket");
     for (path, mode) in [
         (world.config.runtime_dir.clone(), 0o700),
-        (folder.clone(), 0o700),
-        (folder.join("keeper.sock"), 0o600),
-        (folder.join("keeper.log"), 0o600),
+        (directory.clone(), 0o700),
+        (directory.join("keeper.sock"), 0o600),
+        (directory.join("keeper.log"), 0o600),
     ] {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, mode, "{}", path.display());
     }

@@ -88,7 +88,7 @@ fn limits_of_a_running_container_can_be_changed() {
     let mut keeper = world.start(&spec);
     let quota = || {
         let read = |name: &str| {
-            world.cgroups().iter().find_map(|folder| std::fs::read_to_string(folder.join(name)).ok())
+            world.cgroups().iter().find_map(|directory| std::fs::read_to_string(directory.join(name)).ok())
         };
         let text = read("cpu.max").or_else(|| read("cpu.cfs_quota_us")).expect("CPU time is limited");
         text.split_whitespace().next().unwrap().parse::<u64>().ok()
@@ -269,8 +269,8 @@ fn cpus_and_memory_nodes_can_be_selected() {
 fn disk_of(path: &std::path::Path) -> Option<(u32, u32)> {
     let device = rustix::fs::stat(path).unwrap().st_dev;
     let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
-    let folder = std::fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
-    let whole = if folder.join("partition").exists() { folder.parent()?.to_owned() } else { folder };
+    let directory = std::fs::canonicalize(format!("/sys/dev/block/{major}:{minor}")).ok()?;
+    let whole = if directory.join("partition").exists() { directory.parent()?.to_owned() } else { directory };
     let text = std::fs::read_to_string(whole.join("dev")).ok()?;
     let (major, minor) = text.trim().split_once(':')?;
     Some((major.parse().ok()?, minor.parse().ok()?))

@@ -15,17 +15,17 @@
 //! | K7 | masked and read-only paths | `k07_masked_and_read_only_paths`, `k07_masks_can_not_be_removed_in_a_user_namespace` |
 //! | K8 | /dev/console | `k08_no_console_and_no_terminal_of_the_host` |
 //! | K9 | writes to /proc are redirected | `k09_an_image_can_not_replace_proc` |
-//! | K10 | files and folders are created on the host | `k10_name_resolution_files_that_are_links_stay_inside`, `k10_nothing_is_made_on_the_host_for_an_image` |
+//! | K10 | files and directories are created on the host | `k10_name_resolution_files_that_are_links_stay_inside`, `k10_nothing_is_made_on_the_host_for_an_image` |
 //! | K11 | capabilities that are inherited | `k11_privileges_are_bounded_for_root_and_others`, `k11_joined_commands_have_the_same_restrictions` |
 //! | K12 | cgroups are written from inside | `k12_cgroups_can_not_be_changed_from_inside` |
 //! | K13 | kernel settings are injected | `k13_no_setting_of_the_kernel_can_be_changed` |
 //! | K14 | the system call filter is bypassed | `k14_denied_calls_are_denied_natively`, `k14_the_filter_covers_32_bit_calls`, `k14_x32_calls_are_denied`, `k14_only_usual_socket_families_can_be_opened`, `k14_namespaces_cannot_be_made` |
 //! | K15 | metadata of the image is trusted | `k15_plans_have_no_labels_annotations_or_hooks` |
 //! | K16 | users and groups | `k16_malformed_users_are_refused`, `k16_hostile_user_databases_are_refused`, `k16_hostile_user_databases_fail_the_launch`, `k16_joined_commands_ignore_later_changes_of_the_user_database` |
-//! | K17 | names that are paths | `k17_ids_that_could_leave_the_folder_are_refused` |
+//! | K17 | names that are paths | `k17_ids_that_could_leave_the_directory_are_refused` |
 //! | K18 | devices | `k18_only_default_devices_are_allowed`, `k18_devices_stay_denied_without_a_keeper_and_in_nested_cgroups` |
 //! | K20 | the keeper's socket is reached from a container | `k20_the_socket_is_private_to_root`, `k20_sockets_refuse_containers_on_the_hosts_network` |
-//! | K21 | folders that others can enter | `k21_folders_are_closed_to_others`, `k21_setuid_files_of_a_task_are_unreachable`, `k21_setuid_files_of_a_user_namespace_are_unreachable`, `k21_users_without_an_image_can_access_only_their_sandbox` |
+//! | K21 | directories that others can enter | `k21_directories_are_closed_to_others`, `k21_setuid_files_of_a_task_are_unreachable`, `k21_setuid_files_of_a_user_namespace_are_unreachable`, `k21_users_without_an_image_can_access_only_their_sandbox` |
 //! | K22 | sessions that leak | `k22_short_connections_leak_nothing`, `k22_sessions_leak_nothing`, `k22_checks_with_remaining_processes_leak_nothing` |
 //! | K23 | output files are exchanged | `k23_output_files_that_are_links_are_refused`, `k23_exchanged_output_files_are_not_followed` |
 //! | K24 | programs of the image run on the host | `k24_nothing_of_an_image_runs_on_the_host`, `k24_hostile_copy_streams_are_refused` |

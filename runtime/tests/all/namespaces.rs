@@ -81,7 +81,7 @@ fn users_of_a_user_namespace_can_access_their_files() {
 
 #[test]
 #[ignore = "needs root, idmapped mounts"]
-fn a_plain_folder_is_mapped_too() {
+fn a_plain_directory_is_mapped_too() {
     let world = mapping_world();
     let mut spec =
         mapped(world.script("plain", "stat -c %u / /etc/passwd; touch /made; ls /mnt/mesos/sandbox"));

@@ -174,10 +174,10 @@ fn knock_results(text: &str) -> Vec<(&str, &str)> {
 fn k20_sockets_refuse_containers_on_the_hosts_network() {
     let world = world();
     let other = world.start(&world.spec("other", &["sleep", "1000"]));
-    let folder = world.config.runtime_dir.join("containers/other");
-    let socket = folder.join("keeper.sock");
+    let directory = world.config.runtime_dir.join("containers/other");
+    let socket = directory.join("keeper.sock");
     let path = socket.to_str().unwrap();
-    // All sockets in /proc/net/unix, abstract ones too, and the keeper's by its path: its folder is masked.
+    // All sockets in /proc/net/unix, abstract ones too, and the keeper's by its path: its directory is masked.
     let mut spec = world.spec("host", &[PROBE, "knock"]);
     spec.rootfs = Rootfs::Host;
     let mut named = world.spec("named", &[PROBE, "knock", path]);
@@ -192,19 +192,19 @@ fn k20_sockets_refuse_containers_on_the_hosts_network() {
     entered.retain(|(result, name)| *result != "refused" && ours(name));
     assert!(entered.is_empty(), "{entered:?}");
     assert_eq!(world.stdout("named"), format!("refused {path}\n"));
-    // If the folder is mounted into the container, the keeper still refuses root inside, which is in another pid
+    // If the directory is mounted into the container, the keeper still refuses root inside, which is in another pid
     // namespace.
     let mut inside = world.spec("inside", &[PROBE, "knock", path]);
     inside.rootfs = Rootfs::Host;
-    inside.sandbox.as_mut().unwrap().source = folder.clone();
+    inside.sandbox.as_mut().unwrap().source = directory.clone();
     assert_eq!(run_victim(&world, &inside), Some(Exit::Code(0)), "{}", world.stderr("inside"));
     assert_eq!(world.stdout("inside"), format!("closed {path}\n"));
-    // On the host, another user is refused even if the folders' permissions allow access; the same user is accepted.
+    // On the host, another user is refused even if the directories' permissions allow access; the same user is accepted.
     for (path, mode) in [
         (world.dir.path(), 0o711),
         (&world.config.runtime_dir, 0o711),
-        (folder.parent().unwrap(), 0o711),
-        (&folder, 0o711),
+        (directory.parent().unwrap(), 0o711),
+        (&directory, 0o711),
         (&socket, 0o666),
     ] {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();

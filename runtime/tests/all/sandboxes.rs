@@ -14,7 +14,7 @@ use crate::world::{World, world};
 /// A user without privileges.
 const NOBODY: u32 = 65_534;
 
-/// Puts the sandbox where an agent has it: in a folder that only root can enter, below folders that every user can
+/// Puts the sandbox where an agent has it: in a directory that only root can enter, below directories that every user can
 /// enter.
 fn private_sandbox(world: &World, spec: &mut ContainerSpec) -> PathBuf {
     let mode = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();

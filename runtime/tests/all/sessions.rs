@@ -149,7 +149,7 @@ fn k11_joined_commands_have_the_same_restrictions() {
 fn k03_joined_commands_inherit_no_descriptors() {
     let world = world();
     let (spec, keeper) = sleeper(&world, "fds", |_| {});
-    // The last descriptor is that of the folder being listed.
+    // The last descriptor is that of the directory being listed.
     assert_eq!(output(&world, &spec, script("cd /proc/self/fd && echo *")).0, "0 1 2 3\n");
     let terminal = Some(WindowSize { rows: 24, columns: 80 });
     let mut shell =

@@ -22,10 +22,10 @@ fn a_caller_killed_at_any_moment_of_a_launch_leaves_a_container_or_nothing() {
     for step in 0..60u32 {
         let spec = world.spec(&format!("half{step}"), &["sleep", "1000"]);
         let mut caller = world.spawn_launcher(&spec);
-        let folder = world.config.runtime_dir.join("containers").join(spec.id.as_str());
+        let directory = world.config.runtime_dir.join("containers").join(spec.id.as_str());
         if step % 3 != 0 {
-            // Kills the caller in steps of a fifth of a millisecond from the creation of the folder on.
-            eventually("the launch begins", || folder.exists() || caller.try_wait().unwrap().is_some());
+            // Kills the caller in steps of a fifth of a millisecond from the creation of the directory on.
+            eventually("the launch begins", || directory.exists() || caller.try_wait().unwrap().is_some());
         }
         // The last steps are long enough for the slowest machine.
         let late = u64::from(step.saturating_sub(54)) * 100_000;
@@ -43,7 +43,7 @@ fn a_caller_killed_at_any_moment_of_a_launch_leaves_a_container_or_nothing() {
                 world.runtime.cleanup(&spec.id).unwrap();
                 pause(Duration::from_millis(30));
                 assert!(
-                    !folder.exists() && world.processes().is_empty(),
+                    !directory.exists() && world.processes().is_empty(),
                     "step {step}: {:?}",
                     world.processes()
                 );
@@ -56,7 +56,7 @@ fn a_caller_killed_at_any_moment_of_a_launch_leaves_a_container_or_nothing() {
             }
             Some(ContainerState::Ended(ending)) => panic!("step {step}: it ended: {ending:?}"),
         }
-        if folder.exists() {
+        if directory.exists() {
             world.runtime.cleanup(&spec.id).unwrap();
         }
         assert_eq!(world.cgroups().len(), 0, "step {step}");
@@ -69,14 +69,14 @@ fn a_caller_killed_at_any_moment_of_a_launch_leaves_a_container_or_nothing() {
 #[ignore = "needs root"]
 fn recovery_waits_for_a_starting_keeper() {
     let world = world();
-    // The state during a launch: a folder, and a log with the caller's lock, held by a process that is not yet a
+    // The state during a launch: a directory, and a log with the caller's lock, held by a process that is not yet a
     // keeper.
     let spec = world.spec("slow", &["true"]);
-    let folder = world.config.runtime_dir.join("containers/slow");
-    fs::create_dir(&folder).unwrap();
+    let directory = world.config.runtime_dir.join("containers/slow");
+    fs::create_dir(&directory).unwrap();
     let mut holder = Process::new(PROBE)
         .arg("hold-start")
-        .arg(folder.join("keeper.log"))
+        .arg(directory.join("keeper.log"))
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()

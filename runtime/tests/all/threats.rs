@@ -36,7 +36,7 @@ fn k05_exchanged_mount_points_do_not_lead_outside() {
     let world = world();
     let canary = Canary::new();
     let root = world.path("busybox");
-    // A root filesystem in a folder: with a real mount point, and with a link to a folder of the host that exists
+    // A root filesystem in a directory: with a real mount point, and with a link to a directory of the host that exists
     // inside as well.
     fs::create_dir_all(root.join("mnt/mesos/sandbox")).unwrap();
     fs::create_dir_all(root.join(canary.path().strip_prefix("/").unwrap()).join("sandbox")).unwrap();
@@ -162,7 +162,7 @@ fn k13_no_setting_of_the_kernel_can_be_changed() {
     assert_eq!(fs::read_to_string("/proc/sys/kernel/core_pattern").unwrap(), pattern);
 }
 
-/// Puts files into a folder.
+/// Puts files into a directory.
 type Fill<'a> = &'a dyn Fn(&Path);
 
 #[test]
@@ -177,7 +177,7 @@ fn k16_hostile_user_databases_fail_the_launch() {
             let (kind, mode) = (rustix::fs::FileType::Fifo, rustix::fs::Mode::RWXU);
             rustix::fs::mknodat(CWD, etc.join("passwd"), kind, mode, 0).unwrap();
         }),
-        ("folder", &|etc| fs::create_dir(etc.join("passwd")).unwrap()),
+        ("directory", &|etc| fs::create_dir(etc.join("passwd")).unwrap()),
         ("circle", &|etc| symlink("passwd", etc.join("passwd")).unwrap()),
     ];
     for (id, fill) in cases {
@@ -272,7 +272,7 @@ fn process_tree(pid: u32) -> Vec<u32> {
 
 #[test]
 #[ignore = "needs root"]
-fn k21_folders_are_closed_to_others() {
+fn k21_directories_are_closed_to_others() {
     let world = world();
     let keeper = world.start(&world.spec("closed", &["sleep", "1000"]));
     let mut waiting = vec![world.config.runtime_dir.clone()];
@@ -400,7 +400,7 @@ fn k25_neighbours_of_a_fork_bomb_keep_running() {
     shm.limits.memory_limit_bytes = Some(128 << 20);
     let keepers = [world.start(&bomb), world.start(&eater), world.start(&shm)];
     eventually("the bomb is at its limit", || world.stderr("bomb").contains("can't fork"));
-    eventually("the folders in memory are full", || world.stdout("shm").lines().count() >= 2);
+    eventually("the directories in memory are full", || world.stdout("shm").lines().count() >= 2);
     for round in 0..6 {
         assert_eq!(
             world

@@ -4,7 +4,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use runtime::{ContainerSpec, Exit, FailureKind, MemoryFolder, Rootfs, Secret, Volume, VolumeSource};
+use runtime::{ContainerSpec, Exit, FailureKind, MemoryDir, Rootfs, Secret, Volume, VolumeSource};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use crate::canary::Canary;
@@ -19,17 +19,17 @@ fn host(path: &Path) -> VolumeSource {
     VolumeSource::Host(path.to_owned())
 }
 
-/// A folder of the host with a file and a folder with a file.
-fn folder(world: &World) -> PathBuf {
-    let folder = world.path("host");
-    fs::create_dir_all(folder.join("inner")).unwrap();
-    fs::write(folder.join("file"), "file\n").unwrap();
-    fs::write(folder.join("inner/file"), "inner\n").unwrap();
-    folder
+/// A directory of the host with a file and a directory with a file.
+fn directory(world: &World) -> PathBuf {
+    let directory = world.path("host");
+    fs::create_dir_all(directory.join("inner")).unwrap();
+    fs::write(directory.join("file"), "file\n").unwrap();
+    fs::write(directory.join("inner/file"), "inner\n").unwrap();
+    directory
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).unwrap().flatten();
+fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory).unwrap().flatten();
     let mut names: Vec<String> = entries.map(|entry| entry.file_name().into_string().unwrap()).collect();
     names.sort();
     names
@@ -46,20 +46,20 @@ fn output(world: &World, spec: &ContainerSpec) -> String {
 #[ignore = "needs root"]
 fn host_volumes_are_mounted_at_their_targets() {
     let world = world();
-    let folder = folder(&world);
+    let directory = directory(&world);
     let script = "cd /mnt/mesos/sandbox && cat /data/file /data/inner/file /etc/app/conf conf/inner/file && \
                   echo new > /data/new && ! touch /data/inner/x && ! touch conf/x && ! touch /etc/app/conf";
     let mut spec = world.script("t", script);
     // The inner volume is listed first, but mounted last.
     spec.volumes = vec![
-        volume("/data/inner", host(&folder.join("inner")), true),
-        volume("/data", host(&folder), false),
-        volume("/etc/app/conf", host(&folder.join("file")), true),
-        volume("conf", host(&folder), true),
+        volume("/data/inner", host(&directory.join("inner")), true),
+        volume("/data", host(&directory), false),
+        volume("/etc/app/conf", host(&directory.join("file")), true),
+        volume("conf", host(&directory), true),
     ];
     assert_eq!(output(&world, &spec), "file\ninner\nfile\ninner\n");
-    assert_eq!(names(&folder), ["file", "inner", "new"]);
-    assert_eq!(names(&folder.join("inner")), ["file"]);
+    assert_eq!(names(&directory), ["file", "inner", "new"]);
+    assert_eq!(names(&directory.join("inner")), ["file"]);
     assert_eq!(names(&world.sandbox("t")), [".output_times", "conf", "stderr", "stdout"]);
 }
 
@@ -67,12 +67,12 @@ fn host_volumes_are_mounted_at_their_targets() {
 #[ignore = "needs root"]
 fn missing_sources_and_links_are_refused() {
     let world = world();
-    let (folder, canary) = (folder(&world), Canary::new());
-    symlink(canary.path(), folder.join("link")).unwrap();
+    let (directory, canary) = (directory(&world), Canary::new());
+    symlink(canary.path(), directory.join("link")).unwrap();
     for (name, why) in [("none", "No such file"), ("link", "symbolic links"), ("link/pts", "symbolic links")]
     {
         let mut spec = world.script("t", "true");
-        spec.volumes = vec![volume("/data", host(&folder.join(name)), false)];
+        spec.volumes = vec![volume("/data", host(&directory.join(name)), false)];
         let failure = world.refused(&spec);
         assert!(failure.message.contains(name) && failure.message.contains(why), "{failure}");
     }
@@ -133,14 +133,14 @@ fn sandbox_volumes_are_mounted_at_their_targets() {
 
 #[test]
 #[ignore = "needs root"]
-fn memory_folders_and_secrets_are_never_on_disk() {
+fn memory_directories_and_secrets_are_never_on_disk() {
     let world = world();
     let script = "cat /run/secrets/key && stat -c '%a %u' /run/secrets/key && ! touch /run/secrets/key && \
                   echo kept > /scratch/file && ! dd if=/dev/zero of=/scratch/large bs=64k count=100 && \
                   grep -c ' /run/secrets/key .* ramfs ' /proc/self/mountinfo && sleep 1000";
     let mut spec = world.script("t", script);
     spec.user = Some("web".to_owned());
-    let memory = MemoryFolder { max_bytes: Some(1 << 20), mode: 0o1777, executable: false };
+    let memory = MemoryDir { max_bytes: Some(1 << 20), mode: 0o1777, executable: false };
     spec.volumes = vec![
         volume("/run/secrets/key", VolumeSource::Secret(Secret::new("hush-hush\n")), true),
         volume("/scratch", VolumeSource::Memory(memory), false),
@@ -169,13 +169,13 @@ fn memory_folders_and_secrets_are_never_on_disk() {
 #[ignore = "needs root"]
 fn volumes_in_dev_and_the_hosts_cgroups_follow_at_the_end() {
     let world = world();
-    let folder = folder(&world);
+    let directory = directory(&world);
     let script = "cat /dev/log /dev/more/file && ls /hostfs/sys/fs/cgroup | grep -q . && \
                   ! mkdir /hostfs/sys/fs/cgroup/made && ! touch /hostfs/made && echo fine";
     let mut spec = world.script("t", script);
     spec.volumes = vec![
-        volume("/dev/log", host(&folder.join("file")), false),
-        volume("/dev/more", host(&folder), false),
+        volume("/dev/log", host(&directory.join("file")), false),
+        volume("/dev/more", host(&directory), false),
         volume("/hostfs", host(Path::new("/")), true),
     ];
     assert_eq!(output(&world, &spec), "file\nfile\nfine\n");
@@ -186,8 +186,8 @@ fn volumes_in_dev_and_the_hosts_cgroups_follow_at_the_end() {
 #[ignore = "needs root"]
 fn without_an_image_nothing_is_made_on_the_host() {
     let world = world();
-    let folder = folder(&world);
-    // The parent folder must show nothing but the sandbox.
+    let directory = directory(&world);
+    // The parent directory must show nothing but the sandbox.
     let elsewhere = tempfile::tempdir().unwrap();
     let (over, missing) = (elsewhere.path().join("over"), elsewhere.path().join("missing"));
     fs::create_dir(&over).unwrap();
@@ -196,7 +196,7 @@ fn without_an_image_nothing_is_made_on_the_host() {
         spec.rootfs = Rootfs::Host;
         spec.cwd = world.sandbox(id);
         spec.env.push(("OVER".to_owned(), target.display().to_string()));
-        spec.volumes = vec![volume("conf", host(&folder), true), volume(target, host(&folder), false)];
+        spec.volumes = vec![volume("conf", host(&directory), true), volume(target, host(&directory), false)];
         spec
     };
     assert_eq!(output(&world, &bare("there", over.clone())), "file\nfile\n");
@@ -210,11 +210,11 @@ fn without_an_image_nothing_is_made_on_the_host() {
 #[ignore = "needs root, idmapped mounts"]
 fn volumes_keep_their_owners_in_a_user_namespace() {
     let world = mapping_world();
-    let folder = folder(&world);
-    chown(folder.join("file"), Some(33), Some(34)).unwrap();
-    fs::set_permissions(folder.join("file"), fs::Permissions::from_mode(0o600)).unwrap();
+    let directory = directory(&world);
+    chown(directory.join("file"), Some(33), Some(34)).unwrap();
+    fs::set_permissions(directory.join("file"), fs::Permissions::from_mode(0o600)).unwrap();
     let script = "cd /mnt/mesos/sandbox && stat -c %u /data/file conf/file /memory key && touch /data/made /memory/made";
-    let memory = MemoryFolder { max_bytes: None, mode: 0o755, executable: true };
+    let memory = MemoryDir { max_bytes: None, mode: 0o755, executable: true };
     for image in [true, false] {
         let mut spec = world.script(&format!("layers-{image}"), script);
         spec.user_namespace = Some(IDS);
@@ -222,13 +222,13 @@ fn volumes_keep_their_owners_in_a_user_namespace() {
             spec.rootfs = Rootfs::Directory(world.path("busybox"));
         }
         spec.volumes = vec![
-            volume("/data", host(&folder), false),
-            volume("conf", host(&folder), true),
+            volume("/data", host(&directory), false),
+            volume("conf", host(&directory), true),
             volume("/memory", VolumeSource::Memory(memory), false),
             volume("key", VolumeSource::Secret(Secret::new("hush")), true),
         ];
         assert_eq!(output(&world, &spec), "33\n33\n0\n0\n", "overlay: {image}");
-        assert_eq!(fs::metadata(folder.join("made")).unwrap().uid(), 0);
+        assert_eq!(fs::metadata(directory.join("made")).unwrap().uid(), 0);
     }
 }
 
@@ -236,30 +236,30 @@ fn volumes_keep_their_owners_in_a_user_namespace() {
 #[ignore = "needs root, idmapped mounts"]
 fn a_remapped_root_uses_old_data_and_creates_no_file_of_the_hosts_root() {
     let world = mapping_world();
-    let folder = folder(&world);
-    fs::set_permissions(folder.join("inner"), fs::Permissions::from_mode(0o700)).unwrap();
-    chown(folder.join("file"), Some(33), Some(0)).unwrap();
+    let directory = directory(&world);
+    fs::set_permissions(directory.join("inner"), fs::Permissions::from_mode(0o700)).unwrap();
+    chown(directory.join("file"), Some(33), Some(0)).unwrap();
     let host_path = world.path("host-path");
     fs::create_dir(&host_path).unwrap();
-    symlink(&host_path, folder.join("link")).unwrap();
+    symlink(&host_path, directory.join("link")).unwrap();
     let script = "cd /data && stat -c %u:%g file && cat inner/file keys/key && mkdir db && chown 999:999 db && \
         touch tool && chmod 6755 tool && ! touch /host/made 2>/dev/null";
     let mut spec = world.script("remapped", script);
     spec.user_namespace = Some(IDS);
     spec.remaps_root = true;
-    spec.data_volumes = vec![folder.clone()];
+    spec.data_volumes = vec![directory.clone()];
     spec.volumes = vec![
-        volume("/data", host(&folder), false),
+        volume("/data", host(&directory), false),
         volume("/data/keys/key", VolumeSource::Secret(Secret::new("hush")), true),
         volume("/host", host(&host_path), false),
     ];
     assert_eq!(output(&world, &spec), "33:0\ninner\nhush");
     let owner = |path: &Path| fs::metadata(path).map(|found| [found.uid(), found.gid()]).unwrap();
     for name in [".", "inner", "inner/file", "tool", "keys"] {
-        assert_eq!(owner(&folder.join(name)), [IDS.base; 2], "{name}");
+        assert_eq!(owner(&directory.join(name)), [IDS.base; 2], "{name}");
     }
-    assert_eq!(owner(&folder.join("file")), [33, IDS.base]);
-    assert_eq!(owner(&folder.join("db")), [999, 999]);
+    assert_eq!(owner(&directory.join("file")), [33, IDS.base]);
+    assert_eq!(owner(&directory.join("db")), [999, 999]);
     assert_eq!(owner(&host_path), [0, 0]);
 }
 
@@ -267,15 +267,15 @@ fn a_remapped_root_uses_old_data_and_creates_no_file_of_the_hosts_root() {
 #[ignore = "needs root"]
 fn a_volume_keeps_its_first_owner_and_all_its_users_can_write() {
     let world = world();
-    let folder = folder(&world);
-    fs::set_permissions(&folder, fs::Permissions::from_mode(0o755)).unwrap();
+    let directory = directory(&world);
+    fs::set_permissions(&directory, fs::Permissions::from_mode(0o755)).unwrap();
     let run = |id: &str, user: &str, script: &str| {
         let mut spec = world.script(id, script);
         spec.user = Some(user.to_owned());
-        spec.volumes = vec![volume("/data", host(&folder), id == "reader")];
-        spec.owned_volumes = vec![folder.clone()];
+        spec.volumes = vec![volume("/data", host(&directory), id == "reader")];
+        spec.owned_volumes = vec![directory.clone()];
         output(&world, &spec);
-        let found = fs::metadata(&folder).unwrap();
+        let found = fs::metadata(&directory).unwrap();
         (found.uid(), found.mode() & 0o777)
     };
     assert_eq!(run("reader", "500:500", "ls /data"), (0, 0o755));

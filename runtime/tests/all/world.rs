@@ -29,7 +29,7 @@ const APPLETS: &[&str] = &[
     "dd", "wc", "chroot", "stat", "find", "nc",
 ];
 
-/// A runtime with folders and cgroups of its own.
+/// A runtime with directories and cgroups of its own.
 pub struct World {
     pub dir: tempfile::TempDir,
     pub runtime: Runtime,
@@ -61,8 +61,8 @@ pub fn rounds<T>(usual: T, soak: T) -> T {
 }
 
 fn make_rootfs(root: &Path) {
-    for folder in ["bin", "etc", "tmp", "root", "sbin"] {
-        fs::create_dir_all(root.join(folder)).unwrap();
+    for directory in ["bin", "etc", "tmp", "root", "sbin"] {
+        fs::create_dir_all(root.join(directory)).unwrap();
     }
     fs::copy("/bin/busybox", root.join("bin/busybox"))
         .expect("the Debian package busybox-static is installed");
@@ -197,8 +197,8 @@ impl World {
         while keeper.report().is_ok() {}
         self.assert_gone();
         self.runtime.cleanup(id).unwrap();
-        let folder = self.config.runtime_dir.join("containers").join(id.as_str());
-        assert!(!folder.exists());
+        let directory = self.config.runtime_dir.join("containers").join(id.as_str());
+        assert!(!directory.exists());
     }
 
     /// Checks that no process, cgroup or mount of this test's containers is left.
@@ -241,7 +241,7 @@ impl World {
         tops.chain([base.to_owned()]).map(|top| top.join(&self.marker)).filter(|top| top.is_dir()).collect()
     }
 
-    /// Mounts below this test's folder that are visible on the host.
+    /// Mounts below this test's directory that are visible on the host.
     pub fn mounts(&self) -> Vec<String> {
         let all = fs::read_to_string("/proc/self/mountinfo").unwrap();
         let below = self.dir.path().to_str().unwrap();
@@ -250,8 +250,8 @@ impl World {
 
     /// A keeper's log, for messages of failed tests.
     pub fn log(&self, id: &ContainerId) -> String {
-        let folder = self.config.runtime_dir.join("containers").join(id.as_str());
-        fs::read_to_string(folder.join("keeper.log")).unwrap_or_default()
+        let directory = self.config.runtime_dir.join("containers").join(id.as_str());
+        fs::read_to_string(directory.join("keeper.log")).unwrap_or_default()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The login with which `tepui ensemble replace` may change the list of members.
 //!
 //! ZooKeeper allows that only to its user `super`. Each server has a random password of its own for it, in its data
-//! folder. ZooKeeper gets only a hash, since other users of the host can see the arguments of a process.
+//! directory. ZooKeeper gets only a hash, since other users of the host can see the arguments of a process.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -12,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 
-/// Name of the file in the data folder.
+/// Name of the file in the data directory.
 const FILE: &str = "administrator";
 
 /// Reads the login, `super:password`.
@@ -50,12 +50,12 @@ mod tests {
 
     #[test]
     fn a_login_is_made_once_and_only_its_owner_reads_it() {
-        let folder = tempfile::tempdir().unwrap();
-        assert!(read(folder.path()).is_err());
-        let login = read_or_create(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        assert!(read(directory.path()).is_err());
+        let login = read_or_create(directory.path()).unwrap();
         assert!(login.starts_with("super:") && login.len() > 30, "{login}");
-        assert_eq!(read_or_create(folder.path()).unwrap(), login);
-        let mode = fs::metadata(folder.path().join(FILE)).unwrap().permissions().mode();
+        assert_eq!(read_or_create(directory.path()).unwrap(), login);
+        let mode = fs::metadata(directory.path().join(FILE)).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
     }
 

@@ -37,10 +37,10 @@ pub struct Config {
     pub java_options: Vec<String>,
     /// Java's program; none for that of this host.
     pub java: Option<PathBuf>,
-    /// Folder of a ZooKeeper release; none for the one that is installed.
+    /// Directory of a ZooKeeper release; none for the one that is installed.
     pub zookeeper: Option<PathBuf>,
     pub log_level: Severity,
-    /// Folder for daily backups, and how many are kept.
+    /// Directory for daily backups, and how many are kept.
     pub backups: Option<(PathBuf, usize)>,
     /// Settings of the HTTP API; none if it is off.
     pub http: Option<HttpSettings>,
@@ -191,7 +191,7 @@ fn backups(values: &FlagValues) -> Result<Option<(PathBuf, usize)>, BadFlag> {
     if count == 0 {
         return Err(invalid_flag("backups", "0", "leave --backup_dir out to make no backups"));
     }
-    Ok(values.non_empty("backup_dir").map(|folder| (PathBuf::from(folder), count)))
+    Ok(values.non_empty("backup_dir").map(|directory| (PathBuf::from(directory), count)))
 }
 
 fn http_settings(values: &FlagValues) -> Result<Option<HttpSettings>, BadFlag> {

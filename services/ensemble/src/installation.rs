@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// ZooKeeper's program in packages of Debian and Ubuntu, and the library that writes its log.
 const DEBIAN: [&str; 2] = ["/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar"];
 /// Where other packages and unpacked releases are.
-const FOLDERS: [&str; 5] =
+const DIRECTORIES: [&str; 5] =
     ["/usr/share/zookeeper", "/usr/lib/zookeeper", "/opt/zookeeper", "/usr/local/zookeeper", "/zookeeper"];
 /// The oldest version whose servers don't vote after they have lost their data.
 const OLDEST: (u32, u32) = (3, 6);
@@ -25,11 +25,11 @@ pub enum NotInstalled {
     Java(&'static str),
     #[error("ZooKeeper is not installed; {0}")]
     ZooKeeper(&'static str),
-    #[error("there is no ZooKeeper in {}; --zookeeper is the folder of an unpacked release", .0.display())]
-    Folder(PathBuf),
+    #[error("there is no ZooKeeper in {}; --zookeeper is the directory of an unpacked release", .0.display())]
+    Directory(PathBuf),
     #[error(
         "{} is too old: from version 3.6 on, a server that has lost its data can't harm the others; unpack a newer release \
-         and give its folder as --zookeeper",
+         and give its directory as --zookeeper",
         .0.display()
     )]
     Version(PathBuf),
@@ -44,7 +44,9 @@ impl Installation {
     /// Searches the usual places, or only the given ones.
     pub fn find(java: Option<&Path>, zookeeper: Option<&Path>) -> Result<Installation, NotInstalled> {
         let (program, class_path) = match zookeeper {
-            Some(folder) => in_folder(folder).ok_or_else(|| NotInstalled::Folder(folder.to_owned()))?,
+            Some(directory) => {
+                in_dir(directory).ok_or_else(|| NotInstalled::Directory(directory.to_owned()))?
+            }
             None => usual().ok_or(NotInstalled::ZooKeeper(remedy()))?,
         };
         if version(&program).is_some_and(|version| version < OLDEST) {
@@ -66,7 +68,7 @@ fn remedy() -> &'static str {
     if has_apt() {
         "install it with `apt-get install zookeeper`"
     } else {
-        "unpack a release of Apache ZooKeeper, and give its folder as --zookeeper"
+        "unpack a release of Apache ZooKeeper, and give its directory as --zookeeper"
     }
 }
 
@@ -77,8 +79,8 @@ fn java_package() -> &'static str {
 fn find_java() -> Option<PathBuf> {
     let home = std::env::var_os("JAVA_HOME").map(|home| Path::new(&home).join("bin"));
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders = home.into_iter().chain(std::env::split_paths(&path)).chain([PathBuf::from("/usr/bin")]);
-    folders.map(|folder| folder.join("java")).find(|java| java.is_file())
+    let directories = home.into_iter().chain(std::env::split_paths(&path)).chain([PathBuf::from("/usr/bin")]);
+    directories.map(|directory| directory.join("java")).find(|java| java.is_file())
 }
 
 /// The program and class path in one of the usual places.
@@ -87,17 +89,17 @@ fn usual() -> Option<(PathBuf, String)> {
     if program.is_file() {
         return Some((program.to_owned(), format!("{}:{}", program.display(), logger.display())));
     }
-    FOLDERS.iter().find_map(|folder| in_folder(Path::new(folder)))
+    DIRECTORIES.iter().find_map(|directory| in_dir(Path::new(directory)))
 }
 
-/// The program and class path in the folder of a release, whose configuration has the format of the log.
-fn in_folder(folder: &Path) -> Option<(PathBuf, String)> {
-    let program = [folder.join("lib"), folder.to_owned()].iter().find_map(|libraries| {
+/// The program and class path in the directory of a release, whose configuration has the format of the log.
+fn in_dir(directory: &Path) -> Option<(PathBuf, String)> {
+    let program = [directory.join("lib"), directory.to_owned()].iter().find_map(|libraries| {
         let files = fs::read_dir(libraries).ok()?.flatten().map(|entry| entry.path());
         files.filter(|file| is_program(file)).max()
     })?;
     let libraries = program.parent()?.display();
-    Some((program.clone(), format!("{}:{libraries}/*", folder.join("conf").display())))
+    Some((program.clone(), format!("{}:{libraries}/*", directory.join("conf").display())))
 }
 
 /// Whether a file is `zookeeper.jar` or `zookeeper-3.9.3.jar`, but not `zookeeper-jute-3.9.3.jar`.
@@ -123,15 +125,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_release_is_found_in_its_folder() {
-        let folder = tempfile::tempdir().unwrap();
+    fn a_release_is_found_in_its_directory() {
+        let directory = tempfile::tempdir().unwrap();
         let release = |name: &str| {
-            let libraries = folder.path().join(name).join("lib");
+            let libraries = directory.path().join(name).join("lib");
             fs::create_dir_all(&libraries).unwrap();
             for file in [format!("zookeeper-{name}.jar"), format!("zookeeper-jute-{name}.jar")] {
                 fs::write(libraries.join(file), "").unwrap();
             }
-            Installation::find(Some(Path::new("/proc/self/exe")), Some(&folder.path().join(name)))
+            Installation::find(Some(Path::new("/proc/self/exe")), Some(&directory.path().join(name)))
         };
         let found = release("3.9.3").unwrap();
         assert!(
@@ -140,9 +142,9 @@ mod tests {
         );
         let old = release("3.4.14").unwrap_err().to_string();
         assert!(old.contains("zookeeper-3.4.14.jar is too old"), "{old}");
-        let none = Installation::find(None, Some(folder.path())).unwrap_err().to_string();
+        let none = Installation::find(None, Some(directory.path())).unwrap_err().to_string();
         assert!(none.contains("there is no ZooKeeper in"), "{none}");
-        let java = Installation::find(Some(Path::new("/no/java")), Some(&folder.path().join("3.9.3")));
+        let java = Installation::find(Some(Path::new("/no/java")), Some(&directory.path().join("3.9.3")));
         assert!(java.unwrap_err().to_string().contains("install it with"));
     }
 }

@@ -16,7 +16,7 @@ use zookeeper_client::{Client, EnsembleUpdate, Error};
 
 use crate::administrator;
 use crate::logic::{Membership, Ports, Server};
-use crate::service::data_folder::LocalMember;
+use crate::service::data_dir::LocalMember;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the change. The members must accept it, and a new leader may have to be elected.

@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use crate::config::ports;
 use crate::logic::{Answer, Membership, Mode, Server, answers};
-use crate::service::data_folder::LocalMember;
+use crate::service::data_dir::LocalMember;
 use crate::service::{probe, waiting};
 
 /// State of an ensemble.
@@ -99,13 +99,13 @@ pub async fn status(values: &FlagValues) -> Result<EnsembleStatus, BadFlag> {
     Ok(EnsembleStatus { servers, has_quorum, problem })
 }
 
-/// The servers in `--servers`, or else the members that this host's data folder names.
+/// The servers in `--servers`, or else the members that this host's data directory names.
 fn known_members(values: &FlagValues) -> Result<Membership, BadFlag> {
     let ports = ports(values)?;
     if let Some(list) = values.non_empty("servers") {
         return Membership::parse_list(list, ports).map_err(|why| invalid_flag("servers", list, &why));
     }
-    let local = values.path("data_dir").and_then(|folder| LocalMember::read(&folder, ports));
+    let local = values.path("data_dir").and_then(|directory| LocalMember::read(&directory, ports));
     let single = |host: &str, port| Membership {
         servers: vec![Server::new(1, host, crate::logic::Ports { client: port, ..ports })],
         version: 0,

@@ -146,7 +146,7 @@ impl Registry {
     }
 }
 
-/// A master and an agent with work folders of their own.
+/// A master and an agent with work directories of their own.
 pub struct Cluster {
     pub master_port: u16,
     pub master: Process,
@@ -169,7 +169,7 @@ impl Cluster {
         )
     }
 
-    /// Starts both with only these flags beside addresses and folders.
+    /// Starts both with only these flags beside addresses and directories.
     pub fn start_with_flags(dir: &Path, master_flags: &[String], agent_flags: &[String]) -> Result<Cluster> {
         let (master_port, agent_port) = (free_port()?, free_port()?);
         let tepui = sibling("tepui")?;

@@ -34,7 +34,7 @@ const IDS: IdRange = IdRange { base: 100_000, length: 65_536 };
 
 pub fn run(figures: &mut Figures) -> Result<()> {
     let dir = tempfile::Builder::new().prefix("tepui-bench-").tempdir_in("/var/tmp")?;
-    // The root user of a user namespace must be able to reach the folder.
+    // The root user of a user namespace must be able to reach the directory.
     fs::set_permissions(dir.path(), Permissions::from_mode(0o711))?;
     let root = dir.path().join("rootfs");
     root_file_system(&root)?;
@@ -114,8 +114,8 @@ pub fn run_container(runtime: &Runtime, spec: &ContainerSpec) -> Result<Duration
 }
 
 pub fn root_file_system(root: &Path) -> Result<()> {
-    for folder in ["bin", "dev", "proc", "sys", "tmp", "etc"] {
-        fs::create_dir_all(root.join(folder))?;
+    for directory in ["bin", "dev", "proc", "sys", "tmp", "etc"] {
+        fs::create_dir_all(root.join(directory))?;
     }
     fs::copy("/bin/busybox", root.join("bin/busybox"))
         .context("copying /bin/busybox (package busybox-static)")?;

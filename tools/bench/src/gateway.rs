@@ -50,10 +50,10 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     fs::create_dir(&dir)?;
     let authority = Authority::new(&dir, "authority");
     let certificate = authority.issue(HOST, &format!("DNS:{HOST}"));
-    let folder = format!("--certificates={}", dir.join("authority").display());
+    let directory = format!("--certificates={}", dir.join("authority").display());
     // The client finds the doors by the app's host name.
     let addresses = [free_port()?, free_port()?, free_port()?].map(|port| (Ipv4Addr::LOCALHOST, port).into());
-    let gateway = Gateway::start_at(addresses, TestEnv::new(), &cluster, &marathon, &[folder]);
+    let gateway = Gateway::start_at(addresses, TestEnv::new(), &cluster, &marathon, &[directory]);
     let nginx = start_nginx(&dir, app, &certificate)?;
     let haproxy = start_haproxy(&dir, app, &certificate)?;
     let doors = gateway.visitors().map(|door| door.port());

@@ -2,7 +2,7 @@
 //! ratio.
 //!
 //! `bench [NAME ...]` runs the named benchmarks, or all. If a result exceeds its limit, the exit code is 1. The binaries
-//! under test must be in the same folder as this one (a release build).
+//! under test must be in the same directory as this one (a release build).
 
 #![forbid(unsafe_code)]
 

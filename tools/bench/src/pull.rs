@@ -75,9 +75,9 @@ fn build_image(dir: &Path, image: &str) -> Result<()> {
     for layer in 0..LAYERS {
         let tree = dir.join(format!("layer{layer}"));
         for file in 0..FILES {
-            let folder = tree.join(format!("usr/lib/part{layer}/{}", file % 20));
-            fs::create_dir_all(&folder)?;
-            let mut out = fs::File::create(folder.join(format!("f{file}")))?;
+            let directory = tree.join(format!("usr/lib/part{layer}/{}", file % 20));
+            fs::create_dir_all(&directory)?;
+            let mut out = fs::File::create(directory.join(format!("f{file}")))?;
             out.write_all(&content(&mut random))?;
         }
         run_command(Command::new("umoci").args(["insert", "--image", &tagged]).arg(&tree).arg("/"))?;

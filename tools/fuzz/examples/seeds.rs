@@ -9,14 +9,14 @@ use prost::Message;
 use wire::{V1Message, json, link, proto, v1};
 
 fn write(target: &str, name: &str, bytes: &[u8]) {
-    let folder = seeds::folder().join(target);
-    fs::create_dir_all(&folder).unwrap();
-    fs::write(folder.join(name), bytes).unwrap();
+    let directory = seeds::directory().join(target);
+    fs::create_dir_all(&directory).unwrap();
+    fs::write(directory.join(name), bytes).unwrap();
 }
 
 /// Encodes the JSON seed with that name in protobuf.
 fn protobuf<T: V1Message>(name: &str) {
-    let text = fs::read(seeds::folder().join("json").join(name)).unwrap();
+    let text = fs::read(seeds::directory().join("json").join(name)).unwrap();
     let message: T = json::from_slice(&text[1..]).unwrap();
     write("protobuf", name, &[&text[..1], &proto::encode(&message)].concat());
 }

@@ -16,7 +16,7 @@ mod targets;
 /// One parser under test.
 #[derive(Debug)]
 pub struct Target {
-    /// The target's name, which is also the name of its folder of seeds.
+    /// The target's name, which is also the name of its directory of seeds.
     pub name: &'static str,
     /// Maximum useful length of an input, in bytes.
     pub max_length: usize,

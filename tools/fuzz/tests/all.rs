@@ -97,10 +97,10 @@ fn every_target_holds_on_its_seeds() {
 }
 
 #[test]
-fn seeds_are_few_and_each_folder_has_a_target() {
-    let folders = fs::read_dir(seeds::folder()).expect("the folder of seeds").flatten();
-    for folder in folders.map(|entry| entry.file_name()) {
-        assert!(TARGETS.iter().any(|target| target.name == folder), "{folder:?}");
+fn seeds_are_few_and_each_directory_has_a_target() {
+    let directories = fs::read_dir(seeds::directory()).expect("the directory of seeds").flatten();
+    for directory in directories.map(|entry| entry.file_name()) {
+        assert!(TARGETS.iter().any(|target| target.name == directory), "{directory:?}");
     }
     let sizes = TARGETS.iter().flat_map(|target| seeds::of(target.name)).map(|(_, bytes)| bytes.len());
     let total: usize = sizes.sum();

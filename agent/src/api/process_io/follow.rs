@@ -45,7 +45,7 @@ pub(super) struct TaskOutput([FollowedFile; 2]);
 
 /// A file that grows, and that rotation may replace with a new one.
 struct FollowedFile {
-    /// Gives access to the file's folder only.
+    /// Gives access to the file's directory only.
     attached: AttachedPaths,
     path: PathBuf,
     is_error: bool,

@@ -220,7 +220,7 @@ fn an_id_that_can_t_be_written_ends_the_agent() {
     world.take_log();
     world.saved(Err("no space left on device".to_owned()));
     expect![[r#"
-        exit clean=false The agent could not write its id to its work folder: no space left on device
+        exit clean=false The agent could not write its id to its work directory: no space left on device
     "#]]
     .assert_eq(&world.take_log());
 }

@@ -1,4 +1,4 @@
-//! File operations for checkpoints: atomic replacement of files, links, syncing of folders, removal of runs.
+//! File operations for checkpoints: atomic replacement of files, links, syncing of directories, removal of runs.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
@@ -22,22 +22,24 @@ pub(super) const LATEST: &str = "latest";
 pub(super) const FRAMEWORK_INFO: &str = "framework.info";
 pub(super) const EXECUTOR_INFO: &str = "executor.info";
 
-/// Folders whose entries changed and are not synced yet.
+/// Directories whose entries changed and are not synced yet.
 #[derive(Default)]
-pub(crate) struct Folders {
+pub(crate) struct Directories {
     pub(crate) changed: BTreeSet<PathBuf>,
 }
 
-impl Folders {
-    /// Creates a folder and its parents, accessible only to the agent's user.
-    pub(crate) fn make(&mut self, folder: &Path) -> Result<(), CheckpointError> {
-        if folder.is_dir() {
+impl Directories {
+    /// Creates a directory and its parents, accessible only to the agent's user.
+    pub(crate) fn make(&mut self, directory: &Path) -> Result<(), CheckpointError> {
+        if directory.is_dir() {
             return Ok(());
         }
-        let parent = folder.parent().unwrap_or(Path::new("/"));
+        let parent = directory.parent().unwrap_or(Path::new("/"));
         self.make(parent)?;
-        match DirBuilder::new().mode(0o700).create(folder) {
-            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(failed("make", folder, error)),
+        match DirBuilder::new().mode(0o700).create(directory) {
+            Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+                Err(failed("make", directory, error))
+            }
             _ => {
                 self.changed.insert(parent.to_owned());
                 Ok(())
@@ -45,18 +47,18 @@ impl Folders {
         }
     }
 
-    /// Syncs the changed folders, the innermost first.
+    /// Syncs the changed directories, the innermost first.
     pub(crate) fn sync(self) -> Result<(), CheckpointError> {
-        self.changed.iter().rev().try_for_each(|folder| {
-            File::open(folder).and_then(|open| open.sync_all()).map_err(|e| failed("write", folder, e))
+        self.changed.iter().rev().try_for_each(|directory| {
+            File::open(directory).and_then(|open| open.sync_all()).map_err(|e| failed("write", directory, e))
         })
     }
 }
 
-/// Removes the folder of a run, the `latest` link to it, and then empty parents up to the framework's.
-pub(crate) fn remove_run(folder: &Path) -> Result<(), CheckpointError> {
-    images::remove_tree(folder).map_err(|e| failed("remove", folder, e))?;
-    let (Some(runs), Some(name)) = (folder.parent(), folder.file_name()) else { return Ok(()) };
+/// Removes the directory of a run, the `latest` link to it, and then empty parents up to the framework's.
+pub(crate) fn remove_run(directory: &Path) -> Result<(), CheckpointError> {
+    images::remove_tree(directory).map_err(|e| failed("remove", directory, e))?;
+    let (Some(runs), Some(name)) = (directory.parent(), directory.file_name()) else { return Ok(()) };
     let latest = runs.join(LATEST);
     if fs::read_link(&latest).is_ok_and(|to| to.file_name() == Some(name)) {
         let _ = fs::remove_file(&latest);
@@ -74,15 +76,15 @@ pub(crate) fn remove_run(folder: &Path) -> Result<(), CheckpointError> {
     Ok(())
 }
 
-/// File names in a folder, sorted; none if it doesn't exist.
-pub(super) fn file_names(folder: &Path) -> Result<Vec<String>, CheckpointError> {
-    let entries = match fs::read_dir(folder) {
+/// File names in a directory, sorted; none if it doesn't exist.
+pub(super) fn file_names(directory: &Path) -> Result<Vec<String>, CheckpointError> {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        other => other.map_err(|e| failed("list", folder, e))?,
+        other => other.map_err(|e| failed("list", directory, e))?,
     };
     let mut file_names = Vec::new();
     for entry in entries {
-        let entry = entry.map_err(|e| failed("list", folder, e))?;
+        let entry = entry.map_err(|e| failed("list", directory, e))?;
         file_names.extend(entry.file_name().into_string().ok());
     }
     file_names.sort();
@@ -112,7 +114,7 @@ pub(super) fn replace(file: &Path, message: &impl Message) -> Result<(), Checkpo
 }
 
 /// Replaces a file atomically: after a crash it has either the old or the new content. The caller has to sync its
-/// folder.
+/// directory.
 pub(crate) fn replace_bytes(file: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
     let mut temporary = file.as_os_str().to_owned();
     temporary.push(".tmp");

@@ -14,7 +14,7 @@ use std::sync::mpsc;
 
 use crate::logic::{Recovered, RecoveredFramework, RunId, Ticket, Write};
 
-pub(crate) use disk::{Folders, failed, remove_run, replace_bytes};
+pub(crate) use disk::{Directories, failed, remove_run, replace_bytes};
 pub use file::FileStore;
 pub use memory::MemoryStore;
 

@@ -8,7 +8,7 @@ use model::{ContainerId, TaskId, Timestamp};
 use wire::v1;
 
 use super::disk::{
-    EXECUTOR_INFO, Folders, LATEST, failed, file_names, read_file, remove_run, replace, replace_link,
+    Directories, EXECUTOR_INFO, LATEST, failed, file_names, read_file, remove_run, replace, replace_link,
     reserve, touched,
 };
 use super::record::{self, GroupMember, LaunchRecord, UpdateRecord};
@@ -33,11 +33,11 @@ pub(super) struct NewTask<'a> {
 impl NewTask<'_> {
     /// Writes the task, and its executor before the first one, without their secrets: no task is launched from a
     /// checkpoint.
-    pub(super) fn write(&self, paths: &Paths, folders: &mut Folders) -> Result<(), CheckpointError> {
+    pub(super) fn write(&self, paths: &Paths, directories: &mut Directories) -> Result<(), CheckpointError> {
         let mut info = self.task.clone();
         model::secrets::redact_task_info(&mut info);
-        let (run, folder) = (paths.meta_run(self.run), paths.meta_task(self.run));
-        folders.make(&folder)?;
+        let (run, directory) = (paths.meta_run(self.run), paths.meta_task(self.run));
+        directories.make(&directory)?;
         let executor = self.executor_info(&info);
         if let Some(parent) = run.ancestors().nth(2) {
             let file = parent.join(EXECUTOR_INFO);
@@ -45,28 +45,28 @@ impl NewTask<'_> {
             fs::write(&file, record::frame(&executor)).map_err(|e| failed("write", &file, e))?;
             replace_link(&parent.join("runs").join(LATEST), self.run.container.as_str())?;
         }
-        let updates = folder.join(TASK_UPDATES);
+        let updates = directory.join(TASK_UPDATES);
         reserve(&updates)?;
         if self.executor.is_some() {
             let file = run.join(EXECUTOR_INFO);
             if !file.exists() {
                 replace(&file, &executor)?;
-                folders.changed.insert(run);
+                directories.changed.insert(run);
             }
             let launch = Some(self.launch_record());
             updates::append(&updates, &UpdateRecord { launch, ..UpdateRecord::default() })?;
         }
         // Written last: a task without this file was never launched.
-        replace(&folder.join(TASK_INFO), &info)?;
-        folders.changed.insert(folder);
+        replace(&directory.join(TASK_INFO), &info)?;
+        directories.changed.insert(directory);
         Ok(())
     }
 
     /// Removes what was written, and the whole run if it has no other task.
     pub(super) fn remove(&self, paths: &Paths) -> Result<(), CheckpointError> {
         let run = paths.meta_run(self.run);
-        let folder = paths.meta_task(self.run);
-        images::remove_tree(&folder).map_err(|e| failed("remove", &folder, e))?;
+        let directory = paths.meta_task(self.run);
+        images::remove_tree(&directory).map_err(|e| failed("remove", &directory, e))?;
         if file_names(&run.join("tasks"))?.is_empty() { remove_run(&run) } else { Ok(()) }
     }
 
@@ -101,13 +101,13 @@ impl NewTask<'_> {
 }
 
 /// Loads a run. None if the agent crashed before the first launch.
-pub(super) fn load(folder: &Path, run: Arc<RunId>) -> Result<Option<RecoveredRun>, CheckpointError> {
-    let file = folder.join(EXECUTOR_INFO);
+pub(super) fn load(directory: &Path, run: Arc<RunId>) -> Result<Option<RecoveredRun>, CheckpointError> {
+    let file = directory.join(EXECUTOR_INFO);
     // Only the run of a command task has no such file.
     let executor = if file.exists() { Some(read_file::<v1::ExecutorInfo>(&file)?) } else { None };
     let mut tasks = Vec::new();
-    for name in file_names(&folder.join("tasks"))? {
-        tasks.extend(load_task(&folder.join("tasks").join(name), &run.container)?);
+    for name in file_names(&directory.join("tasks"))? {
+        tasks.extend(load_task(&directory.join("tasks").join(name), &run.container)?);
     }
     // Oldest first.
     tasks.sort_by_key(|(at, _)| *at);
@@ -116,24 +116,24 @@ pub(super) fn load(folder: &Path, run: Arc<RunId>) -> Result<Option<RecoveredRun
         run,
         executor: executor.map(Arc::new),
         tasks: tasks.into_iter().map(|(_, task)| task).collect(),
-        done: folder.join(SENTINEL).exists(),
+        done: directory.join(SENTINEL).exists(),
         touched,
     }))
 }
 
 /// Loads a task, with the time of the last write.
 fn load_task(
-    folder: &Path,
+    directory: &Path,
     container: &ContainerId,
 ) -> Result<Option<(Timestamp, RecoveredTask)>, CheckpointError> {
-    let file = folder.join(TASK_INFO);
+    let file = directory.join(TASK_INFO);
     if !file.exists() {
         // The agent crashed before the launch.
         return Ok(None);
     }
     let info: v1::TaskInfo = read_file(&file)?;
-    let stored = updates::load(&folder.join(TASK_UPDATES))?;
-    let touched = touched(&folder.join(TASK_UPDATES)).or_else(|| touched(&file)).unwrap_or_default();
+    let stored = updates::load(&directory.join(TASK_UPDATES))?;
+    let touched = touched(&directory.join(TASK_UPDATES)).or_else(|| touched(&file)).unwrap_or_default();
     let launch = stored.launch.unwrap_or_default();
     let member = |member: GroupMember| (TaskId::new(member.task), LaunchId::new(member.launch));
     let task = RecoveredTask {
@@ -148,10 +148,10 @@ fn load_task(
 }
 
 /// Marks a run as ended. It may have been deleted before.
-pub(super) fn write_end(folder: &Path) -> Result<(), CheckpointError> {
-    if !folder.exists() {
+pub(super) fn write_end(directory: &Path) -> Result<(), CheckpointError> {
+    if !directory.exists() {
         return Ok(());
     }
-    let file = folder.join(SENTINEL);
+    let file = directory.join(SENTINEL);
     File::create(&file).and_then(|f| f.sync_all()).map_err(|e| failed("create", &file, e))
 }

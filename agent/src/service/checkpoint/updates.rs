@@ -10,7 +10,7 @@ use bytes::Bytes;
 use model::TaskState;
 
 use super::CheckpointError;
-use super::disk::{Folders, damaged, failed, read_bytes, replace_bytes, reserve};
+use super::disk::{Directories, damaged, failed, read_bytes, replace_bytes, reserve};
 use super::record::{self, LaunchRecord, UpdateRecord};
 use crate::logic::RecoveredUpdate;
 
@@ -116,9 +116,9 @@ fn shorten(file: &Path) -> Result<(), CheckpointError> {
     let records = launch.into_iter().chain(stored.updates.into_iter().map(record));
     let bytes: Vec<u8> = records.flat_map(|record| record::frame(&record)).collect();
     replace_bytes(file, &bytes)?;
-    let mut folders = Folders::default();
-    folders.changed.extend(file.parent().map(Path::to_owned));
-    folders.sync()?;
+    let mut directories = Directories::default();
+    directories.changed.extend(file.parent().map(Path::to_owned));
+    directories.sync()?;
     reserve(file)
 }
 

@@ -1,7 +1,7 @@
-//! Measures the disk usage of a folder: the blocks of everything below it, as `du` counts them.
+//! Measures the disk usage of a directory: the blocks of everything below it, as `du` counts them.
 //!
-//! The folder belongs to a task, which may create anything there and change it meanwhile. So links are not followed,
-//! mounts are not entered, every folder is opened relative to its parent, and the walk is limited in depth and in
+//! The directory belongs to a task, which may create anything there and change it meanwhile. So links are not followed,
+//! mounts are not entered, every directory is opened relative to its parent, and the walk is limited in depth and in
 //! entries.
 
 use std::collections::BTreeSet;
@@ -11,35 +11,35 @@ use std::path::Path;
 use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
-/// Most nested folders; each needs an open descriptor.
+/// Most nested directories; each needs an open descriptor.
 const MAX_DEPTH: usize = 128;
-/// Most files and folders that are counted.
+/// Most files and directories that are counted.
 const MAX_ENTRIES: usize = 2_000_000;
 
-/// Why a folder could not be measured.
+/// Why a directory could not be measured.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub(crate) enum MeasureError {
     /// Too deep to measure.
-    #[error("folders are nested more than {MAX_DEPTH} deep")]
+    #[error("directories are nested more than {MAX_DEPTH} deep")]
     TooDeep,
     /// Too many files to measure.
     #[error("there are more than {MAX_ENTRIES} files")]
     TooMany,
-    /// The folder doesn't exist (any more).
+    /// The directory doesn't exist (any more).
     #[error("it is gone")]
     Gone,
     #[error("{0}")]
     Io(Errno),
 }
 
-/// The disk usage of a folder and everything below it, in bytes.
-pub(crate) fn measure(folder: &Path) -> Result<u64, MeasureError> {
-    measure_up_to(folder, MAX_DEPTH, MAX_ENTRIES)
+/// The disk usage of a directory and everything below it, in bytes.
+pub(crate) fn measure(directory: &Path) -> Result<u64, MeasureError> {
+    measure_up_to(directory, MAX_DEPTH, MAX_ENTRIES)
 }
 
-fn measure_up_to(folder: &Path, depth: usize, entries: usize) -> Result<u64, MeasureError> {
+fn measure_up_to(directory: &Path, depth: usize, entries: usize) -> Result<u64, MeasureError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let root = rustix::fs::open(folder, flags, Mode::empty()).map_err(open_error)?;
+    let root = rustix::fs::open(directory, flags, Mode::empty()).map_err(open_error)?;
     let mut walk = Walk { blocks: 0, entries, linked: BTreeSet::new(), open: Vec::new() };
     let stat = rustix::fs::fstat(&root).map_err(MeasureError::Io)?;
     walk.count(&stat)?;
@@ -76,12 +76,12 @@ fn measure_up_to(folder: &Path, depth: usize, entries: usize) -> Result<u64, Mea
     Ok(walk.blocks.saturating_mul(512))
 }
 
-/// Opens a subfolder; none if it is gone, was replaced, or is a mount point.
+/// Opens a subdirectory; none if it is gone, was replaced, or is a mount point.
 fn inner(parent: impl std::os::fd::AsFd, name: &std::ffi::CStr) -> Result<Option<OwnedFd>, MeasureError> {
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let resolve = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_XDEV;
     match rustix::fs::openat2(parent, name, flags, Mode::empty(), resolve) {
-        Ok(folder) => Ok(Some(folder)),
+        Ok(directory) => Ok(Some(directory)),
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP | Errno::XDEV) => Ok(None),
         Err(error) => Err(MeasureError::Io(error)),
     }
@@ -102,28 +102,28 @@ struct Walk {
     entries: usize,
     /// Files with several hard links that were counted.
     linked: BTreeSet<(u64, u64)>,
-    /// Open folders, from the outermost to the current one.
+    /// Open directories, from the outermost to the current one.
     open: Vec<Dir>,
 }
 
 impl Walk {
-    fn enter(&mut self, folder: OwnedFd) -> Result<(), MeasureError> {
-        self.open.push(Dir::new(folder).map_err(MeasureError::Io)?);
+    fn enter(&mut self, directory: OwnedFd) -> Result<(), MeasureError> {
+        self.open.push(Dir::new(directory).map_err(MeasureError::Io)?);
         Ok(())
     }
 
     fn count(&mut self, stat: &Stat) -> Result<(), MeasureError> {
         self.entries = self.entries.checked_sub(1).ok_or(MeasureError::TooMany)?;
-        let folder = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
-        if folder || stat.st_nlink < 2 || self.linked.insert((stat.st_dev, stat.st_ino)) {
+        let directory = FileType::from_raw_mode(stat.st_mode) == FileType::Directory;
+        if directory || stat.st_nlink < 2 || self.linked.insert((stat.st_dev, stat.st_ino)) {
             self.blocks = self.blocks.saturating_add(u64::try_from(stat.st_blocks).unwrap_or(0));
         }
         Ok(())
     }
 }
 
-/// Whether a folder exists.
-pub(crate) fn is_folder(path: &Path) -> bool {
+/// Whether a directory exists.
+pub(crate) fn is_dir(path: &Path) -> bool {
     let stat = rustix::fs::statat(CWD, path, AtFlags::SYMLINK_NOFOLLOW);
     stat.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
 }
@@ -135,9 +135,9 @@ mod tests {
     use std::os::unix::fs::symlink;
 
     /// The result of the program `du`.
-    fn du(folder: &Path) -> u64 {
+    fn du(directory: &Path) -> u64 {
         let output =
-            std::process::Command::new("du").args(["-s", "--block-size=1"]).arg(folder).output().unwrap();
+            std::process::Command::new("du").args(["-s", "--block-size=1"]).arg(directory).output().unwrap();
         let text = String::from_utf8(output.stdout).unwrap();
         text.split_whitespace().next().unwrap().parse().unwrap()
     }
@@ -166,7 +166,7 @@ mod tests {
         assert_eq!(measure(&dir.path().join("itself")), Err(MeasureError::Gone));
         assert_eq!(measure(&dir.path().join("file")), Err(MeasureError::Gone));
         assert_eq!(measure(&dir.path().join("absent")), Err(MeasureError::Gone));
-        assert!(is_folder(dir.path()) && !is_folder(&dir.path().join("itself")));
+        assert!(is_dir(dir.path()) && !is_dir(&dir.path().join("itself")));
     }
 
     #[test]

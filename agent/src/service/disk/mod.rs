@@ -19,8 +19,8 @@ use crate::api::AgentContext;
 use crate::config::DiskQuota;
 use crate::logic::{Event, RunId, View, disk_quota, volume_quota};
 use crate::service::paths::Paths;
-use crate::service::volume_folders::VolumeFolder;
-use measure::{MeasureError, is_folder, measure};
+use crate::service::volume_dirs::VolumeDir;
+use measure::{MeasureError, is_dir, measure};
 
 pub(crate) use free_space::{is_short_of_space, watch_free_space};
 
@@ -63,10 +63,11 @@ impl DiskWatch {
         }
     }
 
-    async fn measure_sandbox(&self, UsedSandbox { run, resources, folders, containers }: &UsedSandbox) {
-        let mut folders = folders.clone();
-        folders.extend(containers.iter().filter_map(|container| self.context.containers.writable(container)));
-        let Ok(measured) = spawn_blocking(move || measure_all(&folders)).await else { return };
+    async fn measure_sandbox(&self, UsedSandbox { run, resources, directories, containers }: &UsedSandbox) {
+        let mut directories = directories.clone();
+        directories
+            .extend(containers.iter().filter_map(|container| self.context.containers.writable(container)));
+        let Ok(measured) = spawn_blocking(move || measure_all(&directories)).await else { return };
         if let Ok(bytes) = measured {
             self.context.disk.lock().insert(run.container.clone(), bytes);
         }
@@ -77,13 +78,13 @@ impl DiskWatch {
 
     async fn measure_volumes(&self, UsedSandbox { run, resources, .. }: &UsedSandbox) {
         for volume in resources.volumes() {
-            let (Some(quota), Ok(folder)) =
-                (volume_quota(volume), VolumeFolder::of(&self.context.paths, volume))
+            let (Some(quota), Ok(directory)) =
+                (volume_quota(volume), VolumeDir::of(&self.context.paths, volume))
             else {
                 continue;
             };
             // A database may have more files than are counted. That is no reason to kill it at each start.
-            let Ok(Ok(used)) = spawn_blocking(move || measure(&folder.path)).await else { continue };
+            let Ok(Ok(used)) = spawn_blocking(move || measure(&directory.path)).await else { continue };
             if let Some(why) = excess(Ok(used), quota) {
                 let id = volume.volume_id().unwrap_or_default();
                 self.report_excess(run, format!("{why} in the persistent volume '{id}'")).await;
@@ -107,8 +108,8 @@ impl DiskWatch {
 struct UsedSandbox {
     run: Arc<RunId>,
     resources: Resources,
-    /// Its folder, and those of containers that API calls have launched within.
-    folders: Vec<PathBuf>,
+    /// Its directory, and those of containers that API calls have launched within.
+    directories: Vec<PathBuf>,
     /// The containers that write there or beside: its own, and all within that.
     containers: Vec<ContainerId>,
 }
@@ -119,17 +120,18 @@ fn used_sandboxes(view: &View, paths: &Paths) -> Vec<UsedSandbox> {
             view.within(&run.container).into_iter().map(|container| container.id.clone()).collect();
         let names = containers.iter().filter_map(|container| view.sandbox_of(container));
         // Those of tasks are in that of their executor.
-        let folders = names.filter(|name| name.task.is_none()).map(|name| paths.sandbox_of(&name)).collect();
-        UsedSandbox { run: run.clone(), resources, folders, containers }
+        let directories =
+            names.filter(|name| name.task.is_none()).map(|name| paths.sandbox_of(&name)).collect();
+        UsedSandbox { run: run.clone(), resources, directories, containers }
     });
     used.collect()
 }
 
-fn measure_all(folders: &[PathBuf]) -> Result<u64, MeasureError> {
-    folders.iter().filter(|folder| is_folder(folder)).map(|folder| measure(folder)).sum()
+fn measure_all(directories: &[PathBuf]) -> Result<u64, MeasureError> {
+    directories.iter().filter(|directory| is_dir(directory)).map(|directory| measure(directory)).sum()
 }
 
-/// The message for a task that exceeds its quota, or whose folder can't be measured because of its contents.
+/// The message for a task that exceeds its quota, or whose directory can't be measured because of its contents.
 fn excess(measured: Result<u64, MeasureError>, quota: u64) -> Option<String> {
     let quota_text = format_bytes(quota);
     match measured {

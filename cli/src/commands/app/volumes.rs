@@ -9,7 +9,7 @@ use crate::commands::scheduler::definition::parse_amount;
 use crate::print::TextTable;
 
 pub const HELP: &str = "Persistent volume of each instance, such as data:/var/lib/db,1GiB. Without PATH, as for an app \
-                        without an image, it is the folder NAME in the sandbox. An instance stays on the agent that has its data; repeatable.";
+                        without an image, it is the directory NAME in the sandbox. An instance stays on the agent that has its data; repeatable.";
 pub const FORM: &str = "NAME[:PATH],SIZE";
 
 /// A persistent volume, as a flag defines it.

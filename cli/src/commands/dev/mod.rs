@@ -188,23 +188,23 @@ fn work_dir(flags: &Flags) -> Result<PathBuf, CommandError> {
 /// Removes the cgroups of an agent that this process started, and its runtime directory if that is the default one.
 /// Both stay unless they are empty: a container may have survived, or its exit record is still unread.
 fn remove_leftovers(agent: &agent::Config, default_runtime_dir: bool) {
-    let folder = &agent.runtime_dir;
+    let directory = &agent.runtime_dir;
     // Another agent may have started to use it.
-    let Ok(_lock) = agent::lock_runtime_dir(folder) else { return };
+    let Ok(_lock) = agent::lock_runtime_dir(directory) else { return };
     let removed = runtime::cgroups::Layout::host().and_then(|layout| layout.remove_root(&agent.cgroups_root));
     if let Err(error) = removed {
         tracing::warn!(error = sdk::scheduler::error_chain(&error), "the cgroups could not be removed");
     }
     // remove_dir removes only empty directories.
-    if !default_runtime_dir || std::fs::remove_dir(folder.join("containers")).is_err() {
+    if !default_runtime_dir || std::fs::remove_dir(directory.join("containers")).is_err() {
         return;
     }
-    for entry in std::fs::read_dir(folder).into_iter().flatten().flatten() {
+    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         let is_directory = path.is_dir() && !path.is_symlink();
         let _ = if is_directory { std::fs::remove_dir(path) } else { std::fs::remove_file(path) };
     }
-    let _ = std::fs::remove_dir(folder);
+    let _ = std::fs::remove_dir(directory);
     let _ = std::fs::remove_dir("/run/tepui");
 }
 

@@ -95,7 +95,7 @@ fn token_services(text: &str) -> Result<Vec<(String, String)>, CommandError> {
 
 /// The image store of an agent with this --work_dir, or that of `tepui dev`.
 fn default_store(work_dir: Option<PathBuf>, dev: &Path) -> PathBuf {
-    // Any user may have created a folder of that name.
+    // Any user may have created a directory of that name.
     let is_used = dev.join("agent").is_dir();
     let usual = || if is_used { dev.to_owned() } else { PathBuf::from("/var/lib/tepui") };
     store_of_agent(&work_dir.unwrap_or_else(usual))

@@ -299,7 +299,7 @@ fn read_secrets(
         task.container_mut().mesos = Some(v1::container_info::MesosInfo { image });
     }
     if task.labels.iter().all(|(key, _)| key != PATH_LABEL) {
-        task.labels.extend(uses::deepest_folder(&secrets).map(|folder| (PATH_LABEL.to_owned(), folder)));
+        task.labels.extend(uses::deepest_dir(&secrets).map(|directory| (PATH_LABEL.to_owned(), directory)));
     }
     Ok(secrets)
 }

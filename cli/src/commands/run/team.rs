@@ -47,7 +47,8 @@ pub(super) async fn apply_policy(
         let own = teams[0].path.clone();
         // A secret's directory is only a default: tasks below it may use the secret too.
         let secret = options.secrets.iter().find(|one| {
-            uses::deepest_folder(std::slice::from_ref(one)).is_some_and(|folder| Path::of(&folder) == labeled)
+            uses::deepest_dir(std::slice::from_ref(one))
+                .is_some_and(|directory| Path::of(&directory) == labeled)
         });
         teams.retain(|team| team.path == labeled || secret.is_some() && labeled.covers(&team.path));
         match secret {

@@ -42,7 +42,7 @@ pub(super) fn describe(command: Command) -> Command {
         .arg(Arg::new("value").num_args(0..).hide(true))
         .after_help(
             "The value is read from standard input. Of a single line, the line end is removed. Tasks in the secret's \
-             folder and below it may use it.\n\nExample: openssl rand -hex 16 | tepui secret set /shop/db-password",
+             directory and below it may use it.\n\nExample: openssl rand -hex 16 | tepui secret set /shop/db-password",
         )
 }
 

@@ -52,8 +52,8 @@ pub fn has_pull_secret(all: &[SecretUse]) -> bool {
     all.iter().any(|one| one.target == SecretTarget::PullConfig)
 }
 
-/// The deepest folder of the secrets, as the path of a task that uses them.
-pub fn deepest_folder(all: &[SecretUse]) -> Option<String> {
+/// The deepest directory of the secrets, as the path of a task that uses them.
+pub fn deepest_dir(all: &[SecretUse]) -> Option<String> {
     let paths = all.iter().filter_map(|one| one.source.parse::<SecretPath>().ok());
-    paths.map(|path| path.folder().to_owned()).filter(|folder| folder != "/").max_by_key(String::len)
+    paths.map(|path| path.folder().to_owned()).filter(|directory| directory != "/").max_by_key(String::len)
 }

@@ -20,7 +20,7 @@ use crate::logic::spec::{
     ContainerType, Pod, PodCommand, PodContainer, PodResources, PodVolume, VolumeMount,
 };
 
-/// Marathon: the folder in the executor's sandbox with the volumes that aren't on the host.
+/// Marathon: the directory in the executor's sandbox with the volumes that aren't on the host.
 const VOLUMES: &str = "volumes";
 
 /// The executor with all tasks of an instance.

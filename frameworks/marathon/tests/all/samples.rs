@@ -30,14 +30,14 @@ pub struct Sample {
 }
 
 pub fn all() -> Vec<Sample> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
-    let table = fs::read_to_string(folder.join("expected.tsv")).unwrap();
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/samples");
+    let table = fs::read_to_string(directory.join("expected.tsv")).unwrap();
     let sample = |line: &str| {
         let mut columns = line.split('\t').map(str::to_owned);
         let mut next = || columns.next().unwrap();
         let (file, request, status, path, needs) = (next(), next(), next(), next(), next());
         let needs = needs.split(',').filter(|need| !need.is_empty()).map(str::to_owned).collect();
-        let body = fs::read(folder.join(&file)).unwrap();
+        let body = fs::read(directory.join(&file)).unwrap();
         Sample { file, request, status, path, needs, body }
     };
     let samples: Vec<Sample> = table.lines().skip(1).map(sample).collect();
@@ -63,7 +63,7 @@ impl Sample {
         if status == 422 && self.needs.iter().any(|need| !able || LACKING.contains(&need.as_str())) {
             return true;
         }
-        // Marathon leaves the paths of secrets to its plugins. These samples name secrets of other folders.
+        // Marathon leaves the paths of secrets to its plugins. These samples name secrets of other directories.
         if ["160-secret-env.json", "162-secret-file-and-pull.json"].contains(&self.file.as_str()) {
             return refusal.is_some_and(|refusal| refusal.body.to_string().contains("all below it, not for"));
         }

@@ -89,12 +89,12 @@ async fn answer(mut stream: TcpStream, status: &str) {
     stream.write_all(head.as_bytes()).await.unwrap();
 }
 
-/// Starts a scheduler for the master at this address, with its records in this folder.
-async fn start(master: &TcpListener, folder: &Path) -> (SchedulerProcess, HostPort) {
+/// Starts a scheduler for the master at this address, with its records in this directory.
+async fn start(master: &TcpListener, directory: &Path) -> (SchedulerProcess, HostPort) {
     let mut values = FlagValues::defaults(&[FLAGS, HTTP_FLAGS].concat());
     values.set("master", master.local_addr().unwrap().to_string());
     values.set("http_port", "0");
-    values.set("work_dir", folder.to_string_lossy());
+    values.set("work_dir", directory.to_string_lossy());
     let config = Config::from_flags(&values, HttpClient::new(), None).unwrap();
     let marathon = marathon::start(config).await.unwrap();
     let api = HostPort { host: "127.0.0.1".to_owned(), port: marathon.address().port() };
@@ -104,8 +104,8 @@ async fn start(master: &TcpListener, folder: &Path) -> (SchedulerProcess, HostPo
 #[tokio::test(flavor = "multi_thread")]
 async fn networks_are_checked_with_the_master() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let folder = std::env::temp_dir().join(format!("marathon-networks-{}", std::process::id()));
-    let (marathon, api) = start(&listener, &folder).await;
+    let directory = std::env::temp_dir().join(format!("marathon-networks-{}", std::process::id()));
+    let (marathon, api) = start(&listener, &directory).await;
     let body = r#"{"networks": [{"name": "blue", "subnet": "10.0.0.0/24", "gateway": "10.0.0.1"}]}"#;
     serve_page(listener, "/networks", body);
     let client = HttpClient::new();
@@ -118,14 +118,14 @@ async fn networks_are_checked_with_the_master() {
         assert!(status == 201 || body["details"][0]["path"] == "/networks", "{body}");
     }
     marathon.stop().await.unwrap();
-    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_quota_is_known_before_the_first_instance_is_placed() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let folder = std::env::temp_dir().join(format!("marathon-quota-{}", std::process::id()));
-    let (marathon, api) = start(&listener, &folder).await;
+    let directory = std::env::temp_dir().join(format!("marathon-quota-{}", std::process::id()));
+    let (marathon, api) = start(&listener, &directory).await;
     serve_page(listener, "/roles", r#"{"roles": [{"name": "shop", "quota": {"limit": {"cpus": 0.5}}}]}"#);
     let client = HttpClient::new();
     let app = json!({"id": "/shop/web", "cmd": "run 1", "role": "shop"}).to_string();
@@ -135,14 +135,14 @@ async fn a_new_quota_is_known_before_the_first_instance_is_placed() {
     let overview = String::from_utf8_lossy(&overview.body);
     assert!(overview.contains("waits for quota"), "{overview}");
     marathon.stop().await.unwrap();
-    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn offers_are_requested_again_if_the_master_refuses() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let folder = std::env::temp_dir().join(format!("marathon-service-{}", std::process::id()));
-    let (marathon, api) = start(&listener, &folder).await;
+    let directory = std::env::temp_dir().join(format!("marathon-service-{}", std::process::id()));
+    let (marathon, api) = start(&listener, &directory).await;
     let _stream = subscribe(&listener).await;
 
     let client = HttpClient::new();
@@ -167,14 +167,14 @@ async fn offers_are_requested_again_if_the_master_refuses() {
         answer(stream, if refused { "503 Service Unavailable" } else { "202 Accepted" }).await;
     }
     marathon.stop().await.unwrap();
-    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_explanation_of_an_app_names_its_closed_routes() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let folder = std::env::temp_dir().join(format!("marathon-routes-{}", std::process::id()));
-    let (marathon, api) = start(&listener, &folder).await;
+    let directory = std::env::temp_dir().join(format!("marathon-routes-{}", std::process::id()));
+    let (marathon, api) = start(&listener, &directory).await;
     serve_page(listener, "/roles", r#"{"roles": []}"#);
     let client = HttpClient::new();
     let labels = json!({"HAPROXY_0_VHOST": "a.b", "HAPROXY_0_BACKEND_HEAD": "http-request deny"});
@@ -185,5 +185,5 @@ async fn the_explanation_of_an_app_names_its_closed_routes() {
     let overview = String::from_utf8_lossy(&overview.body);
     assert!(overview.contains("closes a route of /web: HAPROXY_0_BACKEND_HEAD"), "{overview}");
     marathon.stop().await.unwrap();
-    std::fs::remove_dir_all(folder).unwrap();
+    std::fs::remove_dir_all(directory).unwrap();
 }

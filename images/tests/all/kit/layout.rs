@@ -1,4 +1,4 @@
-//! Images made in memory: blobs, manifests, and the folders that skopeo pushes from.
+//! Images made in memory: blobs, manifests, and the directories that skopeo pushes from.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -134,10 +134,10 @@ impl Blobs {
 
     /// Writes an OCI layout whose `tag` refers to `top`.
     pub fn write(&self, dir: &Path, tag: &str, media_type: &str, top: &[u8]) {
-        let folder = dir.join("blobs/sha256");
-        std::fs::create_dir_all(&folder).unwrap();
+        let directory = dir.join("blobs/sha256");
+        std::fs::create_dir_all(&directory).unwrap();
         for (digest, bytes) in &self.0 {
-            std::fs::write(folder.join(&digest[7..]), bytes).unwrap();
+            std::fs::write(directory.join(&digest[7..]), bytes).unwrap();
         }
         std::fs::write(dir.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#).unwrap();
         let index = format!(

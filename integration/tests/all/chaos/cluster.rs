@@ -174,11 +174,11 @@ fn hosts(network: &Network, first: u16, count: u16) -> Vec<Host> {
     (first..first + count).map(|number| network.host(usize::from(number))).collect()
 }
 
-/// The folders in a folder, without symbolic links.
+/// The directories in a directory, without symbolic links.
 fn subdirectories(dir: &Path) -> Vec<(String, PathBuf)> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    folders.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())).collect()
+    let directories = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+    directories.map(|entry| (entry.file_name().to_string_lossy().into_owned(), entry.path())).collect()
 }
 
 /// The leading master, as far as it can be determined; shared between threads.

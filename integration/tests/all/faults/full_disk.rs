@@ -191,8 +191,8 @@ fn a_task_that_ends_while_the_disk_is_full_and_the_agent_is_killed() {
     std::fs::write(&go, "").unwrap();
     let containers = cluster.disk().host_path(&runtime_dir.join("containers"));
     integration::eventually("the keeper has written the record", || {
-        let folders = std::fs::read_dir(&containers).ok()?.flatten();
-        let written = folders.filter_map(|folder| folder.path().join("exit.json").metadata().ok());
+        let directories = std::fs::read_dir(&containers).ok()?.flatten();
+        let written = directories.filter_map(|directory| directory.path().join("exit.json").metadata().ok());
         written.into_iter().find(|record| record.len() > 0).map(|_| ())
     });
     cluster.disk().remove_limits();

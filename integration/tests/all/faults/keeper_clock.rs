@@ -121,8 +121,9 @@ fn a_maximum_run_time_keeps_its_length_when_the_clock_jumps() {
 
 /// Start and finish time in the record of a container's exit. The record is removed together with the container.
 fn exit_record(cluster: &Cluster) -> Option<(u64, u64)> {
-    let folders = std::fs::read_dir(cluster.runtime_dir().join("containers")).ok()?.flatten();
-    let files = folders.flat_map(|folder| std::fs::read_dir(folder.path()).into_iter().flatten().flatten());
+    let directories = std::fs::read_dir(cluster.runtime_dir().join("containers")).ok()?.flatten();
+    let files =
+        directories.flat_map(|directory| std::fs::read_dir(directory.path()).into_iter().flatten().flatten());
     files.into_iter().find_map(|file| {
         let exit_record: Value = serde_json::from_str(&std::fs::read_to_string(file.path()).ok()?).ok()?;
         let time = |name: &str| exit_record["exited"][name].as_u64();

@@ -8,7 +8,7 @@ use std::process::Command;
 use integration::{Cluster, Options, OrFail, needs};
 use rustix::fs::OFlags;
 
-/// Runs a task in a cluster that logs into this folder.
+/// Runs a task in a cluster that logs into this directory.
 fn start_with_log(logs: PathBuf) -> Cluster {
     let mut cluster = Cluster::start_with(Options { logs: Some(logs), ..Options::default() });
     assert_runs(&mut cluster);
@@ -33,8 +33,8 @@ fn a_log_on_a_full_disk_disturbs_nothing_else() {
 #[ignore = "needs root"]
 fn a_log_without_a_reader_disturbs_nothing_else() {
     needs!("mkfifo");
-    let folder = tempfile::tempdir().or_fail("a folder");
-    let pipe = folder.path().join("pipe");
+    let directory = tempfile::tempdir().or_fail("a directory");
+    let pipe = directory.path().join("pipe");
     let made = Command::new("mkfifo").arg(&pipe).status().or_fail("mkfifo");
     assert!(made.success());
     let nonblocking = i32::try_from(OFlags::NONBLOCK.bits()).or_fail("a flag");

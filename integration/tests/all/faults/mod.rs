@@ -34,7 +34,7 @@ fn assert_works(scheduler: &mut Scheduler, id: &str) {
     assert_eq!(end["state"], "TASK_FINISHED", "{end}");
 }
 
-/// The end of a task that a failing disk has caused. Its message names the operation, the path below the work folder,
+/// The end of a task that a failing disk has caused. Its message names the operation, the path below the work directory,
 /// and the reason.
 #[track_caller]
 fn assert_disk_error(cluster: &Cluster, end: &Value, reason: &str) {

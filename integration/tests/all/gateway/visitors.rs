@@ -128,16 +128,16 @@ fn certificates_are_chosen_by_name_and_exchanged_while_connections_are_open() {
     needs!("curl", "openssl", "python3");
     let cluster = Cluster::start();
     let marathon = Marathon::start(&cluster, &[]);
-    let folder = cluster.path("certificates");
-    fs::create_dir(&folder).or_fail(folder.display());
+    let directory = cluster.path("certificates");
+    fs::create_dir(&directory).or_fail(directory.display());
     let served = |name: &str| Certificate {
-        cert: folder.join(name).with_extension("pem"),
-        key: folder.join(name).with_extension("key"),
+        cert: directory.join(name).with_extension("pem"),
+        key: directory.join(name).with_extension("key"),
     };
     let [old, new] = ["old", "new"].map(|name| Authority::new(&cluster.path("authorities"), name));
     served("shop").replace_with(&old.issue("shop", "DNS:shop.example"));
     served("blogs").replace_with(&old.issue("blogs", "DNS:*.blogs.example"));
-    let gateway = Gateway::start(&cluster, &marathon, &[format!("--certificates={}", folder.display())]);
+    let gateway = Gateway::start(&cluster, &marathon, &[format!("--certificates={}", directory.display())]);
     let labels = json!({"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": "shop.example,*.blogs.example"});
     start_apps(&marathon, &[("web", labels)]);
     let at = gateway.visitors()[1];

@@ -128,8 +128,8 @@ fn check_nothing_left(agent: &mut Cluster, host: &Host) {
     eventually(format!("no device, route or table is left on {}", host.ip), || {
         host.container_leftovers().is_empty().then_some(())
     });
-    // Images stay in the agent's folder.
-    Scope { folders: Vec::new(), ..agent.scope() }.assert_nothing_left(&Default::default());
+    // Images stay in the agent's directory.
+    Scope { directories: Vec::new(), ..agent.scope() }.assert_nothing_left(&Default::default());
 }
 
 /// An open connection between two containers.

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::container_networks::with_port;
 
-/// The folder of Debian's package containernetworking-plugins.
+/// The directory of Debian's package containernetworking-plugins.
 const PLUGINS: &str = "/usr/lib/cni";
 
 #[test]
@@ -36,14 +36,14 @@ fn plugins_connect_containers_and_release_their_addresses() {
             "delegate": bridge("cni1", "10.23.0.0/24"),
         }),
     ];
-    fs::create_dir(&configuration).or_fail("a folder for the configuration");
+    fs::create_dir(&configuration).or_fail("a directory for the configuration");
     for network in &networks {
         let file = configuration.join(format!("{}.conf", network["name"].as_str().or_fail("a name")));
         fs::write(&file, network.to_string()).or_fail(file.display());
     }
     let flags = [("plugins", PLUGINS.into()), ("config", configuration)];
     cluster.options().agent =
-        flags.map(|(name, folder)| format!("--network_cni_{name}_dir={}", folder.display())).to_vec();
+        flags.map(|(name, directory)| format!("--network_cni_{name}_dir={}", directory.display())).to_vec();
     cluster.start_master();
     cluster.start_agent();
     eventually("the master knows the networks of the agent", || {

@@ -22,7 +22,7 @@ fn create_network(master: &Cluster, name: &str, flags: &[&str]) {
     master.cli(&[&["network", "create", name], flags].concat()).wait().expect(0);
 }
 
-/// An image with busybox in the master's folder.
+/// An image with busybox in the master's directory.
 #[track_caller]
 fn image(master: &Cluster) -> String {
     let layout = master.path("layout");

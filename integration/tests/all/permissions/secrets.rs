@@ -1,4 +1,4 @@
-//! Secrets obey the roles at their folder.
+//! Secrets obey the roles at their directory.
 
 use integration::client::Request;
 use integration::needs;
@@ -7,7 +7,7 @@ use super::Shop;
 
 #[test]
 #[ignore = "needs root"]
-fn secrets_need_a_role_at_their_folder() {
+fn secrets_need_a_role_at_their_directory() {
     needs!();
     let shop = Shop::closed();
     let status = |name: &str, method: &str, path: &str| {
@@ -21,7 +21,7 @@ fn secrets_need_a_role_at_their_folder() {
         ("ed", "PUT", "/shop/web/key", 200),
         ("ed", "DELETE", "/shop/web/key", 200),
         ("ed", "DELETE", "/shop/web/key", 404),
-        // Its folder is the whole cluster.
+        // Its directory is the whole cluster.
         ("ed", "PUT", "/shop", 403),
         ("ed", "PUT", "/vault/key", 403),
         ("ed", "DELETE", "/vault/key", 403),

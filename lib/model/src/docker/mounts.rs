@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_in_memory() {
+    fn directories_in_memory() {
         let of = |max_bytes, mode, executable| {
             Some(Tmpfs { path: "/run".to_owned(), max_bytes, mode, executable })
         };

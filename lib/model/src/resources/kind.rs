@@ -54,7 +54,7 @@ impl Resource {
             && self.reserved_for() == other.reserved_for()
     }
 
-    /// The source of a disk that isn't the one of the agent's work folder.
+    /// The source of a disk that isn't the one of the agent's work directory.
     pub fn disk_source(&self) -> Option<&Source> {
         self.kind.disk.as_ref()?.source.as_ref()
     }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 /// Maximum length of a path in bytes.
 const MAX_LENGTH: usize = 512;
 
-/// A folder and a name, such as `/shop/db-password`.
+/// A directory and a name, such as `/shop/db-password`.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct SecretPath(String);
 
@@ -42,18 +42,22 @@ impl SecretPath {
 
     /// The path without the name: `/shop` for `/shop/db-password`, `/` for `/license`.
     pub fn folder(&self) -> &str {
-        self.0.rsplit_once('/').map(|(folder, _)| folder).filter(|folder| !folder.is_empty()).unwrap_or("/")
+        self.0
+            .rsplit_once('/')
+            .map(|(directory, _)| directory)
+            .filter(|directory| !directory.is_empty())
+            .unwrap_or("/")
     }
 
-    /// Checks that an app, job or task with this path may use the secret. DC/OS: it must be the secret's folder, or
+    /// Checks that an app, job or task with this path may use the secret. DC/OS: it must be the secret's directory, or
     /// below it.
     pub fn check_use(&self, user: &str) -> Result<(), String> {
         let rest = user.strip_prefix(self.folder().trim_end_matches('/'));
         if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
             return Ok(());
         }
-        let (folder, user) = (self.folder(), user.escape_debug());
-        Err(format!("the secret {self} is for {folder} and all below it, not for {user}"))
+        let (directory, user) = (self.folder(), user.escape_debug());
+        Err(format!("the secret {self} is for {directory} and all below it, not for {user}"))
     }
 }
 
@@ -78,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_for_its_folder_and_all_below() {
+    fn a_secret_is_for_its_directory_and_all_below() {
         for (secret, user, is_allowed) in [
             ("/license", "/", true),
             ("/license", "/shop/web", true),

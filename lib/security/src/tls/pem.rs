@@ -88,7 +88,7 @@ fn authority_files(settings: &TlsSettings) -> Result<Vec<(&'static str, PathBuf)
 /// All files that the settings name, including those in the CA directory.
 pub(super) fn files(settings: &TlsSettings) -> Vec<PathBuf> {
     let own = [&settings.cert, &settings.key, &settings.ca_file].into_iter().flatten().cloned();
-    let folder =
+    let directory =
         settings.ca_dir.iter().flat_map(|_| authority_files(settings)).flatten().map(|(_, path)| path);
-    own.chain(folder).collect()
+    own.chain(directory).collect()
 }

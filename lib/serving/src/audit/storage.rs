@@ -122,8 +122,8 @@ impl Storage {
         while !entries.is_empty() {
             let mut file = match (open(path), path.parent()) {
                 // A server with its records in ZooKeeper may have no `--work_dir` yet.
-                (Err(why), Some(folder)) if why.kind() == io::ErrorKind::NotFound => {
-                    fs::create_dir_all(folder).and_then(|()| open(path))?
+                (Err(why), Some(directory)) if why.kind() == io::ErrorKind::NotFound => {
+                    fs::create_dir_all(directory).and_then(|()| open(path))?
                 }
                 (file, _) => file?,
             };

@@ -17,8 +17,8 @@ fn settings(flags: &[(&str, &str)]) -> Result<AuditSettings, BadFlag> {
     AuditSettings::from_flags(&values, "Marathon")
 }
 
-fn log_in(folder: &Path) -> AuditLog {
-    let flags = [("work_dir", folder.to_str().unwrap()), ("audit_log_max_size", "256KB")];
+fn log_in(directory: &Path) -> AuditLog {
+    let flags = [("work_dir", directory.to_str().unwrap()), ("audit_log_max_size", "256KB")];
     AuditLog::open(&settings(&flags).unwrap()).unwrap()
 }
 
@@ -44,8 +44,8 @@ async fn actions(log: &AuditLog, query: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn changes_and_refusals_are_recorded_without_their_query() {
-    let folder = tempfile::tempdir().unwrap();
-    for log in [log_in(folder.path()), AuditLog::open(&settings(&[]).unwrap()).unwrap()] {
+    let directory = tempfile::tempdir().unwrap();
+    for log in [log_in(directory.path()), AuditLog::open(&settings(&[]).unwrap()).unwrap()] {
         send(&log, ("GET", "/v2/apps"), 200, || ()).await;
         send(&log, ("POST", "/api/v1"), 200, || set_call("GET_STATE")).await;
         send(&log, ("POST", "/api/v1"), 307, || ()).await;
@@ -66,7 +66,7 @@ async fn changes_and_refusals_are_recorded_without_their_query() {
         assert_eq!(actions(&log, "").await, ["DRAIN_AGENT", "DELETE /v2/apps/web"]);
         assert_eq!(actions(&log, "state=refused").await, ["DELETE /v2/apps/web"]);
     }
-    let file = folder.path().join(FILE_NAME);
+    let file = directory.path().join(FILE_NAME);
     assert_eq!(fs::read_to_string(&file).unwrap().lines().count(), 2);
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
 }
@@ -82,9 +82,9 @@ async fn a_request_is_recorded_if_its_client_disconnects() {
 
 #[tokio::test]
 async fn the_files_have_a_bounded_size_and_are_searched_across_both() {
-    let folder = tempfile::tempdir().unwrap();
-    fs::write(folder.path().join(FILE_NAME), "{\"time\":\"cut off").unwrap();
-    let log = log_in(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    fs::write(directory.path().join(FILE_NAME), "{\"time\":\"cut off").unwrap();
+    let log = log_in(directory.path());
     send(&log, ("PUT", &format!("/{}", "x".repeat(5000))), 200, || ()).await;
     assert_eq!(actions(&log, "").await[0].chars().count(), MAX_TEXT + 1);
     for number in 0..5000 {
@@ -92,20 +92,20 @@ async fn the_files_have_a_bounded_size_and_are_searched_across_both() {
     }
     // The log is read after a restart, too.
     search(&log, "").await;
-    let log = log_in(folder.path());
+    let log = log_in(directory.path());
     let newest: Vec<String> = (4200..4990).rev().map(|number| format!("PUT /{number}")).collect();
     assert_eq!(actions(&log, "offset=10&limit=790").await, newest);
     assert!(search(&log, "").await.has_more && actions(&log, "q=/1234").await.is_empty());
     let sizes: Vec<u64> =
-        fs::read_dir(&folder).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).collect();
+        fs::read_dir(&directory).unwrap().map(|file| file.unwrap().metadata().unwrap().len()).collect();
     assert!(sizes.len() == 2 && sizes.iter().sum::<u64>() <= 256 << 10, "{sizes:?}");
 }
 
 #[tokio::test]
 async fn entries_that_are_not_written_are_counted() {
-    let folder = tempfile::tempdir().unwrap();
-    let missing = folder.path().join("missing");
-    fs::write(&missing, "no folder").unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let missing = directory.path().join("missing");
+    fs::write(&missing, "no directory").unwrap();
     let log = log_in(&missing);
     send(&log, ("PUT", "/lost"), 200, || ()).await;
     assert!(

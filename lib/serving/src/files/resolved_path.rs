@@ -133,7 +133,7 @@ impl ResolvedPath {
     pub fn list(&self) -> Result<Vec<Entry>, FilesError> {
         let handle = self.open()?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
-        let folder = match rustix::fs::openat(&handle, ".", flags, Mode::empty()) {
+        let directory = match rustix::fs::openat(&handle, ".", flags, Mode::empty()) {
             Err(Errno::NOTDIR) => return Ok(Vec::new()),
             other => other.map_err(|e| self.error(e))?,
         };
@@ -143,7 +143,7 @@ impl ResolvedPath {
             rustix::fs::fstat(target).ok()
         };
         let mut entries = Vec::new();
-        let mut names = Dir::read_from(&folder).map_err(|e| self.error(e))?;
+        let mut names = Dir::read_from(&directory).map_err(|e| self.error(e))?;
         while let Some(name) = names.read() {
             let name = name.map_err(|e| self.error(e))?;
             let name = name.file_name();
@@ -156,7 +156,7 @@ impl ResolvedPath {
                 return Err(FilesError::Bad(format!("'{}' has more than {MAX_ENTRIES} entries", self.path)));
             }
             // An entry that has been removed meanwhile is left out.
-            if let Ok(mut stat) = rustix::fs::statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW) {
+            if let Ok(mut stat) = rustix::fs::statat(&directory, name, AtFlags::SYMLINK_NOFOLLOW) {
                 if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
                     stat = target(name).unwrap_or(stat);
                 }

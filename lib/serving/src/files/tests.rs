@@ -5,14 +5,14 @@ use std::os::unix::fs::symlink;
 use super::*;
 
 struct Shown {
-    _folder: tempfile::TempDir,
+    _dir: tempfile::TempDir,
     attached: AttachedPaths,
 }
 
 /// A directory under two virtual paths and a file under one.
 fn shown() -> Shown {
-    let folder = tempfile::tempdir().unwrap();
-    let (sandbox, log) = (folder.path().join("sandbox"), folder.path().join("log"));
+    let directory = tempfile::tempdir().unwrap();
+    let (sandbox, log) = (directory.path().join("sandbox"), directory.path().join("log"));
     std::fs::create_dir_all(sandbox.join("sub")).unwrap();
     std::fs::write(sandbox.join("stdout"), "hello\n").unwrap();
     std::fs::write(sandbox.join("sub/big"), vec![b'x'; 200_000]).unwrap();
@@ -21,7 +21,7 @@ fn shown() -> Shown {
     symlink("stdout", sandbox.join("in")).unwrap();
     let attached = [("/box/latest", &sandbox), ("/box", &sandbox), ("/master/log", &log)];
     let attached = attached.into_iter().map(|(path, real)| (path.to_owned(), real.clone())).collect();
-    Shown { _folder: folder, attached }
+    Shown { _dir: directory, attached }
 }
 
 fn query(text: &str) -> Query {

@@ -1,6 +1,6 @@
 //! Reads a container's resource usage from v2 or v1 files.
 //!
-//! Covers everything in Mesos' `ResourceStatistics` that cgroups provide. Each hierarchy's folder is opened once and
+//! Covers everything in Mesos' `ResourceStatistics` that cgroups provide. Each hierarchy's directory is opened once and
 //! each file read once, into one buffer, so a container costs some twelve reads. A figure that the kernel doesn't
 //! provide (CFQ's statistics left Linux with 5.0; PSI may be off) is `None`, never 0.
 
@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cgroups, Error};
 
-mod folder;
+mod directory;
 mod io;
 mod pressure;
 mod v1;
 mod v2;
 
-use folder::Folder;
+use directory::Directory;
 pub use io::{DeviceIo, IoCounts};
 pub(crate) use pressure::Counters;
 pub use pressure::{Pressure, PressureLine};
@@ -86,7 +86,7 @@ impl Cgroups {
     pub fn statistics(&self) -> Result<Statistics, Error> {
         let mut all = Statistics::default();
         let buffer = &mut String::new();
-        let Some(v2_path) = Folder::open(&self.v2_path())? else { return Ok(all) };
+        let Some(v2_path) = Directory::open(&self.v2_path())? else { return Ok(all) };
         if self.layout.is_hybrid() {
             self.read_v1(&mut all, buffer)?;
             all.processes = v2_path.lines("cgroup.procs", buffer)?;
@@ -101,8 +101,8 @@ impl Cgroups {
 
     fn read_v1(&self, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
         for mount in self.layout.v1_mounts(v1::CONTROLLERS) {
-            if let Some(folder) = Folder::open(&mount.join(&self.root).join(&self.id))? {
-                v1::read(&folder, all, buffer)?;
+            if let Some(directory) = Directory::open(&mount.join(&self.root).join(&self.id))? {
+                v1::read(&directory, all, buffer)?;
             }
         }
         Ok(())

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::super::watch::register_event;
 use super::super::{Cgroups, Error};
-use super::{Folder, Statistics};
+use super::{Directory, Statistics};
 
 /// Time in which processes were stalled for lack of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,10 +32,10 @@ pub struct PressureLine {
     pub total_us: u64,
 }
 
-pub(super) fn read(folder: &Folder, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
-    all.psi_cpu = folder.text("cpu.pressure", buffer)?.and_then(parse);
-    all.psi_memory = folder.text("memory.pressure", buffer)?.and_then(parse);
-    all.psi_io = folder.text("io.pressure", buffer)?.and_then(parse);
+pub(super) fn read(directory: &Directory, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
+    all.psi_cpu = directory.text("cpu.pressure", buffer)?.and_then(parse);
+    all.psi_memory = directory.text("memory.pressure", buffer)?.and_then(parse);
+    all.psi_io = directory.text("io.pressure", buffer)?.and_then(parse);
     Ok(())
 }
 

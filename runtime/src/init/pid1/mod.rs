@@ -234,14 +234,14 @@ fn exec(program: *const u8, args: *const *const u8, env: *const *const u8) -> Ex
     }
     let mut failure = ExecError { errno: Errno::NOENT, found: false };
     let mut buffer = [0u8; PATH_MAX];
-    for folder in search_path(env).split(|byte| *byte == b':') {
-        if !join(&mut buffer, folder, name) {
+    for directory in search_path(env).split(|byte| *byte == b':') {
+        if !join(&mut buffer, directory, name) {
             continue;
         }
         let errno = sys::execve(buffer.as_ptr(), args, env);
         match errno {
             Errno::NOENT | Errno::NOTDIR => failure.found |= sys::exists(buffer.as_ptr()),
-            // The file can't be executed; a later folder may have a better one (as execvp(3)).
+            // The file can't be executed; a later directory may have a better one (as execvp(3)).
             Errno::ACCES => failure = ExecError { errno, found: false },
             _ => return ExecError { errno, found: false },
         }
@@ -249,11 +249,11 @@ fn exec(program: *const u8, args: *const *const u8, env: *const *const u8) -> Ex
     failure
 }
 
-/// Writes `folder/name` with its NUL; an empty folder is the working directory. False when it is too long.
-fn join(buffer: &mut [u8; PATH_MAX], folder: &[u8], name: &[u8]) -> bool {
+/// Writes `directory/name` with its NUL; an empty directory is the working directory. False when it is too long.
+fn join(buffer: &mut [u8; PATH_MAX], directory: &[u8], name: &[u8]) -> bool {
     let mut length = 0;
-    let slash: &[u8] = if folder.is_empty() { b"" } else { b"/" };
-    for part in [folder, slash, name, b"\0"] {
+    let slash: &[u8] = if directory.is_empty() { b"" } else { b"/" };
+    for part in [directory, slash, name, b"\0"] {
         for byte in part {
             let Some(slot) = buffer.get_mut(length) else { return false };
             *slot = *byte;

@@ -3,7 +3,7 @@
 /// Allowed with any arguments.
 #[rustfmt::skip]
 pub(super) const ALLOWED: &[&str] = &[
-    // Files and folders.
+    // Files and directories.
     "access", "chdir", "chmod", "chown", "chown32", "close", "close_range", "copy_file_range", "creat",
     "dup", "dup2", "dup3", "faccessat", "faccessat2", "fadvise64", "fadvise64_64", "fallocate",
     "fanotify_mark", "fchdir", "fchmod", "fchmodat", "fchown", "fchown32", "fchownat", "fcntl", "fcntl64",

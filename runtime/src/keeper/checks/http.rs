@@ -132,8 +132,8 @@ impl Target {
             Some('/') => location.to_owned(),
             Some('?' | '#') | None => format!("{path}{location}"),
             Some(_) => {
-                let folder = path.rfind('/').map_or("", |end| &path[..end]);
-                format!("{folder}/{location}")
+                let directory = path.rfind('/').map_or("", |end| &path[..end]);
+                format!("{directory}/{location}")
             }
         }
     }

@@ -69,7 +69,7 @@ impl Entry<'_> {
             stdio,
             controls_terminal: false,
             cwd: request.cwd.as_ref().unwrap_or(&spec.cwd).clone(),
-            // Another user may have no access to the folder of the container's own command.
+            // Another user may have no access to the directory of the container's own command.
             may_start_in_root: request.cwd.is_none() && request.user.is_some(),
             limits,
         };

@@ -49,7 +49,7 @@ pub(crate) struct RunningContainer {
 impl RunningContainer {
     /// The command's environment is not stored: it can be read from PID 1.
     pub(crate) fn new(mut spec: ContainerSpec, identity: ExecUser, pid: i32, pidfd: OwnedFd) -> Self {
-        (spec.argv, spec.env, spec.folders) = (Vec::new(), Vec::new(), Vec::new());
+        (spec.argv, spec.env, spec.directories) = (Vec::new(), Vec::new(), Vec::new());
         if let Rootfs::Overlay { lower, .. } = &mut spec.rootfs {
             *lower = Vec::new();
         }

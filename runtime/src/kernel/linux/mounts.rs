@@ -14,7 +14,7 @@ use rustix::mount::{
 };
 
 use super::check;
-use crate::kernel::{Mounts, NO_WRITING, Overlay, PLAIN_FILES, open_folder};
+use crate::kernel::{Mounts, NO_WRITING, Overlay, PLAIN_FILES, open_dir};
 
 /// First kernel on which the option for single overlayfs layers is tried: it exists since 6.7 and 6.6.23. Older kernels
 /// would log an error at each attempt.
@@ -27,7 +27,7 @@ const LAYER: &str = "lowerdir+";
 pub(crate) struct Linux;
 
 impl Linux {
-    /// A detached, read-only copy of the mount at a file or folder.
+    /// A detached, read-only copy of the mount at a file or directory.
     pub(crate) fn read_only_clone(self, at: &Path) -> io::Result<OwnedFd> {
         let tree = self.clone_mount(at)?;
         self.restrict(tree.as_fd(), NO_WRITING)?;
@@ -36,7 +36,7 @@ impl Linux {
 
     /// A tmpfs with room for this number of empty files.
     pub(crate) fn tmpfs_for(self, files: u32) -> io::Result<OwnedFd> {
-        // The root folder needs an inode, too.
+        // The root directory needs an inode, too.
         let files = files.saturating_add(1).to_string();
         self.filesystem("tmpfs", &[("mode", "0755"), ("size", "4k"), ("nr_inodes", &files)], PLAIN_FILES)
     }
@@ -152,7 +152,7 @@ fn set_attributes(
     check(unsafe { libc::syscall(call, mount, path, flags, &raw const attributes, size) }).map(drop)
 }
 
-/// A folder of an overlay in a mount option: its path or, if that is too long or has characters that overlayfs
+/// A directory of an overlay in a mount option: its path or, if that is too long or has characters that overlayfs
 /// interprets, the path of its descriptor.
 struct Part {
     text: CString,
@@ -166,7 +166,7 @@ impl Part {
         if may_be_path && plain {
             return Ok(Self { text: CString::new(bytes).map_err(|_| Errno::INVAL)?, _held: None });
         }
-        let fd = open_folder(path)?;
+        let fd = open_dir(path)?;
         let text = CString::new(format!("/proc/self/fd/{}", fd.as_raw_fd())).expect("digits hold no zero");
         Ok(Self { text, _held: Some(fd) })
     }

@@ -78,7 +78,7 @@ fn level(line: &str) -> &'static str {
     }
 }
 
-/// A file or folder of a sandbox.
+/// A file or directory of a sandbox.
 pub struct FileRow {
     pub name: String,
     pub href: String,
@@ -89,18 +89,18 @@ pub struct FileRow {
 
 impl FileRow {
     /// `here` is the address of the task's page.
-    pub fn new(here: &str, folder: &str, file: &File, now: f64) -> FileRow {
+    pub fn new(here: &str, directory: &str, file: &File, now: f64) -> FileRow {
         let name = file.path.rsplit('/').next().unwrap_or_default();
-        let path = if folder.is_empty() { name.to_owned() } else { format!("{folder}/{name}") };
-        let is_folder = file.mode.starts_with('d');
-        let kind = if is_folder { "folder" } else { "file" };
-        let place = if is_folder { "#files" } else { "#log" };
+        let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
+        let is_dir = file.mode.starts_with('d');
+        let kind = if is_dir { "directory" } else { "file" };
+        let place = if is_dir { "#files" } else { "#log" };
         FileRow {
-            name: if is_folder { format!("{name}/") } else { name.to_owned() },
+            name: if is_dir { format!("{name}/") } else { name.to_owned() },
             href: link(here, &[(kind, &path)]) + place,
-            size: if is_folder { String::new() } else { bytes(file.size) },
+            size: if is_dir { String::new() } else { bytes(file.size) },
             changed: Time::ago(file.mtime, now),
-            download: (!is_folder).then(|| link(&format!("{here}/download"), &[("file", &path)])),
+            download: (!is_dir).then(|| link(&format!("{here}/download"), &[("file", &path)])),
         }
     }
 }
@@ -174,10 +174,10 @@ pub async fn logs(request: &PageRequest, task: &Task, file: &str) -> Result<Vec<
 }
 
 /// Lists a directory of the sandbox.
-pub async fn list(request: &PageRequest, task: &Task, folder: &str) -> Result<Files, RequestError> {
-    let files: Vec<File> = request.master().get(&sandbox_path(task, "browse", folder)).await?;
+pub async fn list(request: &PageRequest, task: &Task, directory: &str) -> Result<Files, RequestError> {
+    let files: Vec<File> = request.master().get(&sandbox_path(task, "browse", directory)).await?;
     let (here, now) = (task_link(&task.framework_id, &task.id), time::now());
-    let rows = files.iter().take(MAX_FILES).map(|file| FileRow::new(&here, folder, file, now));
+    let rows = files.iter().take(MAX_FILES).map(|file| FileRow::new(&here, directory, file, now));
     Ok(Files { rows: rows.collect(), more: files.len().saturating_sub(MAX_FILES) })
 }
 

@@ -90,8 +90,8 @@ pub struct TaskPage {
     uses: Vec<(&'static str, UsageBar)>,
     history: Vec<StatusRow>,
     logs: Result<Vec<Log>, String>,
-    folder: String,
-    folder_up: Option<String>,
+    directory: String,
+    dir_up: Option<String>,
     files: Result<Files, String>,
     /// Links to stdout, stderr and both: text, address, and whether it is the current one.
     streams: [(&'static str, String, bool); 3],
@@ -112,16 +112,16 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
         Ok(task) => task,
         Err(why) => return error_page(&request, NavItem::Other, "task", &why),
     };
-    let folder = request.parameter("folder").unwrap_or_default().to_owned();
+    let directory = request.parameter("folder").unwrap_or_default().to_owned();
     let file = request.parameter("file").unwrap_or_default().to_owned();
     let (logs, files, container) = tokio::join!(
         files::logs(&request, &task, &file),
-        files::list(&request, &task, &folder),
+        files::list(&request, &task, &directory),
         container(&request, &task),
     );
     let title = format!("{} on {}", task.short_name(), task.hostname.as_deref().unwrap_or_default());
     let data = link("/overview/task", &[("task_id", &id), ("framework_id", &framework)]);
-    let shown = AgentData { folder, file, logs, files, container };
+    let shown = AgentData { directory, file, logs, files, container };
     let frame = Frame::load(&request, NavItem::Other, title, format!("GET {data}")).await;
     page(StatusCode::OK, &TaskPage::new(frame, task, shown, time::now()))
 }
@@ -136,7 +136,7 @@ async fn container(request: &PageRequest, task: &Task) -> Option<Container> {
 
 /// Data from the task's agent.
 pub struct AgentData {
-    pub folder: String,
+    pub directory: String,
     /// The selected log file; empty for both streams.
     pub file: String,
     pub logs: Result<Vec<Log>, RequestError>,
@@ -148,8 +148,8 @@ impl TaskPage {
     pub fn new(mut frame: Frame, task: Task, shown: AgentData, now: f64) -> TaskPage {
         let here = task_link(&task.framework_id, &task.id);
         let stream = |text, name| (text, link(&here, &[("file", name)]), shown.file == name);
-        let folder_up = shown.folder.rsplit_once('/').map_or("", |(up, _)| up);
-        let folder_up = (!shown.folder.is_empty()).then(|| link(&here, &[("folder", folder_up)]));
+        let dir_up = shown.directory.rsplit_once('/').map_or("", |(up, _)| up);
+        let dir_up = (!shown.directory.is_empty()).then(|| link(&here, &[("folder", dir_up)]));
         let container = shown.container.as_ref();
         let terminal = if may_edit(&frame, &task) { terminal(&task) } else { String::new() };
         let crumbs;
@@ -169,8 +169,8 @@ impl TaskPage {
             uses: container.map(|container| uses(&container.statistics, &task, now)).unwrap_or_default(),
             history: statuses.map(|status| status_row(status, now)).collect(),
             logs: shown.logs.map_err(|why| why.text()),
-            folder: shown.folder,
-            folder_up,
+            directory: shown.directory,
+            dir_up,
             files: shown.files.map_err(|why| why.text()),
             streams: [stream("Both", ""), stream("stdout", "stdout"), stream("stderr", "stderr")],
             terminal,
@@ -284,7 +284,7 @@ mod tests {
         };
         let file = FileRow::new("/ui", "", &File { path: evil.to_owned(), ..File::default() }, 0.0);
         let shown = AgentData {
-            folder: evil.to_owned(),
+            directory: evil.to_owned(),
             file: String::new(),
             logs: Ok(vec![log("stdout", ""), log("stderr", &format!("{evil}\nERROR {evil}"))]),
             files: Ok(Files { rows: vec![file], more: 1 }),
@@ -344,7 +344,7 @@ mod tests {
     #[test]
     fn an_agent_that_does_not_answer_leaves_the_rest_of_the_page() {
         let shown = AgentData {
-            folder: String::new(),
+            directory: String::new(),
             file: String::new(),
             logs: Err(RequestError::NoLeader),
             files: Err(RequestError::NoLeader),

@@ -1,7 +1,7 @@
 //! Backups: the newest snapshot of a server and the transactions behind it, as ZooKeeper itself loads them after a crash.
 //! So a backup has everything, also nodes that only other logins may read.
 //!
-//! The file is a compressed tar archive of the folder `version-2`. The server may run meanwhile.
+//! The file is a compressed tar archive of the directory `version-2`. The server may run meanwhile.
 
 mod log_file;
 mod restore;
@@ -18,7 +18,7 @@ use model::flags::FlagValues;
 use model::time::Timestamp;
 use serde::Serialize;
 
-use crate::service::data_folder::DATA;
+use crate::service::data_dir::DATA;
 use log_file::Records;
 
 pub use restore::{RestoreError, restore};
@@ -52,8 +52,8 @@ pub struct BackupSummary {
 pub enum BackupError {
     #[error("{} has no data of a ZooKeeper server; run this on the host of one, with its --data_dir", .0.display())]
     NoData(PathBuf),
-    #[error("the data in {} can't be read: {reason}", .folder.display())]
-    Read { folder: PathBuf, reason: String },
+    #[error("the data in {} can't be read: {reason}", .directory.display())]
+    Read { directory: PathBuf, reason: String },
     #[error("the backup can't be written to {}", .file.display())]
     Write { file: PathBuf, source: io::Error },
 }
@@ -89,7 +89,7 @@ struct Part {
 
 fn try_save(data_dir: &Path, target: &Path) -> Result<BackupSummary, BackupError> {
     let failed =
-        |error: io::Error| BackupError::Read { folder: data_dir.to_owned(), reason: error.to_string() };
+        |error: io::Error| BackupError::Read { directory: data_dir.to_owned(), reason: error.to_string() };
     let selected = select(&data_dir.join(DATA)).map_err(failed)?;
     let (parts, zxid) = selected.ok_or_else(|| BackupError::NoData(data_dir.to_owned()))?;
     // The target appears only when it is complete.
@@ -193,11 +193,11 @@ fn write_archive(parts: Vec<Part>, target: &Path) -> io::Result<u64> {
     Ok(file.metadata()?.len())
 }
 
-/// Makes a backup in `folder` each day, and keeps the last `count`.
-pub(crate) async fn make_daily(data_dir: PathBuf, folder: PathBuf, count: usize) {
+/// Makes a backup in `directory` each day, and keeps the last `count`.
+pub(crate) async fn make_daily(data_dir: PathBuf, directory: PathBuf, count: usize) {
     loop {
-        if daily_backups(&folder).last().and_then(|last| age(last)).is_none_or(|age| age >= DAY) {
-            match save_daily(&data_dir, &folder, count).await {
+        if daily_backups(&directory).last().and_then(|last| age(last)).is_none_or(|age| age >= DAY) {
+            match save_daily(&data_dir, &directory, count).await {
                 Ok(saved) => {
                     tracing::info!(file = %saved.file.display(), bytes = saved.bytes, "made the daily backup");
                 }
@@ -210,27 +210,27 @@ pub(crate) async fn make_daily(data_dir: PathBuf, folder: PathBuf, count: usize)
     }
 }
 
-async fn save_daily(data_dir: &Path, folder: &Path, count: usize) -> Result<BackupSummary, BackupError> {
-    let failed = |source| BackupError::Write { file: folder.to_owned(), source };
-    fs::create_dir_all(folder).map_err(failed)?;
+async fn save_daily(data_dir: &Path, directory: &Path, count: usize) -> Result<BackupSummary, BackupError> {
+    let failed = |source| BackupError::Write { file: directory.to_owned(), source };
+    fs::create_dir_all(directory).map_err(failed)?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     // tar takes a name with colons for one on another host.
     let now = (Timestamp::ZERO + now).to_string().replace(':', "");
-    let saved = save(data_dir, &folder.join(format!("{PREFIX}{now}{SUFFIX}"))).await?;
-    let all = daily_backups(folder);
+    let saved = save(data_dir, &directory.join(format!("{PREFIX}{now}{SUFFIX}"))).await?;
+    let all = daily_backups(directory);
     for old in all.iter().take(all.len().saturating_sub(count)) {
         fs::remove_file(old).map_err(failed)?;
     }
     Ok(saved)
 }
 
-/// The daily backups in a folder, the oldest first.
-fn daily_backups(folder: &Path) -> Vec<PathBuf> {
+/// The daily backups in a directory, the oldest first.
+fn daily_backups(directory: &Path) -> Vec<PathBuf> {
     let is_backup = |path: &PathBuf| {
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         name.starts_with(PREFIX) && name.ends_with(SUFFIX)
     };
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut found: Vec<PathBuf> = entries.filter(is_backup).collect();
     found.sort_unstable();
     found

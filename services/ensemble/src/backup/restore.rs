@@ -1,4 +1,4 @@
-//! Puts a backup into the data folder of a server that is stopped.
+//! Puts a backup into the data directory of a server that is stopped.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader};
@@ -10,7 +10,7 @@ use model::flags::{BadFlag, FlagValues};
 
 use super::{BackupSummary, log_file, numbered, zxid_of};
 use crate::service::EnsembleError;
-use crate::service::data_folder::{DATA, DataFolder, has_data};
+use crate::service::data_dir::{DATA, DataDir, has_data};
 
 /// The data that a restored backup has replaced.
 const REPLACED: &str = "replaced";
@@ -25,36 +25,36 @@ const SKIPPED_TERMS: u64 = 1000;
 pub enum RestoreError {
     #[error(transparent)]
     Usage(#[from] BadFlag),
-    /// The server runs, or its folder can't be used.
+    /// The server runs, or its directory can't be used.
     #[error(transparent)]
-    Folder(#[from] EnsembleError),
+    Directory(#[from] EnsembleError),
     #[error("{} has data already; give --force to replace it", .0.display())]
     HasData(PathBuf),
     #[error("{} can't be read", .file.display())]
     Open { file: PathBuf, source: io::Error },
     #[error("{} is no backup of an ensemble, or is damaged: {reason}", .file.display())]
     Damaged { file: PathBuf, reason: String },
-    #[error("the backup can't be written to {}", .folder.display())]
-    Write { folder: PathBuf, source: io::Error },
+    #[error("the backup can't be written to {}", .directory.display())]
+    Write { directory: PathBuf, source: io::Error },
 }
 
-/// Restores a backup into the data folder of the server on this host. Reads [`RESTORE_FLAGS`](crate::RESTORE_FLAGS). All
+/// Restores a backup into the data directory of the server on this host. Reads [`RESTORE_FLAGS`](crate::RESTORE_FLAGS). All
 /// servers of the ensemble need the same backup before the first one starts.
 pub async fn restore(values: &FlagValues, file: &Path) -> Result<BackupSummary, RestoreError> {
     let (data_dir, force) = (values.path("data_dir").unwrap_or_default(), values.bool("force")?);
     let file = file.to_owned();
     let work = move || restore_into(&data_dir, &file, force);
-    tokio::task::spawn_blocking(work).await.unwrap_or(Err(RestoreError::Folder(EnsembleError::Ended)))
+    tokio::task::spawn_blocking(work).await.unwrap_or(Err(RestoreError::Directory(EnsembleError::Ended)))
 }
 
 pub(super) fn restore_into(data_dir: &Path, file: &Path, force: bool) -> Result<BackupSummary, RestoreError> {
     let opened = File::open(file).map_err(|source| RestoreError::Open { file: file.to_owned(), source })?;
-    let folder = DataFolder::open(data_dir)?;
-    if has_data(folder.path()) && !force {
-        return Err(RestoreError::HasData(folder.path().to_owned()));
+    let directory = DataDir::open(data_dir)?;
+    if has_data(directory.path()) && !force {
+        return Err(RestoreError::HasData(directory.path().to_owned()));
     }
-    let failed = |source| RestoreError::Write { folder: folder.path().to_owned(), source };
-    let unfinished = folder.path().join(format!("{DATA}.part"));
+    let failed = |source| RestoreError::Write { directory: directory.path().to_owned(), source };
+    let unfinished = directory.path().join(format!("{DATA}.part"));
     remove(&unfinished).map_err(failed)?;
     DirBuilder::new().mode(0o700).create(&unfinished).map_err(failed)?;
     let unpacked = unpack(&opened, &unfinished).and_then(|()| last_transaction(&unfinished));
@@ -67,14 +67,14 @@ pub(super) fn restore_into(data_dir: &Path, file: &Path, force: bool) -> Result<
     };
     let term = (zxid >> 32) + SKIPPED_TERMS;
     fs::write(unfinished.join(EPOCH), term.to_string()).map_err(failed)?;
-    put_in_place(folder.path(), &unfinished).map_err(failed)?;
+    put_in_place(directory.path(), &unfinished).map_err(failed)?;
     let bytes = opened.metadata().map_or(0, |metadata| metadata.len());
     Ok(BackupSummary { file: file.to_owned(), bytes, zxid: format!("{zxid:#x}") })
 }
 
-/// Removes a folder if it is there.
-fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
+/// Removes a directory if it is there.
+fn remove(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
@@ -112,13 +112,13 @@ fn last_transaction(data: &Path) -> io::Result<u64> {
     Ok(last)
 }
 
-/// Replaces the data of a folder. The old data stays in it under another name.
-fn put_in_place(folder: &Path, restored: &Path) -> io::Result<()> {
-    let (data, replaced) = (folder.join(DATA), folder.join(REPLACED));
+/// Replaces the data of a directory. The old data stays in it under another name.
+fn put_in_place(directory: &Path, restored: &Path) -> io::Result<()> {
+    let (data, replaced) = (directory.join(DATA), directory.join(REPLACED));
     if data.exists() {
         remove(&replaced)?;
         fs::rename(&data, replaced)?;
     }
     fs::rename(restored, data)?;
-    File::open(folder)?.sync_all()
+    File::open(directory)?.sync_all()
 }

@@ -3,25 +3,25 @@
 use super::log_file::tests::log;
 use super::restore::restore_into;
 use super::*;
-use crate::service::data_folder::has_data;
+use crate::service::data_dir::has_data;
 
 /// The content of a complete snapshot.
 fn snapshot(content: &str) -> Vec<u8> {
     [content.as_bytes(), &SEAL].concat()
 }
 
-/// A data folder with these files.
+/// A data directory with these files.
 fn data(files: &[(&str, Vec<u8>)]) -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    fs::create_dir(folder.path().join(DATA)).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir(directory.path().join(DATA)).unwrap();
     for (name, content) in files {
-        fs::write(folder.path().join(DATA).join(name), content).unwrap();
+        fs::write(directory.path().join(DATA).join(name), content).unwrap();
     }
-    folder
+    directory
 }
 
-fn names(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder.join(DATA)).unwrap();
+fn names(directory: &Path) -> Vec<String> {
+    let entries = fs::read_dir(directory.join(DATA)).unwrap();
     let mut names: Vec<String> =
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
@@ -98,15 +98,15 @@ fn what_is_no_backup_is_refused_and_changes_nothing() {
 #[tokio::test]
 async fn daily_backups_replace_the_oldest() {
     let from = data(&[("snapshot.0", snapshot("all"))]);
-    let folder = from.path().join("backups");
-    fs::create_dir(&folder).unwrap();
+    let directory = from.path().join("backups");
+    fs::create_dir(&directory).unwrap();
     for day in 1..=3 {
-        fs::write(folder.join(format!("{PREFIX}2020-01-0{day}T000000Z{SUFFIX}")), "old").unwrap();
+        fs::write(directory.join(format!("{PREFIX}2020-01-0{day}T000000Z{SUFFIX}")), "old").unwrap();
     }
-    fs::write(folder.join("other"), "").unwrap();
-    let saved = save_daily(from.path(), &folder, 2).await.unwrap();
-    let left = daily_backups(&folder);
+    fs::write(directory.join("other"), "").unwrap();
+    let saved = save_daily(from.path(), &directory, 2).await.unwrap();
+    let left = daily_backups(&directory);
     assert_eq!(left.len(), 2);
     assert!(left[0].ends_with("zookeeper-2020-01-03T000000Z.tar.gz") && left[1] == saved.file, "{left:?}");
-    assert!(folder.join("other").exists());
+    assert!(directory.join("other").exists());
 }

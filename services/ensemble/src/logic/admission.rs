@@ -11,7 +11,7 @@
 /// A server without data that can be used.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StartState {
-    /// Its folder has no trace of an ensemble.
+    /// Its directory has no trace of an ensemble.
     Empty,
     /// It was empty, and so were all others.
     Ready,

@@ -214,8 +214,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_server_ends_in_order() {
-        let folder = tempfile::tempdir().unwrap();
-        let (ready, ended) = (folder.path().join("ready"), folder.path().join("ended"));
+        let directory = tempfile::tempdir().unwrap();
+        let (ready, ended) = (directory.path().join("ready"), directory.path().join("ended"));
         let script = format!(
             "trap 'touch {}; exit 0' TERM; touch {}; while :; do sleep 0.01; done",
             ended.display(),

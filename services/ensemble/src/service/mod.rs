@@ -1,6 +1,6 @@
 //! Starts and stops a member: its server, HTTP API and daily backups.
 
-pub(crate) mod data_folder;
+pub(crate) mod data_dir;
 pub(crate) mod java;
 pub(crate) mod probe;
 mod supervisor;
@@ -21,7 +21,7 @@ use crate::config::Config;
 use crate::installation::{Installation, NotInstalled};
 use crate::logic::health::STARTING;
 use crate::logic::{Membership, Mode};
-use data_folder::DataFolder;
+use data_dir::DataDir;
 use supervisor::Supervisor;
 
 /// Why a member can't start or has ended.
@@ -31,7 +31,7 @@ pub enum EnsembleError {
     #[error(transparent)]
     NotInstalled(#[from] NotInstalled),
     #[error("the data directory {} can't be used; choose another one with --data_dir", .path.display())]
-    Folder { path: PathBuf, source: io::Error },
+    Directory { path: PathBuf, source: io::Error },
     #[error("{} is in use by another `tepui ensemble`; stop that one, or choose another --data_dir", .0.display())]
     InUse(PathBuf),
     /// The HTTP API can't be started.
@@ -71,7 +71,7 @@ impl Ensemble {
     /// for the others.
     pub fn start(config: Config) -> Result<Ensemble, EnsembleError> {
         let installation = Installation::find(config.java.as_deref(), config.zookeeper.as_deref())?;
-        let folder = Arc::new(DataFolder::open(&config.data_dir)?);
+        let directory = Arc::new(DataDir::open(&config.data_dir)?);
         let starting = MemberState {
             id: config.id,
             members: config.members.clone(),
@@ -96,11 +96,11 @@ impl Ensemble {
         };
         let mut backups = JoinSet::new();
         if let Some((target, count)) = config.backups.clone() {
-            backups.spawn(backup::make_daily(folder.path().to_owned(), target, count));
+            backups.spawn(backup::make_daily(directory.path().to_owned(), target, count));
         }
         let (client, (stop, stopped)) = (config.client, oneshot::channel());
         let mut supervisor = JoinSet::new();
-        supervisor.spawn(Supervisor::new(config, installation, folder, publisher).run(stopped));
+        supervisor.spawn(Supervisor::new(config, installation, directory, publisher).run(stopped));
         Ok(Ensemble { client, http, stop, supervisor, _backups: backups })
     }
 

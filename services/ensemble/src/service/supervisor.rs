@@ -9,7 +9,7 @@ use coordination::HostPort;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
-use super::data_folder::{Contents, DataFolder};
+use super::data_dir::{Contents, DataDir};
 use super::java::{self, Exit, JavaProcess};
 use super::waiting::{self, WaitingListener};
 use super::{MemberState, probe};
@@ -40,7 +40,7 @@ const OPTIONS: [&str; 4] = [
 pub(super) struct Supervisor {
     config: Config,
     installation: Installation,
-    folder: Arc<DataFolder>,
+    directory: Arc<DataDir>,
     state: watch::Sender<MemberState>,
     /// Time of the last test whether the ensemble accepts changes.
     last_write_test: Option<Instant>,
@@ -57,10 +57,10 @@ impl Supervisor {
     pub(super) fn new(
         config: Config,
         installation: Installation,
-        folder: Arc<DataFolder>,
+        directory: Arc<DataDir>,
         state: watch::Sender<MemberState>,
     ) -> Supervisor {
-        Supervisor { config, installation, folder, state, last_write_test: None }
+        Supervisor { config, installation, directory, state, last_write_test: None }
     }
 
     /// Runs the server until `stop` completes.
@@ -100,12 +100,12 @@ impl Supervisor {
     async fn start(&self) -> io::Result<JavaProcess> {
         let (id, members) = self.admit().await?;
         self.state.send_modify(|state| (state.id, state.members) = (id, members.clone()));
-        let (folder, settings, client) =
-            (self.folder.clone(), self.config.settings.clone(), self.config.client);
+        let (directory, settings, client) =
+            (self.directory.clone(), self.config.settings.clone(), self.config.client);
         let is_single = members.servers.len() == 1;
         let (configuration, login) = blocking(move || {
-            let configuration = folder.write_configuration(id, &members, &settings, client)?;
-            Ok((configuration, administrator::read_or_create(folder.path())?))
+            let configuration = directory.write_configuration(id, &members, &settings, client)?;
+            Ok((configuration, administrator::read_or_create(directory.path())?))
         })
         .await?;
         let mut options: Vec<String> = OPTIONS.iter().map(|option| (*option).to_owned()).collect();
@@ -123,8 +123,8 @@ impl Supervisor {
     }
 
     async fn contents(&self) -> io::Result<Contents> {
-        let (folder, ports) = (self.folder.clone(), self.config.ports);
-        blocking(move || Ok(folder.contents(ports))).await
+        let (directory, ports) = (self.directory.clone(), self.config.ports);
+        blocking(move || Ok(directory.contents(ports))).await
     }
 
     /// Waits until the server may start, and returns its number and the members.
@@ -148,7 +148,7 @@ impl Supervisor {
                     let why = format!(
                         "{} has the data of server {id}, but this host is server {} in --servers; list the servers in the order \
                          of their numbers, or choose another --data_dir",
-                        self.folder.path().display(),
+                        self.directory.path().display(),
                         self.config.id
                     );
                     return Err(io::Error::other(why));
@@ -199,8 +199,8 @@ impl Supervisor {
     }
 
     async fn mark_ready(&self, is_ready: bool) -> io::Result<()> {
-        let folder = self.folder.clone();
-        blocking(move || folder.mark_ready(is_ready)).await
+        let directory = self.directory.clone();
+        blocking(move || directory.mark_ready(is_ready)).await
     }
 
     /// Finds this server among the members of an ensemble that serves.
@@ -258,8 +258,8 @@ impl Supervisor {
         let own = self.own_address();
         let answer = probe::status(&own).await;
         let mode = answer.as_ref().and_then(Answer::statistics).map(|statistics| statistics.mode);
-        let (folder, ports) = (self.folder.clone(), self.config.ports);
-        let disk = blocking(move || Ok((folder.free_bytes(), folder.contents(ports).members))).await;
+        let (directory, ports) = (self.directory.clone(), self.config.ports);
+        let disk = blocking(move || Ok((directory.free_bytes(), directory.contents(ports).members))).await;
         let (free_bytes, members) = disk.unwrap_or_default();
         if let Some(members) = members {
             self.state.send_if_modified(|state| {
@@ -342,8 +342,8 @@ impl Supervisor {
             self.report(None, Some(why.to_owned()));
             return;
         }
-        let folder = self.folder.clone();
-        match blocking(move || folder.move_data_aside()).await {
+        let directory = self.directory.clone();
+        match blocking(move || directory.move_data_aside()).await {
             Ok(aside) => tracing::warn!(
                 "the data was damaged and is now in {}; copying that of the other servers",
                 aside.display()

@@ -38,7 +38,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     option(
         "certificates",
         Path,
-        "Folder with certificates and their keys in PEM, chosen by host name. Files may have any names and change at any \
+        "Directory with certificates and their keys in PEM, chosen by host name. Files may have any names and change at any \
          time. /etc/letsencrypt/live works as it is.",
     ),
     option(
@@ -58,7 +58,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         "acme_dir",
         Path,
         Some("/var/lib/tepui/acme"),
-        "Folder for account and certificates of the ACME server. Gateways that share it share their certificates.",
+        "Directory for account and certificates of the ACME server. Gateways that share it share their certificates.",
     ),
     option(
         "acme_ca_file",

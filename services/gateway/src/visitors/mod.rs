@@ -46,7 +46,7 @@ use tokio::task::JoinSet;
 
 use crate::proxy::ReverseProxy;
 use acme::{AcmeClient, AcmeSettings, Challenges};
-use certificates::{CertificateStore, FolderError, server_config};
+use certificates::{CertificateStore, DirError, server_config};
 use handler::{Counters, Handler};
 use login::LoginChecker;
 use routes::{RoutingTable, TableBuilder};
@@ -83,11 +83,11 @@ pub enum VisitorsError {
          below 1024 need root or CAP_NET_BIND_SERVICE"
     )]
     Listen { flag: &'static str, address: SocketAddr, source: io::Error },
-    /// A folder with certificates can't be read.
+    /// A directory with certificates can't be read.
     #[error(transparent)]
-    Certificates(#[from] FolderError),
-    #[error("--acme_dir={}: can't be written; give a folder for account and certificates", .folder.display())]
-    AcmeFolder { folder: PathBuf, source: io::Error },
+    Certificates(#[from] DirError),
+    #[error("--acme_dir={}: can't be written; give a directory for account and certificates", .dir.display())]
+    AcmeDir { dir: PathBuf, source: io::Error },
     #[error("TLS for visitors can't be set up")]
     Tls(#[from] rustls::Error),
     /// A background task ended that never should.
@@ -232,12 +232,11 @@ fn start_tls(
     parts: &mut JoinSet<()>,
 ) -> Result<Tls, VisitorsError> {
     let open = |acme: &AcmeSettings| {
-        let folder = acme.folder.clone();
-        AcmeClient::open(acme.clone(), relay.clone())
-            .map_err(|source| VisitorsError::AcmeFolder { folder, source })
+        let dir = acme.dir.clone();
+        AcmeClient::open(acme.clone(), relay.clone()).map_err(|source| VisitorsError::AcmeDir { dir, source })
     };
     let acme = settings.acme.as_ref().map(open).transpose()?;
-    let own = settings.certificates.iter().map(|folder| ("certificates", folder.clone()));
+    let own = settings.certificates.iter().map(|dir| ("certificates", dir.clone()));
     let ordered = acme.iter().map(|acme| ("acme_dir", acme.certificates()));
     let store = CertificateStore::load(own.chain(ordered).collect())?;
     let challenges = acme.as_ref().map(|acme| acme.challenges.clone()).unwrap_or_default();

@@ -26,7 +26,7 @@ pub struct VisitorsSettings {
     pub(super) drain_timeout: Duration,
     /// Apps of this group can be reached.
     pub(super) group: String,
-    /// Folder with certificates.
+    /// Directory with certificates.
     pub(super) certificates: Option<PathBuf>,
     pub(super) acme: Option<AcmeSettings>,
 }
@@ -98,7 +98,7 @@ fn acme(values: &FlagValues) -> Result<Option<AcmeSettings>, BadFlag> {
     Ok(Some(AcmeSettings {
         directory: directory.to_owned(),
         email: email.map(str::to_owned),
-        folder: path("acme_dir").unwrap_or_else(|| PathBuf::from("/var/lib/tepui/acme")),
+        dir: path("acme_dir").unwrap_or_else(|| PathBuf::from("/var/lib/tepui/acme")),
         ca_file: path("acme_ca_file"),
         external_account: external_account(values)?,
     }))
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(settings.tcp_ports.pairs(), [(6379, 6379), (10_000, 10_100)]);
         let acme = settings.acme.unwrap();
         assert_eq!((acme.email.as_deref(), acme.ca_file), (Some("ops@shop.example"), None));
-        assert_eq!(acme.folder, PathBuf::from("/var/lib/tepui/acme"));
+        assert_eq!(acme.dir, PathBuf::from("/var/lib/tepui/acme"));
     }
 
     #[test]

@@ -97,7 +97,7 @@ fn admit_agents(runtime: &Runtime, dir: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Starts a master with its registry in this folder, and waits until it leads.
+/// Starts a master with its registry in this directory, and waits until it leads.
 fn start_leader(runtime: &Runtime, dir: &Path) -> Result<(Process, u16)> {
     let (master, port) = start_master(dir, &[])?;
     wait_until("the master to lead", || {

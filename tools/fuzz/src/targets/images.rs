@@ -67,9 +67,9 @@ pub(crate) fn archive(data: &[u8]) {
     fuzzing::archive(file.path());
 }
 
-/// Unpacks a layer into a folder.
+/// Unpacks a layer into a directory.
 pub(crate) fn unpack(data: &[u8]) {
-    run_in_folder(|root| {
+    run_in_dir(|root| {
         if let Ok(done) = unpack_tar(data, root, LIMITS) {
             assert!(done.entries <= LIMITS.entries && done.bytes <= LIMITS.bytes, "{done:?}");
         }
@@ -80,7 +80,7 @@ pub(crate) fn unpack(data: &[u8]) {
 pub(crate) fn files(data: &[u8]) {
     let mut archive = tempfile::tempfile().expect("a file can be made");
     archive.write_all(data).expect("a file can be written");
-    run_in_folder(|root| {
+    run_in_dir(|root| {
         if let Ok(done) = unpack_files(&archive, root, LIMITS, &|| false) {
             assert!(done.entries <= LIMITS.entries && done.bytes <= LIMITS.bytes, "{done:?}");
         }
@@ -89,18 +89,18 @@ pub(crate) fn files(data: &[u8]) {
 
 const LIMITS: UnpackLimits = UnpackLimits { entries: 64, bytes: 64 << 10 };
 
-/// Runs `action` in a folder. It must not create files outside, and the folder can be removed afterwards.
-fn run_in_folder(action: impl FnOnce(&Path)) {
+/// Runs `action` in a directory. It must not create files outside, and the directory can be removed afterwards.
+fn run_in_dir(action: impl FnOnce(&Path)) {
     // tools/scripts/fuzz.sh puts TMPDIR into memory and clears it.
     let memory = Path::new("/dev/shm");
     let parent = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
     let parent = std::env::var_os("TMPDIR").map_or(parent, PathBuf::from);
     let outside = tempfile::Builder::new().prefix("tepui-fuzz-").tempdir_in(parent);
-    let outside = outside.expect("a folder can be made");
+    let outside = outside.expect("a directory can be made");
     let root = outside.path().join("root");
-    fs::create_dir(&root).expect("a folder can be made");
+    fs::create_dir(&root).expect("a directory can be made");
     action(&root);
-    let created: Vec<_> = fs::read_dir(&outside).expect("the folder is there").flatten().collect();
+    let created: Vec<_> = fs::read_dir(&outside).expect("the directory is there").flatten().collect();
     assert_eq!(created.len(), 1, "{created:?}");
     remove_tree(&root).expect("what was unpacked can be removed");
 }

@@ -1,4 +1,4 @@
-//! Stores checkpoints in the work folder, in Mesos' layout (see [`Paths`]).
+//! Stores checkpoints in the work directory, in Mesos' layout (see [`Paths`]).
 //!
 //! A file is replaced by writing another and renaming it; `task.updates` is appended to. Both are on disk before the
 //! write is reported as done. Space for a task's updates is reserved when it starts, so its end is recorded even if the
@@ -14,7 +14,7 @@ use model::{AgentId, ContainerId, Timestamp};
 use wire::v1;
 
 use super::disk::{
-    FRAMEWORK_INFO, Folders, LATEST, damaged, failed, file_names, read_file, remove_run, replace,
+    Directories, FRAMEWORK_INFO, LATEST, damaged, failed, file_names, read_file, remove_run, replace,
     replace_bytes, replace_link, touched,
 };
 use super::record::{self, UpdateRecord};
@@ -41,7 +41,7 @@ pub struct FileStore {
 }
 
 impl FileStore {
-    /// Checkpoints below this work folder. `boot_id` identifies this boot of the host.
+    /// Checkpoints below this work directory. `boot_id` identifies this boot of the host.
     pub fn new(paths: Paths, strict: bool, boot_id: impl Into<String>) -> FileStore {
         let resources = ResourcesFile::new(paths.clone());
         FileStore { paths, strict, boot_id: boot_id.into(), is_boot_id_unsaved: false, resources }
@@ -92,7 +92,7 @@ impl FileStore {
         }
         let name = name.and_then(decode);
         let Some(id) = name.map(AgentId::new) else {
-            return Err(damaged(&link, "it does not lead to the folder of an agent"));
+            return Err(damaged(&link, "it does not lead to the directory of an agent"));
         };
         let file = self.paths.meta_agent(&id).join(SLAVE_INFO);
         let info: v1::AgentInfo = match read_file(&file) {
@@ -112,7 +112,7 @@ impl FileStore {
         Ok(Some((id, Some(info))))
     }
 
-    /// Whether this folder belongs to an agent of Mesos. Its files are kept, so that the operator can go back to Mesos.
+    /// Whether this directory belongs to an agent of Mesos. Its files are kept, so that the operator can go back to Mesos.
     fn is_of_mesos(&self, agent: &str) -> bool {
         let file = self.paths.meta().join("slaves").join(agent).join(SLAVE_INFO);
         read_file::<record::MesosAgent>(&file).is_ok_and(|info| info.checkpoint.is_some())
@@ -120,15 +120,15 @@ impl FileStore {
 
     fn load_framework(
         &self,
-        folder: &Path,
+        directory: &Path,
         agent: &AgentId,
         warn: &mut dyn FnMut(String),
     ) -> Result<Option<RecoveredFramework>, CheckpointError> {
-        let file = folder.join(FRAMEWORK_INFO);
+        let file = directory.join(FRAMEWORK_INFO);
         if !file.exists() {
-            // If there are no runs, a crash came between creating the folder and writing the file: nothing was launched
+            // If there are no runs, a crash came between creating the directory and writing the file: nothing was launched
             // yet.
-            if !file_names(&folder.join("executors"))?.is_empty() {
+            if !file_names(&directory.join("executors"))?.is_empty() {
                 warn(format!("{} is gone: tasks of its framework that still run are ended", file.display()));
             }
             return Ok(None);
@@ -137,14 +137,14 @@ impl FileStore {
             return Ok(None);
         };
         let mut runs = Vec::new();
-        for executor in file_names(&folder.join("executors"))? {
-            let folder = folder.join("executors").join(&executor).join("runs");
-            for container in file_names(&folder)?.into_iter().filter(|name| name != LATEST) {
+        for executor in file_names(&directory.join("executors"))? {
+            let directory = directory.join("executors").join(&executor).join("runs");
+            for container in file_names(&directory)?.into_iter().filter(|name| name != LATEST) {
                 let framework = info.id.as_ref().map_or("", |id| id.value.as_str());
                 let run =
                     run_of(&encode(agent.as_str()), &encode(framework), &executor, &container).map(Arc::new);
                 let Some(run) = run else { continue };
-                let loaded = runs::load(&folder.join(&container), run);
+                let loaded = runs::load(&directory.join(&container), run);
                 runs.extend(self.warn_unless_strict(loaded, warn)?.flatten());
             }
         }
@@ -197,10 +197,11 @@ impl FileStore {
         for root in [&meta, &self.paths.sandboxes()] {
             for name in file_names(root)? {
                 let former = current.as_ref() != Some(&name) && !waiting.contains(&name);
-                // Folders whose name is not an encoded id don't belong to the agent.
+                // Directories whose name is not an encoded id don't belong to the agent.
                 if former && name != LATEST && decode(&name).is_some() && !self.is_of_mesos(&name) {
-                    let folder = root.join(&name);
-                    let removed = images::remove_tree(&folder).map_err(|e| failed("remove", &folder, e));
+                    let directory = root.join(&name);
+                    let removed =
+                        images::remove_tree(&directory).map_err(|e| failed("remove", &directory, e));
                     removed.unwrap_or_else(|error| warn(error.chain()));
                 }
             }
@@ -209,11 +210,11 @@ impl FileStore {
     }
 
     fn write_task(&self, framework: &v1::FrameworkInfo, task: &NewTask<'_>) -> Result<(), CheckpointError> {
-        let mut folders = Folders::default();
+        let mut directories = Directories::default();
         let written = self
-            .write_framework(&task.run.agent, framework, &mut folders)
-            .and_then(|()| task.write(&self.paths, &mut folders))
-            .and_then(|()| folders.sync());
+            .write_framework(&task.run.agent, framework, &mut directories)
+            .and_then(|()| task.write(&self.paths, &mut directories))
+            .and_then(|()| directories.sync());
         if written.is_err() {
             // Removes the incomplete checkpoint.
             let _ = task.remove(&self.paths);
@@ -225,17 +226,17 @@ impl FileStore {
         &self,
         agent: &AgentId,
         info: &v1::FrameworkInfo,
-        folders: &mut Folders,
+        directories: &mut Directories,
     ) -> Result<(), CheckpointError> {
         let Some(id) = info.id.as_ref().map(Into::into) else { return Ok(()) };
-        let folder = self.paths.meta_framework(agent, &id);
-        folders.make(&folder)?;
-        let file = folder.join(FRAMEWORK_INFO);
+        let directory = self.paths.meta_framework(agent, &id);
+        directories.make(&directory)?;
+        let file = directory.join(FRAMEWORK_INFO);
         if read_file::<v1::FrameworkInfo>(&file).is_ok_and(|have| have == *info) {
             return Ok(());
         }
         replace(&file, info)?;
-        folders.changed.insert(folder);
+        directories.changed.insert(directory);
         Ok(())
     }
 
@@ -247,10 +248,10 @@ impl FileStore {
 impl CheckpointStore for FileStore {
     fn load(&mut self, warn: &mut dyn FnMut(String)) -> Result<Recovered, CheckpointError> {
         let meta = self.paths.meta();
-        let mut folders = Folders::default();
-        folders.make(&meta.join("slaves"))?;
+        let mut directories = Directories::default();
+        directories.make(&meta.join("slaves"))?;
         let mut recovered = Recovered::default();
-        folders.sync()?;
+        directories.sync()?;
         // The new boot id is written only after the effects of a reboot are on disk. If this start fails before, the
         // next one has to detect the reboot again.
         let before = fs::read_to_string(meta.join(BOOT_ID)).ok();
@@ -277,9 +278,9 @@ impl CheckpointStore for FileStore {
         self.is_boot_id_unsaved = true;
         let meta = self.paths.meta();
         replace_bytes(&meta.join(BOOT_ID), self.boot_id.as_bytes())?;
-        let mut folders = Folders::default();
-        folders.changed.insert(meta);
-        folders.sync()?;
+        let mut directories = Directories::default();
+        directories.changed.insert(meta);
+        directories.sync()?;
         self.is_boot_id_unsaved = false;
         Ok(())
     }
@@ -291,21 +292,21 @@ impl CheckpointStore for FileStore {
         match write {
             Write::Agent(info) => {
                 let Some(id) = info.id.as_ref().map(AgentId::from) else { return Ok(()) };
-                let folder = self.paths.meta_agent(&id);
+                let directory = self.paths.meta_agent(&id);
                 let slaves = self.paths.meta().join("slaves");
-                let mut folders = Folders::default();
-                folders.make(&folder)?;
-                replace(&folder.join(SLAVE_INFO), &**info)?;
-                folders.changed.insert(folder);
+                let mut directories = Directories::default();
+                directories.make(&directory)?;
+                replace(&directory.join(SLAVE_INFO), &**info)?;
+                directories.changed.insert(directory);
                 replace_link(&slaves.join(LATEST), &encode(id.as_str()))?;
-                folders.changed.insert(slaves);
-                folders.sync()
+                directories.changed.insert(slaves);
+                directories.sync()
             }
             Write::Resources { saved, volumes } => self.resources.write(saved, volumes),
             Write::Framework { agent, info } => {
-                let mut folders = Folders::default();
-                self.write_framework(agent, info, &mut folders)?;
-                folders.sync()
+                let mut directories = Directories::default();
+                self.write_framework(agent, info, &mut directories)?;
+                directories.sync()
             }
             Write::Task { run, framework, executor, task, launch, group } => {
                 let executor = executor.as_deref();
@@ -324,8 +325,8 @@ impl CheckpointStore for FileStore {
                 self.append(run, &UpdateRecord { acknowledged, ..UpdateRecord::default() })
             }
             Write::Forget { run } => {
-                let folder = self.paths.meta_task(run);
-                images::remove_tree(&folder).map_err(|e| failed("remove", &folder, e))
+                let directory = self.paths.meta_task(run);
+                images::remove_tree(&directory).map_err(|e| failed("remove", &directory, e))
             }
             Write::Done { run } => runs::write_end(&self.paths.meta_run(run)),
         }

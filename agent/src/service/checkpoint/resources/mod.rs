@@ -1,6 +1,6 @@
 //! The checkpoint of reservations, volumes and operations: one file that is replaced as a whole.
 //!
-//! The folder of a new volume exists before the file names it. Files of a volume are deleted or moved only after the
+//! The directory of a new volume exists before the file names it. Files of a volume are deleted or moved only after the
 //! file says so, and it keeps saying so until that is done: a restarted agent completes it.
 
 use std::io;
@@ -11,11 +11,11 @@ use prost::Message;
 use wire::v1;
 
 use super::CheckpointError;
-use super::disk::{Folders, damaged, failed, read_file, replace};
+use super::disk::{Directories, damaged, failed, read_file, replace};
 use crate::logic::{SavedResources, VolumeChange};
 use crate::service::paths::Paths;
 use crate::service::trash::Trash;
-use crate::service::volume_folders::{VolumeFolder, delete_destroyed};
+use crate::service::volume_dirs::{VolumeDir, delete_destroyed};
 
 /// Content of the file. Append-only: fields are added, never changed.
 #[derive(Clone, PartialEq, Message)]
@@ -32,7 +32,7 @@ struct ResourcesRecord {
     departures: Vec<Departure>,
 }
 
-/// A volume that has left its folder.
+/// A volume that has left its directory.
 #[derive(Clone, PartialEq, Message)]
 struct Departure {
     #[prost(message, required, tag = "1")]
@@ -42,7 +42,7 @@ struct Departure {
     to: Option<v1::Resource>,
 }
 
-/// The file, and the folders of volumes.
+/// The file, and the directories of volumes.
 #[derive(Debug)]
 pub(super) struct ResourcesFile {
     paths: Paths,
@@ -55,13 +55,13 @@ impl ResourcesFile {
         ResourcesFile { paths, record: ResourcesRecord { is_present: true, ..Default::default() } }
     }
 
-    fn folder(&self) -> PathBuf {
+    fn directory(&self) -> PathBuf {
         self.paths.meta().join("resources")
     }
 
     /// Mesos' file beside it has another name, and stays as it is.
     fn file(&self) -> PathBuf {
-        self.folder().join("reservations.info")
+        self.directory().join("reservations.info")
     }
 
     pub(super) fn load(&mut self) -> Result<SavedResources, CheckpointError> {
@@ -106,38 +106,38 @@ impl ResourcesFile {
     fn prepare(&self, change: &VolumeChange) -> Result<Option<Departure>, CheckpointError> {
         Ok(match change {
             VolumeChange::Create(volume) => {
-                let folder = self.vacant_folder(volume)?;
-                Trash::new(&self.paths).prepare(volume, &folder)?;
-                folder.create().map(|()| None)?
+                let directory = self.vacant_dir(volume)?;
+                Trash::new(&self.paths).prepare(volume, &directory)?;
+                directory.create().map(|()| None)?
             }
             VolumeChange::Destroy(volume) => Some(Departure { from: volume.to_wire(), to: None }),
-            // The folder of such a volume doesn't depend on its role.
+            // The directory of such a volume doesn't depend on its role.
             VolumeChange::Move { from, .. } if from.is_on_mount_disk() => None,
             VolumeChange::Move { from, to } => {
-                self.vacant_folder(to)?.make_room()?;
+                self.vacant_dir(to)?.make_room()?;
                 Some(Departure { from: from.to_wire(), to: Some(to.to_wire()) })
             }
         })
     }
 
-    /// The folder of a new volume, unless it still has the files of an earlier one.
-    fn vacant_folder(&self, volume: &Resource) -> Result<VolumeFolder, CheckpointError> {
-        let folder = VolumeFolder::of(&self.paths, volume)?;
-        let is_there = |departure: &Departure| self.folder_of(&departure.from).is_ok_and(|it| it == folder);
+    /// The directory of a new volume, unless it still has the files of an earlier one.
+    fn vacant_dir(&self, volume: &Resource) -> Result<VolumeDir, CheckpointError> {
+        let directory = VolumeDir::of(&self.paths, volume)?;
+        let is_there = |departure: &Departure| self.dir_of(&departure.from).is_ok_and(|it| it == directory);
         if self.record.departures.iter().any(is_there) {
             let why =
                 io::Error::other("the files of an earlier volume can't be removed; see the agent's log");
-            return Err(failed("have a volume in", &folder.path, why));
+            return Err(failed("have a volume in", &directory.path, why));
         }
-        Ok(folder)
+        Ok(directory)
     }
 
     fn volume_of(&self, message: &v1::Resource) -> Result<Resource, CheckpointError> {
         Resource::from_wire(message).map_err(|bad| damaged(&self.file(), &bad.to_string()))
     }
 
-    fn folder_of(&self, message: &v1::Resource) -> Result<VolumeFolder, CheckpointError> {
-        VolumeFolder::of(&self.paths, &self.volume_of(message)?)
+    fn dir_of(&self, message: &v1::Resource) -> Result<VolumeDir, CheckpointError> {
+        VolumeDir::of(&self.paths, &self.volume_of(message)?)
     }
 
     /// Deletes and moves files. What fails is tried again with the next write or start.
@@ -146,8 +146,8 @@ impl ResourcesFile {
         let count = departures.len();
         for departure in departures {
             // A volume that could not be moved may have been moved again, or destroyed.
-            let origin = self.folder_of(&departure.from).ok();
-            let arrives = |it: &Departure| it.to.as_ref().is_some_and(|to| self.folder_of(to).ok() == origin);
+            let origin = self.dir_of(&departure.from).ok();
+            let arrives = |it: &Departure| it.to.as_ref().is_some_and(|to| self.dir_of(to).ok() == origin);
             if self.record.departures.iter().any(arrives) || !self.depart(&departure) {
                 self.record.departures.push(departure);
             }
@@ -160,19 +160,19 @@ impl ResourcesFile {
     }
 
     fn depart(&self, departure: &Departure) -> bool {
-        let done = self.folder_of(&departure.from).and_then(|from| match &departure.to {
-            Some(to) => from.move_to(&self.folder_of(to)?),
+        let done = self.dir_of(&departure.from).and_then(|from| match &departure.to {
+            Some(to) => from.move_to(&self.dir_of(to)?),
             None => Trash::new(&self.paths).add(&self.volume_of(&departure.from)?, &from),
         });
         done.inspect_err(|error| tracing::warn!("{}; the agent tries again later", error.chain())).is_ok()
     }
 
     fn store(&self, record: &ResourcesRecord) -> Result<(), CheckpointError> {
-        let mut folders = Folders::default();
-        folders.make(&self.folder())?;
+        let mut directories = Directories::default();
+        directories.make(&self.directory())?;
         replace(&self.file(), record)?;
-        folders.changed.insert(self.folder());
-        folders.sync()
+        directories.changed.insert(self.directory());
+        directories.sync()
     }
 }
 

@@ -16,7 +16,7 @@ fn saved(volumes: &[&Resource]) -> SavedResources {
     SavedResources { checkpointed: volumes.iter().copied().cloned().collect(), operations: Vec::new() }
 }
 
-/// A work folder with the volume `v` of the role `db/a`, and a file in it.
+/// A work directory with the volume `v` of the role `db/a`, and a file in it.
 fn with_volume() -> (tempfile::TempDir, ResourcesFile, Resource, PathBuf) {
     let work = tempfile::tempdir().unwrap();
     let (mut file, one) = (ResourcesFile::new(Paths::new(work.path())), volume("db/a", "v"));
@@ -86,7 +86,7 @@ fn files_outlive_a_damaged_checkpoint_and_come_back_with_their_volume() {
 }
 
 #[test]
-fn a_mount_disk_must_be_mounted_and_apart_from_the_work_folder() {
+fn a_mount_disk_must_be_mounted_and_apart_from_the_work_directory() {
     let (work, mut file, ..) = with_volume();
     let empty = tempfile::tempdir().unwrap();
     for (root, why) in

@@ -114,7 +114,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     definition
 }
 
-/// Mesos: task ids are names of folders, too.
+/// Mesos: task ids are names of directories, too.
 fn check_length(field: &Field<'_>, id: &PathId, spec: &Spec) {
     let instance = InstanceId { app: id.clone(), uuid: Uuid::MIN };
     let length = |container: Option<&PodContainer>| {

@@ -7,7 +7,7 @@ use crate::logic::spec::{
     Constraint, Count, DiskType, Operator, PersistentVolume, Share, Spec, UnreachableStrategy, VolumeMode,
 };
 
-/// Persistence ids are names of folders: the app's path, the volume's name and 38 more bytes.
+/// Persistence ids are names of directories: the app's path, the volume's name and 38 more bytes.
 const MAX_ID_LENGTH: usize = 255 - 38;
 
 /// Reads the field `persistent` of a volume; `None` if it is missing.

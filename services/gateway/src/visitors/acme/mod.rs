@@ -50,7 +50,7 @@ pub(super) struct AcmeSettings {
     /// Receives warnings of the server.
     pub(super) email: Option<String>,
     /// Keeps account and certificates.
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     /// Authority of the server's own certificate, if the host doesn't trust it.
     pub(super) ca_file: Option<PathBuf>,
     pub(super) external_account: Option<ExternalAccount>,
@@ -87,14 +87,14 @@ pub(super) struct AcmeClient {
 }
 
 impl AcmeClient {
-    /// Opens the folder with account and certificates.
+    /// Opens the directory with account and certificates.
     pub(super) fn open(settings: AcmeSettings, relay: Option<ChallengeRelay>) -> io::Result<AcmeClient> {
-        let storage = Storage::open(&settings.folder, &settings.directory)?;
+        let storage = Storage::open(&settings.dir, &settings.directory)?;
         let (schedule, challenges) = (Schedule::default(), Challenges::default());
         Ok(AcmeClient { settings, storage, http: None, relay, account: None, schedule, challenges })
     }
 
-    /// The folder in which new certificates appear.
+    /// The directory in which new certificates appear.
     pub(super) fn certificates(&self) -> PathBuf {
         self.storage.certificates()
     }
@@ -110,13 +110,13 @@ impl AcmeClient {
         loop {
             let step = {
                 let (table, certificates) = (routes.borrow_and_update().clone(), store.now());
-                let folder = self.certificates();
+                let dir = self.certificates();
                 let names = table.host_names().filter(|name| is_public(name)).map(|name| {
                     let certificate = certificates.of_name(name);
                     HostName {
                         name,
                         validity: certificate.map(|certificate| certificate.validity),
-                        is_own: certificate.is_none_or(|certificate| certificate.file.starts_with(&folder)),
+                        is_own: certificate.is_none_or(|certificate| certificate.file.starts_with(&dir)),
                     }
                 });
                 self.schedule.next(now(), names)
@@ -256,7 +256,7 @@ impl AcmeClient {
     }
 
     fn unwritable(&self, error: &io::Error) -> OrderError {
-        OrderError::Server(format!("--acme_dir={}: {error}", self.settings.folder.display()))
+        OrderError::Server(format!("--acme_dir={}: {error}", self.settings.dir.display()))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Account and certificates on disk, readable by their owner only. Each ACME server has a folder of its own, so that
+//! Account and certificates on disk, readable by their owner only. Each ACME server has a directory of its own, so that
 //! certificates of a test server are never used in earnest.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
@@ -13,21 +13,21 @@ const ACCOUNT: &str = "account.json";
 pub(super) struct Storage(PathBuf);
 
 impl Storage {
-    /// Creates the folder of a server, which is known by the URL of its directory.
+    /// Creates the directory of a server, which is known by the URL of its directory.
     pub(super) fn open(root: &Path, directory: &str) -> io::Result<Storage> {
         let server = directory.split_once("://").map_or(directory, |(_, server)| server).trim_matches('/');
         let to_file_name =
             |c: char| if c.is_ascii_alphanumeric() || matches!(c, '-' | '.') { c } else { '_' };
-        let folder = root.join(server.chars().map(to_file_name).collect::<String>());
-        let storage = Storage(folder);
-        for folder in [&storage.0, &storage.certificates()] {
-            DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
-            fs::set_permissions(folder, Permissions::from_mode(0o700))?;
+        let dir = root.join(server.chars().map(to_file_name).collect::<String>());
+        let storage = Storage(dir);
+        for dir in [&storage.0, &storage.certificates()] {
+            DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+            fs::set_permissions(dir, Permissions::from_mode(0o700))?;
         }
         Ok(storage)
     }
 
-    /// The folder with the certificates. Each file has a certificate with its key.
+    /// The directory with the certificates. Each file has a certificate with its key.
     pub(super) fn certificates(&self) -> PathBuf {
         self.0.join("certificates")
     }
@@ -73,13 +73,13 @@ impl Storage {
 }
 
 /// Replaces a file in one step. The temporary file is hidden, so that it isn't read as a certificate.
-fn write(folder: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let temporary = folder.join(format!(".{name}.new"));
+fn write(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
+    let temporary = dir.join(format!(".{name}.new"));
     let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
     file.write_all(bytes)?;
     file.sync_all()?;
-    fs::rename(&temporary, folder.join(name))?;
-    File::open(folder)?.sync_all()
+    fs::rename(&temporary, dir.join(name))?;
+    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]
@@ -94,8 +94,8 @@ mod tests {
         storage.put_account(b"one").unwrap();
         storage.put_account(b"two").unwrap();
         storage.put_certificate("shop.example", b"pem").unwrap();
-        let folder = root.path().join("127.0.0.1_14000_dir");
-        let mode = |path: &str| fs::metadata(folder.join(path)).unwrap().permissions().mode() & 0o777;
+        let dir = root.path().join("127.0.0.1_14000_dir");
+        let mode = |path: &str| fs::metadata(dir.join(path)).unwrap().permissions().mode() & 0o777;
         assert_eq!([mode(""), mode("certificates")], [0o700, 0o700]);
         assert_eq!([mode("account.json"), mode("certificates/shop.example.pem")], [0o600, 0o600]);
         assert_eq!(fs::read_dir(storage.certificates()).unwrap().count(), 1);

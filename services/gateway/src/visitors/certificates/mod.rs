@@ -1,7 +1,7 @@
-//! Certificates for the host names of apps: from folders, chosen by the name that a browser asks for (SNI), and read again
+//! Certificates for the host names of apps: from directories, chosen by the name that a browser asks for (SNI), and read again
 //! when files change.
 
-mod folder;
+mod dir;
 mod resolver;
 
 use std::collections::HashMap;
@@ -13,18 +13,18 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use rustls::sign::CertifiedKey;
 use security::HotReload;
 
-pub(super) use folder::Certificate;
+pub(super) use dir::Certificate;
 pub(super) use resolver::server_config;
 
 /// Interval of warnings about certificates that expire.
 const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 
-/// Error: a folder with certificates can't be read.
+/// Error: a directory with certificates can't be read.
 #[derive(Debug, thiserror::Error)]
-#[error("--{flag}={}: can't be read; give the folder with the certificates", .folder.display())]
-pub struct FolderError {
+#[error("--{flag}={}: can't be read; give the directory with the certificates", .dir.display())]
+pub struct DirError {
     flag: &'static str,
-    folder: PathBuf,
+    dir: PathBuf,
     source: io::Error,
 }
 
@@ -71,21 +71,20 @@ impl CertificateTable {
     }
 }
 
-/// The certificates of some folders, as they are now.
+/// The certificates of some directories, as they are now.
 #[derive(Clone, Debug)]
 pub(super) struct CertificateStore(Arc<HotReload<Arc<CertificateTable>>>);
 
 impl CertificateStore {
-    /// Reads all folders, each named by a flag.
-    pub(super) fn load(folders: Vec<(&'static str, PathBuf)>) -> Result<CertificateStore, FolderError> {
-        let same = folders.clone();
-        let files = move || -> Vec<PathBuf> {
-            same.iter().flat_map(|(_, folder)| folder::files(folder)).flatten().collect()
-        };
-        let read = move || -> Result<_, FolderError> {
+    /// Reads all directories, each named by a flag.
+    pub(super) fn load(dirs: Vec<(&'static str, PathBuf)>) -> Result<CertificateStore, DirError> {
+        let same = dirs.clone();
+        let files =
+            move || -> Vec<PathBuf> { same.iter().flat_map(|(_, dir)| dir::files(dir)).flatten().collect() };
+        let read = move || -> Result<_, DirError> {
             let mut all = Vec::new();
-            for &(flag, ref folder) in &folders {
-                all.extend(read_folder(flag, folder)?);
+            for &(flag, ref dir) in &dirs {
+                all.extend(read_dir(flag, dir)?);
             }
             Ok(Arc::new(CertificateTable::new(all)))
         };
@@ -115,9 +114,9 @@ impl CertificateStore {
     }
 }
 
-fn read_folder(flag: &'static str, folder: &Path) -> Result<Vec<Certificate>, FolderError> {
-    let failed = |source| FolderError { flag, folder: folder.to_owned(), source };
-    let (certificates, problems) = folder::read(&folder::files(folder).map_err(failed)?);
+fn read_dir(flag: &'static str, dir: &Path) -> Result<Vec<Certificate>, DirError> {
+    let failed = |source| DirError { flag, dir: dir.to_owned(), source };
+    let (certificates, problems) = dir::read(&dir::files(dir).map_err(failed)?);
     for problem in problems {
         tracing::warn!("--{flag}: {problem}");
     }
@@ -130,7 +129,7 @@ fn read_folder(flag: &'static str, folder: &Path) -> Result<Vec<Certificate>, Fo
         }
         warn_of_expiry(certificate);
     }
-    tracing::info!("--{flag}={}: {} certificates", folder.display(), certificates.len());
+    tracing::info!("--{flag}={}: {} certificates", dir.display(), certificates.len());
     Ok(certificates)
 }
 

@@ -14,11 +14,11 @@ fn make(names: &[&str], until: i32) -> (String, String) {
     (params.self_signed(&key).unwrap().pem(), key.serialize_pem())
 }
 
-struct Folder(tempfile::TempDir);
+struct Dir(tempfile::TempDir);
 
-impl Folder {
-    fn new() -> Folder {
-        Folder(tempfile::tempdir().unwrap())
+impl Dir {
+    fn new() -> Dir {
+        Dir(tempfile::tempdir().unwrap())
     }
 
     fn write(&self, name: &str, parts: &[&str]) {
@@ -28,7 +28,7 @@ impl Folder {
     }
 
     fn read(&self) -> (Vec<Certificate>, Vec<String>) {
-        folder::read(&folder::files(self.0.path()).unwrap())
+        dir::read(&dir::files(self.0.path()).unwrap())
     }
 
     /// Names of the files whose certificates are chosen for these hosts.
@@ -45,26 +45,26 @@ impl Folder {
 
 #[test]
 fn keys_are_found_beside_their_certificates() {
-    let folder = Folder::new();
+    let dir = Dir::new();
     let (shop, shop_key) = make(&["shop.example", "www.shop.example"], 2090);
     let (blog, blog_key) = make(&["Blog.example"], 2090);
     let (wiki, wiki_key) = make(&["*.wiki.example"], 2090);
     let (authority, _) = make(&[], 2090);
-    folder.write("all-in-one.pem", &[&shop, &authority, &shop_key]);
-    folder.write("blog.crt", &[&blog]);
-    folder.write("blog.key", &[&blog_key]);
-    folder.write("authority.crt", &[&authority]);
-    folder.write("live/wiki/cert.pem", &[&wiki]);
-    folder.write("live/wiki/chain.pem", &[&authority]);
-    folder.write("live/wiki/fullchain.pem", &[&wiki, &authority]);
-    folder.write("live/wiki/privkey.pem", &[&wiki_key]);
-    folder.write("live/README", &["These are your certificates."]);
-    folder.write(".hidden.pem", &["nothing"]);
+    dir.write("all-in-one.pem", &[&shop, &authority, &shop_key]);
+    dir.write("blog.crt", &[&blog]);
+    dir.write("blog.key", &[&blog_key]);
+    dir.write("authority.crt", &[&authority]);
+    dir.write("live/wiki/cert.pem", &[&wiki]);
+    dir.write("live/wiki/chain.pem", &[&authority]);
+    dir.write("live/wiki/fullchain.pem", &[&wiki, &authority]);
+    dir.write("live/wiki/privkey.pem", &[&wiki_key]);
+    dir.write("live/README", &["These are your certificates."]);
+    dir.write(".hidden.pem", &["nothing"]);
     let hosts = ["shop.example", "www.shop.example", "blog.example", "a.wiki.example"];
     let expected = ["all-in-one.pem", "all-in-one.pem", "blog.crt", "live/wiki/fullchain.pem"];
-    assert_eq!(folder.chosen(hosts), expected);
-    assert_eq!(folder.chosen(["wiki.example", "a.b.wiki.example", "example"]), ["-", "-", "-"]);
-    let (certificates, _) = folder.read();
+    assert_eq!(dir.chosen(hosts), expected);
+    assert_eq!(dir.chosen(["wiki.example", "a.b.wiki.example", "example"]), ["-", "-", "-"]);
+    let (certificates, _) = dir.read();
     let wiki = certificates.iter().find(|found| found.names == ["*.wiki.example"]).unwrap();
     assert_eq!(wiki.key.cert.len(), 2);
     assert!(certificates.iter().all(|found| found.key.keys_match().is_ok()));
@@ -72,30 +72,30 @@ fn keys_are_found_beside_their_certificates() {
 
 #[test]
 fn a_renewed_certificate_wins() {
-    let folder = Folder::new();
+    let dir = Dir::new();
     for (file, until) in [("a", 2021), ("b", 2091), ("c", 2090)] {
         let (certificate, key) = make(&["shop.example"], until);
-        folder.write(&format!("{file}.pem"), &[&certificate, &key]);
+        dir.write(&format!("{file}.pem"), &[&certificate, &key]);
     }
-    assert_eq!(folder.chosen(["shop.example"]), ["b.pem"]);
+    assert_eq!(dir.chosen(["shop.example"]), ["b.pem"]);
 }
 
 #[test]
 fn damaged_files_are_named_and_disturb_no_others() {
-    let folder = Folder::new();
+    let dir = Dir::new();
     let (good, good_key) = make(&["good.example"], 2090);
     let (other, other_key) = make(&["other.example"], 2090);
-    folder.write("good.pem", &[&good, &good_key]);
-    folder.write("x/alone.crt", &[&other]);
-    folder.write("x/binary.crt", &["\u{1}\u{2}"]);
-    folder.write("x/cut.pem", &[&other[..other.len() / 2]]);
-    folder.write("x/encrypted.key", &[&other_key.replace("PRIVATE", "ENCRYPTED PRIVATE")]);
-    folder.write("x/garbled.pem", &[&other.replace("MII", "M%%")]);
-    let (certificates, mut problems) = folder.read();
+    dir.write("good.pem", &[&good, &good_key]);
+    dir.write("x/alone.crt", &[&other]);
+    dir.write("x/binary.crt", &["\u{1}\u{2}"]);
+    dir.write("x/cut.pem", &[&other[..other.len() / 2]]);
+    dir.write("x/encrypted.key", &[&other_key.replace("PRIVATE", "ENCRYPTED PRIVATE")]);
+    dir.write("x/garbled.pem", &[&other.replace("MII", "M%%")]);
+    let (certificates, mut problems) = dir.read();
     assert_eq!(certificates.len(), 1);
     problems.sort();
     let expected = [
-        ("alone.crt", "its key is not in the same folder"),
+        ("alone.crt", "its key is not in the same directory"),
         ("binary.crt", "not in PEM"),
         ("cut.pem", "damaged"),
         ("encrypted.key", "encrypted"),
@@ -108,25 +108,25 @@ fn damaged_files_are_named_and_disturb_no_others() {
 }
 
 #[test]
-fn a_missing_folder_is_an_error() {
-    let folder = Folder::new();
-    let missing = folder.0.path().join("missing");
+fn a_missing_directory_is_an_error() {
+    let dir = Dir::new();
+    let missing = dir.0.path().join("missing");
     let error = CertificateStore::load(vec![("certificates", missing)]).unwrap_err();
     assert!(error.to_string().starts_with("--certificates=/"));
-    let store = CertificateStore::load(vec![("certificates", folder.0.path().to_owned())]).unwrap();
+    let store = CertificateStore::load(vec![("certificates", dir.0.path().to_owned())]).unwrap();
     assert!(store.now().key(Some("shop.example")).is_none());
 }
 
 #[test]
 fn a_valid_wildcard_wins_over_an_expired_certificate() {
-    let folder = Folder::new();
+    let dir = Dir::new();
     for (file, name, until) in [
         ("all.pem", "*.shop.example", 2090),
         ("old.pem", "www.shop.example", 2021),
         ("api.pem", "api.shop.example", 2080),
     ] {
         let (certificate, key) = make(&[name], until);
-        folder.write(file, &[&certificate, &key]);
+        dir.write(file, &[&certificate, &key]);
     }
-    assert_eq!(folder.chosen(["www.shop.example", "api.shop.example"]), ["all.pem", "api.pem"]);
+    assert_eq!(dir.chosen(["www.shop.example", "api.shop.example"]), ["all.pem", "api.pem"]);
 }

@@ -128,7 +128,7 @@ fn what_is_written_is_found_again() {
     assert!(found.run == run && found.executor.is_none() && !found.done);
     disk.store.write(&Write::Done { run: run.clone() }).unwrap();
     assert!(only_run(&disk.load()).done);
-    // All files are below the work folder, and readable only by the agent's user.
+    // All files are below the work directory, and readable only by the agent's user.
     let meta = disk.dir.path().join("meta");
     assert_eq!(fs::metadata(meta.join("slaves")).unwrap().permissions().mode() & 0o77, 0);
     assert_eq!(fs::metadata(disk.updates(&run)).unwrap().permissions().mode() & 0o77, 0);
@@ -228,9 +228,9 @@ fn a_crash_between_two_files_of_a_launch_means_no_launch() {
     let mut disk = disk();
     let run = run("t", "c1");
     disk.start(&run);
-    let folder = disk.store.paths.meta_run(&run).join("tasks/t");
-    fs::remove_file(folder.join(TASK_INFO)).unwrap();
-    fs::write(folder.join("task.info.tmp"), "half").unwrap();
+    let directory = disk.store.paths.meta_run(&run).join("tasks/t");
+    fs::remove_file(directory.join(TASK_INFO)).unwrap();
+    fs::write(directory.join("task.info.tmp"), "half").unwrap();
     assert!(disk.load().frameworks["F"].runs.is_empty());
     fs::remove_file(disk.store.paths.meta_framework(&AGENT.into(), &"F".into()).join(FRAMEWORK_INFO))
         .unwrap();
@@ -257,12 +257,12 @@ fn an_agent_without_its_description_is_still_itself() {
     assert!(recovered.frameworks.is_empty() && warnings.len() == 3, "{warnings:?}");
 }
 
-/// Files that a Mesos agent leaves in its work folder: checkpoints and a sandbox.
+/// Files that a Mesos agent leaves in its work directory: checkpoints and a sandbox.
 fn mesos_agent(work_dir: &Path, id: &str) -> [PathBuf; 2] {
-    let folder = work_dir.join("meta/slaves").join(id);
+    let directory = work_dir.join("meta/slaves").join(id);
     let run = "frameworks/F/executors/e/runs/c";
     let sandbox = work_dir.join("slaves").join(id).join(run);
-    fs::create_dir_all(folder.join(run)).unwrap();
+    fs::create_dir_all(directory.join(run)).unwrap();
     fs::create_dir_all(&sandbox).unwrap();
     let id = Some(v1::AgentId { value: id.into() });
     let info = v1::AgentInfo { hostname: "m".into(), id, ..Default::default() };
@@ -271,8 +271,8 @@ fn mesos_agent(work_dir: &Path, id: &str) -> [PathBuf; 2] {
     bytes.extend([7 << 3, 1]);
     let length = u32::try_from(bytes.len() - 4).unwrap();
     bytes[..4].copy_from_slice(&length.to_le_bytes());
-    fs::write(folder.join(SLAVE_INFO), bytes).unwrap();
-    [folder, sandbox]
+    fs::write(directory.join(SLAVE_INFO), bytes).unwrap();
+    [directory, sandbox]
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn checkpoints_of_a_mesos_agent_are_neither_read_nor_removed() {
         assert!(recovered.frameworks.is_empty() && recovered.strays.is_empty());
         assert!(matches!(&warnings[..], [one] if one.contains("Mesos agent")), "{warnings:?}");
     }
-    // Once this agent is registered, the link leads to its own folder.
+    // Once this agent is registered, the link leads to its own directory.
     store.write(&Write::Agent(Box::new(agent()))).unwrap();
     let recovered = store.load(&mut |text| panic!("{text}")).unwrap();
     assert_eq!((recovered.agent, recovered.strays.len()), (Some(agent()), 0));
@@ -338,7 +338,7 @@ fn nothing_is_written_before_a_reboot_is_settled_that_should_be() {
     let mut disk = disk();
     disk.store.boot_id = "boot-2".to_owned();
     assert!(disk.load().rebooted);
-    // A folder blocks the file.
+    // A directory blocks the file.
     let boot = disk.store.paths.meta().join(BOOT_ID);
     fs::remove_file(&boot).unwrap();
     fs::create_dir(&boot).unwrap();
@@ -414,7 +414,7 @@ fn former_agents_are_forgotten_with_their_last_sandbox() {
     disk.store.collect(&old).unwrap();
     assert!(disk.load().strays.is_empty());
     assert!(!meta.exists() && !disk.store.paths.sandboxes().join(AGENT).exists());
-    // Folders that don't belong to the agent stay.
+    // Directories that don't belong to the agent stay.
     fs::create_dir_all(disk.store.paths.sandboxes().join("%zz")).unwrap();
     disk.load();
     assert!(disk.store.paths.sandboxes().join("%zz").exists());
@@ -436,8 +436,8 @@ fn a_full_disk_leaves_nothing_of_a_launch() {
     outcome.unwrap();
 }
 
-fn fill(folder: &Path) {
-    let mut store = FileStore::new(Paths::new(folder), true, "boot-1");
+fn fill(directory: &Path) {
+    let mut store = FileStore::new(Paths::new(directory), true, "boot-1");
     store.load(&mut |text| panic!("{text}")).unwrap();
     store.write(&Write::Agent(Box::new(agent()))).unwrap();
     let start = |store: &mut FileStore, run: &Arc<RunId>| store.write(&launch(run, task(run)));

@@ -1,0 +1,94 @@
+//! Opens files of this host for the fetcher: only in directories that the operator allows, and only if the task's user may
+//! read them.
+
+use std::fs::File;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+use images::host_files::{open_regular, real_path};
+use runtime::HostUser;
+
+use super::super::host_paths::{HostPathError, find};
+
+const READ: u32 = 4;
+const SEARCH: u32 = 1;
+
+/// Opens a file that a task names.
+pub(super) fn open(path: &Path, dirs: &[PathBuf], user: Option<&HostUser>) -> Result<File, String> {
+    let failed = |error: std::io::Error| format!("can't read {}: {error}", path.display());
+    let found = find(path, dirs).map_err(|error| match error {
+        HostPathError::Failed(error) => failed(error),
+        HostPathError::Forbidden => format!(
+            "{} lies outside of what this agent lets tasks fetch; allow its directory by --fetcher_local_dirs",
+            path.display()
+        ),
+    })?;
+    if let Some(user) = user
+        && !may_read(user, &found).map_err(failed)?
+    {
+        return Err(format!("the task's user may not read {}", path.display()));
+    }
+    let file = open_regular(&found).map_err(failed)?;
+    file.map(|(file, _)| file).ok_or_else(|| format!("{} is no regular file", path.display()))
+}
+
+/// Whether the user could open the file by its path.
+fn may_read(user: &HostUser, found: &OwnedFd) -> std::io::Result<bool> {
+    if !user.may(READ, &rustix::fs::fstat(found)?) {
+        return Ok(false);
+    }
+    for dir in real_path(found)?.ancestors().skip(1) {
+        if !user.may(SEARCH, &rustix::fs::stat(dir)?) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::{PermissionsExt, symlink};
+
+    use super::*;
+
+    #[test]
+    fn only_what_operator_and_modes_allow() {
+        let place = tempfile::tempdir().unwrap();
+        let path = |name: &str| place.path().join(name);
+        let mode =
+            |name: &str, mode| fs::set_permissions(path(name), fs::Permissions::from_mode(mode)).unwrap();
+        fs::create_dir_all(path("allowed/closed")).unwrap();
+        for name in ["allowed/file", "allowed/closed/file", "secret"] {
+            fs::write(path(name), name).unwrap();
+        }
+        symlink("../secret", path("allowed/link")).unwrap();
+        symlink("file", path("allowed/inner")).unwrap();
+        let (dirs, nobody) = ([path("allowed")], HostUser::nobody());
+        let open = |name: &str, user| {
+            super::open(&path(name), &dirs, user).map(|file| file.metadata().unwrap().len())
+        };
+        assert_eq!(open("allowed/file", None), Ok(12));
+        assert_eq!(open("allowed/inner", None), Ok(12));
+        for (name, why) in [
+            ("secret", "--fetcher_local_dirs"),
+            ("missing", "--fetcher_local_dirs"),
+            ("allowed/link", "--fetcher_local_dirs"),
+            ("allowed/../secret", "--fetcher_local_dirs"),
+            ("allowed/missing", "No such file"),
+            ("allowed/closed", "no regular file"),
+        ] {
+            let error = open(name, None).unwrap_err();
+            assert!(error.contains(why), "{name}: {error}");
+        }
+        mode("", 0o755);
+        mode("allowed", 0o755);
+        mode("allowed/file", 0o604);
+        assert_eq!(open("allowed/file", Some(&nobody)), Ok(12));
+        mode("allowed/file", 0o640);
+        mode("allowed/closed", 0o700);
+        for name in ["allowed/file", "allowed/closed/file"] {
+            assert!(open(name, Some(&nobody)).unwrap_err().contains("may not read"), "{name}");
+        }
+    }
+}

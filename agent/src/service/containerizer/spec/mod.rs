@@ -1,0 +1,297 @@
+//! Converts a launch to the runtime's container spec: the environment, user, capabilities, limits and namespaces of all
+//! processes in the container. Does no I/O.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use images::ImageConfig;
+use model::{ContainerId, Milli};
+use runtime::protocol::JoinRequest;
+use runtime::{ContainerKind, ContainerSpec, Isolation, Network, Rootfs, SandboxMount, Stdin};
+use wire::v1;
+use wire::v1::linux_info::IpcMode;
+
+use super::limits::{limits, rlimits};
+use super::{checks, command, environment, parameters, privileges, process};
+use crate::config::{Config, Logger, Overhead};
+use crate::logic::{Launch, Program, SandboxName};
+use crate::rotation;
+
+/// What the earlier steps of a start have prepared.
+pub(super) struct Prepared<'a> {
+    /// The sandbox on the host.
+    pub(super) sandbox: &'a Path,
+    pub(super) image: Option<&'a (ImageConfig, Rootfs)>,
+    pub(super) network: Network,
+    /// The container's address, unless it is the host's.
+    pub(super) address: Option<IpAddr>,
+    /// Port on the container's loopback interface at which a custom executor reaches the agent, if it needs one.
+    pub(super) agent_port: Option<u16>,
+    /// The token of a custom executor.
+    pub(super) token: Option<String>,
+    /// The directory of all sandboxes.
+    pub(super) sandboxes: PathBuf,
+}
+
+/// Refuses options that this agent doesn't support and would otherwise ignore, and invalid ones.
+pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String> {
+    let container = task.container.as_ref();
+    let linux = container.and_then(|c| c.linux_info.as_ref());
+    let (is_nested, is_of_client) = (program.is_nested(), matches!(program, Program::Client { .. }));
+    let options = [
+        (linux.is_some_and(|l| l.seccomp.is_some()), "linux_info.seccomp"),
+        (
+            !is_nested && !is_of_client && linux.is_some_and(|l| l.share_cgroups == Some(false)),
+            "linux_info.share_cgroups=false outside of a task group",
+        ),
+        (
+            is_nested && linux.is_some_and(v1::LinuxInfo::share_pid_namespace),
+            "linux_info.share_pid_namespace in a task group or a nested container",
+        ),
+        (
+            is_nested && container.is_some_and(|c| c.hostname.is_some()),
+            "a hostname in a task group or a nested container",
+        ),
+    ];
+    if let Some((_, what)) = options.iter().find(|(is_set, _)| *is_set) {
+        return Err(unsupported(what));
+    }
+    checks::health_check(task)?;
+    checks::check(task)?;
+    parameters::options(task).map(drop)
+}
+
+pub(super) fn unsupported(what: &str) -> String {
+    format!("The task asks for {what}, which this agent does not support yet")
+}
+
+/// Creates the container spec.
+pub(super) fn spec(
+    config: &Config,
+    launch: &Launch,
+    prepared: &Prepared<'_>,
+) -> Result<ContainerSpec, String> {
+    let task = &parameters::apply(&launch.task())?;
+    let mut spec = ContainerSpec::new(runtime_id(&launch.run.container)?, Vec::new());
+    add_process(config, launch, task, prepared, &mut spec)?;
+    spec.stdout = Some(prepared.sandbox.join("stdout"));
+    spec.stderr = Some(prepared.sandbox.join("stderr"));
+    spec.rotation = rotation(&config.logger, task)?;
+    spec.hostname = task.container.as_ref().and_then(|c| c.hostname.clone());
+    // Mesos: the overhead is for the executor that it gives to command tasks.
+    let overhead = if let Program::Task(_) = launch.program { config.overhead } else { Overhead::default() };
+    spec.limits = limits(config, &launch.resources, &task.limits, overhead)?;
+    let isolation = match launch.parent() {
+        Some(parent) => {
+            spec.shares_ipc_with = shared_ipc(task, parent.container())?;
+            config.isolation.clone()
+        }
+        None => isolation(config, task)?,
+    };
+    spec.isolation = Isolation { network: prepared.network.clone(), ..isolation };
+    if let Program::Client { parent, .. } = &launch.program {
+        share_limits(launch, task, parent.as_ref(), &mut spec)?;
+    }
+    privileges::grant(config, task, &mut spec)?;
+    add_user_namespace(config, &mut spec)?;
+    spec.rlimits = rlimits(task)?;
+    if let Some(bytes) = shm_bytes(config, task)? {
+        spec.shm_bytes = bytes;
+    }
+    spec.kill_grace = launch.grace;
+    spec.max_completion = task.max_completion_time.as_ref().map(|t| nanoseconds(t.nanoseconds));
+    spec.health_check = checks::health_check(task)?;
+    spec.check = checks::check(task)?;
+    if prepared.network == Network::Host {
+        let health = spec.health_check.iter_mut().map(|health| &mut health.check);
+        health.chain(&mut spec.check).for_each(|check| check.other_address = Some(config.endpoint().ip()));
+    }
+    Ok(spec)
+}
+
+/// Adds the first process, and the files that it sees.
+///
+/// The image's variables are overridden by those of the agent, these by the operator's, and these by the command's.
+fn add_process(
+    config: &Config,
+    launch: &Launch,
+    task: &v1::TaskInfo,
+    prepared: &Prepared<'_>,
+    spec: &mut ContainerSpec,
+) -> Result<(), String> {
+    let (of_image, no_settings) = (prepared.image.map(|(own, _)| own), ImageConfig::default());
+    let image = of_image.map(|own| if config.images.ignore_runtime { &no_settings } else { own });
+    let inside = if image.is_some() { config.sandbox_directory.as_path() } else { prepared.sandbox };
+    let own = environment::variables(config, launch, prepared, inside);
+    let operator: Vec<(String, String)> = config.environment.clone().into_iter().collect();
+    spec.user = process::first_user(config, launch, of_image)?;
+    if let Program::Shared(_) = launch.program {
+        // It sees no sandbox, not even its own: a link there could mislead the agent, which makes those of tasks in it.
+        (spec.kind, spec.hidden) = (ContainerKind::Shared, Some(prepared.sandboxes.clone()));
+        spec.env = command::overlay([own.as_slice(), &operator]);
+        return Ok(());
+    }
+    let workdir = parameters::options(task)?.workdir.map(PathBuf::from);
+    let command = process::first_command(&launch.program, task, image);
+    let process = process::process(&command, task.container.as_ref(), image, workdir.clone())?;
+    let JoinRequest { argv, program, env, cwd, terminal, .. } = process;
+    (spec.argv, spec.program) = (argv, program);
+    let variables = image.map(|image| image.env.as_slice()).unwrap_or_default();
+    spec.env = command::overlay([variables, &own, &operator, &env]);
+    spec.cwd = cwd.unwrap_or_else(|| working_directory(image, inside));
+    spec.stdin = match terminal {
+        Some(size) => Stdin::Terminal(size),
+        // An extension of Mesos.
+        None if model::task_input::is_open(task) => Stdin::Pipe,
+        None => Stdin::Null,
+    };
+    spec.sandbox = Some(SandboxMount { source: prepared.sandbox.to_owned(), target: inside.to_owned() });
+    spec.owns_sandbox_content = !command.uris.is_empty();
+    if let Some((own, rootfs)) = prepared.image {
+        spec.rootfs = rootfs.clone();
+        // Docker creates the directory that --workdir names.
+        spec.directories = own.volumes.iter().map(PathBuf::from).chain(workdir).collect();
+    } else if let Program::GroupTask { .. } = launch.program {
+        // Users may not enter the directories around it, which belong to its executor.
+        spec.hidden = Some(prepared.sandboxes.clone());
+    }
+    Ok(())
+}
+
+/// Mesos: the task's environment overrides the rotation of its output.
+fn rotation(logger: &Logger, task: &v1::TaskInfo) -> Result<Option<runtime::Rotation>, String> {
+    let Some(rotation) = logger.rotation else { return Ok(None) };
+    let own = task.command.as_ref().map(command::environment).transpose()?.unwrap_or_default();
+    let (rotation, ignored) = rotation::for_task(rotation, &logger.prefix, &own)?;
+    for option in ignored {
+        tracing::warn!(task = %task.task_id.value, option, "ignoring an unsupported logrotate option");
+    }
+    Ok(Some(rotation))
+}
+
+fn nanoseconds(n: i64) -> Duration {
+    Duration::from_nanos(u64::try_from(n).unwrap_or(0))
+}
+
+/// Mesos: WORKDIR of the image, else the sandbox.
+fn working_directory(image: Option<&ImageConfig>, sandbox: &Path) -> PathBuf {
+    match image.and_then(|i| i.working_dir.as_deref()).filter(|dir| !dir.is_empty()) {
+        Some(dir) => Path::new("/").join(dir),
+        None => sandbox.to_owned(),
+    }
+}
+
+fn linux_info(task: &v1::TaskInfo) -> Option<&v1::LinuxInfo> {
+    task.container.as_ref()?.linux_info.as_ref()
+}
+
+/// The isolation of all containers, without the namespaces that the task shares with the host.
+fn isolation(config: &Config, task: &v1::TaskInfo) -> Result<Isolation, String> {
+    let mut isolation = config.isolation.clone();
+    let Some(linux) = linux_info(task) else { return Ok(isolation) };
+    if linux.share_pid_namespace() {
+        let flag = "disallow_sharing_agent_pid_namespace";
+        may_share(config, config.shares_pid, "linux_info.share_pid_namespace", flag)?;
+        isolation.pid = false;
+    }
+    // Mesos: for a container that is not nested, the parent is the agent.
+    if linux.ipc_mode() == IpcMode::ShareParent {
+        let flag = "disallow_sharing_agent_ipc_namespace";
+        may_share(config, config.shares_ipc, "linux_info.ipc_mode SHARE_PARENT", flag)?;
+        isolation.ipc = false;
+    }
+    Ok(isolation)
+}
+
+/// Refuses sharing that the operator doesn't allow, or that a user namespace makes impossible.
+fn may_share(config: &Config, allowed: bool, what: &str, flag: &str) -> Result<(), String> {
+    let asks = format!("The task asks for {what}, which this agent");
+    if config.user_namespace.is_some() {
+        return Err(format!(
+            "{asks} can't give: its tasks have user namespaces (namespaces/user in --isolation), and those can't \
+             share the host's"
+        ));
+    }
+    if allowed {
+        Ok(())
+    } else {
+        Err(format!("{asks} forbids; start the agent with --no-{flag} to allow it"))
+    }
+}
+
+/// The container whose IPC a nested one uses: that around it, unless it asks for its own.
+fn shared_ipc(task: &v1::TaskInfo, parent: &ContainerId) -> Result<Option<runtime::ContainerId>, String> {
+    if linux_info(task).is_some_and(|linux| linux.ipc_mode() == IpcMode::Private) {
+        return Ok(None);
+    }
+    runtime_id(parent).map(Some)
+}
+
+fn runtime_id(container: &ContainerId) -> Result<runtime::ContainerId, String> {
+    runtime::ContainerId::new(container.as_str()).map_err(|error| error.to_string())
+}
+
+/// Sets whose limits hold for the container of an API call. Mesos: those of the container around it, unless it has
+/// `share_cgroups=false`.
+fn share_limits(
+    launch: &Launch,
+    task: &v1::TaskInfo,
+    parent: Option<&SandboxName>,
+    spec: &mut ContainerSpec,
+) -> Result<(), String> {
+    let shares = linux_info(task).is_none_or(v1::LinuxInfo::share_cgroups);
+    if let Some(parent) = parent.filter(|_| shares) {
+        spec.shares_limits_with = Some(runtime_id(parent.container())?);
+        spec.isolation.controllers.clear();
+        spec.limits = runtime::Limits::default();
+    } else if launch.resources.cpus() == Milli::ZERO && !task.limits.contains_key("cpus") {
+        // Unlike a task, it may have been given no CPU time.
+        spec.limits.cpu_limit_milli = None;
+    }
+    Ok(())
+}
+
+/// Gives the container a user namespace if the configuration has one. That requires an image; a task without one is
+/// refused rather than run with less isolation.
+fn add_user_namespace(config: &Config, spec: &mut ContainerSpec) -> Result<(), String> {
+    spec.user_namespace = config.user_namespace;
+    if spec.user_namespace.is_none() || spec.rootfs.is_image() {
+        return Ok(());
+    }
+    if spec.kind == ContainerKind::Command {
+        return Err(
+            "The task has no image, and this agent runs tasks in user namespaces (namespaces/user in \
+            --isolation), in which the host's files belong to nobody: give it an image"
+                .to_owned(),
+        );
+    }
+    // It only holds the namespaces that a group shares. Sessions in it must not see the host's files.
+    spec.rootfs = Rootfs::Empty;
+    spec.hidden = None;
+    spec.user = None;
+    Ok(())
+}
+
+/// Size of /dev/shm in bytes. Mesos: `shm_size` is in MB, and only allowed with a private IPC namespace.
+fn shm_bytes(config: &Config, task: &v1::TaskInfo) -> Result<Option<u64>, String> {
+    let Some(linux) = linux_info(task) else { return Ok(config.shm_bytes) };
+    match (linux.shm_size, linux.ipc_mode()) {
+        (Some(_), mode) if mode != IpcMode::Private => {
+            Err("linux_info.shm_size can be set only with ipc_mode PRIVATE".to_owned())
+        }
+        (size, _) => Ok(size.map(|megabytes| u64::from(megabytes) << 20).or(config.shm_bytes)),
+    }
+}
+
+#[cfg(test)]
+pub(super) mod tests;
+
+#[cfg(test)]
+mod client_tests;
+
+#[cfg(test)]
+mod executor_tests;
+
+#[cfg(test)]
+mod metadata_tests;

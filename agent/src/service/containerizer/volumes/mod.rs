@@ -1,0 +1,285 @@
+//! The volumes step: resolves a task's volumes. Files of the host are allowed only where the operator permits them. The
+//! runtime mounts the volumes.
+
+mod parse;
+mod persistent;
+
+use std::fs::{Permissions, canonicalize, set_permissions};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Component, Path, PathBuf};
+
+use images::host_files::real_path;
+use images::open_dir_below;
+use runtime::{Volume, VolumeSource};
+use rustix::fs::{Mode, OFlags, mkdirat, openat};
+use rustix::io::Errno;
+
+use super::host_paths::{HostPathError, find};
+use super::process::is_docker;
+use super::spec::unsupported;
+use super::steps::{Start, Step};
+use super::{failed, invalid, policy};
+use crate::config::HostVolumes;
+use crate::containerizer::Pending;
+use crate::logic::{Launch, LaunchFailure, Program};
+use crate::service::paths::{CONTAINERS, Paths, TASKS};
+use parse::WantedVolume;
+use persistent::PersistentVolumes;
+
+/// Mode of a directory that tasks share: they may have different users.
+const SHARED_MODE: u32 = 0o777;
+
+pub(super) struct VolumesStep;
+
+/// Has no undo: mounts are removed with the container's processes.
+impl Step for VolumesStep {
+    fn name(&self) -> &'static str {
+        "volumes"
+    }
+
+    fn check(&self, start: &Start) -> Result<(), String> {
+        let volumes = parse::volumes(&start.task)?;
+        match start.launch.program {
+            _ if start.launch.program.is_nested() => Ok(()),
+            Program::Shared(_) if !volumes.is_empty() => {
+                Err(unsupported("volumes in the container of a default executor"))
+            }
+            // Same message as in Mesos.
+            _ if volumes.iter().any(|wanted| wanted.is_in_parent) => {
+                Err("SANDBOX_PATH volume PARENT type only works for nested container".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn run<'a>(&'a self, start: &'a mut Start) -> Pending<'a, Result<(), LaunchFailure>> {
+        Box::pin(async move {
+            let volumes = parse::volumes(&start.task).map_err(invalid)?;
+            if !volumes.is_empty() || persistent::has_any(&start.launch) {
+                let (launch, has_image) = (start.launch.clone(), start.image.is_some());
+                let confinement = start.confinement.clone();
+                let found = start.containerizer.blocking(move |shared| {
+                    let mut persistent = PersistentVolumes::find(shared, &launch, has_image)?;
+                    let allowed = &policy::config_for(&shared.config, &confinement).host_volumes;
+                    let mut mounts = resolve(volumes, allowed, (&shared.paths, &mut persistent), &launch)?;
+                    persistent.add_mounts(&mut mounts);
+                    Ok::<_, LaunchFailure>((mounts, persistent))
+                });
+                let (mounts, persistent) = found.await??;
+                start.volumes = mounts;
+                start.owned_volumes = persistent.owned;
+                start.data_volumes = persistent.managed;
+            }
+            Ok(())
+        })
+    }
+}
+
+/// Finds the real paths of sources on the host, without links.
+fn resolve(
+    volumes: Vec<WantedVolume>,
+    allowed: &HostVolumes,
+    (paths, persistent): (&Paths, &mut PersistentVolumes),
+    launch: &Launch,
+) -> Result<Vec<Volume>, LaunchFailure> {
+    // `docker run -v` creates missing directories.
+    let created_in =
+        if is_docker(launch.task().container.as_ref()) { &allowed.dirs } else { &allowed.created_in };
+    let parent = launch.parent();
+    let resolve = |wanted: WantedVolume| -> Result<Volume, LaunchFailure> {
+        if let Some(redirected) = persistent.redirect(&wanted)? {
+            return Ok(redirected);
+        }
+        let WantedVolume { mut volume, is_in_parent } = wanted;
+        match (&mut volume.source, &parent) {
+            (VolumeSource::Sandbox(path), Some(parent)) if is_in_parent => {
+                let directory = shared_dir(&paths.sandbox_of(parent), path).map_err(failed)?;
+                persistent.managed.push(directory.clone());
+                volume.source = VolumeSource::Host(directory);
+            }
+            (VolumeSource::Host(path), _) => {
+                *path = own_path(path, allowed, created_in).map_err(|error| refusal(path, error, launch))?;
+            }
+            _ => {}
+        }
+        Ok(volume)
+    };
+    volumes.into_iter().map(resolve).collect()
+}
+
+/// Opens a directory in the sandbox of a container for those within it, and creates it if it is missing. Tasks may have
+/// made links there, which must not lead to the sandbox itself or to that of another task.
+fn shared_dir(sandbox: &Path, path: &Path) -> Result<PathBuf, String> {
+    let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
+    let is_own = [CONTAINERS, TASKS].into_iter().any(|own| path.starts_with(own));
+    if !is_plain || path.as_os_str().is_empty() || is_own {
+        return Err(format!(
+            "'{}' is no directory that tasks can share: it has to be in the sandbox of their executor, outside of \
+             '{CONTAINERS}' and '{TASKS}'",
+            path.display()
+        ));
+    }
+    let refused = |why: String| format!("Can't share '{}': {why}", path.display());
+    let opened = open_dir_below(sandbox, path).map_err(|error| refused(model::error_chain(&error)))?;
+    let share = || {
+        let real = real_path(&opened)?;
+        if real != canonicalize(sandbox)?.join(path) {
+            return Err(io::Error::other("there is a link in the path"));
+        }
+        // By its descriptor, since a task may replace the directory at any time.
+        let by_descriptor = format!("/proc/self/fd/{}", opened.as_raw_fd());
+        set_permissions(by_descriptor, Permissions::from_mode(SHARED_MODE))?;
+        Ok(real)
+    };
+    share().map_err(|error| refused(error.to_string()))
+}
+
+/// The real path of a file or directory that a task names. The runtime follows no links, so the path can't be redirected
+/// later.
+fn own_path(path: &Path, allowed: &HostVolumes, created_in: &[PathBuf]) -> Result<PathBuf, HostPathError> {
+    let found = match find(path, &allowed.dirs) {
+        Err(HostPathError::Failed(error)) if error.kind() == io::ErrorKind::NotFound => {
+            if !make(path, created_in)? {
+                return Err(HostPathError::Failed(error));
+            }
+            find(path, &allowed.dirs)
+        }
+        found => found,
+    };
+    real_path(&found?).map_err(HostPathError::Failed)
+}
+
+/// Creates a missing directory, if it is in a directory where that is allowed. Links may lead only to others of these
+/// directories.
+fn make(path: &Path, dirs: &[PathBuf]) -> Result<bool, HostPathError> {
+    let Some(dir) = dirs.iter().find(|dir| path.starts_with(dir)) else { return Ok(false) };
+    if path.components().any(|part| part == Component::ParentDir) {
+        return Ok(false);
+    }
+    // The operator's directory is created as well.
+    std::fs::create_dir_all(dir).map_err(HostPathError::Failed)?;
+    let is_missing = |error: &HostPathError| matches!(error, HostPathError::Failed(error) if error.kind() == io::ErrorKind::NotFound);
+    let existing = path.ancestors().skip(1).map(|above| (above, find(above, dirs)));
+    let existing = existing.into_iter().find(|(_, found)| !found.as_ref().is_err_and(is_missing));
+    let Some((above, found)) = existing else { return Ok(false) };
+    let failed = |errno: Errno| HostPathError::Failed(errno.into());
+    let mut directory = found?;
+    for name in path.strip_prefix(above).unwrap_or(path) {
+        match mkdirat(&directory, name, Mode::from_raw_mode(0o755)) {
+            Ok(()) | Err(Errno::EXIST) => {}
+            Err(errno) => return Err(failed(errno)),
+        }
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        directory = openat(&directory, name, flags, Mode::empty()).map_err(failed)?;
+    }
+    Ok(true)
+}
+
+fn refusal(path: &Path, error: HostPathError, launch: &Launch) -> LaunchFailure {
+    let path = path.display();
+    match error {
+        HostPathError::Forbidden => {
+            let (run, framework) = (&launch.run, &launch.framework);
+            tracing::warn!(
+                task = %run.task,
+                framework = %run.framework,
+                principal = framework.principal(),
+                user = framework.user.as_str(),
+                %path,
+                "refused a volume outside of --host_path_volume_dirs"
+            );
+            invalid(format!(
+                "{path} lies outside of what this agent lets tasks mount; allow its directory by \
+                 --host_path_volume_dirs"
+            ))
+        }
+        HostPathError::Failed(error) if error.kind() == io::ErrorKind::NotFound => failed(format!(
+            "Can't mount {path}: it is not there on the agent's host; create it, or have agents create it by \
+             --host_path_volume_force_creation"
+        )),
+        HostPathError::Failed(error) => failed(format!("Can't mount {path} of the agent's host: {error}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+    use std::os::unix::fs::symlink;
+
+    use super::*;
+
+    #[test]
+    fn tasks_share_directories_in_the_sandbox_of_their_executor() {
+        let place = tempfile::tempdir().unwrap();
+        let sandbox = fs::canonicalize(place.path()).unwrap();
+        let shared = shared_dir(&sandbox, Path::new("volumes/a")).unwrap();
+        assert_eq!(shared, sandbox.join("volumes/a"));
+        assert_eq!(fs::metadata(&shared).unwrap().permissions().mode() & 0o7777, SHARED_MODE);
+        for bad in ["", ".", "/etc", "..", "volumes/../tasks", "tasks", "tasks/t", "containers/c"] {
+            let why = shared_dir(&sandbox, Path::new(bad)).unwrap_err();
+            assert!(why.contains("is no directory that tasks can share"), "{bad}: {why}");
+        }
+        for (name, target) in [("out", "/"), ("up", "../.."), ("inner", "../../containers")] {
+            symlink(target, shared.join(name)).unwrap();
+            let why = shared_dir(&sandbox, &Path::new("volumes/a").join(name)).unwrap_err();
+            assert!(why.contains("Can't share"), "{name}: {why}");
+        }
+        assert_ne!(fs::metadata(&sandbox).unwrap().permissions().mode() & 0o7777, SHARED_MODE);
+    }
+
+    #[test]
+    fn only_what_the_operator_allows_is_found_and_made() {
+        let place = tempfile::tempdir().unwrap();
+        let top = fs::canonicalize(place.path()).unwrap();
+        for directory in ["allowed/inner", "made", "other"] {
+            fs::create_dir_all(top.join(directory)).unwrap();
+        }
+        for (target, link) in [
+            ("inner", "allowed/link"),
+            ("../other", "allowed/out"),
+            ("../other", "made/out"),
+            ("../new", "made/in"),
+        ] {
+            symlink(target, top.join(link)).unwrap();
+        }
+        let allowed = HostVolumes {
+            dirs: vec![top.join("allowed"), top.join("made"), top.join("new")],
+            created_in: vec![top.join("made"), top.join("new")],
+        };
+        for (path, expected) in [
+            ("allowed", Ok("allowed")),
+            ("allowed/inner/", Ok("allowed/inner")),
+            ("allowed/link", Ok("allowed/inner")),
+            ("made/a/b", Ok("made/a/b")),
+            ("new/b", Ok("new/b")),
+            ("other", Err("forbidden")),
+            ("other/missing", Err("forbidden")),
+            ("allowed/../other", Err("forbidden")),
+            ("allowed/../other/missing", Err("forbidden")),
+            ("allowed/out", Err("forbidden")),
+            ("made/out", Err("forbidden")),
+            ("allowed/missing", Err("missing")),
+            ("made/out/a", Err("forbidden")),
+            ("made/in/a", Ok("new/a")),
+            ("made/x/../../y", Err("forbidden")),
+        ] {
+            let found = own_path(&top.join(path), &allowed, &allowed.created_in);
+            match (found, expected) {
+                (Ok(found), Ok(expected)) => assert_eq!(found, top.join(expected)),
+                (Err(HostPathError::Forbidden), Err("forbidden")) => {}
+                (Err(HostPathError::Failed(error)), Err(expected)) => {
+                    assert_eq!(
+                        error.kind() == io::ErrorKind::NotFound,
+                        expected == "missing",
+                        "{path}: {error}"
+                    );
+                }
+                (found, _) => panic!("{path}: {found:?}"),
+            }
+        }
+        assert_eq!(fs::read_dir(top.join("other")).unwrap().count(), 0);
+        assert!(!top.join("y").exists() && !top.join("made/x").exists());
+    }
+}

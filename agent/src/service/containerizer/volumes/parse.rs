@@ -1,0 +1,222 @@
+//! Parses the volumes of a task, from Mesos' messages and from parameters of `docker run`. Does no I/O.
+
+use runtime::{MemoryDir, Secret, Volume, VolumeSource};
+use wire::v1;
+use wire::v1::mount_propagation::Mode as Propagation;
+use wire::v1::volume::Mode;
+use wire::v1::volume::source::{Type, sandbox_path};
+
+use super::super::parameters;
+use super::super::spec::unsupported;
+
+/// Most bytes of a task's secrets in total, since they are sent to the keeper at each start.
+const MAX_SECRET_BYTES: usize = 512 << 10;
+
+/// A volume as a task asks for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct WantedVolume {
+    pub(super) volume: Volume,
+    /// The source is a path in the sandbox of the task's executor.
+    pub(super) is_in_parent: bool,
+}
+
+/// All volumes of a task.
+pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> {
+    let options = parameters::options(task)?;
+    let named: Vec<&v1::Volume> =
+        task.container.iter().flat_map(|container| &container.volumes).chain(&options.volumes).collect();
+    let secret = |volume: &&v1::Volume| {
+        let secret = volume.source.as_ref()?.secret.as_ref()?;
+        Some(secret.value.as_ref()?.data.len())
+    };
+    if named.iter().filter_map(secret).sum::<usize>() > MAX_SECRET_BYTES {
+        return Err(format!(
+            "The secrets of the task's volumes have more than {} kB",
+            MAX_SECRET_BYTES >> 10
+        ));
+    }
+    let mut volumes = named.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    volumes.extend(options.tmpfs.iter().map(|tmpfs| {
+        let source = VolumeSource::Memory(MemoryDir {
+            max_bytes: tmpfs.max_bytes,
+            mode: tmpfs.mode,
+            executable: tmpfs.executable,
+        });
+        let volume = Volume { target: tmpfs.path.as_str().into(), source, read_only: false };
+        WantedVolume { volume, is_in_parent: false }
+    }));
+    Ok(volumes)
+}
+
+fn read(volume: &v1::Volume) -> Result<WantedVolume, String> {
+    let source = match (&volume.host_path, &volume.image, &volume.source) {
+        (Some(path), None, None) if path.starts_with('/') => VolumeSource::Host(path.into()),
+        // Mesos: in this older form a relative path is below the sandbox.
+        (Some(path), None, None) => VolumeSource::Sandbox(path.into()),
+        (None, Some(_), None) => return Err(unsupported("a volume with the files of an image")),
+        (None, None, Some(source)) => of_source(source)?,
+        _ => {
+            return Err(
+                "Exactly one of 'host_path', 'image' and 'source' should be set for volume".to_owned()
+            );
+        }
+    };
+    let read_only = match Mode::try_from(volume.mode) {
+        Ok(mode) => mode == Mode::Ro,
+        Err(_) => return Err("The mode of a volume must be RW or RO".to_owned()),
+    };
+    let sandbox = volume.source.as_ref().filter(|source| source.r#type() == Type::SandboxPath);
+    let sandbox = sandbox.and_then(|source| source.sandbox_path.as_ref());
+    let is_in_parent = sandbox.is_some_and(|sandbox| sandbox.r#type() == sandbox_path::Type::Parent);
+    let volume = Volume { target: volume.container_path.as_str().into(), source, read_only };
+    Ok(WantedVolume { volume, is_in_parent })
+}
+
+fn of_source(source: &v1::volume::Source) -> Result<VolumeSource, String> {
+    let kind = source.r#type();
+    let lacking = || format!("A volume of the type {} lacks the field for it", kind.as_str_name());
+    match kind {
+        Type::HostPath => {
+            let host = source.host_path.as_ref().ok_or_else(lacking)?;
+            if host.mount_propagation.as_ref().is_some_and(|one| one.mode() == Propagation::Bidirectional) {
+                return Err(unsupported("mount_propagation BIDIRECTIONAL"));
+            }
+            match host.path.starts_with('/') {
+                true => Ok(VolumeSource::Host(host.path.as_str().into())),
+                // Same message as in Mesos.
+                false => Err(format!("Path '{}' in HOST_PATH volume is not absolute", host.path)),
+            }
+        }
+        Type::SandboxPath => {
+            let sandbox = source.sandbox_path.as_ref().ok_or_else(lacking)?;
+            match sandbox.r#type() {
+                sandbox_path::Type::Self_ | sandbox_path::Type::Parent => {
+                    Ok(VolumeSource::Sandbox(sandbox.path.as_str().into()))
+                }
+                sandbox_path::Type::Unknown => Err("Unknown SANDBOX_PATH volume type".to_owned()),
+            }
+        }
+        Type::Secret => {
+            let secret = source.secret.as_ref().ok_or_else(lacking)?;
+            let value = secret.value.as_ref().filter(|_| secret.r#type() != v1::secret::Type::Reference);
+            let value = value.ok_or(
+                "A volume refers to a secret by its name, which only the master resolves, when it launches a task; give it by value",
+            )?;
+            Ok(VolumeSource::Secret(Secret::new(value.data.to_vec())))
+        }
+        Type::DockerVolume => {
+            let name = source.docker_volume.as_ref().map(|volume| volume.name.as_str()).unwrap_or_default();
+            Err(format!(
+                "The task asks for the Docker volume '{name}', but agents have no Docker and no volume drivers; mount a \
+                 directory of the host instead (host_path)"
+            ))
+        }
+        Type::CsiVolume => Err(unsupported("a CSI volume")),
+        Type::Unknown => Err("A volume has a source of no type".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Parses a task with these volumes, given as JSON.
+    fn wanted(volumes: &str) -> Result<Vec<WantedVolume>, String> {
+        let text = format!(r#"{{"type":"MESOS","volumes":[{volumes}]}}"#);
+        let container: v1::ContainerInfo = wire::json::from_slice(text.as_bytes()).unwrap();
+        super::volumes(&v1::TaskInfo { container: Some(container), ..Default::default() })
+    }
+
+    fn read(volumes: &str) -> Result<Vec<Volume>, String> {
+        Ok(wanted(volumes)?.into_iter().map(|wanted| wanted.volume).collect())
+    }
+
+    fn of(kind: &str, field: &str) -> String {
+        format!(r#"{{"mode":"RO","container_path":"/c","source":{{"type":"{kind}",{field}}}}}"#)
+    }
+
+    #[test]
+    fn each_kind_of_source() {
+        assert_eq!(read(""), Ok(Vec::new()));
+        let host = || VolumeSource::Host("/h".into());
+        let sandbox = || VolumeSource::Sandbox("a/b".into());
+        let volume =
+            |target: &str, source, read_only| Ok(vec![Volume { target: target.into(), source, read_only }]);
+        for (volumes, expected) in [
+            (r#"{"mode":"RW","container_path":"c","host_path":"/h"}"#.to_owned(), volume("c", host(), false)),
+            (
+                r#"{"mode":"RO","container_path":"/c","host_path":"a/b"}"#.to_owned(),
+                volume("/c", sandbox(), true),
+            ),
+            (of("HOST_PATH", r#""host_path":{"path":"/h"}"#), volume("/c", host(), true)),
+            (
+                of("SANDBOX_PATH", r#""sandbox_path":{"type":"SELF","path":"a/b"}"#),
+                volume("/c", sandbox(), true),
+            ),
+            (
+                of("SECRET", r#""secret":{"type":"VALUE","value":{"data":"aHVzaA=="}}"#),
+                volume("/c", VolumeSource::Secret(Secret::new("hush")), true),
+            ),
+        ] {
+            assert_eq!(read(&volumes), expected, "{volumes}");
+        }
+    }
+
+    #[test]
+    fn a_directory_may_be_that_of_the_executor() {
+        for (kind, is_in_parent) in [("SELF", false), ("PARENT", true)] {
+            let path = format!(r#""sandbox_path":{{"type":"{kind}","path":"a/b"}}"#);
+            let [one] = wanted(&of("SANDBOX_PATH", &path)).unwrap().try_into().unwrap();
+            assert_eq!(
+                (one.is_in_parent, one.volume.source),
+                (is_in_parent, VolumeSource::Sandbox("a/b".into()))
+            );
+            // Only the field that the type names counts.
+            let both = of("HOST_PATH", &format!(r#"{path},"host_path":{{"path":"/h"}}"#));
+            assert!(!wanted(&both).unwrap()[0].is_in_parent);
+        }
+    }
+
+    #[test]
+    fn what_can_not_be_mounted_is_named() {
+        let image = r#"{"mode":"RO","container_path":"/c","image":{"type":"DOCKER","docker":{"name":"a"}}}"#;
+        let large = "QUFB".repeat(MAX_SECRET_BYTES / 3 + 1);
+        for (volumes, why) in [
+            (r#"{"mode":"RO","container_path":"/c"}"#.to_owned(), "Exactly one of"),
+            (image.to_owned(), "files of an image"),
+            (of("HOST_PATH", r#""host_path":{"path":"h"}"#), "'h' in HOST_PATH volume is not absolute"),
+            (
+                of("HOST_PATH", r#""host_path":{"path":"/h","mount_propagation":{"mode":"BIDIRECTIONAL"}}"#),
+                "BIDIRECTIONAL",
+            ),
+            (of("SANDBOX_PATH", r#""sandbox_path":{"path":"a"}"#), "Unknown"),
+            (of("SECRET", r#""secret":{"type":"REFERENCE","reference":{"name":"a"}}"#), "by value"),
+            (of("SECRET", &format!(r#""secret":{{"type":"VALUE","value":{{"data":"{large}"}}}}"#)), "512 kB"),
+            (of("DOCKER_VOLUME", r#""docker_volume":{"driver":"rexray","name":"db"}"#), "Docker volume 'db'"),
+            (of("CSI_VOLUME", r#""csi_volume":{"plugin_name":"p"}"#), "CSI"),
+            (of("HOST_PATH", r#""secret":{"type":"VALUE"}"#), "HOST_PATH lacks"),
+        ] {
+            let error = read(&volumes).unwrap_err();
+            assert!(error.contains(why), "{volumes}: {error}");
+        }
+    }
+
+    #[test]
+    fn parameters_of_docker_run_come_last() {
+        let parameter =
+            |key: &str, value: &str| v1::Parameter { key: key.to_owned(), value: value.to_owned() };
+        let docker = v1::container_info::DockerInfo {
+            parameters: vec![parameter("tmpfs", "/run:size=1m"), parameter("volume", "/h:/c:ro")],
+            ..Default::default()
+        };
+        let container = v1::ContainerInfo { docker: Some(docker), ..Default::default() };
+        let task = v1::TaskInfo { container: Some(container), ..Default::default() };
+        let memory = MemoryDir { max_bytes: Some(1 << 20), mode: 0o1777, executable: false };
+        let expected = [
+            Volume { target: "/c".into(), source: VolumeSource::Host("/h".into()), read_only: true },
+            Volume { target: "/run".into(), source: VolumeSource::Memory(memory), read_only: false },
+        ];
+        let volumes = super::volumes(&task).unwrap().into_iter().map(|wanted| wanted.volume);
+        assert_eq!(volumes.collect::<Vec<_>>(), expected);
+    }
+}

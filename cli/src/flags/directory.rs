@@ -1,0 +1,104 @@
+//! Reads a configuration directory with one file per flag, as Mesos' packages have it in `/etc/mesos-agent`.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// Size limit of a flag's value in bytes.
+const MAX_VALUE: u64 = 1 << 20;
+
+/// Flags whose value may be a directory with a file for each part, as Puppet writes them.
+const SPLIT_FLAGS: [&str; 2] = ["attributes", "resources"];
+/// Switches of the start script in Mesos' packages, which doesn't pass them to the program.
+const SCRIPT_SWITCHES: [&str; 2] = ["?logger", "?no-logger"];
+
+#[derive(Debug, thiserror::Error)]
+pub enum DirError {
+    #[error("--config_dir={}: can't be read", .path.display())]
+    Directory { path: PathBuf, source: io::Error },
+    #[error("configuration file {}: can't be read", .path.display())]
+    File { path: PathBuf, source: io::Error },
+    #[error("configuration file {}: longer than {MAX_VALUE} bytes", .path.display())]
+    TooLong { path: PathBuf },
+}
+
+/// One flag's value and its file.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The flag's name as written.
+    pub name: String,
+    pub value: String,
+    pub path: PathBuf,
+}
+
+/// Reads the directory's files, sorted by name. A missing directory is an error only if it is `wanted`.
+pub fn read(directory: &Path, wanted: bool) -> Result<Vec<Entry>, DirError> {
+    let failed = |source| DirError::Directory { path: directory.to_owned(), source };
+    let files = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound && !wanted => return Ok(Vec::new()),
+        other => other.map_err(failed)?,
+    };
+    let mut entries = Vec::new();
+    for file in files {
+        let path = file.map_err(failed)?.path();
+        let Some(name) = name_of(&path) else { continue };
+        if path.is_file() && !SCRIPT_SWITCHES.contains(&&*name) {
+            entries.push(entry(name, path)?);
+        } else if is_in_parts(&path, &name) {
+            entries.push(joined(name, path)?);
+        }
+    }
+    entries.sort_by(|a, b| a.path.cmp(&b.path));
+    Ok(entries)
+}
+
+fn is_in_parts(path: &Path, name: &str) -> bool {
+    path.is_dir() && SPLIT_FLAGS.contains(&name)
+}
+
+/// Joins all files in a directory as `name:value;…`.
+fn joined(name: String, path: PathBuf) -> Result<Entry, DirError> {
+    let parts = read(&path, true)?;
+    let parts: Vec<String> = parts.iter().map(|part| format!("{}:{}", part.name, part.value)).collect();
+    Ok(Entry { name, value: parts.join(";"), path })
+}
+
+/// Warnings about entries of the directory that are not flags.
+pub fn warnings(directory: &Path) -> Vec<String> {
+    let Ok(files) = fs::read_dir(directory) else { return Vec::new() };
+    let warning = |path: PathBuf| {
+        let shown = path.display();
+        let name = name_of(&path).filter(|name| path.is_file() || is_in_parts(&path, name));
+        match name {
+            None => Some(format!("ignoring {shown}: it is not a file named like a flag")),
+            Some(name) if name.starts_with('?') && fs::metadata(&path).is_ok_and(|file| file.len() > 1) => {
+                Some(format!("ignoring what {shown} holds: a file named '?…' sets a boolean by its name"))
+            }
+            Some(_) => None,
+        }
+    };
+    files.flatten().filter_map(|file| warning(file.path())).collect()
+}
+
+/// The flag's name; none for files that editors and package managers leave behind.
+fn name_of(path: &Path) -> Option<String> {
+    let name = path.file_name()?.to_str()?;
+    let left_behind =
+        name.starts_with('.') || name.ends_with('~') || name.contains(".dpkg-") || name.contains(".rpm");
+    (!left_behind).then(|| name.to_owned())
+}
+
+fn entry(name: String, path: PathBuf) -> Result<Entry, DirError> {
+    let failed = |source| DirError::File { path: path.clone(), source };
+    if fs::metadata(&path).map_err(failed)?.len() > MAX_VALUE {
+        return Err(DirError::TooLong { path });
+    }
+    let content = fs::read_to_string(&path).map_err(failed)?;
+    let value = super::clean(&content).to_owned();
+    let Some(switch) = name.strip_prefix('?') else { return Ok(Entry { name, value, path }) };
+    let (name, value) = match switch.strip_prefix("no-").or_else(|| switch.strip_prefix("no_")) {
+        Some(name) => (name, "false"),
+        None => (switch, "true"),
+    };
+    Ok(Entry { name: name.to_owned(), value: value.to_owned(), path })
+}

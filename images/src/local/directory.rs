@@ -1,0 +1,138 @@
+//! Reads images from a local OCI image layout (`oci:/dir[:tag]`).
+
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustix::fs::{Mode, OFlags, ResolveFlags};
+
+use super::body::{FileBody, Kind};
+use super::error::LayoutError;
+use super::host_files;
+use super::layout::{self, NotChosen};
+use crate::digest::Digest;
+use crate::limits::Limits;
+use crate::manifest::Descriptor;
+use crate::reference::LayoutRef;
+use crate::source::{BlobSource, FetchOptions, RawDocument, SourceError};
+
+/// One entry of an image layout.
+pub(crate) struct LayoutSource {
+    dir: PathBuf,
+    root: Arc<OwnedFd>,
+    entry: Descriptor,
+}
+
+impl LayoutSource {
+    /// Opens the layout and finds the entry. The layout must be inside one of the allowed directories, if any are set.
+    /// Blocks on the disk.
+    pub(crate) fn open(
+        reference: &LayoutRef,
+        limits: &Limits,
+        directories: &host_files::AllowedDirs,
+    ) -> Result<Self, LayoutError> {
+        let LayoutRef { dir, tag } = reference.located();
+        let failed = |source| LayoutError::Read { path: dir.clone(), source };
+        let root = host_files::open_path(&dir).map_err(failed)?;
+        if !directories.contains(&root).map_err(failed)? {
+            return Err(LayoutError::Outside { path: dir });
+        }
+        let layout = Layout { dir: &dir, root: &root };
+        layout.read_whole("oci-layout", 4096)?;
+        let index = layout.read_whole("index.json", limits.manifest_bytes)?;
+        let entry = layout.choose(&index, tag.as_deref(), limits)?;
+        Ok(Self { root: Arc::new(root), entry, dir })
+    }
+
+    async fn document(&self, of: &Descriptor) -> Result<RawDocument, LayoutError> {
+        let (root, dir, of) = (self.root.clone(), self.dir.clone(), of.clone());
+        let read = move || {
+            let layout = Layout { dir: &dir, root: &root };
+            let bytes = layout.read_whole(&blob_path(&of.digest), of.size)?;
+            Ok(RawDocument { bytes: bytes.into(), content_type: Some(of.media_type) })
+        };
+        crate::pull::blocking(read).await
+    }
+}
+
+struct Layout<'a> {
+    dir: &'a Path,
+    root: &'a OwnedFd,
+}
+
+impl Layout<'_> {
+    /// Opens a regular file below the layout's directory. Links out of the directory, pipes and devices are refused
+    /// without opening them.
+    fn file(&self, name: &str) -> Result<(std::fs::File, u64), LayoutError> {
+        let path = self.dir.join(name);
+        let read = |source| LayoutError::Read { path: path.clone(), source };
+        let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
+        let flags = OFlags::PATH | OFlags::CLOEXEC;
+        let found = rustix::fs::openat2(self.root, name, flags, Mode::empty(), resolve);
+        let file = host_files::open_regular(found.map_err(|errno| read(errno.into()))?).map_err(read)?;
+        file.ok_or(LayoutError::NotAFile { path })
+    }
+
+    fn read_whole(&self, name: &str, limit: u64) -> Result<Vec<u8>, LayoutError> {
+        use std::io::Read as _;
+        let (file, size) = self.file(name)?;
+        let path = self.dir.join(name);
+        if size > limit {
+            return Err(LayoutError::WrongLength { path, size, expected: limit });
+        }
+        let mut whole = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
+        file.take(limit).read_to_end(&mut whole).map_err(|source| LayoutError::Read { path, source })?;
+        Ok(whole)
+    }
+
+    fn choose(&self, index: &[u8], tag: Option<&str>, limits: &Limits) -> Result<Descriptor, LayoutError> {
+        let dir = self.dir.to_path_buf();
+        layout::choose(index, tag, limits).map_err(|error| match error {
+            NotChosen::Unusable(source) => LayoutError::Index { dir, source },
+            NotChosen::TooLarge(size) => {
+                let path = dir.join("index.json");
+                LayoutError::WrongLength { path, size, expected: limits.manifest_bytes }
+            }
+            NotChosen::Missing(wanted, available) => LayoutError::NoImage { dir, wanted, available },
+        })
+    }
+}
+
+fn blob_path(digest: &Digest) -> String {
+    format!("blobs/{}/{}", digest.algorithm().as_str(), digest.hex())
+}
+
+impl BlobSource for LayoutSource {
+    type Body = FileBody;
+
+    fn repository(&self) -> crate::source::Origin {
+        crate::source::Origin::local(&self.dir)
+    }
+
+    async fn root_document(&self) -> Result<RawDocument, SourceError> {
+        Ok(self.document(&self.entry).await?)
+    }
+
+    async fn manifest(&self, of: &Descriptor) -> Result<RawDocument, SourceError> {
+        Ok(self.document(of).await?)
+    }
+
+    async fn blob(&self, of: &Descriptor, start: FetchOptions) -> Result<FileBody, SourceError> {
+        let (root, dir, name, expected) =
+            (self.root.clone(), self.dir.clone(), blob_path(&of.digest), of.size);
+        let open = move || {
+            let (file, size) = Layout { dir: &dir, root: &root }.file(&name)?;
+            let path = dir.join(&name);
+            if size != expected {
+                return Err(LayoutError::WrongLength { path, size, expected });
+            }
+            let (at, left) = (start.from, size.saturating_sub(start.from));
+            Ok(FileBody { kind: Kind::Directory, path, file: Arc::new(file), at, left })
+        };
+        Ok(crate::pull::blocking(open).await?)
+    }
+
+    fn expected_digest(&self) -> Option<&Digest> {
+        Some(&self.entry.digest)
+    }
+}

@@ -1,0 +1,181 @@
+//! Finds certificates with their keys in a directory. File names don't matter: a key belongs to a certificate with the same
+//! public key in the same directory. So one file may have both, or `shop.crt` and `shop.key` may lie beside each other, or
+//! `fullchain.pem` and `privkey.pem` in a directory of their own as certbot makes them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::pki_types::pem::{self, PemObject as _};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SigningKey};
+use security::tls::Validity;
+use webpki::EndEntityCert;
+
+/// Largest file that is read.
+const MAX_SIZE: u64 = 1 << 20;
+/// Most levels of directories within the directory, and most files.
+const MAX_DEPTH: usize = 4;
+const MAX_FILES: usize = 20_000;
+
+/// A certificate with its key.
+#[derive(Clone, Debug)]
+pub(in crate::visitors) struct Certificate {
+    pub(in crate::visitors) file: PathBuf,
+    /// Host names, also such as `*.example.com`, in lower case.
+    pub(in crate::visitors) names: Vec<String>,
+    pub(in crate::visitors) validity: Validity,
+    pub(in crate::visitors) key: Arc<CertifiedKey>,
+}
+
+impl Certificate {
+    pub(super) fn is_valid(&self, now: u64) -> bool {
+        (self.validity.from..=self.validity.until).contains(&now)
+    }
+}
+
+/// Certificates and keys in one file.
+#[derive(Default)]
+struct PemFile {
+    chain: Vec<CertificateDer<'static>>,
+    keys: Vec<PrivateKeyDer<'static>>,
+}
+
+/// All files below a directory in the order of their names, without hidden ones.
+pub(super) fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    collect(dir, MAX_DEPTH, &mut found)?;
+    Ok(found)
+}
+
+fn collect(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> io::Result<()> {
+    let mut paths: Vec<PathBuf> =
+        fs::read_dir(dir)?.take(MAX_FILES).flatten().map(|entry| entry.path()).collect();
+    paths.sort();
+    let is_hidden =
+        |path: &PathBuf| path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b"."));
+    paths.retain(|path| !is_hidden(path));
+    for path in paths {
+        if !path.is_dir() {
+            found.push(path);
+        } else if depth > 0 && found.len() < MAX_FILES {
+            // A directory that can't be read hides only its own certificates.
+            if let Err(error) = collect(&path, depth - 1, found) {
+                tracing::warn!(%error, "can't read certificates in {}", path.display());
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Reads certificates and keys. The second result has a sentence for each file that can't be used.
+pub(super) fn read(files: &[PathBuf]) -> (Vec<Certificate>, Vec<String>) {
+    let mut dirs: BTreeMap<&Path, Vec<&PathBuf>> = BTreeMap::new();
+    for file in files {
+        dirs.entry(file.parent().unwrap_or(Path::new(""))).or_default().push(file);
+    }
+    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    dirs.values().for_each(|files| read_dir(files, &mut found, &mut problems));
+    (found, problems)
+}
+
+fn read_dir(files: &[&PathBuf], found: &mut Vec<Certificate>, problems: &mut Vec<String>) {
+    let provider = rustls::crypto::ring::default_provider();
+    let (mut chains, mut keys) = (Vec::new(), BTreeMap::new());
+    for file in files {
+        let pem = PemFile::read(file).unwrap_or_else(|why| {
+            problems.push(format!("{}: {why}", file.display()));
+            PemFile::default()
+        });
+        for key in pem.keys {
+            match provider.key_provider.load_private_key(key) {
+                Ok(key) => _ = public_key(&*key).map(|public| keys.insert(public, key.clone())),
+                Err(_) => problems.push(format!(
+                    "{}: this key can't be used; expected an RSA, ECDSA (P-256, P-384) or Ed25519 key",
+                    file.display()
+                )),
+            }
+        }
+        if !pem.chain.is_empty() {
+            chains.push((*file, pem.chain));
+        }
+    }
+    // certbot: `cert.pem` has the same certificate as `fullchain.pem`, without the ones that visitors need to verify it.
+    chains.sort_by_key(|(_, chain)| std::cmp::Reverse(chain.len()));
+    let mut known = BTreeSet::new();
+    for (file, chain) in chains {
+        let Some(own) = chain.first().filter(|own| !known.contains(&own[..])).cloned() else { continue };
+        known.extend(chain.iter().map(|certificate| certificate.to_vec()));
+        match certificate(file, &own, chain, &keys) {
+            Ok(certificate) => found.extend(certificate),
+            Err(why) => problems.push(format!("{}: {why}", file.display())),
+        }
+    }
+}
+
+fn public_key(key: &dyn SigningKey) -> Option<Vec<u8>> {
+    key.public_key().map(|public| public.to_vec())
+}
+
+/// Joins a certificate with its key. None for the certificate of an authority, which has neither key nor host names.
+fn certificate(
+    file: &Path,
+    own: &CertificateDer<'static>,
+    chain: Vec<CertificateDer<'static>>,
+    keys: &BTreeMap<Vec<u8>, Arc<dyn SigningKey>>,
+) -> Result<Option<Certificate>, String> {
+    let parsed = EndEntityCert::try_from(own).map_err(|why| format!("this certificate is damaged: {why}"))?;
+    let names: Vec<String> = parsed.valid_dns_names().map(str::to_ascii_lowercase).collect();
+    let Some(key) = keys.get(&parsed.subject_public_key_info()[..]) else {
+        return if names.is_empty() {
+            Ok(None)
+        } else {
+            Err("its key is not in the same directory".to_owned())
+        };
+    };
+    let validity = Validity::of(own).ok_or("this certificate has no validity period")?;
+    let key = Arc::new(CertifiedKey::new(chain, key.clone()));
+    Ok(Some(Certificate { file: file.to_owned(), names, validity, key }))
+}
+
+impl PemFile {
+    /// Reads a file. Files of other kinds, such as a README, count as empty.
+    fn read(path: &Path) -> Result<PemFile, String> {
+        let failed = |error: io::Error| format!("can't be read: {error}");
+        let metadata = fs::metadata(path).map_err(failed)?;
+        if !metadata.is_file() || metadata.len() > MAX_SIZE {
+            return Ok(PemFile::default());
+        }
+        let bytes = fs::read(path).map_err(failed)?;
+        let chain: Result<Vec<_>, pem::Error> = CertificateDer::pem_slice_iter(&bytes).collect();
+        let keys: Result<Vec<_>, pem::Error> = PrivateKeyDer::pem_slice_iter(&bytes).collect();
+        let has = |text: &[u8]| bytes.windows(text.len()).any(|part| part == text);
+        if keys.as_ref().map_or(true, Vec::is_empty) && has(b"ENCRYPTED") {
+            return Err("the key is encrypted; store it without a password, for root only".to_owned());
+        }
+        let (chain, keys) = (chain.map_err(damage)?, keys.map_err(damage)?);
+        let is_named = path
+            .extension()
+            .is_some_and(|end| ["pem", "crt", "cer", "key"].iter().any(|known| end == *known));
+        if is_named && !has(b"-----BEGIN ") {
+            return Err("this file is not in PEM".to_owned());
+        }
+        if !keys.is_empty()
+            && let Some(warning) = security::readable_secret("certificates", path, &metadata)
+        {
+            tracing::warn!("{warning}");
+        }
+        Ok(PemFile { chain, keys })
+    }
+}
+
+/// Describes an error. The library's own text may have parts of the file.
+fn damage(error: pem::Error) -> String {
+    match error {
+        pem::Error::Base64Decode(_) => "the file is damaged: its base64 is invalid",
+        _ => "the file is damaged: a line with BEGIN or END is missing or invalid",
+    }
+    .to_owned()
+}
