@@ -16,7 +16,7 @@ const LOG_LINES: usize = 80;
 pub struct Gateway {
     daemon: Daemon,
     address: SocketAddr,
-    visitors: [SocketAddr; 2],
+    ingress: [SocketAddr; 2],
     _env: TestEnv,
 }
 
@@ -29,7 +29,7 @@ impl Gateway {
         Gateway::start_at(addresses, env, cluster, marathon, flags)
     }
 
-    /// Like [`Gateway::start`], with addresses for operators, and for visitors over HTTP and HTTPS. The last two have the
+    /// Like [`Gateway::start`], with addresses for operators, and for ingress over HTTP and HTTPS. The last two have the
     /// same IP.
     #[track_caller]
     pub fn start_at(
@@ -51,7 +51,7 @@ impl Gateway {
             assert!(daemon.runs(), "{}", daemon.log());
             Request::new("GET", "/").send(address).ok()
         });
-        Gateway { daemon, address, visitors: [http, https], _env: env }
+        Gateway { daemon, address, ingress: [http, https], _env: env }
     }
 
     /// Its address for operators.
@@ -59,9 +59,9 @@ impl Gateway {
         self.address
     }
 
-    /// Its addresses for visitors, over HTTP and HTTPS.
-    pub fn visitors(&self) -> [SocketAddr; 2] {
-        self.visitors
+    /// Its ingress addresses, over HTTP and HTTPS.
+    pub fn ingress_addresses(&self) -> [SocketAddr; 2] {
+        self.ingress
     }
 
     /// Its log.

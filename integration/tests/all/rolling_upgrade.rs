@@ -102,7 +102,7 @@ fn request_version(to: SocketAddr, path: &str) -> Result<String, String> {
     if is_good { Ok(version) } else { Err(format!("{} '{version}'", reply.status)) }
 }
 
-/// What stands between visitors and the app.
+/// What stands between clients and the app.
 struct Balancing {
     address: SocketAddr,
     /// Its logs, for a failure. It runs until this is dropped.
@@ -127,7 +127,7 @@ fn upgrade(labels: Value, start_balancing: impl FnOnce(&Cluster, &Marathon) -> B
     let before = marathon.wait_healthy("web", 4);
 
     let Balancing { address, logs } = start_balancing(&cluster, &marathon);
-    eventually("the app has visitors", || request_version(address, "/cgi-bin/version?0").ok());
+    eventually("the app has clients", || request_version(address, "/cgi-bin/version?0").ok());
     let load = Load::start(address);
     marathon.send("PUT", "/v2/apps/web", &json!({"env": {"VERSION": "two"}})).expect(200);
     let after = marathon.wait_healthy("web", 4);
@@ -170,6 +170,6 @@ fn a_rolling_upgrade_behind_the_gateway_loses_no_request() {
     let labels = json!({"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": HOST, "TEPUI_DRAIN_DELAY": "0"});
     upgrade(labels, |cluster, marathon| {
         let gateway = Gateway::start(cluster, marathon, &[]);
-        Balancing { address: gateway.visitors()[0], logs: Box::new(move || gateway.log()) }
+        Balancing { address: gateway.ingress_addresses()[0], logs: Box::new(move || gateway.log()) }
     });
 }

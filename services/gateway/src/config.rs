@@ -13,8 +13,8 @@ use security::{AuthHeader, BadFile, GuardSettings, TlsSettings};
 use serving::Pages;
 use serving::address::{hostname_flag, ip_flag};
 
+use crate::ingress::IngressSettings;
 use crate::proxy::{MAX_RESPONSE_TIMEOUT, TrustedProxies};
-use crate::visitors::VisitorsSettings;
 
 /// Configuration of a [`Gateway`](crate::Gateway).
 #[derive(Debug)]
@@ -55,7 +55,7 @@ pub struct Config {
     pub(crate) trusted_services: Vec<Path>,
     /// Timeout for apps to begin a response.
     pub(crate) response_timeout: Duration,
-    pub(crate) visitors: Option<VisitorsSettings>,
+    pub(crate) ingress: Option<IngressSettings>,
 }
 
 /// Address of a server that a flag names.
@@ -69,8 +69,8 @@ pub struct ServerAddress {
 impl Config {
     /// Also serves apps at an address that containers reach, besides a loopback address in `--visitors_address`.
     pub fn serve_containers_at(&mut self, ip: IpAddr) {
-        if let Some(visitors) = &mut self.visitors {
-            visitors.second_ip = Some(ip);
+        if let Some(ingress) = &mut self.ingress {
+            ingress.second_ip = Some(ip);
         }
     }
 
@@ -105,7 +105,7 @@ impl Config {
             trusted_proxies: trusted_proxies(values)?,
             trusted_services: trusted_services(values)?,
             response_timeout: response_timeout(values)?,
-            visitors: VisitorsSettings::from_flags(values)?,
+            ingress: IngressSettings::from_flags(values)?,
             tls,
         })
     }
@@ -203,7 +203,7 @@ mod tests {
         assert_eq!((config.ip.is_loopback(), config.port, config.needs_login), (true, 8000, false));
         assert_eq!(config.master, "127.0.0.1:5050".parse().unwrap());
         assert_eq!(config.token_lifetime, Duration::from_secs(432_000));
-        assert!(config.marathon.is_none() && config.visitors.is_none() && config.console.is_none());
+        assert!(config.marathon.is_none() && config.ingress.is_none() && config.console.is_none());
     }
 
     #[test]

@@ -4,7 +4,7 @@ use model::flags::FlagType::{Duration, Number, Path, Text};
 use model::flags::{Flag, option, switch};
 use model::shared_flags::{CLUSTER, IP, MASTER, credentials};
 
-use crate::visitors;
+use crate::ingress;
 
 /// Flags for operators.
 const OPERATORS: &[Flag] = &[
@@ -75,7 +75,7 @@ const OPERATORS: &[Flag] = &[
 ];
 
 /// Flags of `tepui gateway`.
-pub const FLAGS: &[Flag] = &joined::<{ OPERATORS.len() + visitors::FLAGS.len() }>(OPERATORS, visitors::FLAGS);
+pub const FLAGS: &[Flag] = &joined::<{ OPERATORS.len() + ingress::FLAGS.len() }>(OPERATORS, ingress::FLAGS);
 
 const fn joined<const N: usize>(first: &[Flag], second: &[Flag]) -> [Flag; N] {
     let (mut all, mut at) = ([first[0]; N], 0);
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn each_flag_is_there_once() {
         let names: BTreeSet<&str> = FLAGS.iter().map(|flag| flag.name).collect();
-        assert_eq!(names.len(), OPERATORS.len() + visitors::FLAGS.len());
+        assert_eq!(names.len(), OPERATORS.len() + ingress::FLAGS.len());
         assert!(names.contains("token_key") && names.contains("visitors_http_port"));
     }
 }

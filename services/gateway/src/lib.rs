@@ -1,9 +1,9 @@
-//! One address for people, scripts and visitors: the gateway passes requests on to masters, schedulers, agents and apps.
+//! One address for operators and for clients of apps: the gateway passes requests on to masters, schedulers, agents and apps.
 //!
 //! ```text
 //!   operators ──▶ operators (login, Admin Router's routes, console) ──┐
 //!                                                                     ├──▶ proxy ──▶ masters, schedulers, apps
-//!   visitors ───▶ visitors (apps by host name and path) ──────────────┘
+//!   clients ────▶ ingress (apps by host name and path) ───────────────┘
 //! ```
 //!
 //! Both learn about tasks from the live view in [`discovery`]. All connections are served by [`serving::server`], on threads
@@ -13,6 +13,7 @@
 
 mod config;
 mod flags;
+mod ingress;
 mod metrics;
 mod operators;
 mod paths;
@@ -20,7 +21,6 @@ mod proxy;
 mod service;
 #[cfg(test)]
 mod test_servers;
-mod visitors;
 
 pub use config::Config;
 pub use flags::FLAGS;

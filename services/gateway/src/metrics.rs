@@ -7,8 +7,8 @@ use discovery::DirectoryWatch;
 use serving::metrics::{Descriptions, Snapshot, add_process};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::ingress;
 use crate::proxy::ReverseProxy;
-use crate::visitors;
 
 const OWN: &Descriptions = &[
     ("gateway/uptime_secs", "Seconds since the start of this gateway."),
@@ -21,8 +21,8 @@ const OWN: &Descriptions = &[
     ("gateway/*/websockets", "Open WebSockets and other upgraded connections."),
 ];
 
-/// A snapshot to which the ports for visitors add their metrics, and the way back.
-pub(crate) type VisitorsRequest = (Snapshot, oneshot::Sender<Snapshot>);
+/// A snapshot to which the ingress ports add their metrics, and the way back.
+pub(crate) type IngressMetricsRequest = (Snapshot, oneshot::Sender<Snapshot>);
 
 /// Sources of the metrics.
 #[derive(Debug)]
@@ -31,8 +31,8 @@ pub(crate) struct Metrics {
     pub directory: Arc<DirectoryWatch>,
     /// Names of the proxies as in the metrics' keys.
     pub proxies: Vec<(&'static str, ReverseProxy)>,
-    /// None without ports for visitors.
-    pub visitors: Option<mpsc::Sender<VisitorsRequest>>,
+    /// None without ingress ports.
+    pub ingress: Option<mpsc::Sender<IngressMetricsRequest>>,
 }
 
 impl Metrics {
@@ -51,10 +51,10 @@ impl Metrics {
             all.gauge_count(format!("gateway/{name}/idle_connections"), now.idle_connections);
             all.gauge_count(format!("gateway/{name}/websockets"), now.upgrades);
         }
-        let Some(visitors) = &self.visitors else { return all };
+        let Some(ingress) = &self.ingress else { return all };
         let (reply, answer) = oneshot::channel();
         // Both fail only while the gateway ends.
-        if visitors.send((all.clone(), reply)).await.is_err() {
+        if ingress.send((all.clone(), reply)).await.is_err() {
             return all;
         }
         answer.await.unwrap_or(all)
@@ -62,7 +62,7 @@ impl Metrics {
 
     /// The metrics in Prometheus' text format.
     pub(crate) async fn prometheus(&self) -> String {
-        let descriptions: Vec<_> = visitors::METRICS.iter().chain(OWN).copied().collect();
+        let descriptions: Vec<_> = ingress::METRICS.iter().chain(OWN).copied().collect();
         self.snapshot().await.prometheus(&descriptions)
     }
 }

@@ -8,8 +8,8 @@ use serving::server::{ConnectionHandle, RequestBody, ServerLimits, listen, serve
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
+use crate::ingress::UpstreamLoad;
 use crate::proxy::Upstream;
-use crate::visitors::UpstreamLoad;
 
 pub(crate) fn upstream(address: SocketAddr) -> Upstream {
     Upstream {

@@ -1,4 +1,4 @@
-//! Benchmark of the gateway's door for visitors: requests per second and latency, compared with nginx and haproxy as
+//! Benchmark of the gateway's ingress: requests per second and latency, compared with nginx and haproxy as
 //! reverse proxies for the same app. All three keep their connections open, use as many threads as there are processors,
 //! and share the processors with the client and with the app.
 
@@ -56,7 +56,7 @@ pub fn run(figures: &mut Figures) -> Result<()> {
     let gateway = Gateway::start_at(addresses, TestEnv::new(), &cluster, &marathon, &[directory]);
     let nginx = start_nginx(&dir, app, &certificate)?;
     let haproxy = start_haproxy(&dir, app, &certificate)?;
-    let doors = gateway.visitors().map(|door| door.port());
+    let doors = gateway.ingress_addresses().map(|door| door.port());
 
     let script = dir.join("pause.lua");
     let pause = format!("calls <= {CLIENTS} and {PAUSE_SECONDS} * 1000 or 0");
@@ -163,7 +163,7 @@ defaults
     timeout connect 5s
     timeout client 30s
     timeout server 30s
-frontend visitors
+frontend ingress
     bind 127.0.0.1:{http}
     bind 127.0.0.1:{https} ssl crt {}
     http-request set-header X-Forwarded-Proto %[ssl_fc,iif(https,http)]

@@ -97,7 +97,7 @@ pub fn start_gateway(flags: &Flags, work: &Path, servers: &Servers<'_>) -> Resul
         }
         let started = Gateway::start(console::with_gateway_console(config, &values)?);
         started.map_err(|error| {
-            let index = usize::from(matches!(error, gateway::GatewayError::Visitors(_)));
+            let index = usize::from(matches!(error, gateway::GatewayError::Ingress(_)));
             StartError::new(error, index)
         })
     })

@@ -35,7 +35,7 @@ pub struct Config {
     pub max_health_checks: usize,
     /// The web console, which serves all paths below `/ui/`.
     pub console: Option<Pages>,
-    /// The gateway's address for visitors, once it is known, in a cluster whose host names no DNS server knows.
+    /// The gateway's ingress address, once it is known, in a cluster whose host names no DNS server knows.
     pub gateway: Arc<OnceLock<SocketAddr>>,
 }
 

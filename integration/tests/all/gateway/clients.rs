@@ -95,12 +95,12 @@ fn a_page_works_on_both_ports_and_cannot_use_the_operators_session() {
     });
     start_apps(&fixture.marathon, &[("echo", labels)]);
     fixture.wait_for("/service/echo/");
-    let (operators, [visitors, _]) = (fixture.gateway.address(), fixture.gateway.visitors());
+    let (operators, [ingress, _]) = (fixture.gateway.address(), fixture.gateway.ingress_addresses());
     let mut command = pdeathsig_command("node");
     command.arg(script("browser/websocket.js")).arg(clients.join("browser"));
-    command.arg(format!("MAP echo.example {}", visitors.ip())).args(LOGIN);
+    command.arg(format!("MAP echo.example {}", ingress.ip())).args(LOGIN);
     command.arg(format!("http://{operators}/service/echo/page"));
-    command.arg(format!("http://echo.example:{}/page", visitors.port()));
+    command.arg(format!("http://echo.example:{}/page", ingress.port()));
     let mut browser = ThirdPartyClient::start(&mut command, &fixture.cluster);
     browser.wait_for_event("done");
     let failed = browser

@@ -1,9 +1,9 @@
-//! `tepui gateway`: the door for operators with Admin Router's routes, and the one for visitors of apps.
+//! `tepui gateway`: the operators' port with Admin Router's routes, and ingress.
 
 mod acme;
 mod clients;
+mod ingress;
 mod operators;
-mod visitors;
 
 use std::fs;
 use std::net::SocketAddr;

@@ -29,7 +29,7 @@ struct TeamCluster {
 }
 
 impl TeamCluster {
-    /// Starts all servers. The gateway has these addresses for operators and visitors, and the master these flags.
+    /// Starts all servers. The gateway has these addresses for operators and ingress, and the master these flags.
     fn start(gateway: ([SocketAddr; 3], TestEnv), master_flags: &[String]) -> TeamCluster {
         let mut cluster = Cluster::empty(Options::default());
         let file = |name: &str, text: &str| {

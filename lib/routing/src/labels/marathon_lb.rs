@@ -13,7 +13,7 @@ pub(super) const PREFIX: &str = "HAPROXY_";
 /// Label in which Marathon lists the service ports of a task's app; 0 for a port without TCP.
 pub(super) const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
 
-/// Most rounds of a password's hash. More would take too long for each new visitor.
+/// Most rounds of a password's hash. More would take too long for each new client.
 const MAX_ROUNDS: u32 = 100_000;
 
 /// The labels of one port.

@@ -1,4 +1,4 @@
-//! Reads from the labels of a task how visitors reach its app. Load balancers of other projects have defined them:
+//! Reads from the labels of a task how clients reach its app. Load balancers of other projects have defined them:
 //! marathon-lb (`HAPROXY_0_VHOST`) and Traefik (`traefik.http.routers.web.rule`).
 //!
 //! A label that can't be applied closes its route. Ignoring it could open an app to everyone, since it may have asked for a
@@ -40,7 +40,7 @@ pub struct Exposures {
     pub excess: Option<String>,
 }
 
-/// A port of an app that visitors reach by host names and paths.
+/// A port of an app that clients reach by host names and paths.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Exposure {
     pub hosts: Vec<HostPattern>,
@@ -66,7 +66,7 @@ pub enum EntryPoints {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteOptions {
     pub redirects_to_https: bool,
-    /// Whether all requests of a visitor go to the same instance, as long as it is healthy.
+    /// Whether all requests of a client go to the same instance, as long as it is healthy.
     pub is_sticky: bool,
     pub login: Option<Login>,
     /// Clients that may send requests; empty for all.

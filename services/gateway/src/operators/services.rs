@@ -16,8 +16,8 @@ use tokio::sync::watch;
 
 use super::servers::Server;
 use crate::config::ServerAddress;
+use crate::ingress::UpstreamLoad;
 use crate::proxy::Upstream;
-use crate::visitors::UpstreamLoad;
 
 /// Shortest time between two versions of the table.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);

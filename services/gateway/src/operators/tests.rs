@@ -93,7 +93,7 @@ async fn start(master: SocketAddr, flags: &[(&str, &str)]) -> SocketAddr {
         started: Instant::now(),
         directory: Arc::new(watch),
         proxies: vec![("servers", servers.clone())],
-        visitors: None,
+        ingress: None,
     };
     let grants = GrantsCopy::default();
     tokio::spawn(grants.clone().follow(HttpClient::new(), config.master.detector(Duration::ZERO).leader()));
@@ -297,7 +297,7 @@ async fn the_console_has_the_users_of_the_gateway() {
     let console = Pages::new().route("/ui/{*page}", axum::routing::get(login));
     let config = Config::from_flags(&values, HttpClient::new()).unwrap().with_console(console);
     let gateway = crate::Gateway::start(config).unwrap();
-    assert!(gateway.address().ip().is_loopback() && gateway.visitors() == [None, None]);
+    assert!(gateway.address().ip().is_loopback() && gateway.ingress_addresses() == [None, None]);
     let response = send(gateway.address(), &["GET / HTTP/1.1"], "").await;
     assert!(response.contains("\nlocation: /ui/\n"), "{response}");
     let response = send(gateway.address(), &["GET /ui/apps HTTP/1.1"], "").await;

@@ -17,7 +17,7 @@ use super::connection::{Connection, SendError};
 use super::error::{ProxyError, UpstreamError};
 use super::private::PrivatePool;
 use super::{ReverseProxy, Upstream, lost_host};
-use crate::visitors::OpenRequest;
+use crate::ingress::OpenRequest;
 
 /// After this time no further upstream server is tried.
 const MAX_SEARCH: Duration = Duration::from_secs(10);

@@ -14,7 +14,7 @@ use serving::server::RequestBody;
 use tokio::time::{Sleep, sleep};
 
 use super::connection::Connection;
-use crate::visitors::OpenRequest;
+use crate::ingress::OpenRequest;
 
 /// How long a body waits for `100 Continue`. Some servers never send it, and most clients wait no longer either.
 const CONTINUE_TIMEOUT: Duration = Duration::from_secs(1);

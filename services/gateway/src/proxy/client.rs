@@ -8,7 +8,7 @@ use security::TlsPeer;
 use serving::server::ConnectionHandle;
 
 use super::headers::{FORWARDED_FOR, FORWARDED_PROTO};
-use crate::visitors::AllowedNetwork;
+use crate::ingress::AllowedNetwork;
 
 /// The client of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -35,7 +35,7 @@ pub(super) enum UpstreamError {
     Late(Duration),
 }
 
-/// In the extensions of a response of the proxy itself: the cause, with addresses that visitors should not see.
+/// In the extensions of a response of the proxy itself: the cause, with addresses that clients should not see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FailureCause(pub String);
 

@@ -28,7 +28,7 @@ use security::ClientTls;
 use serving::body::Body;
 use serving::server::{ConnectionHandle, RequestBody, Workers};
 
-use crate::visitors::UpstreamLoad;
+use crate::ingress::UpstreamLoad;
 use body::OutgoingBody;
 use error::ProxyError;
 use pool::Pool;

@@ -20,10 +20,10 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use crate::config::Config;
-use crate::metrics::{Metrics, VisitorsRequest};
+use crate::ingress::{ChallengeRelay, Ingress, IngressError};
+use crate::metrics::{IngressMetricsRequest, Metrics};
 use crate::operators::{Operators, Parts};
 use crate::proxy::{ProxySettings, ReverseProxy};
-use crate::visitors::{ChallengeRelay, Visitors, VisitorsError};
 
 /// Interval at which the master is asked for virtual addresses.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
@@ -43,9 +43,9 @@ pub enum GatewayError {
     Secret(#[from] SecretError),
     #[error("can't start threads for connections")]
     Threads(#[source] io::Error),
-    /// The ports for visitors can't be opened, or have ended.
+    /// The ingress ports can't be opened, or have ended.
     #[error(transparent)]
-    Visitors(#[from] VisitorsError),
+    Ingress(#[from] IngressError),
     /// A background task ended that never should.
     #[error("a part of the gateway ended unexpectedly; start this process again")]
     Ended,
@@ -58,7 +58,7 @@ pub struct Gateway {
     /// Dropping it ends the port for operators.
     end: oneshot::Sender<()>,
     server: JoinSet<()>,
-    visitors: VisitorsPorts,
+    ingress: IngressPorts,
     _directory: Arc<DirectoryWatch>,
     _watched_files: JoinSet<()>,
 }
@@ -98,20 +98,20 @@ impl Gateway {
         ));
         let [servers, services, apps] = start_proxies(&config, &workers, client_tls)?;
         let mut proxies = vec![("servers", servers.clone()), ("services", services.clone())];
-        let mut visitors = VisitorsPorts::default();
-        if let Some(settings) = config.visitors.take() {
+        let mut ingress = IngressPorts::default();
+        if let Some(settings) = config.ingress.take() {
             proxies.push(("apps", apps.clone()));
-            let started = Visitors::start(settings, apps, relay.clone(), directory.directory())?;
+            let started = Ingress::start(settings, apps, relay.clone(), directory.directory())?;
             if let Some(ChallengeRelay { client, leader }) = relay {
                 watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
             }
-            visitors = VisitorsPorts::new(started);
+            ingress = IngressPorts::new(started);
         }
         let metrics = Metrics {
             started: Instant::now(),
             directory: directory.clone(),
             proxies,
-            visitors: visitors.metrics.take(),
+            ingress: ingress.metrics.take(),
         };
         let parts = Parts {
             guard,
@@ -143,7 +143,7 @@ impl Gateway {
         let mut server = JoinSet::new();
         server.spawn(serve_on(workers, listener, tls, limits, handler, ended));
         tracing::info!(%address, "listening");
-        Ok(Gateway { address, end, server, visitors, _directory: directory, _watched_files: watched_files })
+        Ok(Gateway { address, end, server, ingress, _directory: directory, _watched_files: watched_files })
     }
 
     /// Address for operators, with the actual port.
@@ -151,15 +151,15 @@ impl Gateway {
         self.address
     }
 
-    /// Addresses for visitors, for HTTP and HTTPS.
-    pub fn visitors(&self) -> [Option<SocketAddr>; 2] {
-        self.visitors.addresses
+    /// Ingress addresses, for HTTP and HTTPS.
+    pub fn ingress_addresses(&self) -> [Option<SocketAddr>; 2] {
+        self.ingress.addresses
     }
 
     /// Waits until a background task fails. Returns the reason.
     pub async fn ended(&mut self) -> GatewayError {
         tokio::select! {
-            Some(ended) = self.visitors.running.join_next() => match ended {
+            Some(ended) = self.ingress.running.join_next() => match ended {
                 Ok(Some(why)) => why.into(),
                 _ => GatewayError::Ended,
             },
@@ -167,36 +167,36 @@ impl Gateway {
         }
     }
 
-    /// Stops it. Running requests of visitors have `--visitors_drain_timeout` to finish.
+    /// Stops it. Running ingress requests have `--visitors_drain_timeout` to finish.
     pub async fn stop(mut self) {
-        drop((self.end, self.visitors.end));
+        drop((self.end, self.ingress.end));
         while self.server.join_next().await.is_some() {}
-        while self.visitors.running.join_next().await.is_some() {}
+        while self.ingress.running.join_next().await.is_some() {}
     }
 }
 
-/// The open ports for visitors, if there are any.
+/// The open ingress ports, if there are any.
 #[derive(Debug, Default)]
-struct VisitorsPorts {
+struct IngressPorts {
     /// For HTTP and HTTPS.
     addresses: [Option<SocketAddr>; 2],
     /// Dropping it closes them.
     end: Option<oneshot::Sender<()>>,
-    metrics: Option<mpsc::Sender<VisitorsRequest>>,
+    metrics: Option<mpsc::Sender<IngressMetricsRequest>>,
     /// Returns the reason if they fail.
-    running: JoinSet<Option<VisitorsError>>,
+    running: JoinSet<Option<IngressError>>,
 }
 
-impl VisitorsPorts {
-    fn new(visitors: Visitors) -> VisitorsPorts {
+impl IngressPorts {
+    fn new(ingress: Ingress) -> IngressPorts {
         let ((metrics, requests), (end, ended)) = (mpsc::channel(1), oneshot::channel());
-        let (addresses, mut running) = (visitors.addresses(), JoinSet::new());
-        running.spawn(run_visitors(visitors, requests, ended));
-        VisitorsPorts { addresses, end: Some(end), metrics: Some(metrics), running }
+        let (addresses, mut running) = (ingress.addresses(), JoinSet::new());
+        running.spawn(run_ingress(ingress, requests, ended));
+        IngressPorts { addresses, end: Some(end), metrics: Some(metrics), running }
     }
 }
 
-/// Creates the proxies for masters and schedulers, for services, and for the apps of visitors.
+/// Creates the proxies for masters and schedulers, for services, and for ingress.
 fn start_proxies(
     config: &Config,
     workers: &Workers,
@@ -243,17 +243,17 @@ fn warn_of_passwords(config: &Config, guard: &RequestGuard) {
     }
 }
 
-/// Owns the ports for visitors: waits for their end, and adds their metrics.
-async fn run_visitors(
-    mut visitors: Visitors,
-    mut requests: mpsc::Receiver<VisitorsRequest>,
+/// Owns the ingress ports: waits for their end, and adds their metrics.
+async fn run_ingress(
+    mut ingress: Ingress,
+    mut requests: mpsc::Receiver<IngressMetricsRequest>,
     mut ended: oneshot::Receiver<()>,
-) -> Option<VisitorsError> {
+) -> Option<IngressError> {
     loop {
         tokio::select! {
-            why = visitors.ended() => return Some(why),
+            why = ingress.ended() => return Some(why),
             Some((mut all, reply)) = requests.recv() => {
-                visitors.add_metrics(&mut all);
+                ingress.add_metrics(&mut all);
                 // The client may have gone.
                 let _ = reply.send(all);
             }
@@ -261,6 +261,6 @@ async fn run_visitors(
             _ = &mut ended => break,
         }
     }
-    visitors.stop().await;
+    ingress.stop().await;
     None
 }

@@ -14,7 +14,7 @@ use crate::logic::spec::Spec;
 type Labels = BTreeMap<String, String>;
 
 /// Host names and virtual addresses of an app. A host name has a `url` or a `command` that leads to the app, a named
-/// virtual address its `ip`. `gateway` is the gateway's address for visitors in a cluster whose host names no DNS server
+/// virtual address its `ip`. `gateway` is the gateway's ingress address in a cluster whose host names no DNS server
 /// knows, and `known` has the virtual addresses of the cluster.
 pub fn addresses(
     spec: &Spec,

@@ -195,7 +195,7 @@ impl SharedCluster {
 
     /// The page that the ingress serves for a host name.
     pub fn page(&self, host: &str) -> Option<String> {
-        let ingress: SocketAddr = self.gateway.visitors()[0];
+        let ingress: SocketAddr = self.gateway.ingress_addresses()[0];
         let reply = Request::new("GET", "/").header("Host", host).send(ingress).ok()?;
         (reply.status == 200).then(|| reply.text().trim().to_owned())
     }

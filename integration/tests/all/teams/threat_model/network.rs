@@ -63,7 +63,7 @@ fn containers_reach_their_team_the_outside_and_what_is_exposed() {
 
     let (own, _) = addresses(&cluster, "/shop/web");
     let (vault, vault_ports) = addresses(&cluster, "/bank/vault");
-    let ingress = cluster.gateway.visitors()[0].to_string();
+    let ingress = cluster.gateway.ingress_addresses()[0].to_string();
     let others = [vip("shop-web"), vip("bank-rates"), "web-shop.marathon.mesos".to_owned(), ingress.clone()];
     wait_until_reached(&cluster, &[&own[..], &others, &[cluster.outside().ip.to_string()]].concat());
     let through_ingress = format!("wget -qO- --header 'Host: bank.example' http://{ingress}");

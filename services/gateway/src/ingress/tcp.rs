@@ -151,9 +151,9 @@ async fn accept(port: u16, listener: TcpListener, accepted: mpsc::Sender<Accepte
     }
 }
 
-/// Connects a visitor with an instance until both have ended.
-async fn pass_on(mut visitor: TcpStream, peer: SocketAddr, proxy_protocol: ProxyProtocol, route: Arc<Route>) {
-    if proxy_protocol.read_client(&mut visitor, peer).await.is_none() {
+/// Connects a client with an instance until both have ended.
+async fn pass_on(mut client: TcpStream, peer: SocketAddr, proxy_protocol: ProxyProtocol, route: Arc<Route>) {
+    if proxy_protocol.read_client(&mut client, peer).await.is_none() {
         return;
     }
     for instance in route.instances.choose(std::iter::empty()) {
@@ -161,8 +161,8 @@ async fn pass_on(mut visitor: TcpStream, peer: SocketAddr, proxy_protocol: Proxy
         match connect(instance.address).await {
             Ok(mut app) => {
                 // Without this option the connection is only slower.
-                let _ = visitor.set_nodelay(true);
-                if let Err(error) = tokio::io::copy_bidirectional(&mut visitor, &mut app).await {
+                let _ = client.set_nodelay(true);
+                if let Err(error) = tokio::io::copy_bidirectional(&mut client, &mut app).await {
                     tracing::debug!(app = route.app, %error, "a connection broke");
                 }
                 return;

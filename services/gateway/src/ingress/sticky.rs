@@ -1,4 +1,4 @@
-//! Cookies by which visitors come back to the same instance of an app.
+//! Cookies by which clients come back to the same instance of an app.
 
 use http::HeaderMap;
 use http::header::{CACHE_CONTROL, HeaderValue, SET_COOKIE};

@@ -88,7 +88,7 @@ impl CertificateStore {
             }
             Ok(Arc::new(CertificateTable::new(all)))
         };
-        Ok(CertificateStore(Arc::new(HotReload::load("certificates for visitors", files, read)?)))
+        Ok(CertificateStore(Arc::new(HotReload::load("ingress certificates", files, read)?)))
     }
 
     pub(super) fn now(&self) -> Arc<CertificateTable> {

@@ -1,4 +1,4 @@
-//! TLS configuration for visitors, with a certificate for each host name.
+//! TLS configuration of the ingress, with a certificate for each host name.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use super::CertificateStore;
-use crate::visitors::acme::{ALPN_CHALLENGE, Challenges};
+use crate::ingress::acme::{ALPN_CHALLENGE, Challenges};
 
 /// Chooses the certificate of each connection.
 struct CertificateResolver {
@@ -37,7 +37,7 @@ impl ResolvesServerCert for CertificateResolver {
 }
 
 /// Creates the configuration of the HTTPS port. It stays the same when certificates change.
-pub(in crate::visitors) fn server_config(
+pub(in crate::ingress) fn server_config(
     store: CertificateStore,
     challenges: Challenges,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
@@ -47,7 +47,7 @@ pub(in crate::visitors) fn server_config(
     let resolver = CertificateResolver { store, challenges, self_signed };
     let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), ALPN_CHALLENGE.to_vec()];
-    // Returning visitors save a round trip.
+    // Returning clients save a round trip.
     config.ticketer = rustls::crypto::ring::Ticketer::new()?;
     Ok(Arc::new(config))
 }

@@ -1,9 +1,9 @@
-//! Flags about visitors.
+//! Ingress flags.
 
 use model::flags::FlagType::{Duration, Number, Path, Text};
 use model::flags::{Flag, option, switch};
 
-/// Flags of `tepui gateway` about visitors.
+/// Flags of `tepui gateway` for ingress.
 pub(crate) const FLAGS: &[Flag] = &[
     option(
         "visitors_http_port",
@@ -12,7 +12,7 @@ pub(crate) const FLAGS: &[Flag] = &[
          traefik.http.routers.…), usually 80; 0 takes any. Without it there is no such port.",
     ),
     option("visitors_https_port", Number, "The same with HTTPS, usually 443; 0 takes any."),
-    Flag::new("visitors_address", Text, Some("0.0.0.0"), "IP address of the ports for visitors."),
+    Flag::new("visitors_address", Text, Some("0.0.0.0"), "IP address of the ingress ports."),
     Flag::new(
         "visitors_group",
         Text,

@@ -14,10 +14,10 @@ use routing::claims::{CREATED_LABEL, Claim as Name, Kind, Standing, TaskClaims};
 
 use super::RoutingTable;
 use super::claims::{AppClaims, Claim, Claims, Place};
-use crate::visitors::instances::Instance;
-use crate::visitors::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
+use crate::ingress::instances::Instance;
+use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
 
-/// How long an app without any task keeps its routes, whose visitors get 503: it may start again.
+/// How long an app without any task keeps its routes, whose clients get 503: it may start again.
 const ABSENCE: Duration = Duration::from_secs(600);
 /// Most routes of all apps of a team. The master limits their names, but many apps may repeat the same ones.
 const MAX_TEAM_ROUTES: usize = 20_000;
@@ -54,11 +54,11 @@ type Tasks<'a> = Vec<(&'a TaskKey, &'a Task)>;
 
 /// Makes one table after the other. It remembers which app was first, and the load of all instances.
 #[derive(Debug)]
-pub(in crate::visitors) struct TableBuilder {
+pub(in crate::ingress) struct TableBuilder {
     /// Apps of this group get routes.
     group: String,
     /// Ports that apps may open.
-    pub(in crate::visitors) allowed_ports: Ranges,
+    pub(in crate::ingress) allowed_ports: Ranges,
     apps: BTreeMap<AppId, App>,
     next_number: u64,
     instances: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
@@ -69,7 +69,7 @@ pub(in crate::visitors) struct TableBuilder {
 }
 
 impl TableBuilder {
-    pub(in crate::visitors) fn new(group: String) -> TableBuilder {
+    pub(in crate::ingress) fn new(group: String) -> TableBuilder {
         TableBuilder {
             group,
             allowed_ports: Ranges::default(),
@@ -82,7 +82,7 @@ impl TableBuilder {
     }
 
     /// Makes a table; none if it would be the same as the last one.
-    pub(in crate::visitors) fn build(&mut self, directory: &Directory, now: Instant) -> Option<RoutingTable> {
+    pub(in crate::ingress) fn build(&mut self, directory: &Directory, now: Instant) -> Option<RoutingTable> {
         let (tasks, hash) = exposed_tasks(directory);
         let apps = self.apps.len();
         self.apps.retain(|id, app| {

@@ -1,4 +1,4 @@
-//! Answers the requests of visitors: finds the app by host name and path, and passes the request on to one of its
+//! Answers ingress requests: finds the app by host name and path, and passes the request on to one of its
 //! instances.
 
 use std::collections::BTreeSet;
@@ -21,7 +21,7 @@ use super::sticky;
 use crate::paths;
 use crate::proxy::{ClientInfo, FailureCause, ReverseProxy, Upstream, UsedUpstream};
 
-/// When visitors should try again if an app has no healthy instance, in seconds.
+/// When clients should try again if an app has no healthy instance, in seconds.
 const RETRY_SECONDS: &str = "5";
 /// Longest `Host`, with room for a port. A route is looked up for each of its domains.
 const MAX_HOST: usize = 300;

@@ -22,12 +22,12 @@ const MAX_FILES: usize = 20_000;
 
 /// A certificate with its key.
 #[derive(Clone, Debug)]
-pub(in crate::visitors) struct Certificate {
-    pub(in crate::visitors) file: PathBuf,
+pub(in crate::ingress) struct Certificate {
+    pub(in crate::ingress) file: PathBuf,
     /// Host names, also such as `*.example.com`, in lower case.
-    pub(in crate::visitors) names: Vec<String>,
-    pub(in crate::visitors) validity: Validity,
-    pub(in crate::visitors) key: Arc<CertifiedKey>,
+    pub(in crate::ingress) names: Vec<String>,
+    pub(in crate::ingress) validity: Validity,
+    pub(in crate::ingress) key: Arc<CertifiedKey>,
 }
 
 impl Certificate {
@@ -102,7 +102,7 @@ fn read_dir(files: &[&PathBuf], found: &mut Vec<Certificate>, problems: &mut Vec
             chains.push((*file, pem.chain));
         }
     }
-    // certbot: `cert.pem` has the same certificate as `fullchain.pem`, without the ones that visitors need to verify it.
+    // certbot: `cert.pem` has the same certificate as `fullchain.pem`, without the ones that clients need to verify it.
     chains.sort_by_key(|(_, chain)| std::cmp::Reverse(chain.len()));
     let mut known = BTreeSet::new();
     for (file, chain) in chains {

@@ -158,7 +158,7 @@ fn only_healthy_instances_get_new_requests() {
     assert_eq!(cluster.found("shop.example/"), "web 1000,3000");
     cluster.update("3", Running, Some(false));
     cluster.update("1", Killing, None);
-    // Visitors get 503 instead of 404, also some minutes after the last task has ended.
+    // Clients get 503 instead of 404, also some minutes after the last task has ended.
     assert_eq!(cluster.found("shop.example/"), "web ");
     for id in ["1", "2", "3"] {
         cluster.update(id, Finished, None);

@@ -1,4 +1,4 @@
-//! The door for visitors: apps by host name and path from their labels, and certificates from files.
+//! Ingress: apps by host name and path from their labels, and certificates from files.
 
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -43,7 +43,7 @@ fn apps_are_found_by_the_host_names_and_paths_in_their_labels() {
             ("inner", json!({"HAPROXY_GROUP": "internal", "HAPROXY_0_VHOST": "inner.example"})),
         ],
     );
-    let at = gateway.visitors()[0];
+    let at = gateway.ingress_addresses()[0];
     for (host, path, app) in [
         ("shop.example", "/", "shop"),
         ("WWW.Shop.Example:8080", "/list?page=2", "shop"),
@@ -55,7 +55,7 @@ fn apps_are_found_by_the_host_names_and_paths_in_their_labels() {
             visit(at, host, path).ok().filter(|seen| seen["task"] == app)
         });
         assert_eq!((&seen["path"], &seen["headers"]["host"]), (&json!(path), &json!(host)), "{seen}");
-        // Earlier addresses are only what the visitor says.
+        // Earlier addresses are only what the client says.
         let client = seen["headers"]["x-forwarded-for"].as_str().and_then(|all| all.rsplit(", ").next());
         assert_eq!(client, Some("127.0.0.1"), "{seen}");
         assert_eq!(seen["headers"]["x-forwarded-proto"], json!("http"), "{seen}");
@@ -140,7 +140,7 @@ fn certificates_are_chosen_by_name_and_exchanged_while_connections_are_open() {
     let gateway = Gateway::start(&cluster, &marathon, &[format!("--certificates={}", directory.display())]);
     let labels = json!({"HAPROXY_GROUP": "external", "HAPROXY_0_VHOST": "shop.example,*.blogs.example"});
     start_apps(&marathon, &[("web", labels)]);
-    let at = gateway.visitors()[1];
+    let at = gateway.ingress_addresses()[1];
     for host in ["shop.example", "anna.blogs.example"] {
         eventually(format!("https://{host}"), || https_get(old.file(), host, at, "/").ok());
     }

@@ -1,9 +1,9 @@
-//! Ports for visitors from the internet: requests reach apps by host name and path.
+//! Ingress: requests reach apps by host name and path.
 //!
 //! ```text
 //!   live view ──▶ routes (labels of tasks ──▶ routing table) ──┐
 //!                                                              ▼
-//!   visitors ──▶ certificates (TLS) ──▶ handler ──▶ instances ──▶ proxy ──▶ apps
+//!   clients ───▶ certificates (TLS) ──▶ handler ──▶ instances ──▶ proxy ──▶ apps
 //!                     ▲
 //!   ACME server ──▶ acme
 //! ```
@@ -58,13 +58,13 @@ pub(crate) use announce::Listeners;
 pub(crate) use flags::FLAGS;
 pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
-pub use settings::VisitorsSettings;
+pub use settings::IngressSettings;
 
-/// Descriptions of [`Visitors::add_metrics`].
+/// Descriptions of [`Ingress::add_metrics`].
 pub(crate) const METRICS: &Descriptions = &[
-    ("gateway/visitors/routes", "Combinations of host names and paths that lead visitors to apps."),
-    ("gateway/visitors/unknown_hosts", "Requests of visitors for which there is no route."),
-    ("gateway/visitors/unavailable", "Requests of visitors whose app had no healthy instance."),
+    ("gateway/visitors/routes", "Combinations of host names and paths that are routed to apps."),
+    ("gateway/visitors/unknown_hosts", "Ingress requests for which there is no route."),
+    ("gateway/visitors/unavailable", "Ingress requests whose app had no healthy instance."),
 ];
 
 /// Interval at which a drain checks for open WebSockets.
@@ -74,12 +74,12 @@ const REBUILD_INTERVAL: Duration = Duration::from_secs(60);
 /// Making tables may take one part in this many of a processor's time.
 const BUILD_SHARE: u32 = 5;
 
-/// Why the ports for visitors can't be opened, or have ended.
+/// Why the ingress ports can't be opened, or have ended.
 #[derive(Debug, thiserror::Error)]
-pub enum VisitorsError {
+pub enum IngressError {
     /// The address is taken, not of this host, or not allowed.
     #[error(
-        "can't listen on {address} for visitors; choose another --{flag}, or stop the program that listens there; ports \
+        "can't listen on {address} for ingress; choose another --{flag}, or stop the program that listens there; ports \
          below 1024 need root or CAP_NET_BIND_SERVICE"
     )]
     Listen { flag: &'static str, address: SocketAddr, source: io::Error },
@@ -88,16 +88,16 @@ pub enum VisitorsError {
     Certificates(#[from] DirError),
     #[error("--acme_dir={}: can't be written; give a directory for account and certificates", .dir.display())]
     AcmeDir { dir: PathBuf, source: io::Error },
-    #[error("TLS for visitors can't be set up")]
+    #[error("TLS for ingress can't be set up")]
     Tls(#[from] rustls::Error),
     /// A background task ended that never should.
-    #[error("a part of the ports for visitors ended unexpectedly; start this process again")]
+    #[error("a part of the ingress ports ended unexpectedly; start this process again")]
     Ended,
 }
 
-/// The open ports for visitors. Dropping it closes them at once.
+/// The open ingress ports. Dropping it closes them at once.
 #[derive(Debug)]
-pub(crate) struct Visitors {
+pub(crate) struct Ingress {
     /// For HTTP and HTTPS.
     addresses: [Option<SocketAddr>; 2],
     /// The ports that containers can reach.
@@ -118,14 +118,14 @@ struct Tls {
     challenges: Challenges,
 }
 
-impl Visitors {
-    /// Opens the ports. Must be called within a tokio runtime. Until a master has sent its state, visitors get 503.
+impl Ingress {
+    /// Opens the ports. Must be called within a tokio runtime. Until a master has sent its state, clients get 503.
     pub(crate) fn start(
-        settings: VisitorsSettings,
+        settings: IngressSettings,
         proxy: ReverseProxy,
         relay: Option<ChallengeRelay>,
         directory: watch::Receiver<Directory>,
-    ) -> Result<Visitors, VisitorsError> {
+    ) -> Result<Ingress, IngressError> {
         let http =
             settings.http_port.map(|port| open("visitors_http_port", settings.ip, port)).transpose()?;
         let https =
@@ -176,7 +176,7 @@ impl Visitors {
             ends.push(end);
             servers.spawn(shared.clone().serve(listener, tls, None, ended));
         }
-        Ok(Visitors { addresses, listeners, routes, counters, ends, servers, parts, proxy, drain_timeout })
+        Ok(Ingress { addresses, listeners, routes, counters, ends, servers, parts, proxy, drain_timeout })
     }
 
     /// The bound addresses for HTTP and HTTPS, with their actual ports.
@@ -192,13 +192,13 @@ impl Visitors {
     }
 
     /// Waits until a background task fails. Returns the reason.
-    pub(crate) async fn ended(&mut self) -> VisitorsError {
+    pub(crate) async fn ended(&mut self) -> IngressError {
         tokio::select! {
             Some(_) = self.parts.join_next() => {}
             Some(_) = self.servers.join_next() => {}
             else => {}
         }
-        VisitorsError::Ended
+        IngressError::Ended
     }
 
     /// Closes the ports. Running requests, WebSockets and TCP connections may finish within the drain timeout.
@@ -216,24 +216,24 @@ impl Visitors {
     }
 }
 
-fn open(flag: &'static str, ip: IpAddr, port: u16) -> Result<(TcpListener, SocketAddr), VisitorsError> {
-    let refused = |source| VisitorsError::Listen { flag, address: (ip, port).into(), source };
+fn open(flag: &'static str, ip: IpAddr, port: u16) -> Result<(TcpListener, SocketAddr), IngressError> {
+    let refused = |source| IngressError::Listen { flag, address: (ip, port).into(), source };
     let listener = listen_for_browsers(ip, port).map_err(refused)?;
     let address = listener.local_addr().map_err(refused)?;
-    tracing::info!(%address, "listening for visitors (--{flag})");
+    tracing::info!(%address, "listening for ingress traffic (--{flag})");
     Ok((listener, address))
 }
 
 /// Reads certificates, and starts to watch their files and to order new ones.
 fn start_tls(
-    settings: &VisitorsSettings,
+    settings: &IngressSettings,
     relay: Option<ChallengeRelay>,
     routes: &watch::Receiver<Arc<RoutingTable>>,
     parts: &mut JoinSet<()>,
-) -> Result<Tls, VisitorsError> {
+) -> Result<Tls, IngressError> {
     let open = |acme: &AcmeSettings| {
         let dir = acme.dir.clone();
-        AcmeClient::open(acme.clone(), relay.clone()).map_err(|source| VisitorsError::AcmeDir { dir, source })
+        AcmeClient::open(acme.clone(), relay.clone()).map_err(|source| IngressError::AcmeDir { dir, source })
     };
     let acme = settings.acme.as_ref().map(open).transpose()?;
     let own = settings.certificates.iter().map(|dir| ("certificates", dir.clone()));

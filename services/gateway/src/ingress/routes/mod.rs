@@ -52,7 +52,7 @@ impl RoutingTable {
         table.find(&host_name(host), path)
     }
 
-    /// All host names that visitors can use with HTTPS, without patterns.
+    /// All host names that clients can use with HTTPS, without patterns.
     pub(super) fn host_names(&self) -> impl Iterator<Item = &str> {
         self.https.exact.keys().map(String::as_str)
     }

@@ -16,7 +16,7 @@ use crate::test_servers::{read_until, send, start_mirror, start_raw_server};
 struct Cluster {
     state: State,
     directory: watch::Sender<Directory>,
-    visitors: Visitors,
+    ingress: Ingress,
 }
 
 /// An instance of an app, which answers with its name and the path of the request.
@@ -77,14 +77,14 @@ impl Cluster {
     }
 
     /// Starts a gateway that trusts proxies on this host.
-    fn start_with(change: impl FnOnce(&mut VisitorsSettings)) -> Cluster {
+    fn start_with(change: impl FnOnce(&mut IngressSettings)) -> Cluster {
         let agent = ("A".into(), Agent { address: "127.0.0.1:5051".parse().unwrap() });
         let snapshot = Snapshot { agents: vec![agent], ..Snapshot::default() };
         let mut state = State::default();
         let leader = "127.0.0.1:5050".parse().unwrap();
         state.step(Timestamp::ZERO, Event::Subscribed { leader, state: Box::new(snapshot) });
         let (directory, receiver) = watch::channel(state.directory().clone());
-        let mut settings = VisitorsSettings {
+        let mut settings = IngressSettings {
             ip: [127, 0, 0, 1].into(),
             second_ip: None,
             http_port: Some(0),
@@ -98,14 +98,14 @@ impl Cluster {
         };
         change(&mut settings);
         let trusted_proxies = TrustedProxies::parse("127.0.0.1").unwrap();
-        let visitors = Visitors::start(
+        let ingress = Ingress::start(
             settings,
             ReverseProxy::new(ProxySettings { trusted_proxies, ..ProxySettings::default() }),
             None,
             receiver,
         )
         .unwrap();
-        Cluster { state, directory, visitors }
+        Cluster { state, directory, ingress }
     }
 
     /// Adds a task, and waits until its route has this number of instances.
@@ -134,16 +134,16 @@ impl Cluster {
             let route = table.find(true, "shop.example", "/");
             route.is_some_and(|route| route.instances.choose(std::iter::empty()).len() == instances)
         };
-        self.visitors.routes.wait_for(has_all).await.unwrap();
+        self.ingress.routes.wait_for(has_all).await.unwrap();
     }
 
     async fn get(&self, host: &str, path: &str) -> String {
-        let stream = TcpStream::connect(self.visitors.addresses()[0].unwrap()).await.unwrap();
+        let stream = TcpStream::connect(self.ingress.addresses()[0].unwrap()).await.unwrap();
         get(stream, host, path).await
     }
 
     async fn get_encrypted(&self, host: &str, path: &str) -> String {
-        let stream = TcpStream::connect(self.visitors.addresses()[1].unwrap()).await.unwrap();
+        let stream = TcpStream::connect(self.ingress.addresses()[1].unwrap()).await.unwrap();
         let stream = ClientTls::unverified().unwrap().connect("shop.example", stream).await.unwrap();
         get(stream, host, path).await
     }
@@ -152,7 +152,7 @@ impl Cluster {
 const SHOP: (&str, &str) = ("HAPROXY_0_VHOST", "shop.example");
 
 #[tokio::test]
-async fn visitors_reach_apps_by_host_name() {
+async fn clients_reach_apps_by_host_name() {
     let mut cluster = Cluster::start();
     let app = App::start("one").await;
     cluster.add("1", &app, &[SHOP, ("HAPROXY_0_HTTP_BACKEND_PROXYPASS_PATH", "/old")], 1).await;
@@ -164,7 +164,7 @@ async fn visitors_reach_apps_by_host_name() {
     let event = Event::TaskUpdated { task, state, addresses: None, is_healthy: Some(false) };
     cluster.step(event, 0).await;
     assert!(cluster.get("shop.example", "/").await.starts_with("503 "));
-    cluster.visitors.stop().await;
+    cluster.ingress.stop().await;
 }
 
 #[tokio::test]
@@ -172,7 +172,7 @@ async fn plain_requests_are_redirected() {
     let mut cluster = Cluster::start();
     let app = App::start("one").await;
     cluster.add("1", &app, &[SHOP, ("HAPROXY_0_REDIRECT_TO_HTTPS", "true")], 1).await;
-    let port = cluster.visitors.addresses()[1].unwrap().port();
+    let port = cluster.ingress.addresses()[1].unwrap().port();
     assert_eq!(cluster.get("shop.example", "/a?b").await, format!("301 https://shop.example:{port}/a?b"));
     assert_eq!(cluster.get_encrypted("shop.example", "/a?b").await, "200 one /a?b");
 }
@@ -209,7 +209,7 @@ async fn rules_apply_to_the_client_behind_a_trusted_proxy() {
     ] {
         let forwarded = format!("X-Forwarded-For: {client}\r\nX-Forwarded-Proto: {protocol}");
         let head = ["GET / HTTP/1.1", "Host: shop.example", &forwarded];
-        let response = send(cluster.visitors.addresses()[0].unwrap(), &head, "").await;
+        let response = send(cluster.ingress.addresses()[0].unwrap(), &head, "").await;
         assert!(response.contains(expected), "{response}");
     }
 }
@@ -227,7 +227,7 @@ async fn the_proxy_protocol_names_the_client_on_all_ports() {
     });
     let labels = [SHOP, OFFICE, ("TEPUI_SERVICE_PORTS", &service.port().to_string())];
     cluster.add("1", &App::start("one").await, &labels, 1).await;
-    let [http, https] = cluster.visitors.addresses().map(Option::unwrap);
+    let [http, https] = cluster.ingress.addresses().map(Option::unwrap);
     while TcpStream::connect(service).await.is_err() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -254,13 +254,13 @@ async fn a_half_closed_client_gets_its_response_during_a_drain() {
     .await;
     let mut cluster = Cluster::start();
     cluster.add("1", &App::at(server), &[SHOP], 1).await;
-    let address = cluster.visitors.addresses()[0].unwrap();
+    let address = cluster.ingress.addresses()[0].unwrap();
     let mut client = TcpStream::connect(address).await.unwrap();
     client.write_all(b"OPTIONS * HTTP/1.1\r\nHost: shop.example\r\n\r\n").await.unwrap();
     client.shutdown().await.unwrap();
     let mut app = requests.recv().await.unwrap();
     assert!(read_until(&mut app, "\r\n\r\n").await.starts_with("OPTIONS * "));
-    let stopping = tokio::spawn(cluster.visitors.stop());
+    let stopping = tokio::spawn(cluster.ingress.stop());
     while TcpStream::connect(address).await.is_ok() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -283,7 +283,7 @@ async fn apps_neither_get_nor_set_session_cookies() {
     cluster.add("1", &App::at(app), &[SHOP], 1).await;
     let head =
         ["GET / HTTP/1.1", "Host: shop.example", "Cookie: dcos-acs-auth-cookie=a; own=1; tepui-5050=b"];
-    let response = send(cluster.visitors.addresses()[0].unwrap(), &head, "").await;
+    let response = send(cluster.ingress.addresses()[0].unwrap(), &head, "").await;
     assert!(
         response.contains(r#""cookie": "own=1""#) && response.contains("set-cookie: own=2"),
         "{response}"
@@ -346,7 +346,7 @@ async fn a_restriction_is_enforced_or_closes_its_route() {
     assert!(closed.starts_with("503 ") && closed.contains("HAPROXY_1_BACKEND_HTTP_OPTIONS"), "{closed}");
     let head =
         ["GET / HTTP/1.1", "Host: shop.example", "X-Role: admin", "X_Role: admin", "Connection: x-role"];
-    let response = send(cluster.visitors.addresses()[0].unwrap(), &head, "").await;
+    let response = send(cluster.ingress.addresses()[0].unwrap(), &head, "").await;
     assert!(response.contains("\nx-role: guest\n") && !response.contains("admin"), "{response}");
     assert!(response.contains("\nx-frame-options: DENY\n"), "{response}");
 }
@@ -357,7 +357,7 @@ async fn a_client_stays_with_the_instance_that_has_authenticated_it() {
     let apps = [App::start("one").await, App::start("two").await];
     cluster.add("1", &apps[0], &[SHOP], 1).await;
     cluster.add("2", &apps[1], &[SHOP], 2).await;
-    let mut client = TcpStream::connect(cluster.visitors.addresses()[0].unwrap()).await.unwrap();
+    let mut client = TcpStream::connect(cluster.ingress.addresses()[0].unwrap()).await.unwrap();
     let mut reached_first = Vec::new();
     for header in ["Authorization: NTLM a\r\n", "Authorization: NTLM b\r\n", "", ""] {
         let request = format!("GET /end HTTP/1.1\r\nHost: shop.example\r\n{header}\r\n");

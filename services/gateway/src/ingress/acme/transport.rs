@@ -15,7 +15,7 @@ use instant_acme::{BodyWrapper, BytesResponse, CertificateIdentifier, Error, Htt
 use rustls::pki_types::CertificateDer;
 use serde_json::Value;
 
-use crate::visitors::certificates::now;
+use crate::ingress::certificates::now;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// Largest response in bytes.

@@ -7,8 +7,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::{Route, RoutingTable};
-use crate::visitors::instances::{Instance, Instances};
-use crate::visitors::labels::{HostPattern, PathPattern, RouteOptions};
+use crate::ingress::instances::{Instance, Instances};
+use crate::ingress::labels::{HostPattern, PathPattern, RouteOptions};
 
 /// What an app can claim.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,7 +15,7 @@ const MAX_ATTEMPTS: usize = 3;
 #[derive(Debug)]
 pub(super) struct Instance {
     pub(super) address: SocketAddr,
-    /// Value of the cookie by which a visitor comes back to this instance.
+    /// Value of the cookie by which a client comes back to this instance.
     pub(super) cookie: String,
     pub(super) load: Arc<UpstreamLoad>,
 }
@@ -49,7 +49,7 @@ impl Instances {
 
     /// Chooses the instances for a request: the first one gets it, and the others if a connection fails. Those with the
     /// fewest open requests come first, and those whose connections failed a moment ago last. `cookies` are those that the
-    /// visitor has got from an earlier response.
+    /// client has got from an earlier response.
     pub(super) fn choose<'c>(&self, cookies: impl Iterator<Item = &'c str>) -> Vec<&Arc<Instance>> {
         let mut chosen = Vec::with_capacity(MAX_ATTEMPTS.min(self.all.len()));
         for cookie in cookies {
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn visitors_come_back_to_their_instance() {
+    fn clients_come_back_to_their_instance() {
         let all = instances(3);
         let cookie = all.all[1].cookie.clone();
         for _ in 0..3 {

@@ -62,7 +62,7 @@ impl ChallengeRelay {
     }
 
     /// Receives the challenges of all gateways; never returns.
-    pub(in crate::visitors) async fn follow(mut self, challenges: Challenges) {
+    pub(in crate::ingress) async fn follow(mut self, challenges: Challenges) {
         let mut newest = String::new();
         loop {
             let request = HttpRequest {

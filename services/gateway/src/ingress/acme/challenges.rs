@@ -9,13 +9,13 @@ use rustls::sign::CertifiedKey;
 use security::acme::Challenge;
 
 /// Protocol of TLS connections that only ask for [`Challenges::certificate`]. RFC 8737.
-pub(in crate::visitors) const ALPN_CHALLENGE: &[u8] = b"acme-tls/1";
+pub(in crate::ingress) const ALPN_CHALLENGE: &[u8] = b"acme-tls/1";
 /// Beginning of the paths of [`Challenges::response`]. RFC 8555.
 const PATH: &str = "/.well-known/acme-challenge/";
 
 /// The challenges of all running orders. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(in crate::visitors) struct Challenges(Arc<RwLock<Answers>>);
+pub(in crate::ingress) struct Challenges(Arc<RwLock<Answers>>);
 
 #[derive(Debug, Default)]
 struct Answers {
@@ -50,13 +50,13 @@ impl Challenges {
     }
 
     /// The response to a request of the ACME server (http-01); none for other paths.
-    pub(in crate::visitors) fn response(&self, path: &str) -> Option<String> {
+    pub(in crate::ingress) fn response(&self, path: &str) -> Option<String> {
         let token = path.strip_prefix(PATH)?;
         self.find(|challenge| !challenge.is_alpn && challenge.token() == token)
     }
 
     /// The certificate for a connection of the ACME server (tls-alpn-01).
-    pub(in crate::visitors) fn certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
+    pub(in crate::ingress) fn certificate(&self, name: &str) -> Option<Arc<CertifiedKey>> {
         let response = self.find(|challenge| challenge.is_alpn && challenge.name == name)?;
         let mut params = CertificateParams::new([name.to_owned()]).ok()?;
         params

@@ -1,4 +1,4 @@
-//! Settings of the ports for visitors, parsed from flags.
+//! Settings of the ingress ports, parsed from flags.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -10,9 +10,9 @@ use serving::address::ip_flag;
 
 use super::acme::{AcmeSettings, ExternalAccount};
 
-/// Ports for visitors, and their certificates.
+/// Ingress ports, and their certificates.
 #[derive(Clone, Debug, PartialEq)]
-pub struct VisitorsSettings {
+pub struct IngressSettings {
     pub(super) ip: IpAddr,
     /// Another address for HTTP and the ports of apps, at which containers reach a gateway on the loopback address.
     pub(crate) second_ip: Option<IpAddr>,
@@ -31,11 +31,11 @@ pub struct VisitorsSettings {
     pub(super) acme: Option<AcmeSettings>,
 }
 
-impl VisitorsSettings {
-    /// Reads [`FLAGS`](super::FLAGS); none if there is no port for visitors.
-    pub fn from_flags(values: &FlagValues) -> Result<Option<VisitorsSettings>, BadFlag> {
+impl IngressSettings {
+    /// Reads [`FLAGS`](super::FLAGS); none if there is no ingress port.
+    pub fn from_flags(values: &FlagValues) -> Result<Option<IngressSettings>, BadFlag> {
         let path = |name: &str| values.non_empty(name).map(PathBuf::from);
-        let settings = VisitorsSettings {
+        let settings = IngressSettings {
             ip: ip_flag(values, "visitors_address")?,
             second_ip: None,
             http_port: values.number("visitors_http_port")?,
@@ -123,10 +123,10 @@ fn external_account(values: &FlagValues) -> Result<Option<ExternalAccount>, BadF
 mod tests {
     use super::*;
 
-    fn with(pairs: &[(&str, &str)]) -> Result<Option<VisitorsSettings>, BadFlag> {
+    fn with(pairs: &[(&str, &str)]) -> Result<Option<IngressSettings>, BadFlag> {
         let mut values = FlagValues::defaults(super::super::FLAGS);
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        VisitorsSettings::from_flags(&values)
+        IngressSettings::from_flags(&values)
     }
 
     #[test]
