@@ -265,9 +265,9 @@ fn find_dirs(from: &[PathBuf], name: &str) -> Vec<PathBuf> {
     while let Some(directory) = directories.pop() {
         for path in entries(&directory).filter(|path| path.is_dir() && !path.is_symlink()) {
             if path.file_name().is_some_and(|n| n == name) {
-                found.push(path)
+                found.push(path);
             } else {
-                directories.push(path)
+                directories.push(path);
             }
         }
     }

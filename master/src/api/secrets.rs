@@ -67,7 +67,7 @@ async fn seal(
 
 fn list(view: &ClientView<'_>) -> Response<Body> {
     let is_shown =
-        |path: &SecretPath| view.rights.may(Action::ListSecrets, &Object::at(Path::of(path.directory())));
+        |path: &SecretPath| view.rights.may(Action::ListSecrets, &Object::at(Path::of(path.folder())));
     let describe = |(path, secret): (&SecretPath, &Arc<StoredSecret>)| {
         json!({
             "path": path.as_str(),

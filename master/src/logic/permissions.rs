@@ -183,7 +183,7 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         // `claims/calls.rs` checks each path.
         OperatorAction::Claims(_) => in_cluster(Action::ViewCluster),
         OperatorAction::Secret(change) => {
-            rights.require(Action::ChangeSecret, &Object::at(Path::of(change.path.directory())))
+            rights.require(Action::ChangeSecret, &Object::at(Path::of(change.path.folder())))
         }
         OperatorAction::Network(_) => in_cluster(Action::ChangeNetworks),
         OperatorAction::Grants(request) => {

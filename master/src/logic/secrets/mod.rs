@@ -143,7 +143,7 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
     let Some(new) = change.secret.as_ref().filter(|_| is_member(&state.policy, &caller.subject())) else {
         return Ok(());
     };
-    let team = Path::of(change.path.directory()).top_level();
+    let team = Path::of(change.path.folder()).top_level();
     let pending = state.pending_writes.values().filter_map(|write| match write {
         PendingWrite::Secret { change, .. } => Some((&change.path, change.secret.as_ref()?)),
         _ => None,
@@ -153,7 +153,7 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
         .table
         .iter()
         .chain(pending)
-        .filter(|(path, _)| team.covers(&Path::of(path.directory())));
+        .filter(|(path, _)| team.covers(&Path::of(path.folder())));
     let mut sizes: BTreeMap<&SecretPath, usize> =
         own.map(|(path, it)| (path, it.sealed.bytes.len())).collect();
     let size = new.sealed.bytes.len();
