@@ -15,12 +15,12 @@ pub enum SchedulerError {
     #[error(transparent)]
     Record(#[from] BadRecord),
     /// The master refused or removed the framework.
-    #[error("the master ended the framework: {0}")]
+    #[error("the master terminated the framework: {0}")]
     Framework(String),
     #[error("no random numbers: {0}")]
     Random(String),
     /// A task that should run forever has ended.
-    #[error("the {0} ended unexpectedly; start this process again")]
+    #[error("the {0} stopped unexpectedly; restart this process")]
     Ended(&'static str),
 }
 

@@ -43,7 +43,7 @@ impl<L: SchedulerLogic> Outbox<L> {
                 return end;
             }
         }
-        TermEnd::Lost("the event loop has ended".to_owned())
+        TermEnd::Lost("the event loop has stopped".to_owned())
     }
 
     /// Executes a batch of effects: those before the first record at once, the others after all records of the batch

@@ -133,7 +133,7 @@ withBrowser(folder, [], async newPage => {
   await page.keyboard.type("echo again $((5 * 5))\n");
   await shows("again 25");
   await page.keyboard.type("exit\n");
-  await page.getByText("The shell has ended.").waitFor();
+  await page.getByText("The shell has exited.").waitFor();
   // Behind a proxy without WebSockets.
   await page.evaluate(() => {
     window.WebSocket = class extends EventTarget { constructor() { super(); setTimeout(() => this.dispatchEvent(new Event("close"))) } };
@@ -143,7 +143,7 @@ withBrowser(folder, [], async newPage => {
   await page.keyboard.type("echo $((7 * 7)) by requests\n");
   await shows("49 by requests");
   await page.keyboard.type("exit\n");
-  await page.getByText("The shell has ended.").waitFor();
+  await page.getByText("The shell has exited.").waitFor();
   report("typed");
   await checkPage("apps", `${marathon}/ui/apps`);
   // A job, from its form to the end of a run.

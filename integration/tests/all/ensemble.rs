@@ -166,7 +166,7 @@ fn members_lose_a_disk_and_are_replaced_while_a_master_leads() {
     members.lose(2);
     let (old, new, data_dir) = (members.ip(2), members.ip(3), members.data_dir_flag(0));
     let unknown = members.command(&["replace", "10.213.0.99", &new, &data_dir]).expect(1);
-    assert!(printed(&unknown).contains("is no member; the members are"), "{unknown:?}");
+    assert!(printed(&unknown).contains("is not a member; the members are"), "{unknown:?}");
     let replaced = members.command(&["replace", &old, &new, &data_dir]).expect(0);
     assert!(printed(&replaced).contains(&new), "{replaced:?}");
     members.run(3, &[0, 1, 3]);
@@ -269,7 +269,7 @@ fn wrong_arguments_and_files_are_explained() {
         (vec!["--zookeeper_settings=dataDir=/x", &data_dir], 2, "set by tepui"),
         (vec!["--zookeeper=/nowhere", &data_dir], 1, "there is no ZooKeeper in /nowhere"),
         (vec!["backup", &backup, &data_dir], 1, "has no data of a ZooKeeper server"),
-        (vec!["restore", &text, &data_dir], 1, "is no backup of an ensemble"),
+        (vec!["restore", &text, &data_dir], 1, "is not a backup of an ensemble"),
         (vec!["replace", "127.0.0.1", "127.0.0.2", &data_dir], 1, "is not the data directory of a member"),
         (vec!["status", &closed], 1, "no majority of the servers serves"),
     ] {

@@ -80,7 +80,11 @@ fn mistakes_are_reported() {
         (&["create", "--name=a", "--command=true"][..], 2, "--schedule="),
         (&["create", "--schedule=@daily", "--command=true"], 2, "--name is missing"),
         (&["create", "--name=a", "--schedule=@daily"], 2, "nothing to run"),
-        (&["create", "--name=a", "--schedule=tomorrow", "--command=true"], 1, "no repeating interval"),
+        (
+            &["create", "--name=a", "--schedule=tomorrow", "--command=true"],
+            1,
+            "not a valid repeating interval",
+        ),
         (&["create", "--name=a", "--schedule=@daily", "--command=true", "--epsilon=soon"], 2, "=soon"),
         (&["run", "a"], 1, "`tepui job list` shows all"),
         (&["logs", "a/b"], 2, "'/'"),

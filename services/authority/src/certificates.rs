@@ -78,7 +78,7 @@ pub(crate) fn canonical_name(word: &str) -> Result<String, String> {
     let name = word.strip_suffix('.').unwrap_or(word).to_ascii_lowercase();
     if name.len() > MAX_NAME_LENGTH || DnsName::try_from(name.as_str()).is_err() {
         return Err(format!(
-            "'{}' is no IP address and no host name of up to {MAX_NAME_LENGTH} characters; give it without a port",
+            "'{}' is neither an IP address nor a host name of up to {MAX_NAME_LENGTH} characters; give it without a port",
             word.escape_debug()
         ));
     }
@@ -118,7 +118,7 @@ pub(crate) fn new_key() -> Result<KeyPair, CaError> {
 pub(crate) fn read_key(path: &Path) -> Result<KeyPair, CaError> {
     let key = KeyPair::from_pem(&files::read(path)?).ok();
     key.filter(|key| key.algorithm() == &PKCS_ECDSA_P256_SHA256)
-        .ok_or_else(|| files::invalid(path, "this is no key that `tepui ca` has created"))
+        .ok_or_else(|| files::invalid(path, "this is not a key that `tepui ca` has created"))
 }
 
 /// Reads a key. If there is none, a new one is written first.

@@ -155,7 +155,7 @@ pub(crate) fn store(dir: &Path, authority: &HostPort, issued: &Issued) -> Result
 pub async fn renew(dir: &Path) -> Result<HostCertificate, CaError> {
     let path = dir.join(MEMBERSHIP_FILE);
     let Some(membership) = files::read_json::<Membership>(&path)? else {
-        return Err(files::invalid(dir, "this host is no member; `tepui ca join` makes it one"));
+        return Err(files::invalid(dir, "this host is not a member; `tepui ca join` makes it one"));
     };
     let authority = membership.authority.parse();
     let authority: HostPort =

@@ -227,7 +227,7 @@ impl Authority {
         match member.filter(|member| member.key.has_signed(&renew_message(&name), &request.signature)) {
             Some(member) => self.record_and_issue(member.names, member.key, now, lifetime),
             None => Err(refused(format!(
-                "{name} is no member with this key: it was removed, or another host has joined with its name; join \
+                "{name} is not a member with this key: it was removed, or another host has joined with its name; join \
                  again with a new token"
             ))),
         }

@@ -73,11 +73,11 @@ fn only_the_current_key_of_a_member_is_renewed() {
     let period = validity(&renew(&authority, "a1", &first, late).unwrap().certificate).unwrap();
     assert_eq!((period.from, period.until), (late - 3600, late + LIFETIME));
     assert_eq!((renewal_time(period) - period.from) / DAY, 30);
-    assert_refused(renew(&authority, "a1", &second, now()), "no member");
-    assert_refused(renew(&authority, "../tokens/x", &first, now()), "no host name");
+    assert_refused(renew(&authority, "a1", &second, now()), "not a member");
+    assert_refused(renew(&authority, "../tokens/x", &first, now()), "nor a host name");
     let used = token(&authority, "a1");
     join(&authority, &used, &second, now()).unwrap();
-    assert_refused(renew(&authority, "a1", &first, now()), "no member");
+    assert_refused(renew(&authority, "a1", &first, now()), "not a member");
     assert_eq!(authority.revoked_keys(now()).unwrap(), [PublicKey::of(&first).hash()]);
     assert!(authority.remove("A1").unwrap().is_some());
     assert!(authority.revoked_keys(now()).unwrap().contains(&PublicKey::of(&second).hash()));
@@ -85,7 +85,7 @@ fn only_the_current_key_of_a_member_is_renewed() {
         authority.revoked_keys(late + 2 * LIFETIME).unwrap().is_empty(),
         "their certificates have expired"
     );
-    assert_refused(renew(&authority, "a1", &second, now()), "no member");
+    assert_refused(renew(&authority, "a1", &second, now()), "not a member");
     assert_refused(join(&authority, &used, &second, now()), "was removed");
     assert_refused(authority.remove("a1"), "no member or token");
 }

@@ -48,7 +48,6 @@ impl FromStr for Token {
                 secret: secret.to_owned(),
             })
         };
-        parse()
-            .ok_or("this is no token, or not the whole one; give the line that `tepui ca token` has printed")
+        parse().ok_or("the token is invalid or incomplete; give the line that `tepui ca token` has printed")
     }
 }

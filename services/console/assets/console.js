@@ -146,7 +146,7 @@
     const hasLogin = response?.status !== 401 || location.pathname === "/ui/sign-in", answers = response && response.status < 500;
     lost.hidden = answers && hasLogin;
     if (lost.hidden) return true;
-    lost.textContent = answers ? "Your session has ended. " : "The server doesn't answer. Nothing was sent; try again in some seconds.";
+    lost.textContent = answers ? "Your session has expired. " : "The server doesn't answer. Nothing was sent; try again in some seconds.";
     if (answers) {
       const link = document.createElement("a");
       Object.assign(link, { href: "/ui/sign-in", target: "_blank", rel: "noopener", textContent: "Sign in on a page of its own, then try again." });

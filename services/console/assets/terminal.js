@@ -96,7 +96,7 @@ const close = why => {
   button.hidden = false;
   button.textContent = "Open another shell";
 };
-const LOST = "The connection is lost, and the shell has ended with it.";
+const LOST = "The connection is lost, and the shell has exited with it.";
 
 // Message of an error response, which is text or JSON.
 const why = async response => {
@@ -128,7 +128,7 @@ const useRequests = async url => {
       rest = lines.pop();
       lines.forEach(line => draw(JSON.parse(line)));
     }
-    close("The shell has ended.");
+    close("The shell has exited.");
   } catch { close(LOST) }
 };
 

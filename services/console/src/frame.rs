@@ -199,7 +199,7 @@ pub fn error_page(request: &PageRequest, nav_item: NavItem, what: &str, why: &Re
 
 /// Responds to a form that was submitted without a valid login. A redirect would lose the user's input.
 pub fn session_ended(request: &PageRequest) -> Response {
-    let frame = Frame::new(request, NavItem::Other, "Your session has ended");
+    let frame = Frame::new(request, NavItem::Other, "Your session has expired");
     let text = "Sign in on a page of its own, then reload this one: your browser sends the form again.";
     let next = ("/ui/sign-in".to_owned(), "Sign in");
     let frame = Frame { is_live: false, ..frame };

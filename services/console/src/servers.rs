@@ -67,7 +67,7 @@ impl RequestError {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
                 format!("The cause: {error}{cause}.")
             }
-            RequestError::Login => "It asks for another login.".to_owned(),
+            RequestError::Login => "It needs other credentials.".to_owned(),
             RequestError::Refused(status, why) if why.is_empty() => format!("It answered {status}."),
             RequestError::Refused(_, why) => why.clone(),
             RequestError::InvalidResponse(why) => format!("Its answer can't be read: {why}."),

@@ -61,7 +61,7 @@ impl FromRequestParts<Arc<Console>> for PageRequest {
             }
             sign_in(&request, NavItem::Other)
         } else {
-            let why = "This console needs a login of the server that it belongs to.".to_owned();
+            let why = "This console needs credentials of the server that it belongs to.".to_owned();
             plain_error(&RequestError::Refused(StatusCode::UNAUTHORIZED, why))
         })
     }

@@ -50,7 +50,7 @@ pub fn read_config_file(values: &mut FlagValues) -> Result<(), BadFlag> {
 fn read(path: &Path) -> Result<String, String> {
     let length = fs::metadata(path).map_err(|error| format!("can't be read: {error}"))?.len();
     if length > MAX_SIZE {
-        return Err("this is no configuration of Mesos-DNS: it is longer than 1 MB".to_owned());
+        return Err("this is not a Mesos-DNS configuration: it is longer than 1 MB".to_owned());
     }
     fs::read_to_string(path).map_err(|error| format!("can't be read: {error}"))
 }

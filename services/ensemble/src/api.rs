@@ -213,7 +213,7 @@ async fn state(State(api): Shared, Path(host): Path<String>) -> Json<Value> {
     Json(match servers.iter().find(|one| one.server.host == host) {
         Some(server) => json!({"response": api.state_of(server), "errorMessage": "", "success": true}),
         None => {
-            let why = format!("{host} is no server of this ensemble");
+            let why = format!("{host} is not a server of this ensemble");
             json!({"response": {}, "errorMessage": why, "success": false})
         }
     })

@@ -252,7 +252,7 @@ mod tests {
     fn wrong_flags_are_named() {
         for (flag, value, word) in [
             ("servers", "127.0.0.1,127.0.0.2", "--id=N"),
-            ("servers", "a b/c", "no server"),
+            ("servers", "a b/c", "not a valid server"),
             ("id", "4", "no server with this number"),
             ("client_port", "0", "must know the port"),
             ("client_address", "eth0", "IP address"),

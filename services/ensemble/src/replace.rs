@@ -46,7 +46,7 @@ pub enum ReplaceError {
         "an ensemble of one server has none to replace; to make it larger, restore its backup on three new servers"
     )]
     Single,
-    #[error("{name} is no member; the members are {members}")]
+    #[error("{name} is not a member; the members are {members}")]
     Unknown { name: String, members: String },
     #[error("{0} is a member already")]
     Member(String),
@@ -59,7 +59,7 @@ pub enum ReplaceError {
     #[error("the leading server doesn't allow this; run all servers with `tepui ensemble`")]
     Disabled,
     #[error(
-        "the members didn't agree on the change; look whether a majority serves (tepui ensemble status), and try again"
+        "the members didn't agree on the change; check that a majority serves (tepui ensemble status), and try again"
     )]
     Refused { source: Error },
     #[error("no answer within {} s; look at the members with tepui ensemble status", .0.as_secs())]
@@ -155,7 +155,7 @@ mod tests {
             ("m4", "m3", "", "the members are m1,m2"),
             ("m1", "m1", "", "m1 is a member already"),
             ("m1", "m3,m4", "", "one new server"),
-            ("m1", "m 3/", "", "no server"),
+            ("m1", "m 3/", "", "not a valid server"),
             ("m1", "m3", "eth0", "IP address"),
         ] {
             let why = with(old, new, client).unwrap_err();

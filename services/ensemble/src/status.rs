@@ -136,7 +136,7 @@ fn describe_problem(members: &Membership, servers: &[ServerStatus]) -> String {
         .map(|server| server.address.as_str())
         .collect();
     if down.is_empty() {
-        return "no majority of the servers serves; look whether they reach each other, and into their logs"
+        return "no majority of the servers serves; check that they reach each other, and read their logs"
             .to_owned();
     }
     format!(

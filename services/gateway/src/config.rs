@@ -159,7 +159,7 @@ fn server(
         return Ok(None);
     };
     let refused = |why: &str| invalid_flag(flag, &without_login(text), why);
-    let expected = "expected host:port or http(s)://host:port, without a login";
+    let expected = "expected host:port or http(s)://host:port, without credentials";
     let (address, is_encrypted) = match text.trim_end_matches('/').split_once("://") {
         None => (text, default),
         Some(("http", address)) => (address, false),

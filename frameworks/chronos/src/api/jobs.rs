@@ -24,7 +24,7 @@ const SEARCH_LIMIT: usize = 10;
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn no_method() -> Refusal {
-    Refusal::new(405, "this method means nothing here")
+    Refusal::new(405, "this method is not allowed here")
 }
 
 fn unknown_job(name: &str) -> Refusal {
@@ -161,7 +161,9 @@ impl ApiRequest {
             Route::GraphCsv => Ok(text(view.graph_csv())),
             Route::Stats(figure) => match Figure::named(figure) {
                 Some(figure) => Ok(ok(&view.stats_json(figure))),
-                None => Err(Refusal::bad(format!("'{figure}' is no figure, such as 99thPercentile or mean"))),
+                None => Err(Refusal::bad(format!(
+                    "'{figure}' is not a valid statistic, such as 99thPercentile or mean"
+                ))),
             },
             // There is no web page yet.
             Route::Start => Ok((StatusCode::FOUND, [("location", "/v1/scheduler/jobs")]).into_response()),
@@ -180,7 +182,7 @@ impl ApiRequest {
         let wanted = |name: &str| self.parameter(name).map(str::to_lowercase);
         let number = |name: &str, default: usize| match self.parameter(name) {
             None => Ok(default),
-            Some(text) => text.parse().map_err(|_| Refusal::bad(format!("{name}: '{text}' is no number"))),
+            Some(text) => text.parse().map_err(|_| Refusal::bad(format!("{name}: '{text}' is not a number"))),
         };
         let (name, command, any) = (wanted("name"), wanted("command"), wanted("any"));
         let has = |text: &str, wanted: &Option<String>| {

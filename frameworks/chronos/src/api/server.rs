@@ -123,7 +123,7 @@ impl Api {
         // scheduler.
         let permit = self.encoders.permit().await;
         let writing = tokio::task::spawn_blocking(move || request.show(&route)).await;
-        let mut response = writing.map_err(|_| Refusal::new(500, "the answer could not be made"))??;
+        let mut response = writing.map_err(|_| Refusal::new(500, "failed to build the response"))??;
         // Held until the response is sent: limits the number of large responses in memory.
         response.extensions_mut().insert(permit);
         Ok(response)

@@ -47,8 +47,9 @@ fn explain(line: &str) -> Option<String> {
         let mut alone = ["*"; 5];
         alone[place] = field;
         let is_read = Cron::from_str(&alone.join(" ")).is_ok();
-        let why =
-            format!("'{field}' is no {name}: expected {values}, or a list, a range or a step such as */5");
+        let why = format!(
+            "'{field}' is not a valid {name}: expected {values}, or a list, a range or a step such as */5"
+        );
         (!is_read).then_some(why)
     })
 }
@@ -80,12 +81,12 @@ impl CronLine {
         let plain = named.map_or(line.as_str(), |(_, fields)| fields);
         if plain.split(' ').count() != 5 {
             return Err(format!(
-                "'{line}' is no cron line: it needs minute, hour, day of month, month and day of week"
+                "'{line}' is not a valid cron expression: it needs minute, hour, day of month, month and day of week"
             ));
         }
         let cron = Cron::from_str(plain).map_err(|error| {
             let why = explain(plain).unwrap_or_else(|| error.to_string());
-            format!("'{line}' is no cron line: {why}")
+            format!("'{line}' is not a valid cron expression: {why}")
         })?;
         let any_hour = plain.split(' ').nth(1).is_some_and(|hour| hour.starts_with('*'));
         let cron = CronLine { line: line.clone(), zone, cron: Box::new(cron), any_hour };
@@ -248,8 +249,8 @@ mod tests {
             ("", "needs minute"),
             ("* * * *", "needs minute"),
             ("0 0 2 * * *", "needs minute"),
-            ("61 * * * *", "'61' is no minute: expected 0 to 59"),
-            ("0 0 * * FOO", "'FOO' is no day of week"),
+            ("61 * * * *", "'61' is not a valid minute: expected 0 to 59"),
+            ("0 0 * * FOO", "'FOO' is not a valid day of week"),
             ("@reboot", "needs minute"),
             ("0 0 31 2 *", "0 0 31 2"),
         ] {

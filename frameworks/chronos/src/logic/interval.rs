@@ -30,7 +30,7 @@ impl Period {
     /// Parses `P1M`, `P1DT12H` or `PT30S`. Negative periods are refused.
     pub fn new(text: &str) -> Result<Period, String> {
         let text = text.trim().to_ascii_uppercase();
-        let bad = || format!("'{text}' is no period; expected one such as PT24H, P1D or P1M");
+        let bad = || format!("'{text}' is not a valid period; expected one such as PT24H, P1D or P1M");
         let span: Span = text.parse().map_err(|_| bad())?;
         if span.is_negative() || !text.starts_with('P') {
             return Err(bad());
@@ -111,9 +111,9 @@ impl Interval {
         let expected = "expected one such as R/2026-03-01T12:00:00Z/PT24H";
         let parts: Vec<&str> = text.trim().split('/').collect();
         let [repeat, start, period] = parts[..] else {
-            return Err(format!("'{text}' is no repeating interval; {expected}"));
+            return Err(format!("'{text}' is not a valid repeating interval; {expected}"));
         };
-        let no_number = |_| format!("'{repeat}' is no number of runs; {expected}");
+        let no_number = |_| format!("'{repeat}' is not a valid number of runs; {expected}");
         let count: Option<u64> = match repeat.trim().strip_prefix(['R', 'r']) {
             Some("") => None,
             Some(count) => Some(count.parse().map_err(no_number)?),
@@ -121,7 +121,7 @@ impl Interval {
         };
         let period = Period::new(period)?;
         if period.average() == 0 && count.is_none_or(|count| count > 1) {
-            return Err(format!("the period '{}' must be longer than nothing", period.text));
+            return Err(format!("the period '{}' must be greater than zero", period.text));
         }
         let starts_now = start.trim().is_empty();
         let (start, zone) = read_start(start.trim(), zone, now)?;
@@ -262,7 +262,7 @@ fn read_start(text: &str, zone: Option<Zone>, now: Time) -> Result<(DateTime, Zo
     let full = full_time(text);
     let pieces = Pieces::parse(text)
         .or_else(|_| Pieces::parse(&full))
-        .map_err(|_| format!("'{text}' is no time; expected one such as 2026-03-01T12:00:00Z"))?;
+        .map_err(|_| format!("'{text}' is not a valid time; expected one such as 2026-03-01T12:00:00Z"))?;
     let start = pieces.date().to_datetime(pieces.time().unwrap_or_else(Clock::midnight));
     let own = || pieces.to_numeric_offset().map_or_else(Zone::utc, Zone::fixed);
     Ok((start, zone.unwrap_or_else(own)))
@@ -353,13 +353,13 @@ mod tests {
     fn what_is_no_interval_is_named() {
         let why = |text: &str| Interval::new(text, None, NOW).unwrap_err();
         for (text, expect) in [
-            ("", "no repeating interval"),
-            ("2026-01-01T00:00:00Z/P1D", "no repeating interval"),
+            ("", "not a valid repeating interval"),
+            ("2026-01-01T00:00:00Z/P1D", "not a valid repeating interval"),
             ("5/2026-01-01T00:00:00Z/P1D", "begin with R"),
             ("Rx/2026-01-01T00:00:00Z/P1D", "number of runs"),
-            ("R/tomorrow/P1D", "'tomorrow' is no time"),
-            ("R/2026-01-01T00:00:00Z/1D", "no period"),
-            ("R/2026-01-01T00:00:00Z/PT0S", "longer than nothing"),
+            ("R/tomorrow/P1D", "'tomorrow' is not a valid time"),
+            ("R/2026-01-01T00:00:00Z/1D", "not a valid period"),
+            ("R/2026-01-01T00:00:00Z/PT0S", "greater than zero"),
             ("R/1969-01-01T00:00:00Z/P1D", "after 1970"),
             ("R/9999-12-31T12:00:00Z/P1D", "before the year 9999"),
         ] {

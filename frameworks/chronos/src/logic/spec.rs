@@ -171,7 +171,7 @@ pub struct Container {
     /// Whether the image is pulled even if the agent has it.
     pub force_pull_image: bool,
     pub network: Network,
-    /// Named networks.
+    /// Overlay networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub networks: Vec<NamedNetwork>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -210,11 +210,11 @@ pub enum Network {
     Host,
     /// A bridge on the host.
     Bridge,
-    /// Named networks.
+    /// Overlay networks.
     User,
 }
 
-/// A named network.
+/// An overlay network.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct NamedNetwork {
@@ -273,7 +273,11 @@ impl Constraint {
             "EQUALS" | "IS" => Rule::Equals,
             "LIKE" => Rule::Like(expression()?),
             "UNLIKE" => Rule::Unlike(expression()?),
-            _ => return Err(format!("'{operator}' is no operator; there are EQUALS, LIKE and UNLIKE")),
+            _ => {
+                return Err(format!(
+                    "'{operator}' is not a valid operator; expected one of EQUALS, LIKE and UNLIKE"
+                ));
+            }
         };
         Ok(Constraint { field: field.trim().to_owned(), rule, value: value.to_owned() })
     }

@@ -58,7 +58,7 @@ impl Zone {
             return Ok(Zone::fixed(offset));
         }
         let expected = "a name such as America/Los_Angeles or UTC";
-        let unknown = |_| format!("'{name}' is no time zone; expected {expected}");
+        let unknown = |_| format!("'{name}' is not a valid time zone; expected {expected}");
         let short = SHORT_NAMES.iter().find(|(short, _)| short.eq_ignore_ascii_case(name));
         let rules = TimeZone::get(short.map_or(name, |&(_, long)| long)).map_err(unknown)?;
         Ok(Zone { name: rules.iana_name().unwrap_or(name).to_owned(), rules })

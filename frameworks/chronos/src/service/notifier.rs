@@ -84,7 +84,7 @@ pub(super) async fn run(webhooks: Webhooks, mut notices: mpsc::Receiver<Box<Noti
         let text = if message.is_empty() { subject } else { format!("{subject}\n{message}") };
         chats.iter().for_each(|queue| enqueue(queue, json!({"text": text})));
     }
-    TermEnd::Lost("the outbox has ended".to_owned())
+    TermEnd::Lost("the outbox has stopped".to_owned())
 }
 
 fn enqueue(queue: &mpsc::Sender<Value>, body: Value) {

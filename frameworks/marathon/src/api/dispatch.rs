@@ -48,7 +48,7 @@ impl Api {
         let (api, runtime) = (self.clone(), Handle::current());
         let handling =
             tokio::task::spawn_blocking(move || runtime.block_on(api.dispatch(&request, route))).await;
-        let mut response = handling.map_err(|_| Refusal::new(500, "The answer could not be made"))??;
+        let mut response = handling.map_err(|_| Refusal::new(500, "Failed to build the response"))??;
         // Held until the response is sent: limits the number of large responses in memory.
         response.extensions_mut().insert(permit);
         Ok(response)

@@ -1,4 +1,4 @@
-//! Changes from definitions of apps and pods. If they use named networks, these are checked against those that the
+//! Changes from definitions of apps and pods. If they use overlay networks, these are checked against those that the
 //! master knows.
 
 use std::sync::Arc;
@@ -66,7 +66,7 @@ impl Api {
         Ok((made, change))
     }
 
-    /// The cluster's named networks; `None` if the master doesn't answer, or has no such list.
+    /// The cluster's overlay networks; `None` if the master doesn't answer, or has no such list.
     async fn networks(&self) -> Option<Networks> {
         let master = self.leadership.master()?;
         let request = HttpRequest { timeout: NETWORKS_TIMEOUT, ..HttpRequest::get("/networks") };
@@ -80,17 +80,17 @@ impl Api {
             Ok(response) => format!("HTTP {}", response.status.as_u16()),
             Err(error) => model::error_chain(&error),
         };
-        tracing::warn!(why, "the master doesn't list the named networks, so those of apps aren't checked");
+        tracing::warn!(why, "the master doesn't list the overlay networks, so those of apps aren't checked");
         None
     }
 }
 
-/// Whether a change gives an app or a pod another definition or number of instances, and it has named networks.
+/// Whether a change gives an app or a pod another definition or number of instances, and it has overlay networks.
 fn uses_named_networks(view: &View, change: &Change) -> bool {
     changed_targets(view, change).next().is_some()
 }
 
-/// The new targets in a change that have named networks.
+/// The new targets in a change that have overlay networks.
 fn changed_targets<'a>(view: &'a View, change: &'a Change) -> impl Iterator<Item = (&'a PathId, &'a Target)> {
     let targets = change.apps.iter().filter_map(|(id, app)| Some((id, app.target.as_ref()?)));
     targets.filter(move |(id, target)| {

@@ -14,7 +14,7 @@ use super::json::{addresses, virtual_ports};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
-/// Time-out for the master's list of virtual addresses.
+/// Time-out for the master's list of VIPs.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
@@ -31,7 +31,7 @@ impl Api {
         Ok(ok(&addresses(&goal.spec, framework, gateway, &known)))
     }
 
-    /// The cluster's virtual addresses; `None` if the master doesn't answer, or has no such list.
+    /// The cluster's VIPs; `None` if the master doesn't answer, or has no such list.
     async fn virtual_addresses(&self) -> Option<VirtualAddresses> {
         let master = self.leadership.master()?;
         let request = HttpRequest { timeout: MASTER_TIMEOUT, ..HttpRequest::get("/virtual_addresses") };

@@ -1,4 +1,4 @@
-//! Addresses of instances: those that a status reports, and those that an app chooses in a named network.
+//! Addresses of instances: those that a status reports, and those that an app chooses in an overlay network.
 //!
 //! An app chooses the address of its first instance. Further ones get the next addresses, each exactly once: an
 //! instance keeps its own until it has ended, also while it is being killed or its agent is lost.

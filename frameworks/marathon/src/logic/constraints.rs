@@ -217,8 +217,8 @@ mod tests {
             "the value of MAX_PER must be a whole number, not 'two'"
         );
         assert_eq!(why(&["rack", "LIKE"]), "LIKE needs a value");
-        assert!(why(&["rack", "LIKE", "a)|(b"]).contains("'a)|(b' is no regular expression"));
+        assert!(why(&["rack", "LIKE", "a)|(b"]).contains("'a)|(b' is not a valid regular expression"));
         assert!(why(&["rack", "LIKE", r"(\w{99}){99}"]).contains("size limit"));
-        assert!(why(&["rack", "NEAR"]).starts_with("'NEAR' is no operator"));
+        assert!(why(&["rack", "NEAR"]).starts_with("'NEAR' is not a valid operator"));
     }
 }

@@ -144,7 +144,7 @@ impl fmt::Debug for Uuid {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is no {1}")]
+#[error("'{0}' is not a valid {1}")]
 pub struct BadId(String, &'static str);
 
 impl FromStr for Uuid {
@@ -152,14 +152,7 @@ impl FromStr for Uuid {
 
     fn from_str(text: &str) -> Result<Uuid, BadId> {
         let bad = || BadId(text.to_owned(), "UUID such as 2c2ab1f6-5d4e-4f6b-9a3c-0d9f1e6b7a58");
-        let in_place = |(i, c): (usize, char)| match i {
-            8 | 13 | 18 | 23 => c == '-',
-            _ => c.is_ascii_digit() || ('a'..='f').contains(&c),
-        };
-        if text.len() != 36 || !text.char_indices().all(in_place) {
-            return Err(bad());
-        }
-        u128::from_str_radix(&text.replace('-', ""), 16).map(Uuid).map_err(|_| bad())
+        model::random::parse_uuid(text).map(Uuid::from_bytes).ok_or_else(bad)
     }
 }
 

@@ -15,7 +15,7 @@ pub(super) struct Port<'a> {
     /// The port that the app requested; 0 for any.
     pub requested: u16,
     pub on_host: bool,
-    /// The app requested no host port. It has one for virtual addresses and the gateway, which its tasks don't see.
+    /// The app requested no host port. It has one for VIPs and the gateway, which its tasks don't see.
     is_hidden: bool,
     pub name: Option<&'a String>,
     pub protocols: Vec<&'a str>,

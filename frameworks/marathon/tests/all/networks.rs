@@ -1,4 +1,4 @@
-//! Tests apps and pods in named networks: definitions, addresses, messages and responses.
+//! Tests apps and pods in overlay networks: definitions, addresses, messages and responses.
 
 use std::sync::Arc;
 use std::time::Duration;

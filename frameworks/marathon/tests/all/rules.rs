@@ -347,7 +347,7 @@ fn networks_and_ports_that_break_a_rule_are_refused() {
         (
             json!({"networks": [{"name": "blue", "labels": {"ipAddress": "10.0.0"}}]}),
             "/networks(0)/labels/ipAddress",
-            "'10.0.0' is no IPv4 address, such as 10.0.0.5",
+            "'10.0.0' is not a valid IPv4 address, such as 10.0.0.5",
         ),
         (
             json!({"ipAddress": discovery, "container": mapped(json!([{}]))}),

@@ -59,7 +59,7 @@ fn utf8(bytes: &[u8]) -> Result<String, String> {
         let before = String::from_utf8_lossy(&bytes[..at]);
         let byte = bytes[at];
         format!(
-            "{}: the byte 0x{byte:02X} is no UTF-8. In Latin-1 it would be '{}': save the file as UTF-8",
+            "{}: the byte 0x{byte:02X} is not valid UTF-8. In Latin-1 it would be '{}': save the file as UTF-8",
             end_of(&before),
             char::from(byte)
         )
@@ -108,16 +108,16 @@ fn cause(text: &str, line: &str, column: usize, parser: &str) -> Option<String> 
     if parser.contains("control character") {
         let has_curly_quote = line.contains(['“', '”', '„', '‘', '’']);
         return Some(if has_curly_quote {
-            "a curly quote doesn't end a text: use plain quotes (\")".to_owned()
+            "a curly quote doesn't end a string: use plain quotes (\")".to_owned()
         } else {
-            "a text goes over the end of the line: write \\n for a line end".to_owned()
+            "a string spans lines: write \\n for a line break".to_owned()
         });
     }
     if starts("“") || starts("”") {
-        return Some("a curly quote doesn't begin a text: use plain quotes (\")".to_owned());
+        return Some("a curly quote doesn't begin a string: use plain quotes (\")".to_owned());
     }
     if parser.contains("invalid escape") {
-        return Some("a backslash in a text must be doubled (\\\\)".to_owned());
+        return Some("a backslash in a string must be doubled (\\\\)".to_owned());
     }
     if parser.contains("trailing comma") {
         return Some("there is a comma after the last item".to_owned());
@@ -148,7 +148,7 @@ fn no_json_at_all(text: &str) -> String {
     if is_yaml {
         return "this looks like YAML; only JSON is understood".to_owned();
     }
-    "this is no JSON: it begins with neither { nor [".to_owned()
+    "this is not JSON: it begins with neither { nor [".to_owned()
 }
 
 #[cfg(test)]
@@ -187,7 +187,7 @@ mod tests {
         check(b" \n", "empty");
         check(
             b"{\n \"cmd\": \"caf\xe9\" }",
-            "line 2, column 13: the byte 0xE9 is no UTF-8. In Latin-1 it would be '\u{e9}'",
+            "line 2, column 13: the byte 0xE9 is not valid UTF-8. In Latin-1 it would be '\u{e9}'",
         );
         check(b"{\n  \"a\": 1,\n  // \"b\": 2\n}", "line 3, column 3: JSON has no comments");
         check(b"{ \"a\": 1, # b\n}", "no comments");
@@ -196,7 +196,7 @@ mod tests {
         check(b"{ \"a\": None }", "Python");
         check("{ \"a\": \"b” }\n}".as_bytes(), "curly quote");
         check("{ “a”: 1 }".as_bytes(), "curly quote");
-        check(b"{ \"a\": \"b\nc\" }", "over the end of the line");
+        check(b"{ \"a\": \"b\nc\" }", "a string spans lines");
         check(b"{ \"a\": \"\\d\" }", "must be doubled");
         check(b"{ \"a\": 1, }", "comma after the last item");
         check(b"{ \"a\": [1, ] }", "comma after the last item");

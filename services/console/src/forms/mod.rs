@@ -87,7 +87,7 @@ impl Subject {
     /// An error message for each invalid input.
     pub fn write(self, definition: &Value, typed: &Query) -> Result<Value, Vec<String>> {
         if !definition.is_object() {
-            return Err(vec!["The definition is no object in JSON.".to_owned()]);
+            return Err(vec!["The definition is not a JSON object.".to_owned()]);
         }
         let shown = self.read(definition);
         let mut changed = definition.clone();

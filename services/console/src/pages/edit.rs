@@ -289,7 +289,7 @@ fn read_json(text: &str) -> Result<Value, String> {
     match serde_json::from_str::<Value>(text) {
         Ok(definition) if definition.is_object() => Ok(definition),
         Ok(_) => Err("The definition has to be one object: {…}.".to_owned()),
-        Err(why) => Err(format!("The definition is no JSON: {why}.")),
+        Err(why) => Err(format!("The definition is not valid JSON: {why}.")),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `/ui/networks`: named networks, with the addresses that agents have in them.
+//! `/ui/networks`: overlay networks, with the addresses that agents have in them.
 
 use askama::Template;
 use axum::response::Response;

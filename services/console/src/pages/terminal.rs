@@ -222,7 +222,7 @@ pub async fn connect(request: PageRequest, place: ShellPath, upgrade: WebSocketR
     upgrade.accept(async move |mut socket| {
         let end = match Terminal::start(shell, size, browser).await {
             Ok(mut terminal) => {
-                exchange(&mut socket, &mut terminal).await.map(|()| "The shell has ended.".to_owned())
+                exchange(&mut socket, &mut terminal).await.map(|()| "The shell has exited.".to_owned())
             }
             Err(why) => Ok(format!("There is no shell. {}", why.text())),
         };

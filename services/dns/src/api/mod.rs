@@ -70,7 +70,7 @@ impl Api {
         if directory.is_known() {
             return Ok(directory);
         }
-        let why = "No master has told its state yet; the log says why";
+        let why = "No master has sent its state yet; the log says why";
         Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 
@@ -89,7 +89,7 @@ impl Api {
         let permit = self.lists.permit().await;
         let directory = self.directory()?;
         let json = tokio::task::spawn_blocking(move || write(&directory)).await;
-        let failed = || ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "The answer could not be made");
+        let failed = || ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "Failed to build the response");
         let json = json.ok().and_then(Result::ok).ok_or_else(failed)?;
         let response = with_type(StatusCode::OK, wire::media::JSON, json.into());
         Ok(permit.held_by(response).map(axum::body::Body::new))

@@ -31,7 +31,7 @@ pub(super) enum Row {
 pub struct Directory {
     pub(super) rules: Arc<Rules>,
     pub(super) zone: Zone,
-    /// Names of virtual addresses.
+    /// Names of VIPs.
     pub(super) virtual_zone: Zone,
     pub(super) serial: u32,
     pub(super) tables: Tables,
@@ -123,7 +123,7 @@ impl Directory {
         RANKS.iter().position(|ranked| *ranked == status)
     }
 
-    /// The records of all named virtual addresses.
+    /// The records of all named VIPs.
     pub(super) fn virtual_records(&self) -> Vec<Record> {
         let named = self.tables.virtual_addresses().iter();
         named.map(|(name, address)| records::of_virtual_address(name, *address)).collect()

@@ -45,7 +45,7 @@ pub enum DnsError {
     #[error(transparent)]
     Server(#[from] ServerError),
     /// A background task ended that never should.
-    #[error("a part of the name server ended unexpectedly; start this process again")]
+    #[error("a part of the name server stopped unexpectedly; restart this process")]
     Ended,
 }
 

@@ -30,7 +30,7 @@ pub(super) fn measure(log: &mut impl Read) -> io::Result<Records> {
     let mut header = [0; HEADER as usize];
     log.read_exact(&mut header)?;
     if !header.starts_with(MAGIC) {
-        return Err(io::Error::other("it is no transaction log"));
+        return Err(io::Error::other("it is not a transaction log"));
     }
     let mut records = Records { length: HEADER, last: None };
     while let Some((zxid, length)) = record(log)? {
@@ -61,7 +61,7 @@ fn record(log: &mut impl Read) -> io::Result<Option<(u64, u64)>> {
     }
     let zxid = content.get(ZXID).and_then(|bytes| bytes.try_into().ok()).map(u64::from_be_bytes);
     match zxid {
-        Some(zxid) if u64::from(adler32(&content)) == sum => {
+        Some(zxid) if u64::from(adler2::adler32_slice(&content)) == sum => {
             Ok(Some((zxid, (head.len() + length + 1) as u64)))
         }
         _ => Err(io::Error::other("a record is damaged")),
@@ -77,22 +77,6 @@ fn fill(log: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
     }
 }
 
-/// The checksum of records (RFC 1950).
-fn adler32(bytes: &[u8]) -> u32 {
-    const MODULUS: u32 = 65_521;
-    /// So many bytes can be added before a sum overflows.
-    const CHUNK: usize = 5552;
-    let (mut a, mut b) = (1, 0);
-    for chunk in bytes.chunks(CHUNK) {
-        for byte in chunk {
-            a += u32::from(*byte);
-            b += a;
-        }
-        (a, b) = (a % MODULUS, b % MODULUS);
-    }
-    (b << 16) | a
-}
-
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
@@ -102,27 +86,12 @@ pub(super) mod tests {
         let mut log = [MAGIC.as_slice(), &[0, 0, 0, 2], &[0; 8]].concat();
         for zxid in transactions {
             let content = [vec![7; 12], zxid.to_be_bytes().to_vec(), vec![1; 30]].concat();
-            log.extend(u64::from(adler32(&content)).to_be_bytes());
+            log.extend(u64::from(adler2::adler32_slice(&content)).to_be_bytes());
             log.extend(u32::try_from(content.len()).unwrap().to_be_bytes());
             log.extend(content);
             log.push(END_OF_RECORD);
         }
         log
-    }
-
-    #[test]
-    fn checksums_are_those_of_rfc_1950() {
-        assert_eq!(adler32(b"Wikipedia"), 0x11E6_0398);
-        assert_eq!(adler32(&[0xff; 100_000]), adler32_slowly(&[0xff; 100_000]));
-    }
-
-    fn adler32_slowly(bytes: &[u8]) -> u32 {
-        let add = |(a, b): (u64, u64), byte: &u8| {
-            let a = (a + u64::from(*byte)) % 65_521;
-            (a, (b + a) % 65_521)
-        };
-        let (a, b) = bytes.iter().fold((1, 0), add);
-        u32::try_from((b << 16) | a).unwrap()
     }
 
     #[test]
@@ -145,7 +114,7 @@ pub(super) mod tests {
             measure(&mut &b"snapshot or something else"[..])
                 .unwrap_err()
                 .to_string()
-                .contains("no transaction log")
+                .contains("not a transaction log")
         );
         assert!(measure(&mut &b"ZK"[..]).is_err());
     }

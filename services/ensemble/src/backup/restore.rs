@@ -32,7 +32,7 @@ pub enum RestoreError {
     HasData(PathBuf),
     #[error("{} can't be read", .file.display())]
     Open { file: PathBuf, source: io::Error },
-    #[error("{} is no backup of an ensemble, or is damaged: {reason}", .file.display())]
+    #[error("{} is not a backup of an ensemble, or is damaged: {reason}", .file.display())]
     Damaged { file: PathBuf, reason: String },
     #[error("the backup can't be written to {}", .directory.display())]
     Write { directory: PathBuf, source: io::Error },

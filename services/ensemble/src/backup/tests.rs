@@ -76,8 +76,8 @@ fn what_is_no_backup_is_refused_and_changes_nothing() {
     };
     let target = from.path().join("new");
     for (content, word) in [
-        (b"text".to_vec(), "no backup"),
-        (whole[..whole.len() / 2].to_vec(), "no backup"),
+        (b"text".to_vec(), "not a backup"),
+        (whole[..whole.len() / 2].to_vec(), "not a backup"),
         (archive("version-2/myid"), "it contains version-2/myid"),
         (archive("other/snapshot.1"), "it contains other/snapshot.1"),
         (archive("version-2/log.1"), "no snapshot"),

@@ -55,7 +55,7 @@ pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
     for setting in text.split([';', '\n']).map(str::trim).filter(|setting| !setting.is_empty()) {
         let Some((name, value)) = setting.split_once('=').map(|(name, value)| (name.trim(), value.trim()))
         else {
-            return Err(format!("'{setting}' is no setting; expected name=value;name=value"));
+            return Err(format!("'{setting}' is not a valid setting; expected name=value;name=value"));
         };
         if name == "dataLogDir" {
             return Err("dataLogDir is not supported: the loss of only one of two disks could go unnoticed"
@@ -68,7 +68,7 @@ pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
         }
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || "._-".contains(c);
         if name.is_empty() || !name.chars().all(is_allowed) {
-            return Err(format!("'{name}' is no name of a setting"));
+            return Err(format!("'{name}' is not a valid setting name"));
         }
         found.insert(name.to_owned(), value.to_owned());
     }
@@ -184,7 +184,7 @@ mod tests {
             ("dataDir=/x", "set by tepui"),
             ("server.4=m4:1:2", "set by tepui"),
             ("dataLogDir=/x", "not supported"),
-            ("a b=c", "no name"),
+            ("a b=c", "not a valid setting name"),
         ] {
             let why = parse_others(text).unwrap_err();
             assert!(why.contains(word), "{why}");

@@ -122,7 +122,7 @@ impl Membership {
         let entries = text.split([',', ' ', '\n']).map(str::trim).filter(|entry| !entry.is_empty());
         for (position, entry) in (1u8..).zip(entries) {
             let server = parse_entry(position, entry, usual).ok_or_else(|| {
-                format!("'{entry}' is no server; expected names or addresses such as m1,m2,m3")
+                format!("'{entry}' is not a valid server; expected names or addresses such as m1,m2,m3")
             })?;
             if servers.iter().any(|other| other.id == server.id) {
                 return Err(format!("two servers have the number {}", server.id));
@@ -292,12 +292,12 @@ mod tests {
             ("", "m1,m2,m3"),
             ("m1,m1", "twice"),
             ("m1,1=m2", "number 1"),
-            ("m1:0", "no server"),
-            ("m1:1:2:3", "no server"),
-            ("zk://m1:2181/path", "no server"),
-            ("m1;rm", "no server"),
-            ("0=m1", "no server"),
-            ("[fd00::1", "no server"),
+            ("m1:0", "not a valid server"),
+            ("m1:1:2:3", "not a valid server"),
+            ("zk://m1:2181/path", "not a valid server"),
+            ("m1;rm", "not a valid server"),
+            ("0=m1", "not a valid server"),
+            ("[fd00::1", "not a valid server"),
         ] {
             let why = list(text).unwrap_err();
             assert!(why.contains(word), "{text}: {why}");

@@ -102,7 +102,7 @@ impl JavaProcess {
         }
         self.signal(Signal::TERM);
         if tokio::time::timeout(STOP_TIMEOUT, self.ended()).await.is_err() {
-            tracing::warn!("ZooKeeper doesn't end within {} s; killing it", STOP_TIMEOUT.as_secs());
+            tracing::warn!("ZooKeeper did not exit within {} s; killing it", STOP_TIMEOUT.as_secs());
             self.signal(Signal::KILL);
             self.ended().await;
         }

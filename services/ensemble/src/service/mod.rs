@@ -38,7 +38,7 @@ pub enum EnsembleError {
     #[error(transparent)]
     Server(#[from] ServerError),
     /// A background task ended that never should.
-    #[error("a part of the ensemble's member ended unexpectedly; start this process again")]
+    #[error("a part of the ensemble's member stopped unexpectedly; restart this process")]
     Ended,
 }
 

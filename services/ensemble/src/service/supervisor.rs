@@ -224,7 +224,7 @@ impl Supervisor {
         match found.ok().flatten() {
             Some(id) => Ok((id, members)),
             None => Err(format!(
-                "this host is no member of the ensemble, which has {}; to let it take the place of one, run `tepui ensemble \
+                "this host is not a member of the ensemble, which has {}; to let it take the place of one, run `tepui ensemble \
                  replace OLD {host}` on the host of another",
                 members.list()
             )),
@@ -324,11 +324,11 @@ impl Supervisor {
             }
             End::Exited(exit) => exit,
         };
-        tracing::error!("ZooKeeper has ended ({}); starting it again", exit.description);
+        tracing::error!("ZooKeeper has exited ({}); starting it again", exit.description);
         let is_of_disk =
             ["No space left", "Permission denied"].iter().any(|why| exit.description.contains(*why));
         if !exit.is_data_damaged || is_of_disk {
-            self.report(None, Some(format!("ZooKeeper has ended: {}", exit.description)));
+            self.report(None, Some(format!("ZooKeeper has exited: {}", exit.description)));
             return;
         }
         let (own, members) = {

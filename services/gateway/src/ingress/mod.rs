@@ -91,7 +91,7 @@ pub enum IngressError {
     #[error("TLS for ingress can't be set up")]
     Tls(#[from] rustls::Error),
     /// A background task ended that never should.
-    #[error("a part of the ingress ports ended unexpectedly; start this process again")]
+    #[error("a part of the ingress ports stopped unexpectedly; restart this process")]
     Ended,
 }
 

@@ -233,7 +233,7 @@ impl Logins {
     /// Whether masters accept a login. If they accept everyone, a gateway that must protect them can't rely on that.
     async fn is_known_to_master(&self, header: &str) -> Result<bool, ErrorResponse> {
         if self.is_required && self.is_open().await? {
-            let why = "The masters need no login, so they can't check yours. Start them with --authenticate_http_readwrite, \
+            let why = "The masters don't require authentication, so they can't check your credentials. Start them with --authenticate_http_readwrite, \
                        or this gateway with --credentials";
             return Err(ErrorResponse::new(StatusCode::FORBIDDEN, why));
         }

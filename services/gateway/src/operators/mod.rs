@@ -305,10 +305,10 @@ impl Operators {
             if self.logins.has_file() {
                 let why = match user.has_own_login {
                     true => {
-                        "The server behind this address doesn't know your login. With permissions, it needs the same logins as the gateway"
+                        "The server behind this address doesn't know your user. With RBAC, it needs the same credentials as the gateway"
                     }
                     false => {
-                        "The server behind this address refuses the gateway's own login: see --credential"
+                        "The server behind this address refuses the gateway's own credentials: see --credential"
                     }
                 };
                 return Err(ErrorResponse::new(StatusCode::BAD_GATEWAY, why));

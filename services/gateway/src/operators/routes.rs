@@ -95,7 +95,7 @@ const SERVERS: &[(&str, ServerName)] = &[
 
 /// Parts of DC/OS that tepui doesn't have.
 const UNAVAILABLE: &[(&str, &str)] = &[
-    ("/acs", "tepui keeps no users: logins are in the gateway's --credentials, or those of the masters"),
+    ("/acs", "tepui has no user database: users are in the gateway's --credentials, or those of the masters"),
     ("/cache", "Nothing is cached: ask /mesos/ and /marathon/ themselves"),
     ("/capabilities", NO_PACKAGES),
     ("/cluster", "Clusters can't be linked"),
@@ -112,7 +112,7 @@ const UNAVAILABLE: &[(&str, &str)] = &[
     ),
 ];
 const NO_PACKAGES: &str = "There is no package manager: start apps with /service/marathon/v2/apps";
-const NO_OVERLAY: &str = "Virtual addresses are at /mesos/virtual_addresses, and networks at /mesos/networks";
+const NO_OVERLAY: &str = "VIPs are at /mesos/virtual_addresses, and networks at /mesos/networks";
 
 /// The rest of a path below `prefix`, with its slash; empty for the prefix itself.
 fn below<'a>(path: &'a str, prefix: &str) -> Option<&'a str> {

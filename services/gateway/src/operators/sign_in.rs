@@ -219,8 +219,9 @@ pub(super) async fn log_in(
     let call: LoginCall = serde_json::from_slice(&read(request).await?)
         .map_err(|_| bad_request(r#"Expecting {"uid": "…", "password": "…"}"#))?;
     let given = call.uid.zip(call.password);
-    let (name, password) = given
-        .ok_or_else(|| bad_request("Expecting uid and password; other kinds of logins are not supported"))?;
+    let (name, password) = given.ok_or_else(|| {
+        bad_request("Expecting uid and password; other authentication methods are not supported")
+    })?;
     let [token, cookie] = logins.log_in(&name, &password, client).await?;
     let json = json!({ "token": token, "uid": name }).to_string();
     let mut response = with_type(StatusCode::OK, JSON, json.into());

@@ -31,7 +31,7 @@ pub(super) enum UpstreamError {
     Unreachable(#[source] io::Error),
     #[error("the connection broke")]
     Broken(#[source] hyper::Error),
-    #[error("nothing came within {} seconds", .0.as_secs())]
+    #[error("timed out after {} seconds", .0.as_secs())]
     Late(Duration),
 }
 

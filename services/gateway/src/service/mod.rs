@@ -25,7 +25,7 @@ use crate::metrics::{IngressMetricsRequest, Metrics};
 use crate::operators::{Operators, Parts};
 use crate::proxy::{ProxySettings, ReverseProxy};
 
-/// Interval at which the master is asked for virtual addresses.
+/// Interval at which the master is asked for VIPs.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Most connections of operators.
 const MAX_CONNECTIONS: usize = 10_000;
@@ -47,7 +47,7 @@ pub enum GatewayError {
     #[error(transparent)]
     Ingress(#[from] IngressError),
     /// A background task ended that never should.
-    #[error("a part of the gateway ended unexpectedly; start this process again")]
+    #[error("a part of the gateway stopped unexpectedly; restart this process")]
     Ended,
 }
 

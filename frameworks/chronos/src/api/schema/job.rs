@@ -71,7 +71,7 @@ fn refuse_unsupported(job: &Field<'_>) {
         job.refuse_at("/executor", "custom executors are not supported; use 'command'");
     }
     if job.get("async").boolean() == Some(true) {
-        job.refuse_at("/async", "asynchronous jobs are not supported: a run ends with its command");
+        job.refuse_at("/async", "asynchronous jobs are not supported: a run finishes when its command exits");
     }
 }
 
@@ -197,7 +197,7 @@ fn task(job: &Field<'_>, defaults: &Defaults) -> TaskSpec {
 /// Names with values, as a list or an object.
 fn env(field: &Field<'_>) -> BTreeMap<String, String> {
     let is_name = |name: &String| !name.is_empty() && !name.contains('=');
-    let expected = "a variable needs a name, and that has no '='";
+    let expected = "a variable needs a name without '='";
     if !field.is_list() {
         let variables = field.map();
         if !variables.keys().all(is_name) {
@@ -253,7 +253,7 @@ fn constraints(field: &Field<'_>) -> Vec<Constraint> {
             // Chronos: other operators have no effect.
             [_, operator, ..] if !Constraint::has_operator(operator) => {
                 item.ignore(&format!(
-                    "'{}' is no operator; there are EQUALS, LIKE and UNLIKE",
+                    "'{}' is not a valid operator; expected one of EQUALS, LIKE and UNLIKE",
                     shortened(operator)
                 ));
                 return None;
@@ -281,7 +281,7 @@ fn time(field: &Field<'_>) -> Option<Time> {
     let text = field.loose_text().filter(|text| !text.trim().is_empty())?;
     let time = scheduling::time::parse_millis(text.trim());
     if time.is_none() {
-        field.refuse("is no time such as 2026-03-01T12:00:00Z");
+        field.refuse("is not a valid time, such as 2026-03-01T12:00:00Z");
     }
     time.map(Time::from_millis)
 }

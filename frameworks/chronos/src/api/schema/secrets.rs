@@ -28,7 +28,7 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
         if given.into_iter().filter(|is_given| *is_given).count() != 1 {
             item.refuse("a secret has exactly one of 'variable', 'file' and 'pullConfig'");
         } else if secret.variable.as_ref().is_some_and(|name| name.contains('=')) {
-            item.refuse_at("/variable", "the name of a variable has no '='");
+            item.refuse_at("/variable", "the name of a variable must not contain '='");
         } else if secret.pull_config && container.is_none_or(|one| one.docker || one.image.is_empty()) {
             item.refuse_at("/pullConfig", "needs a container of type MESOS with an image");
         } else if !targets.insert((secret.variable.clone(), secret.file.clone())) {

@@ -13,9 +13,9 @@ use crate::logic::spec::Spec;
 
 type Labels = BTreeMap<String, String>;
 
-/// Host names and virtual addresses of an app. A host name has a `url` or a `command` that leads to the app, a named
-/// virtual address its `ip`. `gateway` is the gateway's ingress address in a cluster whose host names no DNS server
-/// knows, and `known` has the virtual addresses of the cluster.
+/// Host names and VIPs of an app. A host name has a `url` or a `command` that leads to the app, a named
+/// VIP its `ip`. `gateway` is the gateway's ingress address in a cluster whose host names no DNS server
+/// knows, and `known` has the VIPs of the cluster.
 pub fn addresses(
     spec: &Spec,
     framework: &str,
@@ -29,7 +29,7 @@ pub fn addresses(
     json!({ "addresses": all })
 }
 
-/// The ports of virtual addresses that lead to an app.
+/// The ports of VIPs that lead to an app.
 pub fn virtual_ports(spec: &Spec, framework: &str) -> BTreeSet<VirtualPort> {
     let ports = spec.named_tasks().into_iter().flat_map(|task| {
         virtual_addresses::of_task(framework, Some(&task.discovery()), launch::labels(&task.labels).as_ref())

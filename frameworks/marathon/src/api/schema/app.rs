@@ -23,9 +23,9 @@ use crate::logic::spec::{
 pub struct Cluster {
     /// The role that the scheduler is subscribed with.
     pub role: String,
-    /// The network of apps that want a named network without naming one.
+    /// The network of apps that want an overlay network without naming one.
     pub default_network: Option<String>,
-    /// The named networks, if they are known. Otherwise definitions may use any.
+    /// The overlay networks, if they are known. Otherwise definitions may use any.
     pub networks: Option<Arc<KnownNetworks>>,
     /// Whether agents offer GPUs.
     pub gpus: bool,

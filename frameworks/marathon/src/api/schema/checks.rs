@@ -21,7 +21,7 @@ pub(super) fn health(app: &Field<'_>, spec: &Spec) -> Vec<HealthCheck> {
     let is_moved = |check: &HealthCheck| !check.protocol.is_run_by_agent() && spec.is_checked_by_agent(check);
     let by_agent = checks.iter().filter(|check| spec.is_checked_by_agent(check)).count();
     if by_agent > 1 && checks.iter().any(is_moved) {
-        let why = "the agent makes the checks of ports in a named network, and only one of an app: remove the others, or \
+        let why = "the agent makes the checks of ports in an overlay network, and only one of an app: remove the others, or \
                    give their ports a hostPort";
         app.refuse_because(ONE_MESOS_CHECK, why);
     }
@@ -136,7 +136,7 @@ fn read_readiness(item: &Field<'_>, spec: &Spec) -> ReadinessCheck {
         preserve_last_response: item.get("preserveLastResponse").boolean().unwrap_or(false),
     };
     if !rules::is_label(&check.port_name) {
-        item.below("/portName").invalid("error.pattern", "is no name that a port can have");
+        item.below("/portName").invalid("error.pattern", "is not a valid port name");
     } else {
         match spec.port_names().position(|name| name == Some(&check.port_name)) {
             None => {
@@ -144,7 +144,7 @@ fn read_readiness(item: &Field<'_>, spec: &Spec) -> ReadinessCheck {
                 item.refuse_at("/portName", &rule);
             }
             Some(index) if !spec.is_port_on_host(index) => {
-                let rule = "readiness checks can't reach a port in a named network without a hostPort";
+                let rule = "readiness checks can't reach a port in an overlay network without a hostPort";
                 item.refuse_at("/portName", rule);
             }
             Some(_) => {}

@@ -62,7 +62,7 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
     }
     let credential = docker.get("credential");
     if credential.is_given() {
-        credential.refuse_because("must be empty", "agents have logins of registries");
+        credential.refuse_because("must be empty", "registry credentials are configured on the agents");
     }
     let of_docker = [docker.get("network"), docker.get("portMappings")];
     for old in of_docker.iter().filter(|old| kind == ContainerType::Mesos && old.is_given()) {

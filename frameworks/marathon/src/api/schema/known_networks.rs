@@ -1,4 +1,4 @@
-//! Checks the named networks of apps against those that the master knows.
+//! Checks the overlay networks of apps against those that the master knows.
 
 use core::net::Ipv4Addr;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use model::overview::{NamedNetwork, Networks};
 use crate::logic::spec::{BRIDGE_NAME, Network};
 use crate::logic::{Count, PathId, Spec, View};
 
-/// The named networks of the cluster, and the apps with addresses in them.
+/// The overlay networks of the cluster, and the apps with addresses in them.
 #[derive(Clone, Debug)]
 pub struct KnownNetworks {
     networks: Networks,

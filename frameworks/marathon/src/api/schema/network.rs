@@ -143,11 +143,11 @@ pub(super) fn check_name(field: &Field<'_>, name: &str, cluster: &Cluster) {
 /// Checks the address that this field has: that of the app's first instance.
 pub(super) fn check_ipv4(field: &Field<'_>, address: &str) {
     if address.parse::<Ipv4Addr>().is_err() {
-        field.refuse(&format!("'{}' is no IPv4 address, such as 10.0.0.5", shortened(address)));
+        field.refuse(&format!("'{}' is not a valid IPv4 address, such as 10.0.0.5", shortened(address)));
     }
 }
 
-/// Checks the address in the labels of a named network.
+/// Checks the address in the labels of an overlay network.
 fn check_label(labels: &Field<'_>) {
     let field = labels.get(IP_ADDRESS);
     let address = field.loose_text().unwrap_or_default();

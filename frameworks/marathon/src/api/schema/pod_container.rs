@@ -81,7 +81,7 @@ fn read_resources(container: &Field<'_>, cluster: &Cluster) -> PodResources {
     field.expect_object();
     let gpus: u32 = field.get("gpus").whole().unwrap_or_default();
     if gpus > 0 && !cluster.gpus {
-        field.refuse_at("/gpus", "agents offer no graphics processors yet");
+        field.refuse_at("/gpus", "agents offer no GPUs yet");
     }
     PodResources {
         cpus: amount(&field.get("cpus"), default.cpus),

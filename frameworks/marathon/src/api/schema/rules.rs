@@ -29,7 +29,9 @@ pub(super) fn path(field: &Field<'_>, group: &PathId, text: &str) -> PathId {
         let bad = shortened(bad);
         field.invalid(
             "error.pattern",
-            &format!("'{bad}' is no name: use lower-case letters, digits, and dashes or dots between them"),
+            &format!(
+                "'{bad}' is not a valid name: use lower-case letters, digits, and dashes or dots between them"
+            ),
         );
     } else if path.as_str().len() > MAX_PATH_LENGTH {
         field.invalid("error.maxLength", &format!("must not be longer than {MAX_PATH_LENGTH} characters"));
@@ -50,7 +52,7 @@ pub(super) fn check(app: &Field<'_>, id: &PathId, spec: &Spec, instances: Count,
     check_limits(app, spec.resource_limits, spec.cpus, spec.mem);
     let is_docker = spec.container.as_ref().is_some_and(|c| c.r#type == ContainerType::Docker);
     if spec.gpus > 0 && !cluster.gpus {
-        app.refuse_at("/gpus", "agents offer no graphics processors yet");
+        app.refuse_at("/gpus", "agents offer no GPUs yet");
     } else if spec.gpus > 0 && is_docker {
         app.refuse("GPU resources only work with the Mesos containerizer");
     }

@@ -36,7 +36,9 @@ pub struct Constraint {
 pub enum BadConstraint {
     #[error("a constraint is [field, operator] or [field, operator, value]")]
     Length,
-    #[error("'{0}' is no operator; there are UNIQUE, CLUSTER, GROUP_BY, LIKE, UNLIKE, MAX_PER and IS")]
+    #[error(
+        "'{0}' is not a valid operator; expected one of UNIQUE, CLUSTER, GROUP_BY, LIKE, UNLIKE, MAX_PER and IS"
+    )]
     Operator(String),
     #[error("UNIQUE takes no value")]
     Surplus,
@@ -44,7 +46,7 @@ pub enum BadConstraint {
     Missing(&'static str),
     #[error("the value of {0} must be a whole number, not '{1}'")]
     Number(&'static str, String),
-    #[error("'{0}' is no regular expression that can be used: {1}")]
+    #[error("'{0}' is not a valid regular expression: {1}")]
     Expression(String, String),
 }
 

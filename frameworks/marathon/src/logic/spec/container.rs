@@ -105,7 +105,7 @@ pub enum NetworkMode {
     /// A bridge on the host, behind the host's address.
     #[serde(rename = "container/bridge")]
     Bridge,
-    /// A named network, in which each container has its own address.
+    /// An overlay network, in which each container has its own address.
     #[serde(rename = "container")]
     Container,
 }

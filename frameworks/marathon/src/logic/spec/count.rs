@@ -66,7 +66,9 @@ impl<'de> Deserialize<'de> for Count {
         match CountForm::deserialize(from)? {
             CountForm::Number(number) => Ok(Count::Number(number)),
             CountForm::Word(word) if Count::is_all(&word) => Ok(Count::All),
-            CountForm::Word(word) => Err(D::Error::custom(format!("'{word}' is no number of instances"))),
+            CountForm::Word(word) => {
+                Err(D::Error::custom(format!("'{word}' is not a valid number of instances")))
+            }
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Ports that clients reach by a virtual address or through the gateway. Labels of the app or of the port say so.
+//! Ports that clients reach by a VIP or through the gateway. Labels of the app or of the port say so.
 //!
 //! Both lead to a host port, and take only healthy instances according to the tasks' statuses. So such a port has a
 //! host port even if the definition requests none, and an agent makes the app's first health check.
@@ -58,7 +58,7 @@ fn service_port(task: &BTreeMap<String, String>) -> Option<usize> {
 }
 
 /// Whether the key of a task's label names a port: `HAPROXY_0_VHOST` and `HAPROXY_0_PORT` as for marathon-lb, or
-/// `vip_PORT0`, the old form of virtual addresses. A rule of traefik can mean any port.
+/// `vip_PORT0`, the old form of VIPs. A rule of traefik can mean any port.
 fn names_port(key: &str, index: usize) -> bool {
     let is_index = |text: &str| text.parse::<usize>() == Ok(index);
     let gateway = key

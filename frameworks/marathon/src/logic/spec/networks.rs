@@ -1,4 +1,4 @@
-//! Named networks of apps and pods: the interfaces that instances want there, and from where their ports can be reached.
+//! Overlay networks of apps and pods: the interfaces that instances want there, and from where their ports can be reached.
 
 use core::net::Ipv4Addr;
 
@@ -9,7 +9,7 @@ use crate::logic::ports::PortRequest;
 
 /// Marathon's name for the network of `container/bridge` (`--mesos_bridge_name`).
 pub(crate) const BRIDGE_NAME: &str = "mesos-bridge";
-/// Label of a named network with the address of the app's first instance. Further instances get the next addresses.
+/// Label of an overlay network with the address of the app's first instance. Further instances get the next addresses.
 pub(crate) const IP_ADDRESS: &str = "ipAddress";
 
 impl Network {
@@ -27,7 +27,7 @@ impl Network {
 }
 
 impl Spec {
-    /// Whether instances have addresses in named networks.
+    /// Whether instances have addresses in overlay networks.
     pub fn has_named_networks(&self) -> bool {
         self.networks.iter().any(|network| network.mode == NetworkMode::Container)
     }
@@ -51,7 +51,7 @@ impl Spec {
         self.host_ports().nth(index).is_some_and(|port| port != PortRequest::None)
     }
 
-    /// Whether the agent makes a health check. In named networks it makes those of ports that the host doesn't have,
+    /// Whether the agent makes a health check. In overlay networks it makes those of ports that the host doesn't have,
     /// whatever their protocol: only processes in the network reach them.
     pub fn is_checked_by_agent(&self, check: &HealthCheck) -> bool {
         let is_on_host =

@@ -69,7 +69,7 @@ impl Options {
 }
 
 fn number(text: &str) -> Result<u32, String> {
-    text.trim().parse().map_err(|_| format!("'{text}' is no whole number"))
+    text.trim().parse().map_err(|_| format!("'{text}' is not a whole number"))
 }
 
 fn on_failure(text: &str) -> Result<OnFailure, String> {
@@ -115,7 +115,7 @@ mod tests {
             (DRAIN_DELAY, "-1", "not a duration"),
             (DRAIN_DELAY, "2days", "'2days' is more than 1days"),
             (DEPLOYMENT_TIMEOUT, "100days", "more than 30days"),
-            (DEPLOYMENT_FAILURES, "few", "no whole number"),
+            (DEPLOYMENT_FAILURES, "few", "not a whole number"),
             (ON_FAILURE, "stop", "must be 'rollback' or 'pause', not 'stop'"),
             ("TEPUI_DRAIN", "1", "there is no such option; there are TEPUI_INSTANCES, TEPUI_DRAIN_DELAY"),
         ] {

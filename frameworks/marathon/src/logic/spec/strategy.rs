@@ -78,7 +78,7 @@ impl<'de> Deserialize<'de> for UnreachableStrategy {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<UnreachableStrategy, D::Error> {
         match UnreachableForm::deserialize(from)? {
             UnreachableForm::Word(word) if word == "disabled" => Ok(UnreachableStrategy::Disabled),
-            UnreachableForm::Word(word) => Err(D::Error::custom(format!("'{word}' is no strategy"))),
+            UnreachableForm::Word(word) => Err(D::Error::custom(format!("'{word}' is not a valid strategy"))),
             UnreachableForm::Times { inactive_after_seconds, expunge_after_seconds } => {
                 Ok(UnreachableStrategy::Replace {
                     inactive_after: Duration::from_secs(inactive_after_seconds),
@@ -126,7 +126,7 @@ impl<'de> Deserialize<'de> for Limit {
         match LimitForm::deserialize(from)? {
             LimitForm::Number(most) => Ok(Limit::Most(most)),
             LimitForm::Word(word) if word == "unlimited" => Ok(Limit::Unlimited),
-            LimitForm::Word(word) => Err(D::Error::custom(format!("'{word}' is no limit"))),
+            LimitForm::Word(word) => Err(D::Error::custom(format!("'{word}' is not a valid limit"))),
         }
     }
 }

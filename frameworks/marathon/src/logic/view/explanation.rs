@@ -162,7 +162,7 @@ impl View {
         let explained =
             Explanation { columns: columns("Address", "In the way"), rows, ..Explanation::new(what) };
         Some(explained.with_remedy(
-            "An instance keeps its address until it has ended. One on a lost agent has it until the agent comes back or \
+            "An instance keeps its address until it has stopped. One on a lost agent has it until the agent comes back or \
              is marked gone.",
         ))
     }

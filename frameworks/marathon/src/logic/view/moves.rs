@@ -32,7 +32,7 @@ impl View {
         };
         let (spec, stop) = (&*goal.spec, format!("`tepui app scale {app} 0` stops the app"));
         let Some(count) = goal.count.number() else {
-            return (MOVING, "its app runs on all agents, so it ends without a replacement".to_owned());
+            return (MOVING, "its app runs on all agents, so it stops without a replacement".to_owned());
         };
         let (floor, _) = capacity_bounds(count, &spec.upgrade_strategy);
         if instance.record.reservation.is_some() {
@@ -41,7 +41,7 @@ impl View {
         } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
             (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop}"))
         } else if ends_first(spec, count) && floor >= count {
-            let why = "it must end before its replacement starts, which minimumHealthCapacity forbids";
+            let why = "it must stop before its replacement starts, which minimumHealthCapacity forbids";
             (STUCK, format!("{why}; lower that, or {stop}"))
         } else if !instance.is_leaving {
             (WAITING, "the master has not yet requested that it leaves".to_owned())
@@ -49,9 +49,9 @@ impl View {
             let why = self.explanation(now, app, false).headline;
             (WAITING, format!("{why}; `tepui app explain {app}` says more"))
         } else if self.instances_of(app).count() > count as usize {
-            (MOVING, "its replacement is starting, and it ends once that serves".to_owned())
+            (MOVING, "its replacement is starting, and it stops once that is ready".to_owned())
         } else {
-            let why = "its app allows no extra instance, so it ends once enough others serve and another agent has room";
+            let why = "its app allows no extra instance, so it stops once enough others are ready and another agent has room";
             (WAITING, why.to_owned())
         }
     }

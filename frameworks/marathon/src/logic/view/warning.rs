@@ -56,7 +56,7 @@ impl View {
         let is_stuck = count == places && floor == count && !spec.has_chosen_addresses();
         (is_stuck && has_fixed_ports).then(|| {
             "Its instances can't be replaced: there is one on each agent that has its ports, and minimumHealthCapacity lets \
-             none end before another one runs"
+             none stop before another one runs"
                 .to_owned()
         })
     }

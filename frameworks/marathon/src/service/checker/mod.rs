@@ -63,7 +63,7 @@ pub(super) async fn run(
         scan.tick().await;
         let mut has_changed = match view.has_changed() {
             Ok(changed) => changed,
-            Err(_) => return TermEnd::Lost("the event loop has ended".to_owned()),
+            Err(_) => return TermEnd::Lost("the event loop has stopped".to_owned()),
         };
         while let Some(ended) = checks.try_join_next() {
             // The instance may run again, for example after its agent returned.

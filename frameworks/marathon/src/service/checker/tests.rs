@@ -71,7 +71,7 @@ fn ports_are_checked_where_they_are_reached() {
     let container = |mapping: Value| json!({"docker": {"image": "nginx"}, "portMappings": [mapping]});
     let unmapped = container(json!({"containerPort": 80}));
     check(&json!({"container": unmapped, "networks": [{"mode": "container/bridge"}]}), on_host);
-    // The agent checks what can only be reached in a named network.
+    // The agent checks what can only be reached in an overlay network.
     let named = json!([{"mode": "container", "name": "n"}]);
     check(&json!({"container": unmapped, "networks": named}), [None, None]);
     let mapped = container(json!({"containerPort": 80, "hostPort": 0}));

@@ -47,7 +47,7 @@ pub const SECTIONS: &[Section] = &[
     Section {
         legend: "Ports",
         hint: "A server that listens on a port of its own, such as 80, needs a port in the container. Others find theirs in \
-               $PORT0, $PORT1 and so on. Without a port on the host, any free one is taken, but in named networks none.",
+               $PORT0, $PORT1 and so on. Without a port on the host, any free one is taken, but in overlay networks none.",
         rows: &[&[
             Field::line("name", "Name"),
             Field::line("inside", "Port in the container"),
@@ -56,10 +56,10 @@ pub const SECTIONS: &[Section] = &[
         list: Some(("ports", "port")),
     },
     Section {
-        legend: "Visitors",
+        legend: "Ingress",
         hint: "",
         rows: &[&[Field::line("hosts", "Host names").hint(
-            "The gateway leads visitors to the first port under these names, such as shop.example. Separate several by \
+            "The gateway routes requests for these host names to the first port, such as shop.example. Separate several by \
              commas.",
         )]],
         list: None,
@@ -230,7 +230,7 @@ fn write_ports(app: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
         if is_mapped {
             set(&mut fields, "port", None);
             fields["containerPort"] = inside.into();
-            // In named networks, a port without one on the host is reached only from the network.
+            // In overlay networks, a port without one on the host is reached only from the network.
             if host > 0 || !is_named {
                 fields["hostPort"] = host.into();
             } else if fields["hostPort"] != 0 {

@@ -231,7 +231,7 @@ impl ClusterPage {
 /// Why the apps or jobs of a scheduler are missing.
 fn missing_list(scheduler: &str, page: &str, why: &RequestError) -> String {
     match why {
-        RequestError::Login => format!("{scheduler} asks for another login: open {page} to sign in there."),
+        RequestError::Login => format!("{scheduler} needs other credentials: open {page} to sign in there."),
         why => format!("The {} can't be shown. {}", page.to_lowercase(), why.text()),
     }
 }

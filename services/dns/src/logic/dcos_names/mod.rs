@@ -1,8 +1,8 @@
-//! Names below `thisdcos.directory`, as in DC/OS: those of virtual addresses, and further names for records of the own domain.
+//! Names below `thisdcos.directory`, as in DC/OS: those of VIPs, and further names for records of the own domain.
 //!
 //! | name | the same as |
 //! |---|---|
-//! | `web.marathon.dclb.thisdcos.directory` | `web.marathon.l4lb.thisdcos.directory`, a virtual address |
+//! | `web.marathon.dclb.thisdcos.directory` | `web.marathon.l4lb.thisdcos.directory`, a VIP |
 //! | `leader.mesos.thisdcos.directory` | `leader.mesos` |
 //! | `leader.dcos.thisdcos.directory`, `master.dcos…` | `leader.mesos`, `master.mesos` |
 //! | `web.marathon.agentip.dcos.thisdcos.directory` | `web.marathon.slave.mesos` |

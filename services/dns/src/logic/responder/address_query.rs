@@ -86,7 +86,7 @@ impl Responder {
         true
     }
 
-    /// The records of a name in the own domain, or of a virtual address.
+    /// The records of a name in the own domain, or of a VIP.
     fn plain_node<'a>(&self, directory: &'a Directory, name: &str) -> Option<&'a Node> {
         let below = name.strip_suffix('.')?.strip_suffix(directory.rules.domain.as_str());
         if below.is_some_and(|below| below.is_empty() || below.ends_with('.')) {
