@@ -8,6 +8,9 @@
 //! - `retry`: the commands change nothing; each is repeated until its output matches (30 seconds at most);
 //! - `norun`: can't run in a test; the line before the block gives the reason, as `<!-- norun: why -->`.
 //!
+//! Steps that only the test needs (setup, waiting, extra checks) go between the lines `<!-- test` or `<!-- test retry` and
+//! `-->`, where readers don't see them. Pages need no cleanup: their processes are killed and their cgroups removed.
+//!
 //! A command that ends with `&` runs in the background; the page shows the beginning of its output.
 //!
 //! The reader doesn't see the test environment: every page has its own namespaces, so that ports, host names, /etc,

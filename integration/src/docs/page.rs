@@ -11,16 +11,18 @@ pub struct Page {
     pub name: String,
     /// The whole text.
     pub text: String,
-    /// Its code blocks marked `console`.
+    /// Its terminals, shown and hidden.
     pub blocks: Vec<Block>,
 }
 
-/// A terminal: a code block marked `console`.
+/// A terminal: a code block marked `console`, or an HTML comment that begins with `test`.
 #[derive(Clone, Debug, Default)]
 pub struct Block {
     /// Number of its first line, from 1.
     pub line: usize,
-    /// The words after `console`, such as `retry`.
+    /// Whether it is a comment, which readers don't see.
+    pub is_hidden: bool,
+    /// The words after `console` or `test`, such as `retry`.
     pub words: Vec<String>,
     /// The reason why it can't run in a test.
     pub reason: Option<String>,
@@ -81,7 +83,7 @@ fn blocks(page: &str, text: &str) -> Vec<Block> {
     let mut before = "";
     for (number, line) in (1..).zip(text.lines()) {
         match open.take() {
-            Some(block) if line == "```" => found.push(block),
+            Some(block) if line == block.last_line() => found.push(block),
             Some(mut block) => {
                 block.add(page, number, line);
                 open = Some(block);
@@ -95,12 +97,18 @@ fn blocks(page: &str, text: &str) -> Vec<Block> {
 }
 
 fn begin(number: usize, line: &str, before: &str) -> Option<Block> {
-    let words = line.strip_prefix("```console")?.split_whitespace().map(str::to_owned).collect();
+    let hidden = line.strip_prefix("<!-- test");
+    let words = hidden.or(line.strip_prefix("```console"))?.split_whitespace().map(str::to_owned).collect();
     let reason = before.strip_prefix("<!-- norun: ").and_then(|rest| rest.strip_suffix(" -->"));
-    Some(Block { line: number, words, reason: reason.map(str::to_owned), steps: Vec::new() })
+    let reason = reason.map(str::to_owned);
+    Some(Block { line: number, is_hidden: hidden.is_some(), words, reason, steps: Vec::new() })
 }
 
 impl Block {
+    fn last_line(&self) -> &'static str {
+        if self.is_hidden { "-->" } else { "```" }
+    }
+
     fn add(&mut self, page: &str, number: usize, line: &str) {
         if let Some((host, command)) = prompt(line) {
             let command = command.to_owned();
@@ -136,5 +144,13 @@ mod tests {
         assert_eq!(first.expected, ["out $ x", "> out"]);
         assert_eq!((second.command.as_str(), second.host.as_str()), ("c", "m1"));
         assert!(!found[1].runs() && found[1].reason.as_deref() == Some("why"));
+    }
+
+    #[test]
+    fn comments_hold_hidden_terminals() {
+        let found = blocks("p", "<!-- test retry\n$ a\nout\n-->\n\n```console\n$ b\n```\n");
+        let [hidden, shown] = &found[..] else { panic!("{found:?}") };
+        assert!(hidden.is_hidden && hidden.retries() && !shown.is_hidden);
+        assert_eq!(hidden.steps[0].expected, ["out"]);
     }
 }

@@ -73,6 +73,7 @@ pages! {
     moving_from_mesos: "docs/moving-from-mesos.md",
     troubleshooting: "docs/troubleshooting.md",
     glossary: "docs/glossary.md",
+    endpoints: "docs/endpoints.md",
 }
 
 /// Other documents that are checked.
@@ -235,6 +236,19 @@ fn few_examples_are_not_run_and_each_has_a_reason() {
     assert!(left_out.len() <= 3, "{} blocks can't run", left_out.len());
     let steps: usize = pages.iter().flat_map(|page| &page.blocks).map(|block| block.steps.len()).sum();
     assert!(steps > 100, "only {steps} commands were found");
+}
+
+#[test]
+fn readers_see_no_steps_that_only_a_test_needs() {
+    let mut wrong = Vec::new();
+    for page in documents() {
+        for step in page.blocks.iter().filter(|block| !block.is_hidden).flat_map(|block| &block.steps) {
+            if ["grep -c", "grep -q", "; wait", "$(jobs -p)"].iter().any(|text| step.command.contains(text)) {
+                wrong.push(format!("{}:{}: {}", page.name, step.line, step.command));
+            }
+        }
+    }
+    fail_if_any("steps that belong between `<!-- test` and `-->`", &wrong);
 }
 
 /// Cache of the flags that each command has.

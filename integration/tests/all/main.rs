@@ -22,6 +22,7 @@ mod dev;
 mod dns;
 mod docker_commands;
 mod docs;
+mod endpoints_page;
 mod ensemble;
 mod executors;
 mod failures;

@@ -15,18 +15,6 @@ use super::{HIDDEN, Shop};
 
 const METHODS: [&str; 4] = ["GET", "POST", "PUT", "DELETE"];
 
-/// The names of the calls in `master.proto` or `agent.proto`.
-fn calls_of(server: &str) -> Vec<String> {
-    let text = fs::read_to_string(repository().join(format!("lib/wire/proto/mesos/v1/{server}.proto")))
-        .or_fail(server);
-    let call = text.split_once("message Call").and_then(|(_, rest)| rest.split_once("enum Type {"));
-    let (names, _) = call.and_then(|(_, rest)| rest.split_once('}')).or_fail("the types of calls");
-    let names = names.lines().filter_map(|line| Some(line.split_once(" = ")?.0.trim().to_owned()));
-    let names: Vec<String> = names.filter(|name| name != "UNKNOWN" && !name.starts_with("//")).collect();
-    assert!(names.len() > 20, "{names:?}");
-    names
-}
-
 /// The paths of the console's pages, with parameters such as `{task}`.
 fn console_paths() -> Vec<String> {
     let text = fs::read_to_string(repository().join("services/console/src/lib.rs")).or_fail("the console");
@@ -225,7 +213,7 @@ impl Visitor<'_> {
     /// Tries each call. One that doesn't only read must be listed in [`refused_calls`].
     fn try_calls(&mut self, to: SocketAddr, prefix: &str, server: &str) {
         let (refused, path) = (refused_calls(self.shop, server), format!("{prefix}/api/v1"));
-        for name in calls_of(server) {
+        for name in routes::calls_of(server) {
             let field = name.to_lowercase();
             let mut call = json!({"type": name});
             let Some(content) = refused.get(&field) else {
