@@ -72,6 +72,9 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    /// The kernel lacks the file of a limit.
+    #[error("this kernel does not support the limit: there is no {}", path.display())]
+    Unsupported { path: PathBuf },
     /// The device filter could not be loaded or attached.
     #[error("cannot restrict devices of the cgroup {} by a BPF program", path.display())]
     Devices {

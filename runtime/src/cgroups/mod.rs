@@ -14,17 +14,18 @@
 //! and none of its processes can be in the cgroup that has the limits (Mesos has the same leaf).
 //!
 //! Cgroups are created before any process: a container's first process is created in its cgroup
-//! ([`Cgroups::open_for_clone`], [`Cgroups::join`]). (libcontainer's v2 manager would enable every controller and
-//! ignore the errors, its v1 manager knows nothing of a hybrid host's unified tree.)
+//! ([`Cgroups::open_for_clone`], [`Cgroups::join`]).
 //!
-//! Why not the crate cgroups-rs (0.5.1): its v2 hierarchy is fixed to `/sys/fs/cgroup` and its v1 one to
-//! `/proc/self/mountinfo`, so it can't handle a hybrid tree; it enables every controller from the root down and drops
-//! the errors of that; its statistics turn an unreadable file into 0, so a missing limit can't be distinguished from
-//! none; `memory.events`, `memory.oom.group`, `memory.swap.max` and `cgroup.events` are unknown to it; and it brings
-//! zbus with an executor and threads (70 crates) into a keeper that must stay single-threaded.
+//! The controllers of cgroups-rs write the limits ([`limits`]), each on a directory that [`Layout`] provides. The rest
+//! is done here:
+//!
+//! * creating, joining, killing and removing cgroups, because the hierarchies of cgroups-rs and the managers of
+//!   libcgroups ignore a hybrid host's unified tree, which tracks the container;
+//! * the device filter, `memory.oom.group` and the I/O weight, which cgroups-rs covers in part or not at all;
+//! * notifications, for which cgroups-rs starts threads, while a keeper must stay single-threaded;
+//! * statistics, where cgroups-rs reports a missing file as 0.
 
 use std::collections::BTreeSet;
-use std::io;
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
@@ -38,13 +39,12 @@ mod join;
 mod keeper;
 mod kill;
 mod layout;
+mod limits;
 mod nested;
 mod protect;
 mod remove;
 mod statistics;
 mod unit;
-mod update;
-mod values;
 mod watch;
 
 #[cfg(test)]
@@ -216,41 +216,8 @@ impl Cgroups {
         controllers: &BTreeSet<Controller>,
         policy: &devices::Policy,
     ) -> Result<(), Error> {
-        for setting in self.settings(limits, controllers) {
-            self.apply(&setting)?;
-        }
+        self.write_limits(limits, controllers, limits::Mode::Create)?;
         if controllers.contains(&Controller::Devices) { self.restrict_devices(policy) } else { Ok(()) }
-    }
-
-    fn settings(&self, limits: &Limits, controllers: &BTreeSet<Controller>) -> Vec<values::Setting> {
-        if self.layout.is_hybrid() {
-            values::v1(limits, controllers)
-        } else {
-            values::v2(limits, controllers)
-        }
-    }
-
-    fn apply(&self, setting: &values::Setting) -> Result<(), Error> {
-        let dir = self.setting_dir(setting)?;
-        let absent = |done: &Result<(), Error>| matches!(done, Err(Error::Write { source, .. }) if files::is_gone(source));
-        let done = files::write(&dir.join(&*setting.file), &setting.value);
-        if let Some((file, value)) = &setting.alternative {
-            let alternative = files::write(&dir.join(file), value);
-            return match (absent(&done), absent(&alternative)) {
-                (true, _) => alternative,
-                (_, true) => done,
-                _ => done.and(alternative),
-            };
-        }
-        if setting.optional && absent(&done) { Ok(()) } else { done }
-    }
-
-    /// The directory that contains a setting's file.
-    fn setting_dir(&self, setting: &values::Setting) -> Result<PathBuf, Error> {
-        self.controller_path(setting.controller).ok_or_else(|| Error::Read {
-            path: PathBuf::from(setting.controller),
-            source: io::Error::from(io::ErrorKind::NotFound),
-        })
     }
 
     /// The rules apply as long as the cgroup exists, even after this process has ended (threats K18).

@@ -177,7 +177,7 @@ fn a_refused_limit_leaves_no_cgroups() {
     // The kernel refuses a limit above what it supports, after the cgroups were created.
     let refused = Limits { pids_max: Some(u64::MAX), ..limits(64 << 20, 10) };
     let error = root.create("c1", &refused).unwrap_err();
-    assert!(matches!(&error, Error::Write { value, .. } if *value == u64::MAX.to_string()), "{error}");
+    assert!(matches!(&error, Error::Write { value, .. } if *value == i64::MAX.to_string()), "{error}");
     assert_eq!(root.left(), Vec::<PathBuf>::new());
 }
 
