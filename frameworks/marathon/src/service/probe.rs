@@ -1,6 +1,5 @@
 //! Sends one health or readiness check to a port of an instance.
 
-use std::fmt::Write as _;
 use std::process::Stdio;
 use std::sync::{Arc, LazyLock};
 
@@ -11,6 +10,7 @@ use http::header::{CONTENT_TYPE, HOST, USER_AGENT};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
@@ -19,12 +19,15 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio_rustls::TlsConnector;
+use url::{Position, Url};
 
 use super::host_names::HostNames;
 use crate::logic::CheckResponse;
 
 /// How much of a response's body is kept, in bytes.
 const MAX_BODY: usize = 16 << 10;
+/// Characters that [`Url`] would drop, rewrite or leave as they are, although strict servers refuse them.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scheme {
@@ -72,7 +75,7 @@ impl Probe {
         tokio::spawn(connection);
         let host = HostPort { host: self.host.clone(), port: self.port }.to_string();
         let request =
-            Request::get(in_url(&self.path)).header(HOST, host).header(USER_AGENT, "tepui-marathon");
+            Request::get(request_target(&self.path)).header(HOST, host).header(USER_AGENT, "tepui-marathon");
         let response = sender.send_request(request.body(Empty::<Bytes>::new())?).await?;
         let content_type = response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
         let (status, content_type) =
@@ -97,7 +100,7 @@ impl Probe {
         let url = format!(
             "https://{}{}",
             HostPort { host: self.host.clone(), port: self.port },
-            in_url(&self.path)
+            request_target(&self.path)
         );
         let mut curl = Command::new("curl");
         curl.args(["-q", "--silent", "--insecure", "--globoff", "--noproxy", "*", "--output", "/dev/null"]);
@@ -111,19 +114,11 @@ impl Probe {
     }
 }
 
-/// Percent-encodes the characters of a path that URLs can't contain.
-fn in_url(path: &str) -> String {
-    let mut url = if path.starts_with('/') { String::new() } else { "/".to_owned() };
-    for c in path.chars() {
-        if c.is_ascii_graphic() && !"\"<>\\^`{|}".contains(c) {
-            url.push(c);
-        } else {
-            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-                let _ = write!(url, "%{byte:02X}");
-            }
-        }
-    }
-    url
+/// A check's path and query as they are sent: percent-encoded, without dot segments and fragment.
+fn request_target(path: &str) -> String {
+    let path = utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED);
+    let url = Url::parse(&format!("http://localhost/{path}")).expect("any text is a valid path");
+    url[Position::BeforePath..Position::AfterQuery].to_owned()
 }
 
 /// Marathon: certificates are not verified, since instances are reached by addresses that certificates don't contain.
@@ -204,10 +199,14 @@ mod tests {
 
     #[test]
     fn any_path_makes_a_url() {
-        for (path, url) in
-            [("health", "/health"), ("/a?b=c%20d", "/a?b=c%20d"), ("/é {x}", "/%C3%A9%20%7Bx%7D")]
-        {
-            assert_eq!(in_url(path), url);
+        for (path, url) in [
+            ("health", "/health"),
+            ("/a?b=c%20d", "/a?b=c%20d"),
+            ("/é {x}", "/%C3%A9%20%7Bx%7D"),
+            ("/a/../b?c|d#e", "/b?c%7Cd"),
+            ("//a", "//a"),
+        ] {
+            assert_eq!(request_target(path), url);
             assert!(url.parse::<http::Uri>().is_ok());
         }
     }

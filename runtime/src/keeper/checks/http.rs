@@ -1,9 +1,11 @@
 //! HTTP checks: the status of the response to a GET request. Like Mesos' checker, which uses curl, this follows
 //! redirects, doesn't verify certificates and ignores the body.
-use std::fmt::Write as _;
 use std::io::{self, BufRead, BufReader, Read, Write};
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
+
+use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use url::{Host, Position, Url};
 
 use super::port::connect;
 use super::tls;
@@ -15,12 +17,14 @@ const MAX_HEAD: u64 = 256 << 10;
 /// How long a server may continue to send its response. Servers log an error when the connection is closed earlier.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Server, path and protocol of a request.
+/// Characters that [`Url`] would drop, rewrite or leave as they are, although strict servers refuse them.
+const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
+
+/// The server and URL of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     address: SocketAddr,
-    tls: bool,
-    path: String,
+    url: Url,
 }
 
 struct Response {
@@ -28,7 +32,7 @@ struct Response {
     location: Option<String>,
 }
 
-/// Status of the last response. A redirect to another host isn't followed; its own status counts.
+/// Status of the last response. A redirect to a host name isn't followed; its own status counts.
 pub(super) fn status(mut target: Target) -> Result<u16, String> {
     for _ in 0..=MAX_REDIRECTS {
         let Response { status, location } = send_request(&target)?;
@@ -42,17 +46,18 @@ pub(super) fn status(mut target: Target) -> Result<u16, String> {
 }
 
 fn send_request(target: &Target) -> Result<Response, String> {
-    let Target { address, tls, path } = target;
+    let address = target.address;
+    let path = target.path();
     let failed = |error: io::Error| format!("{address} gives no answer: {error}");
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: tepui-check\r\nAccept: */*\r\nConnection: close\r\n\r\n"
     );
-    let socket = connect(*address)?;
-    let line = socket.try_clone().map_err(failed)?;
-    let response = if *tls {
-        exchange(tls::over(line, address.ip()).map_err(failed)?, &socket, &request)
+    let socket = connect(address)?;
+    let stream = socket.try_clone().map_err(failed)?;
+    let response = if target.is_tls() {
+        exchange(tls::over(stream, address.ip()).map_err(failed)?, &socket, &request)
     } else {
-        exchange(line, &socket, &request)
+        exchange(stream, &socket, &request)
     };
     response.map_err(failed)
 }
@@ -103,67 +108,35 @@ fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
 
 impl Target {
     pub(super) fn new(address: SocketAddr, tls: bool, path: &str) -> Target {
-        Target { address, tls, path: in_url(path) }
+        let scheme = if tls { "https" } else { "http" };
+        let path = utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED);
+        let url = Url::parse(&format!("{scheme}://localhost:{}/{path}", address.port()));
+        Target { address, url: url.expect("any text is a valid path") }
     }
 
-    /// The target of a redirect, if it is on the same host.
+    fn is_tls(&self) -> bool {
+        self.url.scheme() == "https"
+    }
+
+    /// The path with its query.
+    fn path(&self) -> &str {
+        &self.url[Position::BeforePath..Position::AfterQuery]
+    }
+
+    /// Resolves the location of a redirect as in RFC 3986. `localhost` stands for the current server; other names are
+    /// not looked up, see [`super::port`].
     fn follow(&self, location: &str) -> Option<Target> {
-        let after = |scheme: &str| {
-            let start = location.get(..scheme.len())?;
-            start.eq_ignore_ascii_case(scheme).then(|| &location[scheme.len()..])
-        };
-        let (tls, rest) = if let Some(rest) = after("http://") {
-            (false, rest)
-        } else if let Some(rest) = after("https://") {
-            (true, rest)
-        } else if let Some(rest) = after("//") {
-            (self.tls, rest)
-        } else {
-            return Some(Target { path: in_url(&self.relative(location)), ..self.clone() });
-        };
-        let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-        let address = address_of(&rest[..end], tls, self.address.ip())?;
-        Some(Target::new(address, tls, &rest[end..]))
-    }
-
-    fn relative(&self, location: &str) -> String {
-        let path = self.path.split('?').next().unwrap_or_default();
-        match location.chars().next() {
-            Some('/') => location.to_owned(),
-            Some('?' | '#') | None => format!("{path}{location}"),
-            Some(_) => {
-                let directory = path.rfind('/').map_or("", |end| &path[..end]);
-                format!("{directory}/{location}")
-            }
+        let url = self.url.join(&utf8_percent_encode(location, ESCAPED).to_string()).ok()?;
+        let mut address = self.address;
+        address.set_port(url.port_or_known_default()?);
+        match url.host()? {
+            Host::Ipv4(ip) => address.set_ip(ip.into()),
+            Host::Ipv6(ip) => address.set_ip(ip.into()),
+            Host::Domain("localhost") => {}
+            Host::Domain(_) => return None,
         }
+        matches!(url.scheme(), "http" | "https").then_some(Target { address, url })
     }
-}
-
-/// Parses the address in a URL. Names are not looked up, see [`super::port`].
-fn address_of(authority: &str, tls: bool, own: IpAddr) -> Option<SocketAddr> {
-    let (host, port) = match authority.rsplit_once(':') {
-        Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok()?),
-        _ => (authority, if tls { 443 } else { 80 }),
-    };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
-    let ip = if host.eq_ignore_ascii_case("localhost") { own } else { host.parse().ok()? };
-    Some(SocketAddr::new(ip, port))
-}
-
-/// The path for a request: from its first slash to the fragment, with invalid characters percent-encoded.
-fn in_url(path: &str) -> String {
-    let path = path.split('#').next().unwrap_or_default();
-    let mut url = if path.starts_with('/') { String::new() } else { "/".to_owned() };
-    for c in path.chars() {
-        if c.is_ascii_graphic() && !"\"<>\\^`{|}".contains(c) {
-            url.push(c);
-        } else {
-            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-                let _ = write!(url, "%{byte:02X}");
-            }
-        }
-    }
-    url
 }
 
 #[cfg(test)]
@@ -180,7 +153,11 @@ mod tests {
             ("/x?next=http://other/", Some("127.0.0.1:8080 /x?next=http://other/")),
             ("x", Some("127.0.0.1:8080 /a/x")),
             ("?x", Some("127.0.0.1:8080 /a/b?x")),
-            ("", Some("127.0.0.1:8080 /a/b")),
+            ("", Some("127.0.0.1:8080 /a/b?c=d")),
+            ("../status", Some("127.0.0.1:8080 /status")),
+            ("./login", Some("127.0.0.1:8080 /a/login")),
+            ("/x|\\y?{é}", Some("127.0.0.1:8080 /x%7C%5Cy?%7B%C3%A9%7D")),
+            ("ftp://localhost/", None),
             ("//localhost:1/x y#z", Some("127.0.0.1:1 /x%20y")),
             ("HTTP://localhost", Some("127.0.0.1:80 /")),
             ("https://127.0.0.2?x", Some("127.0.0.2:443 tls /?x")),
@@ -191,7 +168,7 @@ mod tests {
         ] {
             let followed = from
                 .follow(location)
-                .map(|to| format!("{}{} {}", to.address, if to.tls { " tls" } else { "" }, to.path));
+                .map(|to| format!("{}{} {}", to.address, if to.is_tls() { " tls" } else { "" }, to.path()));
             assert_eq!(followed.as_deref(), target, "{location}");
         }
     }
@@ -242,6 +219,9 @@ mod tests {
         assert_eq!(of(vec!["/health HTTP/1.1 503 No\r\n\r\nwhy"]), Ok(503));
         let moved = "/health HTTP/1.1 301 Moved\r\nLocation: /new\r\n\r\n";
         assert_eq!(of(vec![moved, "/new HTTP/1.1 204 None\r\n\r\n"]), Ok(204));
+        let down = "/health HTTP/1.1 302 Found\r\nLocation: app/health\r\n\r\n";
+        let up = "/app/health HTTP/1.1 302 Found\r\nLocation: ../status\r\n\r\n";
+        assert_eq!(of(vec![down, up, "/status HTTP/1.1 200 OK\r\n\r\n"]), Ok(200));
         let elsewhere = "/health HTTP/1.1 302 Found\r\nLocation: https://example.org/\r\n\r\n";
         assert_eq!(of(vec![elsewhere]), Ok(302));
         let circle = "/health HTTP/1.1 302 Found\r\nLocation: /health\r\n\r\n";
