@@ -1,6 +1,6 @@
 //! Entry points for fuzz targets that parse files of containers. Not part of the public API.
 
-use crate::keeper::user;
+use crate::setup::user;
 
 /// Looks up the user `wanted` in an image's `passwd` and `group`. True if it exists; the result must never hold the id
 /// that means "leave unchanged" to the kernel, and never be without a group.

@@ -5,7 +5,7 @@ use std::os::fd::AsFd;
 
 use rustix::fs::Stat;
 
-use crate::keeper::user;
+use crate::setup::user;
 
 /// A user of this host.
 #[derive(Clone, Debug, PartialEq, Eq)]

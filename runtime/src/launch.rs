@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use crate::config::{ContainerDir, RuntimeConfig};
 use crate::host::Host;
-use crate::keeper::launch_request::{FirstProcess, LaunchRequest, MAX_LAUNCH_REQUEST};
 use crate::kernel::linux::Linux;
+use crate::launch_request::{FirstProcess, LaunchRequest, MAX_LAUNCH_REQUEST};
 use crate::liveness::{self, KeeperState, wait_until};
 use crate::outcome::{ExitRecord, Failure};
 use crate::plan;

@@ -3,12 +3,12 @@ use std::io;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-use crate::keeper::launch_request::FirstProcess;
-use crate::keeper::parents;
 use crate::launch::{KeeperHandle, Runtime};
+use crate::launch_request::FirstProcess;
 use crate::network::NetworkNamespace;
 use crate::outcome::{Failure, Stage, chain};
 use crate::protocol::{Command, Report, VERSION_WITH_RESIZE};
+use crate::setup::parents;
 use crate::spec::{ContainerId, ContainerSpec, Limits};
 
 /// How long a keeper may take to respond.

@@ -5,7 +5,7 @@ use std::path::{Component, Path};
 use rustix::mount::MountAttrFlags;
 
 use super::lies_in;
-use crate::kernel::{NO_PROGRAMS, NO_SETUID, NO_WRITING, PLAIN_FILES};
+use crate::kernel::{NODEV_NOSUID_NOEXEC, NOEXEC, NOSUID, RDONLY};
 use crate::outcome::{Failure, Stage};
 use crate::spec::ContainerSpec;
 
@@ -81,10 +81,10 @@ pub(crate) fn filesystems(spec: &ContainerSpec) -> Vec<Filesystem> {
     // A small user namespace may lack the terminals' group.
     let group = spec.user_namespace.map_or(Some(TTY_GROUP), |ids| ids.on_host(TTY_GROUP));
     terminals.extend(group.map(|group| option("gid", &group.to_string())));
-    let devices = NO_SETUID | NO_PROGRAMS;
+    let devices = NOSUID | NOEXEC;
     let dev = [option("mode", "0755"), option("size", "64m"), uid.clone(), gid.clone()];
     let mut all = vec![
-        new("proc", "proc", &[], PLAIN_FILES),
+        new("proc", "proc", &[], NODEV_NOSUID_NOEXEC),
         new("dev", "tmpfs", &dev, devices | MountAttrFlags::MOUNT_ATTR_STRICTATIME),
         new("dev/pts", "devpts", &terminals, devices),
     ];
@@ -92,11 +92,11 @@ pub(crate) fn filesystems(spec: &ContainerSpec) -> Vec<Filesystem> {
     if spec.isolation.ipc {
         if spec.shares_ipc_with.is_none() {
             let shm = [option("mode", "1777"), option("size", &spec.shm_bytes.to_string()), uid, gid];
-            all.push(new("dev/shm", "tmpfs", &shm, PLAIN_FILES));
+            all.push(new("dev/shm", "tmpfs", &shm, NODEV_NOSUID_NOEXEC));
         }
-        all.push(new("dev/mqueue", "mqueue", &[], PLAIN_FILES));
+        all.push(new("dev/mqueue", "mqueue", &[], NODEV_NOSUID_NOEXEC));
     }
-    let written = if spec.exposes_host { PLAIN_FILES } else { PLAIN_FILES | NO_WRITING };
+    let written = if spec.exposes_host { NODEV_NOSUID_NOEXEC } else { NODEV_NOSUID_NOEXEC | RDONLY };
     all.push(new("sys", "sysfs", &[], written));
     all
 }
@@ -136,16 +136,16 @@ pub(crate) fn check_sandbox(spec: &ContainerSpec) -> Result<(), Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kernel::NO_DEVICES;
+    use crate::kernel::NODEV;
     use crate::spec::{ContainerId, IdRange, Rootfs};
 
     fn shown(spec: &ContainerSpec) -> Vec<String> {
         let one = |one: Filesystem| {
             let options: Vec<_> =
                 one.options.iter().map(|(name, value)| format!(" {name}={value}")).collect();
-            let writable = if one.forbidden.contains(NO_WRITING) { "" } else { " rw" };
-            assert!(one.forbidden.contains(NO_SETUID | NO_PROGRAMS));
-            assert_eq!(one.forbidden.contains(NO_DEVICES), !["dev", "dev/pts"].contains(&one.at));
+            let writable = if one.forbidden.contains(RDONLY) { "" } else { " rw" };
+            assert!(one.forbidden.contains(NOSUID | NOEXEC));
+            assert_eq!(one.forbidden.contains(NODEV), !["dev", "dev/pts"].contains(&one.at));
             format!("{} {}{}{writable}", one.at, one.kind, options.concat())
         };
         filesystems(spec).into_iter().map(one).collect()

@@ -109,8 +109,8 @@ impl Clients {
         let Some(Ok((stream, _))) = self.listener.as_ref().map(UnixListener::accept) else { return };
         match is_trusted(&stream) {
             Ok(true) => self.greet(stream),
-            Ok(false) => tracing::warn!("a caller of another user or pid namespace was turned away"),
-            Err(error) => tracing::warn!(%error, "a caller could not be identified and was turned away"),
+            Ok(false) => tracing::warn!("a caller of another user or pid namespace was rejected"),
+            Err(error) => tracing::warn!(%error, "a caller could not be identified and was rejected"),
         }
     }
 

@@ -4,7 +4,7 @@
 //! In order it
 //! 1. is forked from its caller's [`crate::zygote`] with its descriptors ([`launch_request`]);
 //! 2. opens its socket ([`clients`]), makes the cgroups, opens containers whose network or IPC it uses ([`parents`]),
-//!    and starts the [`builder`], which mounts and becomes PID 1;
+//!    and forks the builder ([`first_process`]), which sets the container up ([`crate::setup`]) and becomes PID 1;
 //! 3. handles events and requests ([`event_loop`]), runs callers' commands ([`sessions`]) and checks ([`checks`]);
 //! 4. writes the exit record, cleans up, reports the end and exits ([`finish`]).
 //!
@@ -24,51 +24,31 @@ use crate::config::ContainerDir;
 use crate::isolators::devices::Policy;
 use crate::isolators::seccomp::Filter;
 use crate::kernel::{linux, open_dir};
+use crate::launch_request::{self, LaunchRequest};
 use crate::liveness;
 use crate::network::dns_forwarder;
 use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage, chain};
 use crate::protocol::Report;
+use crate::setup::parents;
 use crate::spec::Capability;
 use crate::zygote::{self, KeeperFds};
 
-mod builder;
 mod checks;
 mod clients;
-mod devices;
-mod directories;
 mod event_loop;
-mod executor;
 mod exit_status;
-mod filesystems;
 pub(crate) mod finish;
-mod handover;
-mod host_files;
+mod first_process;
 mod input;
 mod join;
-pub(crate) mod launch_request;
 mod log;
-mod mount_points;
-mod network_files;
 mod output;
 pub(crate) mod output_times;
-mod ownership;
-pub(crate) mod parents;
 mod ports;
-mod process;
-mod program;
-mod protect;
-mod rootfs;
-mod rotate;
-mod sandbox;
 mod sessions;
-mod terminal;
-pub(crate) mod user;
-mod userns;
-mod volumes;
 
 use clients::Clients;
 use event_loop::EventLoop;
-use launch_request::LaunchRequest;
 use ports::HostPorts;
 
 /// How long the keeper waits for slow callers before it exits.
@@ -106,7 +86,8 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>) -> i32 {
     let request = match launch_request::read(request) {
         Ok(request) => request,
         Err(error) => {
-            let failure = Failure::host(Stage::Prepare, "the keeper can't read its job", &error);
+            let failure =
+                Failure::host(Stage::Prepare, "the keeper failed to read its launch request", &error);
             Clients::new(caller).announce(&Report::Failed(failure));
             return 1;
         }
@@ -141,7 +122,7 @@ fn daemonize() {
         tracing::warn!(%error, "orphans of the container won't be reaped here");
     }
     if let Err(error) = std::env::set_current_dir("/") {
-        tracing::warn!(%error, "can't go to /");
+        tracing::warn!(%error, "failed to change to /");
     }
 }
 
@@ -170,7 +151,7 @@ fn run_container(
 fn make_cgroups(request: &LaunchRequest) -> Result<Cgroups, Failure> {
     let (layout, root, spec) = (&request.layout, &request.outer_cgroup, &request.spec);
     Cgroups::create(layout, root, &spec.id, &spec.limits, &spec.isolation, &Policy::standard())
-        .or_failure(Stage::Cgroup, "can't make the container's cgroups")
+        .or_failure(Stage::Cgroup, "failed to create the container's cgroups")
 }
 
 /// Starts the container and waits for its end.
@@ -186,7 +167,7 @@ fn supervise(
     let mut foreign = clients.numbers();
     foreign.push(signals.as_raw_fd());
     foreign.extend(ports.numbers());
-    let builder = builder::spawn(&request, parents, cgroups, &foreign)?;
+    let builder = first_process::spawn(&request, parents, cgroups, &foreign)?;
     // The builder has them, and secrets must not stay in memory twice.
     request.spec.volumes.clear();
     let (layout, root) = (request.layout, request.config.cgroups_root);

@@ -1,93 +1,262 @@
-//! Opens the command's descriptors 0 to 2: `/dev/null` or a pipe, and pipes to files that the keeper writes.
+//! Writes the command's output: the keeper reads it from pipes and writes it to files, which it can rotate by size.
 //!
-//! A task may replace `stdout` in its sandbox by a link or a FIFO; it is never followed.
+//! Pipes are needed because programs reopen `/dev/stdout`, which would truncate a file. They are FIFOs, so that they
+//! can also appear in the container under `/proc/1/fd`.
+//!
+//! The files are in the sandbox, where the command may remove them or replace them by links, FIFOs or directories. So the
+//! directory is held by its descriptor, links are never followed, and a new file is always created exclusively. If an
+//! entry can't be renamed or removed, the keeper continues with the file that it has open, within the size limit. A
+//! command that writes faster than the disk waits; output that can't be written is discarded.
 use std::io;
-use std::os::fd::OwnedFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
-use rustix::fs::{FileType, Mode, OFlags, openat};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags, chmodat, fstat, mknodat, openat};
+use rustix::io::Errno;
+use rustix::pipe::{PipeFlags, pipe_with};
 
-use super::ownership;
-use super::rotate::StdioPipes;
-use crate::kernel::{chown, file_type, open_dir};
-use crate::outcome::{Failure, FailureKind, Stage};
-use crate::plan::ExecUser;
-use crate::spec::ContainerSpec;
+use super::output_times::{OUTPUT_TIMES, OutputTimes};
+use crate::kernel::linux::Linux;
+use crate::kernel::{chown, open_dir};
+use crate::setup::StdioPipes;
+use crate::spec::{ContainerSpec, RotateBy, Rotation, Stdin};
 
-/// Returns descriptors 0, 1 and 2, creates the output files with their owner, and gives the sandbox to its user. The
-/// keeper writes the files from the other ends of these pipes.
-pub(super) fn open(
-    spec: &ContainerSpec,
-    identity: &ExecUser,
-    ends: StdioPipes,
-) -> Result<[Option<OwnedFd>; 3], Failure> {
-    let owner = &ownership::on_disk(spec, identity);
-    if let Some(sandbox) = &spec.sandbox {
-        own_dir(&sandbox.source, owner, spec.owns_sandbox_content)
-            .map_err(|error| failed("give the sandbox to its user", &sandbox.source, &error))?;
+/// Minimum size of a rotated file; Mesos: a page.
+const MIN_FILE_BYTES: u64 = 4096;
+/// Bytes per read.
+const CHUNK: usize = 4096;
+/// Chunks that are read in one turn, so that a command with much output doesn't block the keeper's other tasks.
+const CHUNKS_PER_TURN: usize = 16;
+/// Chunks that are read after the command has ended: the most that pipes can hold.
+const MAX_FINAL_CHUNKS: usize = 1024;
+
+/// Without rotation the file only grows.
+const UNROTATED: RotateBy = RotateBy { max_bytes: u64::MAX, keep: 0 };
+/// Every user in the container may write to the output, as to a terminal; only the command's user may read.
+const PIPE_MODE: u32 = 0o622;
+
+/// The output files of one container.
+#[derive(Default)]
+pub(crate) struct OutputFiles {
+    files: Vec<OutputFile>,
+    times: OutputTimes,
+}
+
+/// Creates the pipes for the output that a spec wants to keep.
+pub(crate) fn open(spec: &ContainerSpec) -> io::Result<(OutputFiles, StdioPipes)> {
+    let mut ends = StdioPipes::default();
+    if spec.stdout.is_none() && spec.stderr.is_none() {
+        return Ok((OutputFiles::default(), ends));
     }
-    for path in [&spec.stdout, &spec.stderr].into_iter().flatten() {
-        open_file(path, owner).map_err(|error| failed("open the output file", path, &error))?;
+    let rotation = spec.rotation.unwrap_or(Rotation { stdout: UNROTATED, stderr: UNROTATED });
+    if let (Stdin::Terminal(_), Some(path)) = (spec.stdin, &spec.stdout) {
+        let files = vec![OutputFile::new(path, rotation.stdout, None)?];
+        return Ok((OutputFiles { times: times(spec, path)?, files }, ends));
     }
-    let files = [ends.stdin, ends.stdout, ends.stderr];
-    give_pipes(spec, identity, files.iter().flatten())
-        .map_err(|error| failed("give away", Path::new("the command's pipes"), &error))?;
-    Ok(files)
-}
-
-/// Gives the pipes among a command's descriptors to its user, who must own them to be able to open `/dev/stdout`.
-pub(super) fn give_pipes<'a>(
-    spec: &ContainerSpec,
-    identity: &ExecUser,
-    mut files: impl Iterator<Item = &'a OwnedFd>,
-) -> io::Result<()> {
-    files.try_for_each(|file| match file_type(file)? {
-        FileType::Fifo => chown(file, "", on_host(spec, identity)),
-        _ => Ok(()),
-    })
-}
-
-/// The command's user and group as host ids.
-pub(super) fn on_host(spec: &ContainerSpec, identity: &ExecUser) -> (u32, u32) {
-    let base = spec.user_namespace.map_or(0, |ids| ids.base);
-    (base.saturating_add(identity.uid), base.saturating_add(identity.gid))
-}
-
-fn failed(what: &str, path: &Path, error: &io::Error) -> Failure {
-    let kind = if error.raw_os_error().is_some() { FailureKind::Host } else { FailureKind::Refused };
-    Failure::new(Stage::Output, kind, format!("can't {what} {}: {error}", path.display()))
-}
-
-fn own_dir(path: &Path, identity: &ExecUser, with_content: bool) -> io::Result<()> {
-    let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let directory = rustix::fs::open(path, flags, Mode::empty())?;
-    if with_content {
-        ownership::give_content(&directory, identity)?;
+    // `/proc/1/fd` of a command that is PID 1 shows its own descriptors.
+    if spec.isolation.pid && !spec.own_init {
+        ends.directory = Some(Linux.tmpfs_for(2)?);
     }
-    chown(directory, "", (identity.uid, identity.gid))
+    let mut files = Vec::new();
+    let outputs = [
+        ("1", &spec.stdout, rotation.stdout, &mut ends.stdout),
+        ("2", &spec.stderr, rotation.stderr, &mut ends.stderr),
+    ];
+    for (number, path, by, end) in outputs {
+        let Some(path) = path else { continue };
+        let (pipe, theirs) = match &ends.directory {
+            Some(directory) => make_fifo(directory, number)?,
+            None => pipe_with(PipeFlags::CLOEXEC)?,
+        };
+        files.push(OutputFile::new(path, by, Some(pipe))?);
+        *end = Some(theirs);
+    }
+    let times = spec.stdout.as_ref().map(|path| times(spec, path)).transpose()?.unwrap_or_default();
+    Ok((OutputFiles { files, times }, ends))
 }
 
-fn open_file(path: &Path, identity: &ExecUser) -> io::Result<OwnedFd> {
-    let (Some(directory), Some(name)) = (path.parent(), path.file_name()) else {
-        return Err(io::Error::other("it names no file"));
-    };
-    let directory = open_dir(directory)?;
-    // NONBLOCK: opening a FIFO of that name must not wait for a reader.
-    let flags = OFlags::WRONLY
-        | OFlags::APPEND
-        | OFlags::CREATE
-        | OFlags::NOFOLLOW
-        | OFlags::NONBLOCK
-        | OFlags::NOCTTY
-        | OFlags::CLOEXEC;
-    let file = openat(&directory, name, flags, Mode::from_raw_mode(0o644))?;
-    if file_type(&file)? != FileType::RegularFile {
-        return Err(io::Error::other("it is not a regular file; remove what lies there"));
+/// The time index for the output at this path. Rotated files have none, as their offsets change.
+fn times(spec: &ContainerSpec, output: &Path) -> io::Result<OutputTimes> {
+    match spec.rotation {
+        Some(_) => Ok(OutputTimes::default()),
+        None => OutputFile::new(&output.with_file_name(OUTPUT_TIMES), UNROTATED, None).map(OutputTimes::new),
     }
-    let plain = rustix::fs::fcntl_getfl(&file)? - OFlags::NONBLOCK;
-    rustix::fs::fcntl_setfl(&file, plain)?;
-    chown(&file, "", (identity.uid, identity.gid))?;
-    Ok(file)
+}
+
+/// Creates a FIFO and returns its two ends, the keeper's first.
+fn make_fifo(directory: &OwnedFd, name: &str) -> io::Result<(OwnedFd, OwnedFd)> {
+    mknodat(directory, name, FileType::Fifo, Mode::empty(), 0)?;
+    // Independent of the umask.
+    chmodat(directory, name, Mode::from_raw_mode(PIPE_MODE), AtFlags::empty())?;
+    let open = |flags| openat(directory, name, flags | OFlags::CLOEXEC, Mode::empty());
+    // Opened for reading and writing, so that it doesn't close when all writers are gone: others may come later.
+    let ours = open(OFlags::RDWR)?;
+    Ok((ours, open(OFlags::WRONLY)?))
+}
+
+impl OutputFiles {
+    /// Descriptors to poll: the pipes that are open.
+    pub(crate) fn sources(&self) -> impl Iterator<Item = (usize, BorrowedFd<'_>)> {
+        let files = self.files.iter().enumerate();
+        files.filter_map(|(at, output)| Some((at, output.pipe.as_ref()?.as_fd())))
+    }
+
+    /// Writes the available output of one pipe.
+    pub(crate) fn pump(&mut self, at: usize) {
+        if let Some(output) = self.files.get_mut(at) {
+            output.pump(CHUNKS_PER_TURN, &mut self.times);
+        }
+    }
+
+    /// Makes the terminal the source of the only output file.
+    pub(crate) fn take_terminal(&mut self, terminal: OwnedFd) {
+        if let Some(output) = self.files.first_mut() {
+            output.pipe = Some(terminal);
+        }
+    }
+
+    /// Writes the remaining output after the command has ended.
+    pub(crate) fn finish(&mut self) {
+        self.files.iter_mut().for_each(|output| output.pump(MAX_FINAL_CHUNKS, &mut self.times));
+    }
+}
+
+/// One pipe and its output file.
+pub(crate) struct OutputFile {
+    pipe: Option<OwnedFd>,
+    directory: OwnedFd,
+    name: String,
+    by: RotateBy,
+    /// Opened with the first write, as the builder creates the file and sets its owner.
+    file: Option<OpenFile>,
+    /// Whether a write error was logged already.
+    has_logged_error: bool,
+}
+
+struct OpenFile {
+    file: OwnedFd,
+    size: u64,
+}
+
+impl OutputFile {
+    fn new(path: &Path, by: RotateBy, pipe: Option<OwnedFd>) -> io::Result<OutputFile> {
+        let name = path.file_name().and_then(|name| name.to_str());
+        let (Some(directory), Some(name)) = (path.parent(), name) else {
+            return Err(io::Error::other("the output names no file"));
+        };
+        let directory = open_dir(directory)?;
+        pipe.as_ref().map_or(Ok(()), |pipe| rustix::io::ioctl_fionbio(pipe, true))?;
+        let by = RotateBy { max_bytes: by.max_bytes.max(MIN_FILE_BYTES), ..by };
+        Ok(OutputFile { pipe, directory, name: name.to_owned(), by, file: None, has_logged_error: false })
+    }
+
+    fn pump(&mut self, chunks: usize, times: &mut OutputTimes) {
+        let mut bytes = [0; CHUNK];
+        for _ in 0..chunks {
+            let Some(pipe) = &self.pipe else { return };
+            match rustix::io::read(pipe, &mut bytes) {
+                // End of a pipe (0), or of a terminal (EIO).
+                Ok(0) | Err(Errno::IO) => self.pipe = None,
+                Ok(length) => {
+                    times.record(self);
+                    if let Err(error) = self.write(&bytes[..length])
+                        && !std::mem::replace(&mut self.has_logged_error, true)
+                    {
+                        tracing::warn!(%error, "output of the command is lost: can't write {}", self.name);
+                    }
+                }
+                Err(Errno::INTR) => {}
+                Err(Errno::AGAIN) => return,
+                Err(error) => {
+                    tracing::warn!(%error, "output of the command can't be read");
+                    self.pipe = None;
+                }
+            }
+        }
+    }
+
+    pub(super) fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// The file's current size. The command, or a program that rotates logs, may have truncated the file.
+    pub(super) fn size(&mut self) -> io::Result<u64> {
+        let open = self.take_file()?;
+        let stat = fstat(&self.file.insert(open).file)?;
+        Ok(u64::try_from(stat.st_size).unwrap_or(0))
+    }
+
+    fn take_file(&mut self) -> io::Result<OpenFile> {
+        self.file.take().map_or_else(|| self.open(), Ok)
+    }
+
+    pub(super) fn write(&mut self, mut bytes: &[u8]) -> io::Result<()> {
+        let length = u64::try_from(bytes.len()).unwrap_or(u64::MAX);
+        let mut open = self.take_file()?;
+        if open.size > 0 && open.size.saturating_add(length) > self.by.max_bytes {
+            open = self.rotate(open)?;
+        }
+        let open = self.file.insert(open);
+        while !bytes.is_empty() {
+            match rustix::io::write(&open.file, bytes) {
+                Ok(written) => {
+                    open.size = open.size.saturating_add(u64::try_from(written).unwrap_or(0));
+                    bytes = &bytes[written..];
+                }
+                Err(Errno::INTR) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Opens the existing file if it is a regular one, otherwise creates a new one.
+    fn open(&self) -> io::Result<OpenFile> {
+        // NONBLOCK: opening a FIFO of that name must not wait for a reader.
+        let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        match openat(&self.directory, &self.name, flags | OFlags::NOCTTY, Mode::empty()) {
+            Ok(file) => {
+                let stat = fstat(&file)?;
+                if FileType::from_raw_mode(stat.st_mode) == FileType::RegularFile && stat.st_nlink == 1 {
+                    return Ok(OpenFile { file, size: u64::try_from(stat.st_size).unwrap_or(0) });
+                }
+            }
+            Err(Errno::NOENT | Errno::LOOP | Errno::NXIO | Errno::ISDIR) => {}
+            Err(error) => return Err(error.into()),
+        }
+        // The command may have replaced the file by something else, which is removed.
+        let _ = rustix::fs::unlinkat(&self.directory, &self.name, AtFlags::empty());
+        self.create()
+    }
+
+    /// Creates a file exclusively, with the owner of the sandbox.
+    fn create(&self) -> io::Result<OpenFile> {
+        let flags = OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::EXCL | OFlags::NOFOLLOW;
+        let mode = Mode::from_raw_mode(0o644);
+        let file = openat(&self.directory, &self.name, flags | OFlags::CLOEXEC, mode)?;
+        let owner = rustix::fs::statat(&self.directory, "", AtFlags::EMPTY_PATH)?;
+        chown(&file, "", (owner.st_uid, owner.st_gid))?;
+        Ok(OpenFile { file, size: 0 })
+    }
+
+    /// Renames the full file to the newest old one, and creates a new one.
+    fn rotate(&self, full: OpenFile) -> io::Result<OpenFile> {
+        let old = |n: u32| format!("{}.{n}", self.name);
+        for n in (1..self.by.keep).rev() {
+            // Most of these don't exist yet. Renaming never follows a link.
+            let _ = rustix::fs::renameat(&self.directory, old(n), &self.directory, old(n + 1));
+        }
+        if self.by.keep > 0 {
+            let _ = rustix::fs::renameat(&self.directory, &self.name, &self.directory, old(1));
+        }
+        // Removes the full file if no old one is kept, or an entry that the command has put there.
+        let _ = rustix::fs::unlinkat(&self.directory, &self.name, AtFlags::empty());
+        self.create().or_else(|_| {
+            // A directory has that name. The open file is truncated and used again.
+            rustix::fs::ftruncate(&full.file, 0)?;
+            Ok(OpenFile { size: 0, ..full })
+        })
+    }
 }
 
 #[cfg(test)]
@@ -97,34 +266,158 @@ mod tests {
 
     use super::*;
 
-    fn me() -> ExecUser {
-        let (uid, gid) = (rustix::process::getuid().as_raw(), rustix::process::getgid().as_raw());
-        ExecUser { uid, gid, ..ExecUser::default() }
+    struct TestOutput {
+        dir: tempfile::TempDir,
+        output: OutputFile,
+        end: OwnedFd,
+    }
+
+    fn test_output(keep: u32) -> TestOutput {
+        let dir = tempfile::tempdir().unwrap();
+        let by = RotateBy { max_bytes: 1, keep };
+        let (pipe, end) = pipe_with(PipeFlags::CLOEXEC).unwrap();
+        let output = OutputFile::new(&dir.path().join("out"), by, Some(pipe)).unwrap();
+        TestOutput { dir, output, end }
+    }
+
+    impl TestOutput {
+        /// Writes a page of one letter to the pipe.
+        fn write_page(&mut self, letter: u8) {
+            rustix::io::write(&self.end, &[letter; 4096]).unwrap();
+            self.output.pump(CHUNKS_PER_TURN, &mut OutputTimes::default());
+        }
+
+        /// The first letter of each file; `-` for entries that aren't files.
+        fn files(&self) -> String {
+            let mut all: Vec<String> = fs::read_dir(self.dir.path())
+                .unwrap()
+                .map(|entry| {
+                    let entry = entry.unwrap();
+                    let name = entry.file_name().into_string().unwrap();
+                    let letter = match entry.file_type().unwrap().is_file() {
+                        true => fs::read(entry.path()).unwrap().first().map_or('_', |byte| char::from(*byte)),
+                        false => '-',
+                    };
+                    format!("{name}={letter}")
+                })
+                .collect();
+            all.sort_by(|a, b| a.split('=').next().cmp(&b.split('=').next()));
+            all.join(" ")
+        }
     }
 
     #[test]
-    fn a_link_a_fifo_and_a_directory_in_the_way_are_refused() {
-        let dir = tempfile::tempdir().unwrap();
-        let canary = dir.path().join("canary");
+    fn old_files_are_renamed_and_the_oldest_removed() {
+        let mut it = test_output(2);
+        let mut seen = Vec::new();
+        for letter in *b"abcd" {
+            it.write_page(letter);
+            seen.push(it.files());
+        }
+        assert_eq!(seen, ["out=a", "out=b out.1=a", "out=c out.1=b out.2=a", "out=d out.1=c out.2=b"]);
+        assert!(it.dir.path().read_dir().unwrap().all(|e| e.unwrap().metadata().unwrap().len() <= 4096));
+    }
+
+    #[test]
+    fn without_old_files_only_the_newest_output_stays() {
+        let mut it = test_output(0);
+        (*b"abc").into_iter().for_each(|letter| it.write_page(letter));
+        assert_eq!(it.files(), "out=c");
+    }
+
+    #[test]
+    fn an_existing_file_is_appended_to_and_its_size_counts() {
+        let mut it = test_output(1);
+        fs::write(it.dir.path().join("out"), "x").unwrap();
+        rustix::io::write(&it.end, b"y").unwrap();
+        it.output.pump(CHUNKS_PER_TURN, &mut OutputTimes::default());
+        assert_eq!(fs::read_to_string(it.dir.path().join("out")).unwrap(), "xy");
+        it.write_page(b'a');
+        assert_eq!(it.files(), "out=a out.1=x");
+    }
+
+    /// K23: the command replaces its output by a file that it wants the keeper to write to.
+    #[test]
+    fn links_fifos_and_directories_in_the_way_are_never_written_to() {
+        let other = tempfile::tempdir().unwrap();
+        let canary = other.path().join("canary");
         fs::write(&canary, "kept").unwrap();
-        let (link, fifo, directory) =
-            (dir.path().join("link"), dir.path().join("fifo"), dir.path().join("directory"));
-        symlink(&canary, &link).unwrap();
+        let mut it = test_output(1);
+        it.write_page(b'a');
+        let at = |name: &str| it.dir.path().join(name);
+        fs::remove_file(at("out")).unwrap();
+        symlink(&canary, at("out")).unwrap();
+        symlink(&canary, at("out.1")).unwrap();
+        it.write_page(b'b');
+        assert_eq!(it.files(), "out=b out.1=-");
+        let fifo = it.dir.path().join("out");
+        fs::remove_file(&fifo).unwrap();
         rustix::fs::mknodat(rustix::fs::CWD, &fifo, FileType::Fifo, Mode::RWXU, 0).unwrap();
-        fs::create_dir(&directory).unwrap();
-        for path in [&link, &fifo, &directory] {
-            assert!(open_file(path, &me()).is_err(), "{}", path.display());
+        it.write_page(b'c');
+        assert_eq!(it.files(), "out=c out.1=-");
+        // A directory can't be removed: the keeper continues with its open file, which has another name, within the size
+        // limit.
+        fs::remove_file(&fifo).unwrap();
+        fs::remove_file(it.dir.path().join("out.1")).unwrap();
+        fs::create_dir_all(it.dir.path().join("out/full")).unwrap();
+        fs::create_dir_all(it.dir.path().join("out.1/full")).unwrap();
+        it.write_page(b'd');
+        it.write_page(b'e');
+        assert_eq!(it.files(), "out=- out.1=-");
+        assert_eq!(fs::read_to_string(canary).unwrap(), "kept");
+    }
+
+    #[test]
+    fn a_link_to_another_file_is_not_appended_to() {
+        let other = tempfile::tempdir().unwrap();
+        let canary = other.path().join("canary");
+        fs::write(&canary, "kept").unwrap();
+        for hard in [true, false] {
+            let mut it = test_output(1);
+            let out = it.dir.path().join("out");
+            if hard {
+                fs::hard_link(&canary, &out).unwrap();
+            } else {
+                symlink(&canary, &out).unwrap();
+            }
+            it.write_page(b'a');
+            assert_eq!(it.files(), "out=a");
         }
         assert_eq!(fs::read_to_string(canary).unwrap(), "kept");
     }
 
     #[test]
-    fn output_is_appended_to() {
+    fn the_order_of_both_files_is_recorded() {
         let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("stdout");
-        fs::write(&path, "before\n").unwrap();
-        let file = open_file(&path, &me()).unwrap();
-        rustix::io::write(&file, b"after\n").unwrap();
-        assert_eq!(fs::read_to_string(path).unwrap(), "before\nafter\n");
+        let file = |name: &str| {
+            let (pipe, end) = pipe_with(PipeFlags::CLOEXEC).unwrap();
+            (OutputFile::new(&dir.path().join(name), UNROTATED, Some(pipe)).unwrap(), end)
+        };
+        let ((stdout, out), (stderr, errors)) = (file("stdout"), file("stderr"));
+        let times = OutputFile::new(&dir.path().join(OUTPUT_TIMES), UNROTATED, None).unwrap();
+        let mut outputs = OutputFiles { files: vec![stdout, stderr], times: OutputTimes::new(times) };
+        for (at, end, text) in [(0, &out, "ab"), (0, &out, "c"), (1, &errors, "oops"), (0, &out, "d")] {
+            rustix::io::write(end, text.as_bytes()).unwrap();
+            outputs.pump(at);
+        }
+        fs::write(dir.path().join("stderr"), "").unwrap();
+        rustix::io::write(&errors, b"again").unwrap();
+        outputs.pump(1);
+        let text = fs::read_to_string(dir.path().join(OUTPUT_TIMES)).unwrap();
+        let lines: Vec<&str> = text.lines().map(|line| line.split_once(' ').unwrap().1).collect();
+        assert_eq!(lines, ["0 stdout", "0 stderr", "3 stdout", "0 stderr"]);
+        assert!(text.lines().all(|line| line.split(' ').next().unwrap().parse::<u64>().is_ok()));
+    }
+
+    #[test]
+    fn remaining_output_is_written_at_the_end() {
+        let it = test_output(0);
+        rustix::io::write(&it.end, &[b'x'; 4000]).unwrap();
+        let mut outputs = OutputFiles { files: vec![it.output], times: OutputTimes::default() };
+        assert_eq!(outputs.sources().count(), 1);
+        drop(it.end);
+        outputs.finish();
+        assert_eq!(fs::metadata(it.dir.path().join("out")).unwrap().len(), 4000);
+        assert_eq!(outputs.sources().count(), 0);
     }
 }

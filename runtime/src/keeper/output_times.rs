@@ -6,7 +6,7 @@
 //! second.
 use std::time::{Duration, Instant};
 
-use super::rotate::OutputFile;
+use super::output::OutputFile;
 use super::unix_ms;
 
 pub const OUTPUT_TIMES: &str = ".output_times";

@@ -10,12 +10,12 @@ use std::time::Duration;
 use rustix::pipe::{PipeFlags, pipe_with};
 
 use super::clients::{read_commands, send_report};
-use super::join::{JoinEvent, JoinedCommand, RunningContainer, command_in};
-use super::process::{Function, Stdio};
+use super::join::{JoinEvent, JoinedCommand, command_in};
 use crate::cgroups::Cgroups;
 use crate::copy;
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::protocol::{Command, Decoder, JoinRequest, Report};
+use crate::setup::{Function, RunningContainer, Stdio};
 
 /// Most sessions of a container at once.
 const MAX_SESSIONS: usize = 256;
@@ -47,7 +47,7 @@ impl Sessions {
             None => Err(Failure::refused(Stage::Prepare, "the container's command doesn't run")),
             Some(_) if self.0.len() >= MAX_SESSIONS => {
                 let message =
-                    format!("{MAX_SESSIONS} commands run in the container beside its own; end some of them");
+                    format!("{MAX_SESSIONS} commands run in the container beside its own; stop some of them");
                 Err(Failure::refused(Stage::Prepare, message))
             }
             Some(container) => start(request, container, cgroups),
@@ -137,7 +137,7 @@ fn start(
     let is_copy = request.argv.first().is_some_and(|name| name == copy::PROGRAM);
     let (stdio, ends) = match request.terminal {
         Some(size) => (Stdio::Terminal(size), Vec::new()),
-        None => pipes().or_failure(Stage::Prepare, "can't make pipes")?,
+        None => pipes().or_failure(Stage::Prepare, "failed to create pipes")?,
     };
     let function = is_copy.then_some(copy::run as Function);
     Ok((command_in(container, cgroups, request, function, stdio)?, ends))

@@ -17,15 +17,15 @@ pub(crate) mod probe;
 #[cfg(test)]
 pub(crate) mod recording;
 
-pub(crate) use open::{ANYTHING, DIRECTORY, chown, file_type, find, open_dir, openat2};
+pub(crate) use open::{O_DIRECTORY, O_PATH, chown, file_type, find, open_dir, openat2};
 
 /// Restrictions of a mount.
-pub(crate) const NO_WRITING: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_RDONLY;
-pub(crate) const NO_DEVICES: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NODEV;
-pub(crate) const NO_SETUID: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID;
-pub(crate) const NO_PROGRAMS: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOEXEC;
+pub(crate) const RDONLY: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_RDONLY;
+pub(crate) const NODEV: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NODEV;
+pub(crate) const NOSUID: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOSUID;
+pub(crate) const NOEXEC: MountAttrFlags = MountAttrFlags::MOUNT_ATTR_NOEXEC;
 /// Neither devices nor programs can be used.
-pub(crate) const PLAIN_FILES: MountAttrFlags = NO_DEVICES.union(NO_SETUID).union(NO_PROGRAMS);
+pub(crate) const NODEV_NOSUID_NOEXEC: MountAttrFlags = NODEV.union(NOSUID).union(NOEXEC);
 
 /// The directories of an overlay, topmost lower layer first.
 #[derive(Clone, Debug, PartialEq, Eq)]

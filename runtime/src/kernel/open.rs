@@ -12,9 +12,9 @@ use rustix::path::Arg;
 const MAX_TRIES: usize = 1000;
 
 /// Flags that open a file or directory as a path only, neither for reading nor for writing.
-pub(crate) const ANYTHING: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
+pub(crate) const O_PATH: OFlags = OFlags::PATH.union(OFlags::CLOEXEC);
 /// The same for directories only.
-pub(crate) const DIRECTORY: OFlags = ANYTHING.union(OFlags::DIRECTORY);
+pub(crate) const O_DIRECTORY: OFlags = O_PATH.union(OFlags::DIRECTORY);
 
 /// Like rustix' function of that name, with retries: within a root, openat2(2) fails with EAGAIN when a rename or a
 /// mount anywhere on the host coincides with a `..` in the path.
@@ -37,7 +37,7 @@ pub(crate) fn find(root: impl AsFd, path: impl Arg + Copy, flags: OFlags) -> Res
 
 /// Opens a directory of the host, but not through the links of `/proc` to open files.
 pub(crate) fn open_dir(path: &Path) -> io::Result<OwnedFd> {
-    Ok(openat2(CWD, path, DIRECTORY, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?)
+    Ok(openat2(CWD, path, O_DIRECTORY, Mode::empty(), ResolveFlags::NO_MAGICLINKS)?)
 }
 
 /// The type of an open file.

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::mount::MountAttrFlags;
 
-use super::{Mounts, NO_DEVICES, NO_PROGRAMS, NO_SETUID, NO_WRITING, Overlay};
+use super::{Mounts, NODEV, NOEXEC, NOSUID, Overlay, RDONLY};
 
 /// The recorded steps as text; `fail_at` counts from 1.
 #[derive(Default)]
@@ -39,8 +39,7 @@ impl Recording {
 
 /// The restrictions as options of mount(8).
 fn named(forbidden: MountAttrFlags) -> String {
-    let names =
-        [(NO_WRITING, " ro"), (NO_SETUID, " nosuid"), (NO_DEVICES, " nodev"), (NO_PROGRAMS, " noexec")];
+    let names = [(RDONLY, " ro"), (NOSUID, " nosuid"), (NODEV, " nodev"), (NOEXEC, " noexec")];
     names.into_iter().filter(|(flag, _)| forbidden.contains(*flag)).map(|(_, name)| name).collect()
 }
 

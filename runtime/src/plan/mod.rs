@@ -1,7 +1,7 @@
 //! Plans what the processes in a container get, without accessing the host, and refuses invalid specs.
 //!
-//! Rights are planned as the OCI runtime spec for libcontainer's init, which applies them to the container's first
-//! process. Commands that join apply the same ones ([`process`]). Fields that the init reads and that are not set here
+//! Privileges are planned as the OCI runtime spec for libcontainer's init, which applies them to every process that
+//! enters the container. Fields that the init reads and that are not set here
 //! have a harmless default: the directory `/`, no hooks.
 use std::collections::BTreeSet;
 
@@ -63,10 +63,7 @@ fn name_of(variable: &[u8]) -> &[u8] {
 
 /// User, umask, capabilities and no-new-privileges of a process in the container. The keeper itself handles arguments,
 /// environment, working directory and supplementary groups.
-///
-/// # Errors
-/// libcontainer doesn't support one of the capabilities.
-pub(crate) fn process(spec: &ContainerSpec, identity: &ExecUser) -> Result<Process, Failure> {
+fn process(spec: &ContainerSpec, identity: &ExecUser) -> Result<Process, Failure> {
     let mut user = User::default();
     user.set_uid(identity.uid).set_gid(identity.gid).set_umask(Some(0o022));
     let mut process = Process::default();
@@ -83,10 +80,10 @@ pub(crate) fn process(spec: &ContainerSpec, identity: &ExecUser) -> Result<Proce
 /// The spec for libcontainer's init.
 ///
 /// # Errors
-/// As [`process`].
+/// libcontainer doesn't support one of the capabilities.
 pub(crate) fn oci_spec(spec: &ContainerSpec, identity: &ExecUser) -> Result<Spec, Failure> {
     let mut linux = Linux::default();
-    // The builder has created or joined them.
+    // They exist already: the mounts need them, and the seccomp filter forbids creating any.
     linux.set_namespaces(None);
     let mut oci = Spec::default();
     oci.set_process(Some(process(spec, identity)?)).set_linux(Some(linux)).set_annotations(None);

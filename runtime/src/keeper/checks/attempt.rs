@@ -9,8 +9,8 @@ use rustix::pipe::{PipeFlags, pipe_with};
 use super::{CheckContext, port};
 use crate::checks::{Check, Finding, Outcome, Probe};
 use crate::keeper::join::{JoinEvent, JoinedCommand, command_in};
-use crate::keeper::process::{Function, Stdio};
 use crate::outcome::{Exit, Failure, Stage};
+use crate::setup::{Function, Stdio};
 
 /// Longest result of a port check in bytes.
 const MAX_RESULT: usize = 4096;
@@ -23,7 +23,7 @@ pub(super) struct Attempt {
 
 impl Attempt {
     pub(super) fn start(check: &Check, context: &CheckContext<'_>) -> Result<Self, Failure> {
-        let failed = |error: io::Error| Failure::host(Stage::Prepare, "can't make a check", &error);
+        let failed = |error: io::Error| Failure::host(Stage::Prepare, "failed to start a check", &error);
         let (request, function, output, result) = match &check.probe {
             Probe::Command(request) => {
                 let output = match context.errors {

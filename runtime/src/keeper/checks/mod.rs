@@ -5,12 +5,13 @@
 //! container, and keeps the last results for the next agent.
 use std::os::fd::{BorrowedFd, OwnedFd};
 
-use super::join::{JoinedCommand, RunningContainer};
+use super::join::JoinedCommand;
 use crate::cgroups::Cgroups;
 use crate::checks::health::FailureCount;
 use crate::checks::schedule::{Effect, Event, Schedule};
 use crate::checks::{Check, CheckResults, Outcome};
 use crate::lifecycle::Uptime;
+use crate::setup::RunningContainer;
 use crate::spec::ContainerSpec;
 
 mod attempt;
@@ -159,7 +160,7 @@ impl RepeatedCheck {
 
     fn start(&self, context: &CheckContext<'_>, exiting: usize) -> Result<Attempt, String> {
         if exiting >= MAX_EXITING {
-            return Err("earlier checks hang and can't be ended".to_owned());
+            return Err("earlier checks hang and can't be killed".to_owned());
         }
         Attempt::start(&self.check, context).map_err(|failure| failure.message)
     }

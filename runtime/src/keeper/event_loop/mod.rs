@@ -10,13 +10,12 @@ use std::time::{Duration, Instant};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Signal, WaitOptions, WaitStatus, pidfd_send_signal, wait};
 
-use super::builder::{Builder, StartResult};
 use super::checks::Checks;
 use super::clients::{Clients, Source, read_available};
 use super::exit_status::{exec_failed, exit_of, init_failed};
+use super::first_process::StartingContainer;
 use super::input::Input;
-use super::join::RunningContainer;
-use super::rotate::OutputFiles;
+use super::output::OutputFiles;
 use super::sessions::Sessions;
 use super::unix_ms;
 use crate::cgroups::{Cgroups, Counters};
@@ -28,6 +27,7 @@ use crate::outcome::{
     ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, KillReason, OrFailure, Shortage, Stage, chain,
 };
 use crate::protocol::{Decoder, Report};
+use crate::setup::{NotifySocket, RunningContainer, StartResult};
 use crate::spec::{ContainerSpec, Controller, Limits};
 
 mod commands;
@@ -59,8 +59,8 @@ pub(crate) struct EventLoop<'a> {
     report: Option<OwnedFd>,
     outputs: OutputFiles,
     input: Input,
-    /// The container's spec, until the command is ready to run.
-    spec: Option<ContainerSpec>,
+    /// What `container` is made of, until the command is ready to run.
+    pending: Option<(ContainerSpec, NotifySocket)>,
     /// The data of the running container, from then on.
     container: Option<RunningContainer>,
     sessions: Sessions,
@@ -99,7 +99,7 @@ pub(crate) struct EventLoop<'a> {
 
 impl<'a> EventLoop<'a> {
     pub(crate) fn new(
-        builder: Builder,
+        builder: StartingContainer,
         cgroups: &'a Cgroups,
         clients: &'a mut Clients,
         signals: &'a OwnedFd,
@@ -123,7 +123,7 @@ impl<'a> EventLoop<'a> {
             limits: spec.limits.clone(),
             controllers: spec.isolation.controllers.clone(),
             own_init: spec.own_init,
-            spec: Some(spec),
+            pending: Some((spec, builder.notify_socket)),
             container: None,
             sessions: Sessions::default(),
             kill_reason: None,
@@ -235,13 +235,14 @@ impl<'a> EventLoop<'a> {
         let Some(builder) = &self.builder else { return Ok(()) };
         let is_open = read_available(builder, &mut self.builder_decoder);
         let result = self.builder_decoder.next::<StartResult>();
-        if let Some(result) = result.or_failure(Stage::Build, "the builder can't be understood")? {
+        if let Some(result) = result.or_failure(Stage::Build, "the builder sent an invalid message")? {
             let identity = result.map_err(|failure| self.not_started(failure))?;
             self.mounts = File::open(format!("/proc/{}/ns/mnt", self.first.pid)).ok();
             let pidfd = self.first.pidfd.try_clone();
             let pidfd = pidfd.or_failure(Stage::Build, "can't watch the container's first process")?;
-            let spec = self.spec.take();
-            self.container = spec.map(|spec| RunningContainer::new(spec, identity, self.first.pid, pidfd));
+            self.container = self.pending.take().map(|(spec, notify_socket)| {
+                RunningContainer::new(spec, identity, self.first.pid, pidfd, notify_socket)
+            });
         }
         if !is_open {
             self.builder = None;

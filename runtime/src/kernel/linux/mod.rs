@@ -4,12 +4,14 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
 mod mounts;
+mod namespaces;
 mod users;
 
 /// `clone3`: the child is created in the cgroup of `clone_args.cgroup`.
 const CLONE_INTO_CGROUP: u64 = 0x2_0000_0000;
 
 pub(crate) use mounts::{Linux, change_root};
+pub(crate) use namespaces::create_namespaces;
 pub(crate) use users::{enter_user_namespace, id_map_without_root, set_groups, user_namespace};
 
 /// Which side of a fork this is.

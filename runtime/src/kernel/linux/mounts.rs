@@ -5,6 +5,7 @@ use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
+use nix::sched::CloneFlags;
 use rustix::fs::CWD;
 use rustix::io::Errno;
 use rustix::mount::{
@@ -13,8 +14,8 @@ use rustix::mount::{
     mount, mount_change, move_mount, open_tree, unmount,
 };
 
-use super::check;
-use crate::kernel::{Mounts, NO_WRITING, Overlay, PLAIN_FILES, open_dir};
+use super::{check, create_namespaces};
+use crate::kernel::{Mounts, NODEV_NOSUID_NOEXEC, Overlay, RDONLY, open_dir};
 
 /// First kernel on which the option for single overlayfs layers is tried: it exists since 6.7 and 6.6.23. Older kernels
 /// would log an error at each attempt.
@@ -30,7 +31,7 @@ impl Linux {
     /// A detached, read-only copy of the mount at a file or directory.
     pub(crate) fn read_only_clone(self, at: &Path) -> io::Result<OwnedFd> {
         let tree = self.clone_mount(at)?;
-        self.restrict(tree.as_fd(), NO_WRITING)?;
+        self.restrict(tree.as_fd(), RDONLY)?;
         Ok(tree)
     }
 
@@ -38,7 +39,11 @@ impl Linux {
     pub(crate) fn tmpfs_for(self, files: u32) -> io::Result<OwnedFd> {
         // The root directory needs an inode, too.
         let files = files.saturating_add(1).to_string();
-        self.filesystem("tmpfs", &[("mode", "0755"), ("size", "4k"), ("nr_inodes", &files)], PLAIN_FILES)
+        self.filesystem(
+            "tmpfs",
+            &[("mode", "0755"), ("size", "4k"), ("nr_inodes", &files)],
+            NODEV_NOSUID_NOEXEC,
+        )
     }
 }
 
@@ -53,8 +58,7 @@ pub(crate) fn change_root(to: BorrowedFd<'_>) -> io::Result<()> {
 
 impl Mounts for Linux {
     fn enter_private_namespace(&self) -> io::Result<()> {
-        // SAFETY: NEWNS does not touch the descriptor table, the one hazard of unshare.
-        unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNS) }?;
+        create_namespaces(CloneFlags::CLONE_NEWNS)?;
         // Slave, not private: mounts that the host unmounts disappear here too, instead of staying busy.
         mount_change("/", MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)?;
         Ok(())
@@ -72,7 +76,7 @@ impl Mounts for Linux {
     }
 
     fn tmpfs(&self, mode: u32) -> io::Result<OwnedFd> {
-        self.filesystem("tmpfs", &[("mode", &format!("{mode:04o}")), ("size", "4m")], PLAIN_FILES)
+        self.filesystem("tmpfs", &[("mode", &format!("{mode:04o}")), ("size", "4m")], NODEV_NOSUID_NOEXEC)
     }
 
     fn overlay(&self, layers: &Overlay<'_>) -> io::Result<OwnedFd> {
@@ -123,7 +127,7 @@ impl Mounts for Linux {
     }
 
     fn make_read_only(&self, mount: BorrowedFd<'_>) -> io::Result<()> {
-        set_attributes(mount, 0, NO_WRITING, None)
+        set_attributes(mount, 0, RDONLY, None)
     }
 
     fn map_ids(&self, mount: BorrowedFd<'_>, users: BorrowedFd<'_>) -> io::Result<()> {

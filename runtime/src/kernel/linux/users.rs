@@ -8,7 +8,7 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::unistd::{Gid, Uid, setgroups, setresgid, setresuid};
 use rustix::process::{Pid, PidfdFlags, WaitOptions, pidfd_open, waitpid};
 
-use super::{check, exit_immediately};
+use super::{check, create_namespaces, exit_immediately};
 use crate::spec::IdRange;
 
 /// Creates a user namespace with these ids. The caller stays outside and keeps its privileges, but joins new namespaces
@@ -38,7 +38,7 @@ fn create(map: &str, kinds: CloneFlags) -> io::Result<OwnedFd> {
     if child == 0 {
         drop(ours);
         // On an error the closed socket informs the parent.
-        let _ = create_namespaces(theirs, kinds);
+        let _ = create_in_child(theirs, kinds);
         exit_immediately(0);
     }
     drop(theirs);
@@ -51,12 +51,12 @@ fn create(map: &str, kinds: CloneFlags) -> io::Result<OwnedFd> {
 }
 
 /// Creates the namespaces in the child, which stays in them until the parent has joined.
-fn create_namespaces(mut parent: UnixStream, kinds: CloneFlags) -> io::Result<()> {
+fn create_in_child(mut parent: UnixStream, kinds: CloneFlags) -> io::Result<()> {
     let entered = unshare(CloneFlags::CLONE_NEWUSER).map_err(io::Error::from);
     send_result(&mut parent, entered.and_then(|()| own_number()))?;
     parent.read_exact(&mut [0])?;
     // The user namespace has ids now, and its root must own the other namespaces.
-    let made = become_root().and_then(|()| unshare(kinds).map_err(io::Error::from));
+    let made = become_root().and_then(|()| create_namespaces(kinds));
     send_result(&mut parent, made.map(|()| 0))?;
     parent.read(&mut [0]).map(drop)
 }

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 
 use super::directories::{self, Top};
 use crate::isolators::filesystem::{DEVICES, LINKS};
-use crate::kernel::{ANYTHING, DIRECTORY, chown, openat2};
+use crate::kernel::{O_DIRECTORY, O_PATH, chown, openat2};
 use crate::outcome::{Failure, OrFailure, Stage};
 
 /// Entries of `/dev` that belong to the container and aren't copied from the host.
@@ -100,7 +100,7 @@ pub(super) fn make(root: BorrowedFd<'_>, mut nodes: Vec<DeviceNode>, root_user: 
     let failed = |path: &Path, error: &io::Error| {
         Failure::host(Stage::Rootfs, format_args!("can't make the container's {}", path.display()), error)
     };
-    let dev = openat2(root, "dev", DIRECTORY, Mode::empty(), INSIDE);
+    let dev = openat2(root, "dev", O_DIRECTORY, Mode::empty(), INSIDE);
     let dev = dev.map_err(|errno| failed(Path::new("/dev"), &errno.into()))?;
     // The permissions must not be reduced by the umask.
     let mask = rustix::process::umask(Mode::empty());
@@ -126,7 +126,7 @@ pub(super) fn make(root: BorrowedFd<'_>, mut nodes: Vec<DeviceNode>, root_user: 
 
 /// Opens the container's `/dev/null`, and refuses any other device there.
 pub(super) fn find_null(root: BorrowedFd<'_>) -> Result<OwnedFd, Failure> {
-    let null = openat2(root, "dev/null", ANYTHING, Mode::empty(), INSIDE);
+    let null = openat2(root, "dev/null", O_PATH, Mode::empty(), INSIDE);
     let found = null.and_then(|null| fstat(&null).map(|stat| (null, stat)));
     let (null, stat) = found.or_failure(Stage::Rootfs, "can't find the container's /dev/null")?;
     let kind = FileType::from_raw_mode(stat.st_mode);

@@ -17,11 +17,11 @@ use super::devices::DeviceNode;
 use super::directories::{self, Top};
 use super::rootfs::CGROUPS;
 use super::userns::UserNamespace;
-use super::{output, ownership};
+use super::{ownership, stdio};
 use crate::isolators::filesystem::{DEVICES, LINKS, is_in_dev};
 use crate::isolators::lies_in;
 use crate::kernel::{
-    ANYTHING, DIRECTORY, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, PLAIN_FILES, chown, file_type, find,
+    Mounts, NODEV, NODEV_NOSUID_NOEXEC, NOSUID, O_DIRECTORY, O_PATH, RDONLY, chown, file_type, find,
     open_dir, openat2,
 };
 use crate::outcome::{Failure, OrFailure, Stage};
@@ -56,7 +56,7 @@ pub(super) fn open(mounts: &dyn Mounts, spec: &ContainerSpec) -> Result<Vec<Opti
     let copy = |volume: &Volume| {
         let VolumeSource::Host(path) = &volume.source else { return Ok(None) };
         // The caller has checked this path, but not the target of any link, so links are refused.
-        let found = openat2(CWD, path, ANYTHING, Mode::empty(), ResolveFlags::NO_SYMLINKS);
+        let found = openat2(CWD, path, O_PATH, Mode::empty(), ResolveFlags::NO_SYMLINKS);
         let copied = found.map_err(io::Error::from).and_then(|found| mounts.clone_found(found.as_fd()));
         let what = format_args!("can't mount {} of the host as a volume", path.display());
         copied.map(Some).or_failure(Stage::Rootfs, what)
@@ -68,7 +68,7 @@ pub(super) fn open(mounts: &dyn Mounts, spec: &ContainerSpec) -> Result<Vec<Opti
 /// read-only.
 fn protect_cgroups(mounts: &dyn Mounts) -> io::Result<()> {
     let cgroups = mounts.clone_tree(Path::new(CGROUPS))?;
-    mounts.restrict(cgroups.as_fd(), NO_WRITING)?;
+    mounts.restrict(cgroups.as_fd(), RDONLY)?;
     mounts.attach(cgroups.as_fd(), open_dir(Path::new(CGROUPS))?.as_fd())
 }
 
@@ -136,14 +136,14 @@ impl VolumeMounter<'_> {
                 ownership::grant_volume(&mount, self.spec, self.identity).map_err(failed)?;
             }
             if !self.spec.exposes_host {
-                self.mounts.restrict(mount.as_fd(), NO_DEVICES | NO_SETUID).map_err(failed)?;
+                self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
             }
             if let Some(users) = self.users {
                 users.map_data(self.mounts, mount.as_fd(), path)?;
             }
         }
         if volume.read_only {
-            self.mounts.restrict(mount.as_fd(), NO_WRITING).map_err(failed)?;
+            self.mounts.restrict(mount.as_fd(), RDONLY).map_err(failed)?;
         }
         let is_dir = file_type(&mount).map_err(|errno| failed(errno.into()))? == FileType::Directory;
         Ok(ReadyVolume { target, is_dir, mount })
@@ -163,7 +163,7 @@ impl VolumeMounter<'_> {
         };
         let source = self.spec.sandbox.as_ref().map_or(Path::new(""), |sandbox| sandbox.source.as_path());
         let sandbox = open_dir(source).map_err(failed)?;
-        let found = match find(&sandbox, path, ANYTHING) {
+        let found = match find(&sandbox, path, O_PATH) {
             Err(Errno::NOENT) => {
                 let made = directories::make(Top::directory(sandbox.as_fd()), path, None);
                 let made = made.map_err(|obstacle| obstacle.failure(VOLUME, path))?.directory;
@@ -181,7 +181,7 @@ impl VolumeMounter<'_> {
         let size = directory.max_bytes.map(|bytes| bytes.to_string());
         let mut options = vec![("mode", mode.as_str()), ("uid", root.as_str()), ("gid", root.as_str())];
         options.extend(size.as_deref().map(|size| ("size", size)));
-        let forbidden = if directory.executable { NO_DEVICES | NO_SETUID } else { PLAIN_FILES };
+        let forbidden = if directory.executable { NODEV | NOSUID } else { NODEV_NOSUID_NOEXEC };
         self.mounts.filesystem("tmpfs", &options, forbidden)
     }
 
@@ -190,12 +190,12 @@ impl VolumeMounter<'_> {
     fn secret(&self, number: usize, content: &[u8], read_only: bool) -> io::Result<OwnedFd> {
         let directory = self.directory.join(format!("secret{number}"));
         fs::create_dir(&directory)?;
-        let memory = self.mounts.filesystem("ramfs", &[("mode", "0700")], PLAIN_FILES)?;
+        let memory = self.mounts.filesystem("ramfs", &[("mode", "0700")], NODEV_NOSUID_NOEXEC)?;
         self.mounts.attach(memory.as_fd(), open_dir(&directory)?.as_fd())?;
         let file = directory.join("content");
         fs::write(&file, content)?;
         fs::set_permissions(&file, Permissions::from_mode(if read_only { 0o444 } else { 0o644 }))?;
-        chown(CWD, &file, output::on_host(self.spec, self.identity))?;
+        chown(CWD, &file, stdio::on_host(self.spec, self.identity))?;
         self.mounts.clone_mount(&file)
     }
 
@@ -214,12 +214,12 @@ impl VolumeMounter<'_> {
         // without an image, to the host's own files.
         let mut tops = [Some(Path::new("/dev")), self.spec.sandbox_path()].into_iter().flatten();
         if let Some((top, inside)) = tops.find_map(|top| Some((top, target.strip_prefix(top).ok()?))) {
-            let top = find(self.root, top, DIRECTORY).map_err(|errno| failed(target, &errno.into()))?;
+            let top = find(self.root, top, O_DIRECTORY).map_err(|errno| failed(target, &errno.into()))?;
             mount_point(Top::directory(top.as_fd()), inside, volume.is_dir)
         } else if self.spec.rootfs.is_image() {
             mount_point(Top::root(self.root), target, volume.is_dir)
         } else {
-            match find(self.root, target, ANYTHING) {
+            match find(self.root, target, O_PATH) {
                 // Mesos: nothing may be created in the host's own filesystem.
                 Err(Errno::NOENT) => Err(missing(target)),
                 found => found.map_err(|errno| failed(target, &errno.into())),
@@ -249,7 +249,7 @@ fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<OwnedFd, Fai
         let (above, name) = (at.parent().unwrap_or(target), at.file_name().unwrap_or_default());
         let refused = |obstacle: directories::Obstacle| obstacle.failure(VOLUME, target);
         let above = directories::make(top, above, None).map_err(refused)?;
-        let found = match openat(&above.directory, name, ANYTHING | OFlags::NOFOLLOW, Mode::empty()) {
+        let found = match openat(&above.directory, name, O_PATH | OFlags::NOFOLLOW, Mode::empty()) {
             Err(Errno::NOENT) => openat(&above.directory, name, create, Mode::from_raw_mode(0o644)),
             found => found,
         };

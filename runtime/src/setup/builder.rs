@@ -2,7 +2,7 @@
 //!
 //! It is created in the container's cgroup, and usually as the first process of its pid namespace, so killing the
 //! container also aborts a start. As root of the host it joins and makes namespaces, mounts file systems and checks the
-//! image; libcontainer does the rest ([`handover`]). The mounts are made in a private namespace, so none of them is
+//! image; libcontainer does the rest ([`super::privileges`]). The mounts are made in a private namespace, so none of them is
 //! left on the host when the builder exits.
 //!
 //! ```text
@@ -11,116 +11,73 @@
 //!         <--closed-- builder   it has executed the init
 //!         <--Err----- builder   a step failed; the builder exits
 //! ```
-use std::cell::OnceCell;
 use std::convert::Infallible;
 use std::fs::File;
-use std::io::{self, Write};
-use std::os::fd::{AsFd, BorrowedFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use nix::sched::{CloneFlags, unshare};
-use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+use nix::sched::CloneFlags;
 
 use super::devices::DeviceNode;
 use super::directories::{self, Top};
-use super::executor::InitExecutor;
-use super::input::{self, Input};
-use super::launch_request::LaunchRequest;
 use super::parents::{self, Parent, SharedMounts};
-use super::process::{self, Action, ContainerProcess, NOT_IN_CGROUP, Stdio};
+use super::privileges::NotifySocket;
+use super::process::{self, Action, ContainerProcess, Role, Stdio};
 use super::rootfs::{CGROUPS, RootfsMounter, ScratchDirs};
-use super::rotate::{self, OutputFiles, StdioPipes};
+use super::stdio::{self, StdioPipes};
 use super::userns::{self, UserNamespace};
 use super::volumes::{self, VolumeMounter};
-use super::{
-    devices, filesystems, handover, host_files, mount_points, network_files, output, protect, sandbox, user,
-};
+use super::{devices, filesystems, host_files, mount_points, network_files, protect, sandbox, user};
 use crate::cgroups::Cgroups;
-use crate::checks::Probe;
 use crate::init;
 use crate::isolators::{filesystem, lies_in, namespaces, rlimits};
 use crate::kernel::Mounts;
-use crate::kernel::linux::{self, Child, Linux};
+use crate::kernel::linux::{self, Linux};
+use crate::launch_request::LaunchRequest;
 use crate::network;
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::{self, ExecUser};
-use crate::protocol::encode;
 use crate::spec::{ContainerKind, ContainerSpec, Network, Stdin};
 
 /// The builder's only message: the user that the command runs as, or why it can't run.
 pub(crate) type StartResult = Result<ExecUser, Failure>;
 
-/// The keeper's handle of a builder.
-pub(crate) struct Builder {
-    pub first: Child,
-    pub stream: UnixStream,
-    /// Receives the reports of PID 1, and the command's terminal.
-    pub report: OwnedFd,
-    pub outputs: OutputFiles,
-    pub input: Input,
-    /// A duplicate of the command's standard error, to which check commands write.
-    pub errors: Option<OwnedFd>,
+/// The inputs of a builder.
+pub(crate) struct Builder<'a> {
+    pub request: &'a LaunchRequest,
+    pub cgroups: &'a Cgroups,
+    pub notify_socket: &'a NotifySocket,
+    /// The keeper's pid, or 0 in another pid namespace.
+    pub keeper_pid: i32,
 }
 
-/// Forks the builder into the container's cgroup. `foreign` are descriptors of the keeper that the container must not
-/// inherit.
-pub(super) fn spawn(
-    request: &LaunchRequest,
-    parents: Vec<Parent>,
-    cgroups: &Cgroups,
-    foreign: &[RawFd],
-) -> Result<Builder, Failure> {
-    let (ours, theirs) = UnixStream::pair().or_failure(Stage::Prepare, "can't make a socket")?;
-    let (report, report_end) =
-        socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
-            .or_failure(Stage::Prepare, "can't make a socket")?;
-    let no_pipes = "can't make the pipes of the command's input and output";
-    let (outputs, mut ends) = rotate::open(&request.spec).or_failure(Stage::Output, no_pipes)?;
-    let (input, end) = input::open(request.spec.stdin).or_failure(Stage::Output, no_pipes)?;
-    ends.stdin = end;
-    let cgroup = cgroups.open_for_clone().or_failure(Stage::Cgroup, NOT_IN_CGROUP)?;
-    let as_first = request.spec.isolation.pid;
-    // A parent in another pid namespace appears as pid 0.
-    let keeper = if as_first { 0 } else { rustix::process::getpid().as_raw_nonzero().get() };
-    let forked = linux::fork_into(cgroup.as_fd(), as_first);
-    let Some(first) = forked.or_failure(Stage::Prepare, "can't make the container's first process")? else {
-        linux::close_in_clone(foreign);
-        drop((cgroup, ours, report, outputs, input));
+impl Builder<'_> {
+    /// Turns this forked keeper into the container's first process, or sends the failure to `keeper` and exits.
+    pub(crate) fn run(
+        &self,
+        parents: Vec<Parent>,
+        keeper: UnixStream,
+        reports: OwnedFd,
+        ends: StdioPipes,
+    ) -> ! {
         linux::set_process_name(c"tepui-builder");
         // Never freed: the process becomes the command, or exits.
-        let stream: &'static UnixStream = Box::leak(Box::new(theirs));
-        let builder = BuilderProcess { request, cgroups, keeper, stream };
-        let Err(failure) = builder.start(parents, report_end, ends);
-        linux::exit_immediately(i32::from(send_result(stream, &Err(failure)).is_err()))
-    };
-    drop((theirs, report_end));
-    let runs_commands = request.spec.checks().any(|check| matches!(check.probe, Probe::Command(_)));
-    let errors = ends.stderr.filter(|_| runs_commands);
-    ours.set_nonblocking(true).or_failure(Stage::Prepare, "can't make a socket")?;
-    Ok(Builder { first, stream: ours, report, outputs, input, errors })
-}
+        let keeper: &'static UnixStream = Box::leak(Box::new(keeper));
+        let reports: &'static OwnedFd = Box::leak(Box::new(reports));
+        let Err(failure) = self.start(parents, keeper, reports, ends);
+        linux::exit_immediately(i32::from(process::send_result(keeper, &Err(failure)).is_err()))
+    }
 
-/// Sends the result of the start to the keeper.
-pub(super) fn send_result(mut keeper: &UnixStream, result: &StartResult) -> io::Result<()> {
-    keeper.write_all(&encode(result).map_err(io::Error::other)?)
-}
-
-/// The builder itself.
-struct BuilderProcess<'a> {
-    request: &'a LaunchRequest,
-    cgroups: &'a Cgroups,
-    /// The keeper's pid, or 0 in another pid namespace.
-    keeper: i32,
-    /// The connection to the keeper.
-    stream: &'static UnixStream,
-}
-
-impl BuilderProcess<'_> {
-    /// Turns the calling process into the container's command.
-    fn start(&self, parents: Vec<Parent>, reports: OwnedFd, ends: StdioPipes) -> Result<Infallible, Failure> {
+    fn start(
+        &self,
+        parents: Vec<Parent>,
+        keeper: &'static UnixStream,
+        reports: &'static OwnedFd,
+        ends: StdioPipes,
+    ) -> Result<Infallible, Failure> {
         let spec = &self.request.spec;
-        process::leave_keeper(self.keeper, self.cgroups)?;
+        process::leave_keeper(self.keeper_pid, self.cgroups)?;
         let no_network = "can't set up the container's network (it takes CAP_NET_ADMIN)";
         let home = spec.isolation.network.is_own().then(network::current);
         let home = home.transpose().or_failure(Stage::Build, no_network)?;
@@ -137,14 +94,14 @@ impl BuilderProcess<'_> {
         let process = ContainerProcess {
             action: action(spec, &identity)?,
             stdio: if let Stdin::Terminal(size) = spec.stdin { Stdio::Terminal(size) } else { files },
-            controls_terminal: true,
+            role: Role::First { keeper },
             cwd: spec.cwd.clone(),
-            may_start_in_root: false,
+            reports: reports.as_fd(),
             limits: rlimits::raise(spec)?,
             identity,
         };
-        let executor = InitExecutor { process, reports, keeper: self.stream, refusal: OnceCell::new() };
-        handover::hand_over(spec, &scratch, root, users, executor)
+        leave_host(root, users)?;
+        process.run(spec, self.notify_socket)
     }
 
     /// Completes the root filesystem, and looks up the user that the command runs as.
@@ -155,7 +112,8 @@ impl BuilderProcess<'_> {
         mut ends: StdioPipes,
         shared: SharedMounts,
     ) -> Result<(ExecUser, Stdio, OwnedFd), Failure> {
-        let (spec, mounts) = (&self.request.spec, &Linux);
+        let spec = &self.request.spec;
+        let mounts = &Linux;
         let create_mount_points = |root: BorrowedFd<'_>| create_mount_points(spec, root);
         let assembly = RootfsMounter {
             mounts,
@@ -175,7 +133,7 @@ impl BuilderProcess<'_> {
             make_missing_dirs(spec, root, spec.user_namespace.and_then(|ids| ids.on_host(0)));
         }
         let output = ends.directory.take();
-        filesystems::mount(mounts, spec, root, &limits, (output.as_ref(), shared.memory.as_ref()))?;
+        filesystems::mount(mounts, spec, root, &limits, output.as_ref(), shared.memory.as_ref())?;
         match &spec.isolation.network {
             Network::Veth(_) | Network::Prepared(_) => {
                 network_files::bind(mounts, spec, root, &scratch.files)?;
@@ -192,12 +150,12 @@ impl BuilderProcess<'_> {
         devices::make(root, nodes, spec.user_namespace.map_or(0, |ids| ids.base))?;
         let null = devices::find_null(root)?;
         let (masked, read_only) = filesystem::protected(spec, &self.request.config.runtime_dir);
-        protect::protect(mounts, root, null.as_fd(), (&masked, &read_only))?;
+        protect::protect(mounts, root, null.as_fd(), &masked, &read_only)?;
         if spec.read_only_rootfs {
             let done = mounts.make_read_only(root);
             done.or_failure(Stage::Rootfs, "can't make the root filesystem read-only")?;
         }
-        let files = output::open(spec, &identity, ends)?;
+        let files = stdio::open(spec, &identity, ends)?;
         Ok((identity, Stdio::Files(files), finished))
     }
 }
@@ -216,13 +174,27 @@ fn make_namespaces(spec: &ContainerSpec, joined: CloneFlags) -> Result<Option<Us
     let users =
         spec.user_namespace.map(|ids| UserNamespace::new(ids, kinds, spec.remaps_root)).transpose()?;
     if users.is_none() {
-        unshare(kinds).or_failure(Stage::Build, "can't make the container's namespaces")?;
+        linux::create_namespaces(kinds)
+            .or_failure(Stage::Build, "failed to create the container's namespaces")?;
     }
     if let (true, Some(name)) = (kinds.contains(CloneFlags::CLONE_NEWUTS), &spec.hostname) {
         let what = format_args!("can't set the host name {name:?} (Linux takes at most 64 bytes)");
         rustix::system::sethostname(name.as_bytes()).or_failure(Stage::Build, what)?;
     }
     Ok(users)
+}
+
+/// Makes `root` the root and enters the user namespace. From here on no file of the host can be reached by a path.
+fn leave_host(root: OwnedFd, users: Option<UserNamespace>) -> Result<(), Failure> {
+    linux::change_root(root.as_fd())
+        .or_failure(Stage::Build, "failed to pivot into the container's root filesystem")?;
+    drop(root);
+    let Some(users) = users else { return Ok(()) };
+    users.enter().or_failure(Stage::Build, "failed to enter the container's user namespace")?;
+    // The copied mount namespace belongs to the container's user namespace: its users can add mounts, but not remove
+    // existing ones.
+    linux::create_namespaces(CloneFlags::CLONE_NEWNS)
+        .or_failure(Stage::Build, "failed to create a mount namespace for the container's users")
 }
 
 fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Failure> {
@@ -285,7 +257,7 @@ fn hosts_devices(spec: &ContainerSpec) -> Result<Vec<DeviceNode>, Failure> {
 fn action(spec: &ContainerSpec, identity: &ExecUser) -> Result<Action, Failure> {
     let variables = spec.env.iter().map(|(name, value)| plan::variable(name, value)).collect();
     let env = plan::environment(variables, identity, matches!(spec.stdin, Stdin::Terminal(_)));
-    let init = || init::image().or_failure(Stage::Prepare, "can't make PID 1");
+    let init = || init::image().or_failure(Stage::Prepare, "failed to create the init");
     match spec.kind {
         ContainerKind::Shared => Action::wait(init()?, env),
         ContainerKind::Command => {

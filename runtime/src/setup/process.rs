@@ -1,24 +1,18 @@
 //! A process that is about to run a command in a container: the steps that the container's first process and commands
 //! that join have in common.
 //!
-//! The [`super::builder`] becomes the first process. It may use namespaces of other containers ([`super::parents`]),
-//! and makes the other ones and the root filesystem. Then libcontainer's init takes the command's rights
-//! ([`super::handover`]). Commands that join ([`super::join`]) enter the namespaces of a running container and take the
-//! same rights: both follow [`crate::plan`].
-//!
-//! | step | first process | command that joins |
-//! |---|---|---|
-//! | [`leave_keeper`] | protected from the container, in its cgroups | the same |
-//! | namespaces | new ones, or another container's | the container's |
-//! | root filesystem | mounted | the container's |
-//! | [`ContainerProcess::begin_setup`] | input and output, groups, seccomp filter | the same |
-//! | user, capabilities, no-new-privileges | libcontainer's init | [`super::join`], with libcontainer's functions |
-//! | [`ContainerProcess::finish_setup`] | working directory, program, terminal | the same |
-//! | [`ContainerProcess::execute`] | resource limits, the small init with the command | the same |
+//! After [`leave_keeper`], the [`super::builder`] creates the namespaces and the root filesystem, while the
+//! [`super::joiner`] enters those of a running container. Then both call [`ContainerProcess::run`], which
+//! 1. sets up standard input and output, the supplementary groups and the seccomp filter;
+//! 2. lets libcontainer apply the user, capabilities and no-new-privileges ([`privileges`]);
+//! 3. checks the working directory and the program, and opens the terminal;
+//! 4. sets the rlimits and executes the small init with the command.
+use std::convert::Infallible;
 use std::ffi::CString;
 use std::fs::File;
-use std::io;
+use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
+use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
 use caps::CapSet;
@@ -28,6 +22,8 @@ use nix::unistd::execve;
 use rustix::fs::{Access, access};
 use rustix::process::DumpableBehavior;
 
+use super::builder::StartResult;
+use super::privileges::{self, NotifySocket};
 use super::{program, terminal};
 use crate::cgroups::Cgroups;
 use crate::descriptors;
@@ -37,12 +33,11 @@ use crate::isolators::seccomp::Filter;
 use crate::kernel::linux;
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::{self, ExecUser};
+use crate::protocol::encode;
 use crate::spec::{ContainerSpec, WindowSize};
 
-/// Message of a failure.
-pub(super) const NOT_IN_CGROUP: &str = "can't put a process into the container's cgroup";
-/// Message of a failure.
-const NO_STDIO: &str = "can't set up the command's input and output";
+pub(crate) const CGROUP_JOIN_FAILED: &str = "can't put a process into the container's cgroup";
+const STDIO_FAILED: &str = "can't set up the command's input and output";
 
 /// A function of tepui that runs in a container instead of a program; it receives `argv` and returns the exit code. It
 /// needs no file of the image. It is in all namespaces of the container except the pid namespace, so it must not use
@@ -74,17 +69,24 @@ pub(super) enum Action {
     Call(Function, Vec<String>),
 }
 
-/// A process in the container's namespaces, with its root filesystem. The methods are called in their order.
+/// What a process is to its container.
+pub(super) enum Role {
+    /// Its first process, which sends a [`StartResult`] to the keeper and controls its terminal itself.
+    First { keeper: &'static UnixStream },
+    /// A command that joins it. With `may_start_in_root` it starts in `/` if its user has no access to its directory.
+    Joined { may_start_in_root: bool },
+}
+
+/// A process in the container's namespaces, with its root filesystem.
 pub(super) struct ContainerProcess {
     /// The user that the command runs as.
     pub identity: ExecUser,
     pub action: Action,
     pub stdio: Stdio,
-    /// A terminal becomes the controlling one here, not in the command's own session.
-    pub controls_terminal: bool,
+    pub role: Role,
+    /// A socket above descriptor 2, for the reports of the init.
+    pub reports: BorrowedFd<'static>,
     pub cwd: PathBuf,
-    /// Starts in `/` if the user has no access to `cwd`.
-    pub may_start_in_root: bool,
     /// Limits that [`rlimits::raise`] returned.
     pub limits: Vec<ParsedRlimit>,
 }
@@ -99,7 +101,7 @@ pub(super) fn leave_keeper(keeper: i32, cgroups: &Cgroups) -> Result<(), Failure
         .or_failure(Stage::Build, "can't leave the keeper")?;
     // The keeper may be protected from the OOM killer; its container must not be. Raising the score is always allowed.
     let _ = std::fs::write("/proc/self/oom_score_adj", "0");
-    cgroups.join().or_failure(Stage::Cgroup, NOT_IN_CGROUP)
+    cgroups.join().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)
 }
 
 impl Action {
@@ -135,11 +137,21 @@ impl Action {
 }
 
 impl ContainerProcess {
+    /// Drops the process' privileges and executes the command.
+    pub(super) fn run(mut self, spec: &ContainerSpec, socket: &NotifySocket) -> Result<Infallible, Failure> {
+        let oci = plan::oci_spec(spec, &self.identity)?;
+        self.begin_setup(spec)?;
+        Err(privileges::drop_and_run(oci, socket, move || match self.finish_setup() {
+            Ok(()) => self.execute(),
+            Err(failure) => failure,
+        }))
+    }
+
     /// The steps that need privileges. Without no-new-privileges, loading the filter takes a capability that the
     /// command may not have.
-    pub(super) fn begin_setup(&mut self, spec: &ContainerSpec) -> Result<(), Failure> {
+    fn begin_setup(&mut self, spec: &ContainerSpec) -> Result<(), Failure> {
         if let Stdio::Files(files) = &mut self.stdio {
-            replace_stdio(&std::mem::take(files)).or_failure(Stage::Build, NO_STDIO)?;
+            replace_stdio(&std::mem::take(files)).or_failure(Stage::Build, STDIO_FAILED)?;
         }
         linux::set_groups(&self.identity.groups)
             .or_failure(Stage::Build, "can't set the command's groups")?;
@@ -150,7 +162,7 @@ impl ContainerProcess {
     }
 
     /// The last steps that can be refused with a reason. The process has the command's user and capabilities.
-    pub(super) fn finish_setup(&self, reports: BorrowedFd<'_>) -> Result<(), Failure> {
+    fn finish_setup(&self) -> Result<(), Failure> {
         self.enter_dir()?;
         match &self.action {
             Action::Execute { program, env, .. } => program::find(program, env).map(drop)?,
@@ -161,41 +173,53 @@ impl ContainerProcess {
         }
         match self.stdio {
             Stdio::Files(_) => Ok(()),
-            Stdio::Terminal(size) => self.open_terminal(size, reports).or_failure(Stage::Build, NO_STDIO),
+            Stdio::Terminal(size) => self.open_terminal(size).or_failure(Stage::Build, STDIO_FAILED),
         }
     }
 
-    /// Executes the command, after `commit`. Errors go to the keeper as reports of the init, for which `reports` is a
-    /// socket above descriptor 2.
-    pub(super) fn execute(&self, reports: BorrowedFd<'_>, commit: impl FnOnce() -> io::Result<()>) -> ! {
-        // Last, as a low limit could hinder every other step.
-        let report = match commit().and_then(|()| rlimits::set(&self.limits)) {
-            Ok(()) => self.action.start(reports),
+    /// Executes the command. Errors go to the keeper as reports of the init.
+    fn execute(&self) -> ! {
+        // The rlimits come last, as a low one could hinder every other step.
+        let report = match self.announce().and_then(|()| rlimits::set(&self.limits)) {
+            Ok(()) => self.action.start(self.reports),
             Err(error) => broken(&error),
         };
         // An error means that the keeper is gone.
-        let _ = rustix::io::write(reports, &report.encode());
+        let _ = rustix::io::write(self.reports, &report.encode());
         linux::exit_immediately(1)
+    }
+
+    /// A container must not run without a keeper that knows of it. From here on it may outlive the keeper.
+    fn announce(&self) -> io::Result<()> {
+        let Role::First { keeper } = self.role else { return Ok(()) };
+        rustix::process::set_parent_process_death_signal(None)?;
+        send_result(keeper, &Ok(self.identity.clone()))
     }
 
     /// Changes to the working directory. access(2) checks without the capabilities that are dropped when the command
     /// starts.
     fn enter_dir(&self) -> Result<(), Failure> {
         let own = self.cwd.as_path();
-        let is_closed = self.may_start_in_root && access(own, Access::EXEC_OK).is_err();
+        let is_closed = matches!(self.role, Role::Joined { may_start_in_root: true })
+            && access(own, Access::EXEC_OK).is_err();
         let cwd = if is_closed { Path::new("/") } else { own };
         plan::check_cwd(cwd).and_then(|()| program::enter(cwd))
     }
 
     /// Opens the command's terminal and sends its controlling end to the keeper.
-    fn open_terminal(&self, size: WindowSize, reports: BorrowedFd<'_>) -> io::Result<()> {
+    fn open_terminal(&self, size: WindowSize) -> io::Result<()> {
         let (ours, theirs) = terminal::open(size)?;
-        descriptors::send(reports, b"terminal", &[ours.as_fd()])?;
-        if self.controls_terminal {
+        descriptors::send(self.reports, b"terminal", &[ours.as_fd()])?;
+        if let Role::First { .. } = self.role {
             return terminal::make_controlling(theirs.as_fd());
         }
         (0..3).try_for_each(|target| linux::replace_stdio(theirs.as_fd(), target))
     }
+}
+
+/// Sends the result of the start to the keeper.
+pub(super) fn send_result(mut keeper: &UnixStream, result: &StartResult) -> io::Result<()> {
+    keeper.write_all(&encode(result).map_err(io::Error::other)?)
 }
 
 /// Drops the capabilities that execve(2) drops for users other than root, because functions are called without

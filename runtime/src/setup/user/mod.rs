@@ -6,7 +6,7 @@ use std::os::fd::BorrowedFd;
 
 use rustix::fs::{FileType, OFlags, fstat};
 
-use crate::kernel::{ANYTHING, find};
+use crate::kernel::{O_PATH, find};
 use crate::outcome::{Failure, FailureKind, Stage};
 use crate::plan::ExecUser;
 
@@ -197,7 +197,7 @@ fn memberships(group: &str, user: &str) -> Vec<u32> {
 /// can't block the caller.
 fn read(root: BorrowedFd<'_>, path: &str) -> io::Result<String> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let found = match find(root, path, ANYTHING) {
+    let found = match find(root, path, O_PATH) {
         Err(rustix::io::Errno::NOENT) => return Ok(String::new()),
         other => other?,
     };

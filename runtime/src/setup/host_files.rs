@@ -7,9 +7,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, unlinkat};
 use rustix::io::Errno;
 
-use crate::kernel::{
-    ANYTHING, DIRECTORY, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, file_type, find, openat2,
-};
+use crate::kernel::{Mounts, NODEV, NOSUID, O_DIRECTORY, O_PATH, RDONLY, file_type, find, openat2};
 use crate::outcome::{Failure, OrFailure, Stage};
 
 /// Files of `/etc` for name resolution.
@@ -18,7 +16,7 @@ pub(super) const FILES: [&str; 3] = ["resolv.conf", "hosts", "hostname"];
 /// Creates the missing mount points for [`bind`].
 pub(crate) fn prepare(root: BorrowedFd<'_>) -> Result<(), Failure> {
     FILES.into_iter().try_for_each(|name| {
-        let what = format_args!("can't make /etc/{name} in the container");
+        let what = format_args!("failed to create /etc/{name} in the container");
         target(root, name).map(drop).or_failure(Stage::Rootfs, what)
     })
 }
@@ -37,7 +35,7 @@ pub(crate) fn bind(mounts: &dyn Mounts, root: BorrowedFd<'_>) -> Result<(), Fail
 fn bind_one(mounts: &dyn Mounts, source: &Path, root: BorrowedFd<'_>, name: &str) -> io::Result<()> {
     let Some(target) = target(root, name)? else { return Ok(()) };
     let mount = mounts.clone_mount(source)?;
-    mounts.restrict(mount.as_fd(), NO_WRITING | NO_DEVICES | NO_SETUID)?;
+    mounts.restrict(mount.as_fd(), RDONLY | NODEV | NOSUID)?;
     mounts.attach(mount.as_fd(), target.as_fd())
 }
 
@@ -51,7 +49,7 @@ pub(super) fn existing(root: BorrowedFd<'_>, name: &str) -> io::Result<Option<Ow
 }
 
 fn find_in_etc(root: BorrowedFd<'_>, name: &str) -> Result<OwnedFd, Errno> {
-    find(root, &format!("etc/{name}"), ANYTHING)
+    find(root, &format!("etc/{name}"), O_PATH)
 }
 
 /// Opens the file to mount on, and creates it when missing; `None` when the image has something else there (no `/etc`,
@@ -60,7 +58,7 @@ pub(super) fn target(root: BorrowedFd<'_>, name: &str) -> io::Result<Option<Owne
     if !matches!(find_in_etc(root, name), Err(Errno::NOENT)) {
         return existing(root, name);
     }
-    let etc = match find(root, "etc", DIRECTORY) {
+    let etc = match find(root, "etc", O_DIRECTORY) {
         Ok(etc) => etc,
         Err(Errno::NOENT | Errno::NOTDIR | Errno::LOOP) => return Ok(None),
         Err(errno) => return Err(errno.into()),

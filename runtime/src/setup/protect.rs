@@ -5,7 +5,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use rustix::fs::FileType;
 use rustix::io::Errno;
 
-use crate::kernel::{self, ANYTHING, Mounts, NO_WRITING, PLAIN_FILES, file_type};
+use crate::kernel::{self, Mounts, NODEV_NOSUID_NOEXEC, O_PATH, RDONLY, file_type};
 use crate::outcome::{Failure, OrFailure, Stage};
 
 /// Below `root`, covers files at the `masked` paths with `null` and directories with empty ones, and makes the `read_only`
@@ -14,13 +14,14 @@ pub(super) fn protect(
     mounts: &dyn Mounts,
     root: BorrowedFd<'_>,
     null: BorrowedFd<'_>,
-    (masked, read_only): (&[String], &[String]),
+    masked: &[String],
+    read_only: &[String],
 ) -> Result<(), Failure> {
     for path in read_only {
         let done = find(root, path).and_then(|found| {
             let Some(found) = found else { return Ok(()) };
             let same = mounts.clone_found(found.as_fd())?;
-            mounts.restrict(same.as_fd(), PLAIN_FILES | NO_WRITING)?;
+            mounts.restrict(same.as_fd(), NODEV_NOSUID_NOEXEC | RDONLY)?;
             mounts.attach(same.as_fd(), found.as_fd())
         });
         done.or_failure(Stage::Rootfs, format_args!("can't make the container's {path} read-only"))?;
@@ -29,7 +30,7 @@ pub(super) fn protect(
         let done = find(root, path).and_then(|found| {
             let Some(found) = found else { return Ok(()) };
             let cover = if file_type(&found)? == FileType::Directory {
-                mounts.filesystem("tmpfs", &[("mode", "0755")], PLAIN_FILES | NO_WRITING)?
+                mounts.filesystem("tmpfs", &[("mode", "0755")], NODEV_NOSUID_NOEXEC | RDONLY)?
             } else {
                 mounts.clone_found(null)?
             };
@@ -41,7 +42,7 @@ pub(super) fn protect(
 }
 
 fn find(root: BorrowedFd<'_>, path: &str) -> io::Result<Option<OwnedFd>> {
-    match kernel::find(root, path, ANYTHING) {
+    match kernel::find(root, path, O_PATH) {
         Ok(found) => Ok(Some(found)),
         Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
         Err(errno) => Err(errno.into()),
@@ -66,7 +67,7 @@ mod tests {
         let (root, null) = (File::open(dir.path()).unwrap(), File::open("/dev/null").unwrap());
         let masked = ["/proc/kcore", "/proc/keys", "/sys/firmware"].map(str::to_owned);
         let read_only = ["/proc/sys", "/proc/kcore/none"].map(str::to_owned);
-        protect(kernel, root.as_fd(), null.as_fd(), (&masked, &read_only))
+        protect(kernel, root.as_fd(), null.as_fd(), &masked, &read_only)
     }
 
     #[test]

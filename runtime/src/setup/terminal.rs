@@ -23,7 +23,7 @@ pub(super) fn open(size: WindowSize) -> io::Result<(OwnedFd, OwnedFd)> {
     let number = fstat(&ours)?.st_rdev;
     let kind = u32::try_from(fstatfs(&ours)?.f_type);
     if kind != Ok(DEVPTS) || (major(number), minor(number)) != PTMX {
-        return Err(io::Error::other("the container's /dev/pts/ptmx makes no terminals"));
+        return Err(io::Error::other("the container's /dev/pts/ptmx is not a terminal multiplexer"));
     }
     unlockpt(&ours)?;
     let theirs = ioctl_tiocgptpeer(&ours, OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;

@@ -14,7 +14,7 @@ use rustix::io::Errno;
 
 use crate::cgroups::Cgroups;
 use crate::isolators::filesystem::filesystems;
-use crate::kernel::{DIRECTORY, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, PLAIN_FILES, openat2};
+use crate::kernel::{Mounts, NODEV, NODEV_NOSUID_NOEXEC, NOSUID, O_DIRECTORY, RDONLY, openat2};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::ContainerSpec;
 
@@ -35,7 +35,7 @@ pub(super) fn open_limits(mounts: &dyn Mounts, spec: &ContainerSpec, cgroups: &C
     let open = |(name, path): (&'static str, PathBuf)| {
         let mount = mounts.clone_mount(&path).and_then(|mount| {
             if !spec.exposes_host {
-                mounts.restrict(mount.as_fd(), NO_WRITING | NO_DEVICES | NO_SETUID)?;
+                mounts.restrict(mount.as_fd(), RDONLY | NODEV | NOSUID)?;
             }
             Ok(mount)
         });
@@ -53,7 +53,8 @@ pub(super) fn mount(
     spec: &ContainerSpec,
     root: BorrowedFd<'_>,
     limits: &[LimitDir],
-    (output, memory): (Option<&OwnedFd>, Option<&OwnedFd>),
+    output: Option<&OwnedFd>,
+    memory: Option<&OwnedFd>,
 ) -> Result<(), Failure> {
     for one in filesystems(spec) {
         let options: Vec<_> = one.options.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -65,21 +66,21 @@ pub(super) fn mount(
         Some(memory) => attach(mounts, memory.as_fd(), root, SHM),
         None if spec.isolation.ipc => Ok(()),
         None => mounts.clone_tree(&Path::new("/").join(SHM)).and_then(|shm| {
-            mounts.restrict(shm.as_fd(), PLAIN_FILES)?;
+            mounts.restrict(shm.as_fd(), NODEV_NOSUID_NOEXEC)?;
             attach(mounts, shm.as_fd(), root, SHM)
         }),
     };
     shared.or_failure(Stage::Rootfs, format_args!("can't mount the container's /{SHM}"))?;
     let shown = output.map_or(Ok(()), |output| attach(mounts, output.as_fd(), root, OUTPUT));
     // The two are independent: one may fail without the other.
-    if let Err(error) = show_limits(mounts, spec, root, limits).and(shown) {
+    if let Err(error) = mount_limits(mounts, spec, root, limits).and(shown) {
         // The container can run without them.
         tracing::warn!(%error, "/{OUTPUT} or /{CGROUPS} is not complete in the container");
     }
     Ok(())
 }
 
-fn show_limits(
+fn mount_limits(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
     root: BorrowedFd<'_>,
@@ -95,7 +96,7 @@ fn show_limits(
         mkdirat(&directory, *name, Mode::from_raw_mode(0o755))?;
     }
     if !spec.exposes_host {
-        mounts.restrict(directory.as_fd(), NO_WRITING)?;
+        mounts.restrict(directory.as_fd(), RDONLY)?;
     }
     attach(mounts, directory.as_fd(), root, CGROUPS)?;
     limits
@@ -106,7 +107,7 @@ fn show_limits(
 /// Attaches a mount to a directory below `root`, and creates the last component of the path if missing.
 fn attach(mounts: &dyn Mounts, mount: BorrowedFd<'_>, root: BorrowedFd<'_>, at: &str) -> io::Result<()> {
     let open = |at: &str| {
-        openat2(root, at, DIRECTORY, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS)
+        openat2(root, at, O_DIRECTORY, Mode::empty(), ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS)
     };
     let target = match open(at) {
         Err(Errno::NOENT) => {
@@ -146,7 +147,7 @@ mod tests {
         let file = || OwnedFd::from(File::open("/dev/null").unwrap());
         let root = File::open(dir.path()).unwrap();
         let shared = spec.shares_ipc_with.is_some().then(file);
-        mount(kernel, spec, root.as_fd(), &[("", file())], (Some(&file()), shared.as_ref()))
+        mount(kernel, spec, root.as_fd(), &[("", file())], Some(&file()), shared.as_ref())
     }
 
     #[test]

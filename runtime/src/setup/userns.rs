@@ -32,7 +32,7 @@ impl UserNamespace {
                 Some(libc::EINVAL) => " (this kernel was built without CONFIG_USER_NS)",
                 _ => "",
             };
-            Failure::host(Stage::Rootfs, format_args!("can't make a user namespace{hint}"), &error)
+            Failure::host(Stage::Rootfs, format_args!("failed to create a user namespace{hint}"), &error)
         };
         let data_map = remaps_root.then(|| linux::id_map_without_root(ids)).transpose().map_err(failed)?;
         let namespace = linux::user_namespace(ids, kinds).map_err(failed)?;

@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use super::userns::UserNamespace;
-use crate::kernel::{Mounts, NO_DEVICES, Overlay, open_dir};
+use crate::kernel::{Mounts, NODEV, Overlay, open_dir};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::spec::Rootfs;
 
@@ -91,7 +91,7 @@ impl RootfsMounter<'_> {
     fn directory(&self, path: &Path) -> Result<OwnedFd, Failure> {
         let tree = copy(self.mounts, path)?;
         let what = format_args!("can't forbid devices in {}", path.display());
-        self.mounts.restrict(tree.as_fd(), NO_DEVICES).or_failure(Stage::Rootfs, what)?;
+        self.mounts.restrict(tree.as_fd(), NODEV).or_failure(Stage::Rootfs, what)?;
         if let Some(users) = self.users {
             (self.create_mount_points)(tree.as_fd())?;
             users.map(self.mounts, tree.as_fd(), path)?;

@@ -9,7 +9,7 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, mkdirat};
 use rustix::io::Errno;
 
 use crate::isolators::filesystem::MOUNT_POINTS;
-use crate::kernel::{DIRECTORY, openat2};
+use crate::kernel::{O_DIRECTORY, openat2};
 use crate::outcome::{Failure, Stage};
 
 /// Checks the mount points of the container's own filesystems below `root`, and creates missing ones.
@@ -40,7 +40,7 @@ fn check_one(root: BorrowedFd<'_>, name: &str) -> Result<(), Failure> {
 
 fn open(root: BorrowedFd<'_>, name: &str) -> rustix::io::Result<OwnedFd> {
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS | ResolveFlags::NO_MAGICLINKS;
-    openat2(root, name, DIRECTORY | OFlags::NOFOLLOW, Mode::empty(), resolve)
+    openat2(root, name, O_DIRECTORY | OFlags::NOFOLLOW, Mode::empty(), resolve)
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Enters a container: the steps of a forked keeper until it executes the joining command.
+//! The joiner: a process that enters a running container, from its fork until it executes its command.
 //!
 //! All restrictions of the command apply before any of its processes is visible inside (CVE-2016-9962): a process never
 //! enters another pid namespace itself, only its children do. So the small init stays outside.
@@ -7,30 +7,57 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
 
-use libcontainer::capabilities::drop_privileges;
-use libcontainer::syscall::syscall::create_syscall;
-use nix::sched::{CloneFlags, setns, unshare};
-use nix::unistd::{Gid, Uid};
-use oci_spec::runtime::Process;
-use rustix::fs::Mode;
+use nix::sched::{CloneFlags, setns};
 use tracing::subscriber::NoSubscriber;
 
-use super::RunningContainer;
+use super::privileges::NotifySocket;
+use super::process::{self, Action, ContainerProcess, Function, Role, Stdio};
+use super::{stdio, user, userns};
 use crate::cgroups::Cgroups;
 use crate::init;
 use crate::isolators::{namespaces, rlimits};
-use crate::keeper::process::{self, Action, ContainerProcess, Function, Stdio};
-use crate::keeper::{output, user, userns};
 use crate::kernel::linux;
 use crate::outcome::{Failure, FailureKind, OrFailure, Stage};
 use crate::plan::{self, ExecUser};
 use crate::protocol::JoinRequest;
+use crate::spec::{ContainerSpec, Rootfs};
 
 /// Most characters of an error message, which must fit a single socket message.
 const MAX_REASON: usize = 1500;
 
+/// The data of a running container that joining commands need.
+pub(crate) struct RunningContainer {
+    /// PID 1, by its id and as a descriptor.
+    pid: i32,
+    pidfd: OwnedFd,
+    /// The spec without the parts that only the start needed.
+    spec: ContainerSpec,
+    /// The user that the container's own command runs as.
+    identity: ExecUser,
+    notify_socket: NotifySocket,
+}
+
+impl RunningContainer {
+    /// The command's environment is not stored: it can be read from PID 1.
+    pub(crate) fn new(
+        mut spec: ContainerSpec,
+        identity: ExecUser,
+        pid: i32,
+        pidfd: OwnedFd,
+        notify_socket: NotifySocket,
+    ) -> Self {
+        spec.argv = Vec::new();
+        spec.env = Vec::new();
+        spec.directories = Vec::new();
+        if let Rootfs::Overlay { lower, .. } = &mut spec.rootfs {
+            *lower = Vec::new();
+        }
+        Self { pid, pidfd, spec, identity, notify_socket }
+    }
+}
+
 /// A joining command and its container.
-pub(super) struct Entry<'a> {
+pub(crate) struct Joiner<'a> {
     pub container: &'a RunningContainer,
     pub cgroups: &'a Cgroups,
     pub request: &'a JoinRequest,
@@ -38,9 +65,11 @@ pub(super) struct Entry<'a> {
     pub function: Option<Function>,
 }
 
-impl Entry<'_> {
+impl Joiner<'_> {
     /// Turns this forked keeper into the command, or reports the failure and exits.
-    pub(super) fn become_command(&self, stdio: Stdio, reports: &OwnedFd, keeper: i32) -> ! {
+    pub(crate) fn run(&self, stdio: Stdio, reports: OwnedFd, keeper: i32) -> ! {
+        // Never freed: the process becomes the command, or exits.
+        let reports: &'static OwnedFd = Box::leak(Box::new(reports));
         linux::set_process_name(c"tepui-join");
         // The keeper's log is among the descriptors that are closed.
         let _quiet = tracing::subscriber::set_default(NoSubscriber::new());
@@ -50,33 +79,31 @@ impl Entry<'_> {
         linux::exit_immediately(1)
     }
 
-    fn enter(&self, stdio: Stdio, reports: &OwnedFd, keeper: i32) -> Result<Infallible, Failure> {
-        let (spec, request) = (&self.container.spec, self.request);
+    fn enter(&self, stdio: Stdio, reports: &'static OwnedFd, keeper: i32) -> Result<Infallible, Failure> {
+        let spec = &self.container.spec;
+        let request = self.request;
         process::leave_keeper(keeper, self.cgroups)?;
         self.close_others(&stdio, reports)
             .or_failure(Stage::Build, "can't close the keeper's descriptors")?;
         let identity = self.identity()?;
         let action = self.action(&identity, matches!(stdio, Stdio::Terminal(_)))?;
-        let (rights, limits) = (plan::process(spec, &identity)?, rlimits::raise(spec)?);
+        let limits = rlimits::raise(spec)?;
         if let Stdio::Files(files) = &stdio {
-            output::give_pipes(spec, &identity, files.iter().flatten())
-                .or_failure(Stage::Build, "can't give pipes away")?;
+            stdio::give_pipes(spec, &identity, files.iter().flatten())
+                .or_failure(Stage::Build, "failed to change the owner of the command's pipes")?;
         }
         join_namespaces(self.container).or_failure(Stage::Build, "can't join the container's namespaces")?;
-        let mut process = ContainerProcess {
+        let process = ContainerProcess {
             identity,
             action,
             stdio,
-            controls_terminal: false,
+            reports: reports.as_fd(),
             cwd: request.cwd.as_ref().unwrap_or(&spec.cwd).clone(),
             // Another user may have no access to the directory of the container's own command.
-            may_start_in_root: request.cwd.is_none() && request.user.is_some(),
+            role: Role::Joined { may_start_in_root: request.cwd.is_none() && request.user.is_some() },
             limits,
         };
-        process.begin_setup(spec)?;
-        take_rights(&rights)?;
-        process.finish_setup(reports.as_fd())?;
-        process.execute(reports.as_fd(), || Ok(()))
+        process.run(spec, &self.container.notify_socket)
     }
 
     /// Closes everything inherited from the keeper that isn't needed for joining.
@@ -123,7 +150,7 @@ impl Entry<'_> {
         }
         let first = argv.first().ok_or_else(|| Failure::refused(Stage::Prepare, "the command is empty"))?;
         let env = self.environment(identity, has_terminal)?;
-        let init = init::image().or_failure(Stage::Build, "can't make the command's init")?;
+        let init = init::image().or_failure(Stage::Build, "failed to create the command's init")?;
         Action::execute(Some(init), program.as_ref().unwrap_or(first), argv, env)
     }
 
@@ -146,21 +173,5 @@ fn join_namespaces(container: &RunningContainer) -> io::Result<()> {
     others.set(CloneFlags::CLONE_NEWUSER, container.spec.user_namespace.is_some());
     others.set(CloneFlags::CLONE_NEWPID, container.spec.isolation.pid);
     setns(&container.pidfd, others)?;
-    Ok(unshare(own & CloneFlags::CLONE_NEWCGROUP)?)
-}
-
-/// Applies the planned rights in the order of libcontainer's init, which does so for the container's own command: first
-/// the user, then the capabilities.
-fn take_rights(rights: &Process) -> Result<(), Failure> {
-    rustix::process::setsid().or_failure(Stage::Build, "can't make a session for the command")?;
-    if rights.no_new_privileges() == Some(true) {
-        rustix::thread::set_no_new_privs(true).or_failure(Stage::Build, "can't forbid new privileges")?;
-    }
-    let (user, kernel) = (rights.user(), create_syscall());
-    rustix::process::umask(Mode::from_raw_mode(user.umask().unwrap_or(0o022)));
-    kernel
-        .set_id(Uid::from_raw(user.uid()), Gid::from_raw(user.gid()))
-        .or_failure(Stage::Build, "can't change to the command's user")?;
-    let dropped = rights.capabilities().as_ref().map_or(Ok(()), |sets| drop_privileges(sets, &*kernel));
-    dropped.or_failure(Stage::Build, "can't drop capabilities")
+    linux::create_namespaces(own & CloneFlags::CLONE_NEWCGROUP)
 }

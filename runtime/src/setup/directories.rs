@@ -10,7 +10,7 @@ use rustix::fs::{FileType, Mode, OFlags, ResolveFlags, mkdirat, openat, readlink
 use rustix::io::Errno;
 
 use crate::isolators::filesystem::MOUNT_POINTS;
-use crate::kernel::{ANYTHING, DIRECTORY, chown, file_type, openat2};
+use crate::kernel::{O_DIRECTORY, O_PATH, chown, file_type, openat2};
 use crate::outcome::{Failure, Stage};
 
 /// Most links in a path, as in Linux.
@@ -78,7 +78,7 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
         openat2(
             top.directory,
             path,
-            DIRECTORY,
+            O_DIRECTORY,
             Mode::empty(),
             ResolveFlags::IN_ROOT | ResolveFlags::NO_SYMLINKS,
         )
@@ -93,7 +93,7 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
             found.directory = open(&found.path)?;
             continue;
         }
-        let next = match openat(&found.directory, &name, ANYTHING | OFlags::NOFOLLOW, Mode::empty()) {
+        let next = match openat(&found.directory, &name, O_PATH | OFlags::NOFOLLOW, Mode::empty()) {
             Err(Errno::NOENT) => {
                 make_one(top, &found, &name, owner)?;
                 ahead.push(name);

@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, Mode, chmodat, mkdirat};
 
 use super::directories::{self, Top};
 use super::userns::UserNamespace;
-use crate::kernel::{DIRECTORY, Mounts, NO_DEVICES, NO_SETUID, NO_WRITING, find};
+use crate::kernel::{Mounts, NODEV, NOSUID, O_DIRECTORY, RDONLY, find};
 use crate::outcome::{Failure, Stage};
 use crate::spec::SandboxMount;
 
@@ -31,7 +31,7 @@ pub(crate) fn bind(
     };
     let target = directory(root, &sandbox.target)?;
     let mount = mounts.clone_tree(&sandbox.source).map_err(failed)?;
-    mounts.restrict(mount.as_fd(), NO_DEVICES | NO_SETUID).map_err(failed)?;
+    mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
     if let Some(users) = users {
         users.map_data(mounts, mount.as_fd(), &sandbox.source)?;
     }
@@ -49,11 +49,11 @@ pub(crate) fn hide_other_sandboxes(
 ) -> Result<(), Failure> {
     let source = &sandbox.source;
     let failed = |error: io::Error| {
-        let what = format_args!("can't show the sandbox {} to the command", source.display());
+        let what = format_args!("failed to bind-mount the sandbox {}", source.display());
         Failure::host(Stage::Rootfs, what, &error)
     };
     let mount = mounts.clone_tree(source).map_err(failed)?;
-    mounts.restrict(mount.as_fd(), NO_DEVICES | NO_SETUID).map_err(failed)?;
+    mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
     if let Some(around) = hidden.or(source.parent()) {
         let inner = source.strip_prefix(around).unwrap_or(Path::new(""));
         cover(mounts, root, around, inner).map_err(failed)?;
@@ -83,13 +83,13 @@ fn cover(mounts: &dyn Mounts, root: BorrowedFd<'_>, directory: &Path, inner: &Pa
         // Independent of the umask.
         chmodat(&cover, part, mode, AtFlags::empty())?;
     }
-    mounts.restrict(cover.as_fd(), NO_WRITING)?;
+    mounts.restrict(cover.as_fd(), RDONLY)?;
     mounts.attach(cover.as_fd(), inside(root, directory)?.as_fd())
 }
 
 /// Opens an existing directory in `root` by its host path.
 fn inside(root: BorrowedFd<'_>, path: &Path) -> io::Result<OwnedFd> {
-    Ok(find(root, path, DIRECTORY)?)
+    Ok(find(root, path, O_DIRECTORY)?)
 }
 
 /// The directory to mount on, created when missing.

@@ -29,7 +29,7 @@ pub(crate) fn bind(
         ("hostname", format!("{name}\n")),
     ];
     files.iter().try_for_each(|(file, content)| {
-        let what = format_args!("can't make /etc/{file} of the container");
+        let what = format_args!("failed to create /etc/{file} of the container");
         bind_one(mounts, spec, root, &directory.join(file), content).or_failure(Stage::Rootfs, what)
     })
 }
@@ -46,7 +46,10 @@ pub(crate) fn bind_shared(
             Some(target) => mounts.attach(mount.as_fd(), target.as_fd()),
             None => Ok(()),
         });
-        bound.or_failure(Stage::Rootfs, format_args!("can't show /etc/{name} of the other container"))
+        bound.or_failure(
+            Stage::Rootfs,
+            format_args!("failed to bind-mount /etc/{name} of the other container"),
+        )
     })
 }
 

@@ -1,7 +1,7 @@
 //! Runs further commands in a running container, such as a shell or a health check.
 //!
 //! [`command_in`] starts one; it gets the namespaces, limits, user, capabilities and seccomp filter of the container's
-//! own command ([`super::process`]). The caller polls [`JoinedCommand::source`] and reads events from
+//! own command ([`crate::setup`]). The caller polls [`JoinedCommand::source`] and reads events from
 //! [`JoinedCommand::next`]. Each command has its own cgroup, through which all of its descendants are killed with it:
 //!
 //! ```text
@@ -20,42 +20,16 @@ use std::time::Duration;
 use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
 
 use super::exit_status::{exec_failed, exit_of, init_failed};
-use super::process::{Function, Stdio};
 use crate::cgroups::{Cgroups, NestedCgroup};
 use crate::descriptors;
 use crate::init::{self, InitReport};
 use crate::kernel::linux;
 use crate::outcome::{Exit, Failure, FailureKind, OrFailure, Stage, chain};
-use crate::plan::ExecUser;
 use crate::protocol::JoinRequest;
-use crate::spec::{ContainerSpec, Rootfs};
-
-mod enter;
+use crate::setup::{Function, Joiner, RunningContainer, Stdio};
 
 /// Longest message of a joining process in bytes.
 const MAX_MESSAGE: usize = 8 << 10;
-
-/// The data of a running container that joining commands need.
-pub(crate) struct RunningContainer {
-    /// PID 1, by its id and as a descriptor.
-    pid: i32,
-    pidfd: OwnedFd,
-    /// The spec without the parts that only the start needed.
-    spec: ContainerSpec,
-    /// The user that the container's own command runs as.
-    identity: ExecUser,
-}
-
-impl RunningContainer {
-    /// The command's environment is not stored: it can be read from PID 1.
-    pub(crate) fn new(mut spec: ContainerSpec, identity: ExecUser, pid: i32, pidfd: OwnedFd) -> Self {
-        (spec.argv, spec.env, spec.directories) = (Vec::new(), Vec::new(), Vec::new());
-        if let Rootfs::Overlay { lower, .. } = &mut spec.rootfs {
-            *lower = Vec::new();
-        }
-        Self { pid, pidfd, spec, identity }
-    }
-}
 
 /// An event of a joined command. The last one is `Failed` or `Ended`.
 #[derive(Debug)]
@@ -96,7 +70,7 @@ pub(crate) fn command_in(
 ) -> Result<JoinedCommand, Failure> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
     let (ours, theirs) = socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
-        .or_failure(Stage::Prepare, "can't make a socket")?;
+        .or_failure(Stage::Prepare, "failed to create a socket")?;
     let cgroup = cgroups
         .make_nested(&format!("joined-{}", NEXT.fetch_add(1, Ordering::Relaxed)))
         .or_failure(Stage::Prepare, "can't make a cgroup in the container's")?;
@@ -106,13 +80,9 @@ pub(crate) fn command_in(
         .map_err(io::Error::other)
         .and_then(|dir| linux::fork_into(dir.as_fd(), false));
     match forked {
-        Ok(None) => {
-            let entry = enter::Entry { container, cgroups, request, function };
-            entry.become_command(stdio, &theirs, keeper)
-        }
+        Ok(None) => Joiner { container, cgroups, request, function }.run(stdio, theirs, keeper),
         Ok(Some(init)) => {
-            let (reports, init) = (Some(ours), init.pidfd);
-            Ok(JoinedCommand { reports, init, cgroup, has_run: false, cleanups: 0 })
+            Ok(JoinedCommand { reports: Some(ours), init: init.pidfd, cgroup, has_run: false, cleanups: 0 })
         }
         Err(error) => {
             // The cgroup is empty.

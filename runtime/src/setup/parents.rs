@@ -19,9 +19,9 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, chroot, fchdir, pidfd_open};
 
 use super::host_files;
-use super::launch_request::{FirstProcess, LaunchRequest};
 use crate::config::{ContainerDir, RuntimeConfig};
-use crate::kernel::{DIRECTORY, Mounts, PLAIN_FILES, find, open_dir};
+use crate::kernel::{Mounts, NODEV_NOSUID_NOEXEC, O_DIRECTORY, find, open_dir};
+use crate::launch_request::{FirstProcess, LaunchRequest};
 use crate::liveness::{self, KeeperState};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan;
@@ -32,7 +32,7 @@ const KINDS: [(CloneFlags, &str); 3] =
     [(CloneFlags::CLONE_NEWNET, "net"), (CloneFlags::CLONE_NEWUTS, "uts"), (CloneFlags::CLONE_NEWIPC, "ipc")];
 
 /// A container some of whose namespaces a new one joins.
-pub(super) struct Parent {
+pub(crate) struct Parent {
     container: ContainerId,
     /// Its first process.
     process: OwnedFd,
@@ -51,11 +51,11 @@ pub(super) struct SharedMounts {
 
 /// Opens the parents of a new container. If a parent itself uses the host's network or IPC, the spec is changed to use
 /// that as well.
-pub(super) fn open(request: &mut LaunchRequest) -> Result<Vec<Parent>, Failure> {
+pub(crate) fn open(request: &mut LaunchRequest) -> Result<Vec<Parent>, Failure> {
     let LaunchRequest { config, parents, spec, .. } = request;
     let mut opened = Vec::new();
     for first in parents.iter() {
-        let what = format_args!("can't use the network or IPC of {} (has it ended?)", first.container);
+        let what = format_args!("can't use the network or IPC of {} (has it exited?)", first.container);
         let parent = Parent::open(first, config, spec).or_failure(Stage::Prepare, what)?;
         if !parent.kinds.is_empty() {
             opened.push(parent);
@@ -69,7 +69,7 @@ pub(super) fn open(request: &mut LaunchRequest) -> Result<Vec<Parent>, Failure> 
 pub(super) fn join(mounts: &dyn Mounts, parents: &[Parent]) -> Result<SharedMounts, Failure> {
     let mut shared = SharedMounts::default();
     for parent in parents {
-        let what = format_args!("can't join the namespaces of {} (has it ended?)", parent.container);
+        let what = format_args!("can't join the namespaces of {} (has it exited?)", parent.container);
         parent.join(mounts, &mut shared).or_failure(Stage::Build, what)?;
     }
     Ok(shared)
@@ -116,11 +116,11 @@ impl Parent {
         let root = open_dir(Path::new("/"))?;
         let copy = |found: OwnedFd| {
             let mount = mounts.clone_found(found.as_fd())?;
-            mounts.restrict(mount.as_fd(), PLAIN_FILES)?;
+            mounts.restrict(mount.as_fd(), NODEV_NOSUID_NOEXEC)?;
             Ok::<OwnedFd, io::Error>(mount)
         };
         if self.kinds.contains(CloneFlags::CLONE_NEWIPC) {
-            shared.memory = Some(copy(find(&root, "dev/shm", DIRECTORY)?)?);
+            shared.memory = Some(copy(find(&root, "dev/shm", O_DIRECTORY)?)?);
         }
         if self.kinds.contains(CloneFlags::CLONE_NEWNET) {
             for name in host_files::FILES {

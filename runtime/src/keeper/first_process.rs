@@ -1,0 +1,64 @@
+//! Forks a container's first process, the [`Builder`], with its pipes and its sockets to the keeper.
+use std::os::fd::{AsFd, OwnedFd, RawFd};
+use std::os::unix::net::UnixStream;
+
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socketpair};
+
+use super::input::{self, Input};
+use super::output::{self, OutputFiles};
+use crate::cgroups::Cgroups;
+use crate::checks::Probe;
+use crate::kernel::linux::{self, Child};
+use crate::launch_request::LaunchRequest;
+use crate::outcome::{Failure, OrFailure, Stage};
+use crate::setup::parents::Parent;
+use crate::setup::{Builder, CGROUP_JOIN_FAILED, NotifySocket};
+
+/// The keeper's handles of a container whose builder runs.
+pub(crate) struct StartingContainer {
+    pub first: Child,
+    pub stream: UnixStream,
+    /// Receives the reports of PID 1, and the command's terminal.
+    pub report: OwnedFd,
+    pub outputs: OutputFiles,
+    pub input: Input,
+    pub notify_socket: NotifySocket,
+    /// A duplicate of the command's standard error, to which check commands write.
+    pub errors: Option<OwnedFd>,
+}
+
+/// Forks the builder into the container's cgroup. `foreign` are descriptors of the keeper that the container must not
+/// inherit.
+pub(super) fn spawn(
+    request: &LaunchRequest,
+    parents: Vec<Parent>,
+    cgroups: &Cgroups,
+    foreign: &[RawFd],
+) -> Result<StartingContainer, Failure> {
+    let (ours, theirs) = UnixStream::pair().or_failure(Stage::Prepare, "failed to create a socket")?;
+    let (report, report_end) =
+        socketpair(AddressFamily::UNIX, SocketType::SEQPACKET, SocketFlags::CLOEXEC, None)
+            .or_failure(Stage::Prepare, "failed to create a socket")?;
+    let no_pipes = "failed to create the pipes of the command's input and output";
+    let (outputs, mut ends) = output::open(&request.spec).or_failure(Stage::Output, no_pipes)?;
+    let (input, end) = input::open(request.spec.stdin).or_failure(Stage::Output, no_pipes)?;
+    ends.stdin = end;
+    let notify_socket = NotifySocket::new(request.config.directory(&request.spec.id).path())?;
+    let cgroup = cgroups.open_for_clone().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)?;
+    let as_first = request.spec.isolation.pid;
+    // A parent in another pid namespace appears as pid 0.
+    let keeper_pid = if as_first { 0 } else { rustix::process::getpid().as_raw_nonzero().get() };
+    let forked = linux::fork_into(cgroup.as_fd(), as_first);
+    let Some(first) = forked.or_failure(Stage::Prepare, "failed to create the container's first process")?
+    else {
+        linux::close_in_clone(foreign);
+        drop((cgroup, ours, report, outputs, input));
+        Builder { request, cgroups, notify_socket: &notify_socket, keeper_pid }
+            .run(parents, theirs, report_end, ends)
+    };
+    drop((theirs, report_end));
+    let runs_commands = request.spec.checks().any(|check| matches!(check.probe, Probe::Command(_)));
+    let errors = ends.stderr.filter(|_| runs_commands);
+    ours.set_nonblocking(true).or_failure(Stage::Prepare, "failed to create a socket")?;
+    Ok(StartingContainer { notify_socket, first, stream: ours, report, outputs, input, errors })
+}
