@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::io::{self, IsTerminal as _, Write};
 
 use serde_json::Value;
+use unicode_width::{UnicodeWidthChar as _, UnicodeWidthStr as _};
 
 use crate::container_io::terminal;
 
@@ -79,12 +80,11 @@ impl TextTable {
         text(&self.text(room.unwrap_or(usize::MAX)))
     }
 
-    /// Formats the table with lines of at most `room` characters, if possible.
+    /// Formats the table with lines of at most `room` terminal columns, if possible.
     pub fn text(&self, room: usize) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
-        let width = |i: usize| {
-            self.rows.iter().filter_map(|r| r.get(i)).map(|c| c.chars().count()).max().unwrap_or(0)
-        };
+        let width =
+            |i: usize| self.rows.iter().filter_map(|r| r.get(i)).map(|c| c.width()).max().unwrap_or(0);
         let mut widths: Vec<usize> = (0..columns).map(width).collect();
         let cut_columns = columns - usize::from(self.whole_last_column);
         fit(&mut widths[..cut_columns], room);
@@ -92,7 +92,9 @@ impl TextTable {
         for row in &self.rows {
             let mut line = String::new();
             for (cell, width) in row.iter().zip(&widths) {
-                line.push_str(&format!("{:<width$}  ", cut(cell, *width)));
+                let cell = cut(cell, *width);
+                line.push_str(&cell);
+                line.push_str(&" ".repeat(width.saturating_sub(cell.width()) + GAP));
             }
             text.push_str(line.trim_end());
             text.push('\n');
@@ -112,12 +114,17 @@ fn fit(widths: &mut [usize], room: usize) {
     }
 }
 
-/// Cuts a text to `width`, with a mark at its end.
+/// Truncates a text to `width` terminal columns, ending with an ellipsis.
 fn cut(text: &str, width: usize) -> String {
-    if text.chars().count() <= width {
+    if text.width() <= width {
         return text.to_owned();
     }
-    text.chars().take(width.saturating_sub(1)).chain(['…']).collect()
+    let mut used = 0;
+    let fits = |c: &char| {
+        used += c.width().unwrap_or(0);
+        used < width
+    };
+    text.chars().take_while(fits).chain(['…']).collect()
 }
 
 /// Escapes the control characters of an untrusted text, so that it can't control the terminal.
@@ -196,6 +203,18 @@ mod tests {
         let mut table = TextTable::new(&["ID", "NAME"]);
         table.row(["long-id".to_owned(), "a\x1b[2Jb".to_owned()]);
         assert_eq!(table.text(usize::MAX), "ID       NAME\nlong-id  a\\u{1b}[2Jb\n");
+    }
+
+    #[test]
+    fn columns_are_measured_in_terminal_cells() {
+        let mut table = TextTable::new(&["NAME", "ID"]);
+        table.row(["日本語のアプリ".to_owned(), "1".to_owned()]);
+        table.row(["cafe\u{301}".to_owned(), "2".to_owned()]);
+        assert_eq!(
+            table.text(usize::MAX),
+            "NAME            ID\n日本語のアプリ  1\ncafe\u{301}            2\n"
+        );
+        assert_eq!(table.text(12), "NAME      ID\n日本語…   1\ncafe\u{301}      2\n");
     }
 
     #[test]

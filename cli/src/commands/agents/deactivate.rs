@@ -20,7 +20,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (name, as_json) = (agent_of(matches)?, flags.values.bool("json")?);
     with_cluster(flags, async |cluster| {
         let agent = find(&cluster, name).await?;
-        check(&call(&cluster, ("DEACTIVATE_AGENT", ""), &agent, json!({})).await?)?;
+        check(&call(&cluster, "DEACTIVATE_AGENT", "", &agent, json!({})).await?)?;
         print_state(as_json, &agent, agent.maintenance.as_deref().unwrap_or("deactivated"), "")
     })?;
     Ok(ExitCode::SUCCESS)

@@ -60,8 +60,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     with_cluster(flags, async |cluster| {
         let agent = find(&cluster, name).await?;
         let query = if is_forced { "" } else { "?move_tasks=true" };
-        check(&call(&cluster, ("DRAIN_AGENT", query), &agent, fields).await?)?;
-        let mut progress = Progress::new((cluster, masters), marathon, &agent, marks_gone);
+        check(&call(&cluster, "DRAIN_AGENT", query, &agent, fields).await?)?;
+        let mut progress = Progress::new(cluster, masters, marathon, &agent, marks_gone);
         let state = if waits { progress.wait(timeout).await? } else { progress.report_once().await? };
         let is_over = ["drained", "gone"].contains(&state.as_str());
         let remark = if is_over { "" } else { "; `tepui agents list` shows when it is drained" };

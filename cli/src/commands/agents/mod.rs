@@ -95,7 +95,8 @@ fn choose(mut agents: Vec<Agent>, name: &str) -> anyhow::Result<Agent> {
 /// Sends an operator call about an agent to the master. `fields` are those beside the agent's id.
 async fn call(
     cluster: &Cluster,
-    (kind, query): (&str, &str),
+    kind: &str,
+    query: &str,
     agent: &Agent,
     mut fields: Value,
 ) -> anyhow::Result<HttpResponse> {

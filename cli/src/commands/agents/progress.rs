@@ -38,14 +38,22 @@ pub struct Progress {
 
 impl Progress {
     pub fn new(
-        (cluster, masters): (Cluster, MasterLocator),
+        cluster: Cluster,
+        masters: MasterLocator,
         marathon: Marathon,
         agent: &Agent,
         marks_gone: bool,
     ) -> Progress {
-        let (id, hostname) = (agent.id.clone(), visible(&agent.hostname));
-        let (printed, last_news) = (BTreeSet::new(), Instant::now());
-        Progress { cluster, masters, marathon, id, hostname, marks_gone, printed, last_news }
+        Progress {
+            cluster,
+            masters,
+            marathon,
+            id: agent.id.clone(),
+            hostname: visible(&agent.hostname),
+            marks_gone,
+            printed: BTreeSet::new(),
+            last_news: Instant::now(),
+        }
     }
 
     /// Prints the instances that can't move. Returns the state of the agent.

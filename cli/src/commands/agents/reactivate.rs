@@ -34,7 +34,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
             );
         }
         if agent.maintenance.is_some() {
-            let answer = call(&cluster, ("REACTIVATE_AGENT", ""), &agent, json!({})).await?;
+            let answer = call(&cluster, "REACTIVATE_AGENT", "", &agent, json!({})).await?;
             // Mesos: 409 for an agent that is away, although it is reactivated.
             if answer.status != StatusCode::CONFLICT || agent.registration.is_some() {
                 check(&answer)?;

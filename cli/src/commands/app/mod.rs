@@ -57,7 +57,7 @@ pub(super) fn app_of(matches: &ArgMatches) -> Result<PathId, CommandError> {
     // In the API these names are subresources, not apps.
     let is_reserved = |name: &str| ["restart", "tasks", "versions", "*"].contains(&name);
     if id.is_root() || id.segments().any(is_reserved) {
-        return Err(usage(format!("'{text}' is no id of an app; expected one such as web or /shop/web")));
+        return Err(usage(format!("'{text}' is not a valid app id; expected one such as web or /shop/web")));
     }
     Ok(id)
 }

@@ -284,7 +284,9 @@ async fn definition_of(
     let found = marathon.get(&from).await;
     let found = found
         .with_context(|| format!("can't return to '{version}'; `tepui app show {id}` lists versions"))?;
-    let Value::Object(mut app) = found else { bail!("the version '{version}' of {id} is no definition") };
+    let Value::Object(mut app) = found else {
+        bail!("the version '{version}' of {id} is not a valid definition")
+    };
     // With only an id and a version, Marathon would return to that version itself.
     app.remove("version");
     app.remove("instances");

@@ -32,5 +32,5 @@ fn job_argument() -> Arg {
 /// Reads the job's name from the arguments.
 fn job_of(matches: &ArgMatches) -> Result<JobName, CommandError> {
     let text = matches.get_one::<String>("job").map_or("", String::as_str);
-    JobName::new(text).map_err(|why| usage(format!("'{text}' is no job: {why}")))
+    JobName::new(text).map_err(|why| usage(format!("'{text}' is not a valid job name: {why}")))
 }

@@ -138,14 +138,17 @@ impl SchedulerClient {
     }
 
     pub fn json(&self, answer: &HttpResponse) -> anyhow::Result<Value> {
-        serde_json::from_slice(&answer.body)
-            .with_context(|| format!("{} is no {}: its answer is not JSON", answer.from, self.name))
+        serde_json::from_slice(&answer.body).with_context(|| {
+            format!("{} is not a {} server: its response is not JSON", answer.from, self.name)
+        })
     }
 }
 
 /// Error message if a scheduler doesn't accept the user's login.
 pub fn needs_login(name: &str) -> String {
-    format!("{name} needs a login, or doesn't accept this one; give --credential or --token_file")
+    format!(
+        "{name} requires authentication, or rejected these credentials; give --credential or --token_file"
+    )
 }
 
 /// Prints the scheduler's warnings about an accepted request.

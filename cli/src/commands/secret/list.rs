@@ -23,7 +23,8 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let as_json = flags.values.bool("json")?;
     let answer = send(flags, &HttpRequest::get(PATH))?;
-    let all: Value = serde_json::from_slice(&answer.body).context("the answer is no JSON").map_err(failed)?;
+    let all: Value =
+        serde_json::from_slice(&answer.body).context("the response is not JSON").map_err(failed)?;
     if as_json { print::json(&all) } else { table(&all).print() }.map_err(failed)?;
     let Some(first) = list(&all, "secrets").iter().find(|secret| secret["problem"].is_string()) else {
         return Ok(ExitCode::SUCCESS);

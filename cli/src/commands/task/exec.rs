@@ -81,13 +81,14 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let input = if is_typed { Input::Typed { detaches: false } } else { Input::Nothing };
     let (wanted, streams) = (task_of(matches), Streams { input, is_terminal });
     let workdir = flags.values.text("workdir");
-    with_cluster(flags, async |cluster| exec(&cluster, wanted, (command, workdir), streams).await)
+    with_cluster(flags, async |cluster| exec(&cluster, wanted, command, workdir, streams).await)
 }
 
 async fn exec(
     cluster: &Cluster,
     wanted: &str,
-    (command, workdir): (CommandInfo, Option<&str>),
+    command: CommandInfo,
+    workdir: Option<&str>,
     streams: Streams,
 ) -> anyhow::Result<ExitCode> {
     let task = cluster.find_running(wanted).await?;
