@@ -1,9 +1,16 @@
-//! Command-line flags: name, type, default and help of each, and typed access to their values. The CLI parses the
-//! command line.
+//! Command-line flags. [`flags!`](crate::flags!) declares a struct with a typed field for each flag. The CLI builds its
+//! arguments and help from the struct's table, and collects the values from all sources in [`FlagValues`], from which
+//! the struct is filled.
 
-use std::collections::BTreeMap;
+mod group;
+mod setting;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
+
+pub use group::{FlagGroup, Member};
+pub use setting::{FlagValue, Json, Setting};
 
 use crate::time::parse_duration;
 
@@ -87,6 +94,8 @@ pub struct BadFlag {
 #[derive(Clone, Debug, Default)]
 pub struct FlagValues {
     texts: BTreeMap<String, String>,
+    /// The flags that still have their default.
+    defaulted: BTreeSet<String>,
     /// The older names under which flags were set.
     older: BTreeMap<String, String>,
 }
@@ -98,13 +107,15 @@ pub type Values = FlagValues;
 impl FlagValues {
     /// The defaults of a list of flags.
     pub fn defaults(table: &[Flag]) -> FlagValues {
-        let texts = table.iter().filter_map(|f| Some((f.name.to_owned(), f.default?.to_owned()))).collect();
-        FlagValues { texts, older: BTreeMap::new() }
+        let texts: BTreeMap<String, String> =
+            table.iter().filter_map(|f| Some((f.name.to_owned(), f.default?.to_owned()))).collect();
+        FlagValues { defaulted: texts.keys().cloned().collect(), texts, older: BTreeMap::new() }
     }
 
     /// Sets a flag.
     pub fn set(&mut self, name: &str, value: impl Into<String>) {
         self.texts.insert(name.to_owned(), value.into());
+        self.defaulted.remove(name);
         self.older.remove(name);
     }
 
@@ -117,6 +128,11 @@ impl FlagValues {
     /// The value as text.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.texts.get(name).map(String::as_str)
+    }
+
+    /// The text that the user gave, as opposed to the default.
+    pub fn given(&self, name: &str) -> Option<&str> {
+        self.text(name).filter(|_| !self.defaulted.contains(name))
     }
 
     /// The value as text, if there is one that is not empty. Mesos' packages leave flags empty that have no value.
