@@ -43,9 +43,9 @@ impl Gateway {
         command.arg("gateway").arg(format!("--master={}", cluster.master()));
         command.arg(format!("--marathon=http://{}", marathon.address()));
         command.arg(format!("--ip={}", address.ip())).arg(format!("--http_port={}", address.port()));
-        command.arg(format!("--visitors_address={}", http.ip()));
-        command.arg(format!("--visitors_http_port={}", http.port()));
-        command.arg(format!("--visitors_https_port={}", https.port())).args(flags);
+        command.arg(format!("--ingress_address={}", http.ip()));
+        command.arg(format!("--ingress_http_port={}", http.port()));
+        command.arg(format!("--ingress_https_port={}", https.port())).args(flags);
         let mut daemon = Daemon::start("tepui gateway", &mut command, &env.dir().join("log"));
         eventually("the gateway answers", || {
             assert!(daemon.runs(), "{}", daemon.log());

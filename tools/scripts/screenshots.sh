@@ -28,7 +28,7 @@ trap 'exit 130' INT TERM
 step "a cluster of five agents"
 setsid "$tepui" dev --json --cluster=fra1 --agents=5 --resources='cpus:16;mem:61440' --work_dir="$dir/work" \
     --port=0 --agent_port=0 --marathon_port=0 --chronos_port=0 --dns_port=0 --dns_http_port=0 --gateway_port=0 \
-    --visitors_port=0 --ensemble=false \
+    --ingress_port=0 --ensemble=false \
     >"$dir/dev.out" 2>"$dir/dev.log" &
 dev_pid=$!
 deadline=$(($(date +%s) + 30))

@@ -23,7 +23,7 @@ pub fn describe(command: Command) -> Command {
     TABLE.add_to(command.about(about)).after_help(
         "Operators find the console at /, and all servers below it: /mesos/, /marathon/, /service/NAME/, /agent/ID/. \
          Visitors find apps by host name: `tepui app create --expose=shop.example`.\n\n\
-         Example: tepui gateway --marathon=127.0.0.1:8080 --visitors_http_port=80",
+         Example: tepui gateway --marathon=127.0.0.1:8080 --ingress_http_port=80",
     )
 }
 

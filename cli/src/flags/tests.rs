@@ -272,3 +272,16 @@ fn json_can_stand_in_a_file_named_by_its_path() {
     let missing = Case::arguments(&["--domain=/nonexistent"]).resolve().unwrap_err().to_string();
     assert!(missing.starts_with("--domain=/nonexistent: can't be read"), "{missing}");
 }
+
+#[test]
+fn ingress_flags_keep_their_former_names() {
+    let table = FlagSet { flags: gateway::FLAGS, shared: &[], ignored: &[] };
+    let command = table.add_to(Command::new("gateway"));
+    let matches = command.get_matches_from(["gateway", "--visitors_http_port=80"]);
+    let variable = |name: &str| (name == "TEPUI_VISITORS_HTTPS_PORT").then(|| OsString::from("443"));
+    let files = directory(&[("visitors_group", "internal")]);
+    let sources = FlagSources { variable: &variable, directories: &[files.path().to_owned()], files: &[] };
+    let values = table.resolve(&matches, &sources).unwrap().values;
+    let read = ["ingress_http_port", "ingress_https_port", "ingress_group"].map(|name| values.text(name));
+    assert_eq!(read, [Some("80"), Some("443"), Some("internal")]);
+}

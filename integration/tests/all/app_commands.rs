@@ -39,7 +39,7 @@ impl Dev {
         };
         let mut command = pdeathsig_command(binary());
         command.args(["dev", "--port=0", "--agent_port=0", "--marathon_port=0", "--chronos_port=0"]);
-        command.args(["--dns_port=0", "--dns_http_port=0", "--gateway_port=0", "--visitors_port=0"]);
+        command.args(["--dns_port=0", "--dns_http_port=0", "--gateway_port=0", "--ingress_port=0"]);
         command.arg("--ensemble=false").arg(format!("--cgroups_root={}", env.name()));
         for name in ["work_dir", "runtime_dir"] {
             command.arg(format!("--{name}={}", env.dir().join(name).display()));

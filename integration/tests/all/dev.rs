@@ -28,7 +28,7 @@ impl Dev {
             "--dns_port=0",
             "--dns_http_port=0",
             "--gateway_port=0",
-            "--visitors_port=0",
+            "--ingress_port=0",
             "--json",
         ]);
         command.args(["--agents=2", "--public_agents=1"]).arg(format!("--cgroups_root={}", env.name()));

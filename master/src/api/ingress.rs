@@ -45,7 +45,7 @@ pub async fn handle(
     {
         return Err(bad_request(format!(
             "A gateway has at most {MAX_HOST_ADDRESSES} addresses, and {MAX_ENTRIES} ports at all of them together; \
-             choose one address with --visitors_address"
+             choose one address with --ingress_address"
         )));
     }
     let _announced = api.gateways.announce(GatewayPorts { ingress, sender });

@@ -67,7 +67,7 @@ pub struct ServerAddress {
 }
 
 impl Config {
-    /// Also serves apps at an address that containers reach, besides a loopback address in `--visitors_address`.
+    /// Also serves apps at an address that containers reach, besides a loopback address in `--ingress_address`.
     pub fn serve_containers_at(&mut self, ip: IpAddr) {
         if let Some(ingress) = &mut self.ingress {
             ingress.second_ip = Some(ip);

@@ -96,6 +96,6 @@ mod tests {
     fn each_flag_is_there_once() {
         let names: BTreeSet<&str> = FLAGS.iter().map(|flag| flag.name).collect();
         assert_eq!(names.len(), OPERATORS.len() + ingress::FLAGS.len());
-        assert!(names.contains("token_key") && names.contains("visitors_http_port"));
+        assert!(names.contains("token_key") && names.contains("ingress_http_port"));
     }
 }

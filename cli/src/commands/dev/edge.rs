@@ -19,7 +19,7 @@ use crate::flags::Flags;
 const DNS_PORT: u16 = 8053;
 const DNS_HTTP_PORT: u16 = 8123;
 const GATEWAY_PORT: u16 = 8000;
-const VISITORS_PORT: u16 = 8081;
+const INGRESS_PORT: u16 = 8081;
 const ZOOKEEPER_PORT: u16 = 2181;
 
 /// Memory for the data of ZooKeeper, which nothing uses but the user's own experiments.
@@ -68,19 +68,19 @@ pub struct Servers<'a> {
     pub host: Option<Ipv4Addr>,
 }
 
-/// Starts the gateway with a port for visitors of apps.
+/// Starts the gateway with an ingress port.
 pub fn start_gateway(flags: &Flags, work: &Path, servers: &Servers<'_>) -> Result<Gateway, CommandError> {
-    let names = [("gateway_port", GATEWAY_PORT), ("visitors_port", VISITORS_PORT)];
-    start_on_pair(flags, work, names, |[own, visitors]| {
+    let names = [("gateway_port", GATEWAY_PORT), ("ingress_port", INGRESS_PORT)];
+    start_on_pair(flags, work, names, |[own, ingress]| {
         let mut values = FlagValues::defaults(gateway::FLAGS);
         let mut set = |name: &str, value: &dyn ToString| values.set(name, value.to_string());
         set("master", servers.master);
         set("marathon", &servers.marathon);
         set("chronos", &servers.chronos);
         set("http_port", &own);
-        set("visitors_http_port", &visitors);
-        set("visitors_drain_timeout", &"2secs");
-        set("visitors_address", &Ipv4Addr::LOCALHOST);
+        set("ingress_http_port", &ingress);
+        set("ingress_drain_timeout", &"2secs");
+        set("ingress_address", &Ipv4Addr::LOCALHOST);
         // Port 0 means that any port was wanted, and the name server doesn't say which it has.
         let others = [("dns", Some(servers.dns)), ("ensemble", servers.ensemble)];
         for (name, address) in others {

@@ -74,11 +74,12 @@ const FLAGS: &[Flag] = &[
         "Port of the gateway. Default: that of the last start, or 8000, or the next free one.",
     ),
     option(
-        "visitors_port",
+        "ingress_port",
         FlagType::Number,
-        "Port on which the gateway leads visitors to apps by host name. Default: that of the last start, or 8081, or the \
+        "Ingress port of the gateway, which routes to apps by host name. Default: that of the last start, or 8081, or the \
          next free one.",
-    ),
+    )
+    .aliases(&["visitors_port"]),
     Flag::new(
         "ensemble",
         FlagType::Bool,

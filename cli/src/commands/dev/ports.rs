@@ -109,7 +109,9 @@ pub fn start_on_pair<T>(
     names: [(&str, u16); 2],
     start: impl Fn([u16; 2]) -> Result<T, StartError>,
 ) -> Result<T, CommandError> {
-    let ports = names.map(|(flag, default)| Port { flag, file: flag, default, is_fixed: false });
+    // The file of the ingress port keeps the flag's former name, so that existing work directories keep their port.
+    let file = |flag| if flag == "ingress_port" { "visitors_port" } else { flag };
+    let ports = names.map(|(flag, default)| Port { flag, file: file(flag), default, is_fixed: false });
     let candidates = [ports[0].candidates(flags, work)?, ports[1].candidates(flags, work)?];
     let mut tried = [0; 2];
     while let (Some(first), Some(second)) = (candidates[0].get(tried[0]), candidates[1].get(tried[1])) {
@@ -163,13 +165,13 @@ mod tests {
             (_, 8081 | 8083) => Err(taken(second)),
             ports => Ok(ports),
         };
-        let names = [("gateway_port", 8000), ("visitors_port", 8081)];
+        let names = [("gateway_port", 8000), ("ingress_port", 8081)];
         let mut flags = Flags::default();
         assert_eq!(start_on_pair(&flags, dir.path(), names, start).ok(), Some((8002, 8085)));
-        flags.values.set("visitors_port", "8083");
+        flags.values.set("ingress_port", "8083");
         let refused = start_on_pair(&flags, dir.path(), names, start);
         assert!(
-            matches!(&refused, Err(CommandError::Failed(why)) if why.to_string().contains("--visitors_port=8083")),
+            matches!(&refused, Err(CommandError::Failed(why)) if why.to_string().contains("--ingress_port=8083")),
             "{refused:?}"
         );
     }

@@ -103,7 +103,7 @@ fn isolation_follows_policies_hosts_and_restarts() {
     let image = image(&nodes.master);
     let marathon = Marathon::start(&nodes.master, &[]);
     let ports = [8079, 80, 443].map(|port| hosts[0].socket(port));
-    let flags = [format!("--visitors_tcp_ports={SERVICE_PORT}")];
+    let flags = [format!("--ingress_tcp_ports={SERVICE_PORT}")];
     let gateway = Gateway::start_at(ports, TestEnv::new(), &nodes.master, &marathon, &flags);
     let others =
         [[10, 213, 0, 102], [169, 254, 7, 7], [10, 215, 0, 1]].map(|ip| SocketAddr::from((ip, PORT)));

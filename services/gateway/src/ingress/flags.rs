@@ -6,35 +6,51 @@ use model::flags::{Flag, option, switch};
 /// Flags of `tepui gateway` for ingress.
 pub(crate) const FLAGS: &[Flag] = &[
     option(
-        "visitors_http_port",
+        "ingress_http_port",
         Number,
-        "Port on which visitors reach apps by the host names and paths in their labels (HAPROXY_0_VHOST, \
-         traefik.http.routers.…), usually 80; 0 takes any. Without it there is no such port.",
-    ),
-    option("visitors_https_port", Number, "The same with HTTPS, usually 443; 0 takes any."),
-    Flag::new("visitors_address", Text, Some("0.0.0.0"), "IP address of the ingress ports."),
+        "HTTP ingress port: routes clients to apps by the host names and paths in their labels (HAPROXY_0_VHOST, \
+         traefik.http.routers.…), usually 80; 0 picks a free port. Default: closed.",
+    )
+    .aliases(&["visitors_http_port"]),
+    option(
+        "ingress_https_port",
+        Number,
+        "HTTPS ingress port, usually 443; 0 picks a free port. Default: closed.",
+    )
+    .aliases(&["visitors_https_port"]),
     Flag::new(
-        "visitors_group",
+        "ingress_address",
+        Text,
+        Some("0.0.0.0"),
+        "IP address of the ingress ports.",
+    )
+    .aliases(&["visitors_address"]),
+    Flag::new(
+        "ingress_group",
         Text,
         Some("external"),
-        "Visitors reach the apps that have this group in their label HAPROXY_GROUP; * takes all.",
-    ),
+        "Route only to apps that have this group in their label HAPROXY_GROUP; * selects all.",
+    )
+    .aliases(&["visitors_group"]),
     option(
-        "visitors_tcp_ports",
+        "ingress_tcp_ports",
         Text,
         "Ports that apps may open as their service port or by their label HAPROXY_0_PORT, such as 6379,10000-10100. \
          [default: none]",
-    ),
+    )
+    .aliases(&["visitors_tcp_ports"]),
     switch(
-        "visitors_proxy_protocol",
+        "ingress_proxy_protocol",
         "Connections from --trusted_proxies to the ingress ports begin with a PROXY protocol header, version 1 or 2.",
-    ),
+    )
+    .aliases(&["visitors_proxy_protocol"]),
     Flag::new(
-        "visitors_drain_timeout",
+        "ingress_drain_timeout",
         Duration,
         Some("30secs"),
         "Time in which running requests and connections on the ingress ports may finish after SIGTERM.",
-    ),
+    )
+    .aliases(&["visitors_drain_timeout"]),
     option(
         "certificates",
         Path,

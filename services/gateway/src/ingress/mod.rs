@@ -127,9 +127,9 @@ impl Ingress {
         directory: watch::Receiver<Directory>,
     ) -> Result<Ingress, IngressError> {
         let http =
-            settings.http_port.map(|port| open("visitors_http_port", settings.ip, port)).transpose()?;
+            settings.http_port.map(|port| open("ingress_http_port", settings.ip, port)).transpose()?;
         let https =
-            settings.https_port.map(|port| open("visitors_https_port", settings.ip, port)).transpose()?;
+            settings.https_port.map(|port| open("ingress_https_port", settings.ip, port)).transpose()?;
         let (tables, routes) = watch::channel(Arc::new(RoutingTable::default()));
         let mut parts = JoinSet::new();
         let tls = https.is_some().then(|| start_tls(&settings, relay, &routes, &mut parts)).transpose()?;
@@ -162,7 +162,7 @@ impl Ingress {
         servers.spawn(tcp.run(ended));
         let mut second = None;
         if let Some(ip) = settings.second_ip {
-            second = addresses[0].map(|first| open("visitors_http_port", ip, first.port())).transpose()?;
+            second = addresses[0].map(|first| open("ingress_http_port", ip, first.port())).transpose()?;
             let tcp = TcpPorts::new(ip, shared.clone());
             let fixed = second.iter().map(|(_, address)| address.port()).collect();
             listeners = Listeners { ip, fixed, of_apps: tcp.open_ports() };
@@ -211,7 +211,7 @@ impl Ingress {
             }
         };
         if tokio::time::timeout(self.drain_timeout, drained).await.is_err() {
-            tracing::warn!("closing the connections that did not finish within --visitors_drain_timeout");
+            tracing::warn!("closing the connections that did not finish within --ingress_drain_timeout");
         }
     }
 }

@@ -36,25 +36,25 @@ impl IngressSettings {
     pub fn from_flags(values: &FlagValues) -> Result<Option<IngressSettings>, BadFlag> {
         let path = |name: &str| values.non_empty(name).map(PathBuf::from);
         let settings = IngressSettings {
-            ip: ip_flag(values, "visitors_address")?,
+            ip: ip_flag(values, "ingress_address")?,
             second_ip: None,
-            http_port: values.number("visitors_http_port")?,
-            https_port: values.number("visitors_https_port")?,
+            http_port: values.number("ingress_http_port")?,
+            https_port: values.number("ingress_https_port")?,
             tcp_ports: tcp_ports(values)?,
-            has_proxy_protocol: values.bool("visitors_proxy_protocol")?,
-            drain_timeout: values.duration_or("visitors_drain_timeout", 30)?,
-            group: values.non_empty("visitors_group").unwrap_or("external").trim().to_owned(),
+            has_proxy_protocol: values.bool("ingress_proxy_protocol")?,
+            drain_timeout: values.duration_or("ingress_drain_timeout", 30)?,
+            group: values.non_empty("ingress_group").unwrap_or("external").trim().to_owned(),
             certificates: path("certificates"),
             acme: acme(values)?,
         };
         if settings.has_proxy_protocol && values.non_empty("trusted_proxies").is_none() {
             let why = "needs --trusted_proxies, the networks of the load balancers";
-            return Err(invalid_flag("visitors_proxy_protocol", "true", why));
+            return Err(invalid_flag("ingress_proxy_protocol", "true", why));
         }
         if settings.https_port.is_none() {
             for name in ["certificates", "acme_directory"] {
                 if let Some(value) = values.non_empty(name) {
-                    return Err(invalid_flag(name, value, "certificates need --visitors_https_port, too"));
+                    return Err(invalid_flag(name, value, "certificates need --ingress_https_port, too"));
                 }
             }
         }
@@ -65,7 +65,7 @@ impl IngressSettings {
 }
 
 fn tcp_ports(values: &FlagValues) -> Result<Ranges, BadFlag> {
-    let text = values.text("visitors_tcp_ports").unwrap_or_default();
+    let text = values.text("ingress_tcp_ports").unwrap_or_default();
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -74,7 +74,7 @@ fn tcp_ports(values: &FlagValues) -> Result<Ranges, BadFlag> {
     };
     let ranges: Option<Vec<(u64, u64)>> = parts.map(range).collect();
     let why = "expected ports and ranges such as 6379,10000-10100";
-    ranges.map(Ranges::from_pairs).ok_or_else(|| invalid_flag("visitors_tcp_ports", text, why))
+    ranges.map(Ranges::from_pairs).ok_or_else(|| invalid_flag("ingress_tcp_ports", text, why))
 }
 
 fn acme(values: &FlagValues) -> Result<Option<AcmeSettings>, BadFlag> {
@@ -132,12 +132,12 @@ mod tests {
     #[test]
     fn flags_are_read() {
         assert_eq!(with(&[]), Ok(None));
-        let settings = with(&[("visitors_http_port", "80")]).unwrap().unwrap();
+        let settings = with(&[("ingress_http_port", "80")]).unwrap().unwrap();
         assert_eq!((settings.http_port, settings.https_port, settings.acme), (Some(80), None, None));
         assert_eq!(settings.group, "external");
         let settings = with(&[
-            ("visitors_https_port", "0"),
-            ("visitors_tcp_ports", "6379, 10000-10100"),
+            ("ingress_https_port", "0"),
+            ("ingress_tcp_ports", "6379, 10000-10100"),
             ("certificates", "/etc/letsencrypt/live"),
             ("acme_directory", "https://127.0.0.1:14000/dir"),
             ("acme_email", "ops@shop.example"),
@@ -152,17 +152,17 @@ mod tests {
     #[test]
     fn refusals_name_the_flag() {
         for (name, value) in [
-            ("visitors_address", "shop.example"),
-            ("visitors_http_port", "http"),
-            ("visitors_tcp_ports", "7-6"),
-            ("visitors_tcp_ports", "0"),
-            ("visitors_proxy_protocol", "true"),
+            ("ingress_address", "shop.example"),
+            ("ingress_http_port", "http"),
+            ("ingress_tcp_ports", "7-6"),
+            ("ingress_tcp_ports", "0"),
+            ("ingress_proxy_protocol", "true"),
             ("certificates", "/x"),
             ("acme_directory", "http://shop.example/dir"),
             ("acme_directory", "https://shop.example/dir"),
             ("acme_email", "ops@shop.example"),
         ] {
-            let mut flags = vec![("visitors_http_port", "80")];
+            let mut flags = vec![("ingress_http_port", "80")];
             flags.push((name, value));
             assert_eq!(with(&flags).unwrap_err().flag, name, "{value}");
         }

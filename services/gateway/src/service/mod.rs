@@ -167,7 +167,7 @@ impl Gateway {
         }
     }
 
-    /// Stops it. Running ingress requests have `--visitors_drain_timeout` to finish.
+    /// Stops it. Running ingress requests have `--ingress_drain_timeout` to finish.
     pub async fn stop(mut self) {
         drop((self.end, self.ingress.end));
         while self.server.join_next().await.is_some() {}

@@ -180,7 +180,7 @@ fn remove_forbidden_ports(exposures: &mut Exposures, allowed: &Ranges, app: &str
         let port = exposure.listen;
         let is_allowed = allowed.contains(&Ranges::one(port.into(), port.into()));
         if !is_allowed && !exposures.http.iter().any(|http| http.port == exposure.port) {
-            tracing::warn!(port, app, "can't open a port for an app: it is not in --visitors_tcp_ports");
+            tracing::warn!(port, app, "can't open a port for an app: it is not in --ingress_tcp_ports");
         }
         is_allowed
     });
