@@ -31,7 +31,7 @@ pub const FLAGS: &[Flag] = &[
     option(
         "registry",
         Text,
-        "Where to keep the list of agents: file (in --work_dir), zookeeper (in --zk) or in_memory. Mesos' \
+        "Where to keep the master's persistent state: file (in --work_dir), zookeeper (in --zk) or in_memory. Mesos' \
          replicated_log means the default: zookeeper with --zk, else file.",
     ),
     Flag::new("registry_fetch_timeout", Duration, Some("1mins"), "Time limit for loading the registry."),
