@@ -44,7 +44,8 @@ pub(super) fn of_gateway(gateway: Ipv4Addr, is_relayed: bool) -> String {
 
 fn by_gateway(gateway: Ipv4Addr, host: &str) -> String {
     let others = host.lines().map(str::trim);
-    let others = others.filter(|line| line.starts_with("search") || line.starts_with("options"));
+    let keywords = ["domain", "search", "options"];
+    let others = others.filter(|line| keywords.iter().any(|word| line.starts_with(word)));
     format!("nameserver {gateway}\n{}", others.map(|line| format!("{line}\n")).collect::<String>())
 }
 
@@ -95,6 +96,14 @@ mod tests {
     fn the_gateway_takes_the_place_of_the_hosts_servers() {
         let host = "# made by resolved\nnameserver 127.0.0.53\r\n\nsearch example.com\r\noptions edns0\n";
         let expected = "nameserver 10.215.0.1\nsearch example.com\noptions edns0\n";
+        assert_eq!(by_gateway(Ipv4Addr::new(10, 215, 0, 1), host), expected);
+    }
+
+    #[test]
+    fn the_hosts_domain_is_kept_with_the_gateway() {
+        // The last of `domain` and `search` counts, so their order stays.
+        let host = "search a.example\nnameserver 127.0.0.53\ndomain b.example\n";
+        let expected = "nameserver 10.215.0.1\nsearch a.example\ndomain b.example\n";
         assert_eq!(by_gateway(Ipv4Addr::new(10, 215, 0, 1), host), expected);
     }
 
