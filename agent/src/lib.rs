@@ -25,7 +25,6 @@ mod flags;
 mod isolation;
 mod joined;
 pub mod logic;
-mod names;
 mod resources;
 mod rotation;
 pub mod service;

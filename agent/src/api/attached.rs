@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use model::file_names::{decode, encode};
 use model::{ContainerId, ExecutorId, FrameworkId};
 use security::Caller;
 use security::access::Action;
@@ -9,7 +10,6 @@ use serving::files::{self, AttachedPaths};
 
 use super::{Api, ErrorResponse, containers};
 use crate::logic::{Executor, ExecutorKind, RunId, RunName, SandboxName, View, nested_id};
-use crate::names::{decode, encode};
 use crate::service::Paths;
 use crate::service::paths::{CONTAINERS, TASKS, run_of};
 

@@ -315,7 +315,7 @@ fn validate(task: &mut Task) -> Result<(), String> {
     let ids = [run.framework.as_str(), run.task.as_str(), run.executor.as_str()];
     for (what, id) in ["framework", "task", "executor"].into_iter().zip(ids) {
         model::ids::check(id).map_err(|error| format!("Invalid {what} id: {error}"))?;
-        if !crate::names::fits(id) {
+        if !model::file_names::fits(id) {
             return Err(format!(
                 "The {what} id is too long: as a file name it may have 255 bytes, and each %, / or \\ in it takes three"
             ));

@@ -25,10 +25,10 @@
 
 use std::path::{Path, PathBuf};
 
+use model::file_names::{decode, encode};
 use model::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 
 use crate::logic::{RunId, SandboxName};
-use crate::names::{decode, encode};
 use crate::service::host::OWNER_LINK;
 
 /// Directory in an executor's sandbox with the sandboxes of the containers within its own; also the one in the work directory

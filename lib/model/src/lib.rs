@@ -13,6 +13,7 @@ pub mod docker;
 pub mod domain;
 pub mod endpoints;
 mod error_chain;
+pub mod file_names;
 pub mod flags;
 pub mod ids;
 pub mod networks;

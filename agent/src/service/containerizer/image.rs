@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use images::{DockerConfig, ImageName, ImageStore, PullOptions};
 use model::ContainerId;
+use model::file_names::decode;
 use runtime::Rootfs;
 use security::access::Rule;
 use wire::v1;
@@ -16,7 +17,6 @@ use super::steps::{Start, Step};
 use super::{KillReceiver, RuntimeContainerizer, Shared, failed, invalid, killed};
 use crate::containerizer::Pending;
 use crate::logic::{LaunchFailure, RunId};
-use crate::names::decode;
 
 pub(super) struct ImageStep;
 
@@ -110,7 +110,7 @@ fn config_of(secret: &v1::Secret) -> Result<String, String> {
     let value = secret.value.as_ref().filter(|_| secret.r#type() != v1::secret::Type::Reference);
     let value = value
         .ok_or("The image's config refers to a secret, which only the master resolves, when it launches a task; give it by value")?;
-    String::from_utf8(value.data.to_vec()).map_err(|_| "The image's config is no text".to_owned())
+    String::from_utf8(value.data.to_vec()).map_err(|_| "The image's config is not valid UTF-8".to_owned())
 }
 
 impl RuntimeContainerizer {

@@ -10,6 +10,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use model::file_names::{decode, encode};
 use model::{AgentId, ContainerId, Timestamp};
 use wire::v1;
 
@@ -22,7 +23,6 @@ use super::resources::ResourcesFile;
 use super::runs::{self, NewTask, TASK_UPDATES};
 use super::{CheckpointError, CheckpointStore, insert, updates};
 use crate::logic::{Recovered, RecoveredFramework, RunId, Write};
-use crate::names::{decode, encode};
 use crate::service::paths::{Paths, run_of};
 
 const BOOT_ID: &str = "boot_id";

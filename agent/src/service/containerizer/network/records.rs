@@ -7,13 +7,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
 use model::ContainerId;
+use model::file_names::{decode, encode};
 use prost::Message as _;
 use runtime::PublishedPorts;
 use serde_json::{Value, json};
 use wire::link;
 
 use crate::containerizer::ConnectedInterface;
-use crate::names::{decode, encode};
 
 /// File with the master's last assignments.
 const ASSIGNMENTS: &str = "assignments";

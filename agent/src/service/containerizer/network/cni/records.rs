@@ -8,11 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
 use model::ContainerId;
+use model::file_names::{decode, encode};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::CniConnection;
-use crate::names::{decode, encode};
 
 /// Directory with one directory for each container.
 const DIRECTORY: &str = "cni";

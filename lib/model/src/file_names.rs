@@ -5,12 +5,12 @@
 const MAX_NAME: usize = 255;
 
 /// Whether the encoded id is short enough for a file name.
-pub(crate) fn fits(id: &str) -> bool {
+pub fn fits(id: &str) -> bool {
     encode(id).len() <= MAX_NAME
 }
 
 /// Encodes an id as a file name. Only `%` and characters that a file name can't contain change.
-pub(crate) fn encode(id: &str) -> String {
+pub fn encode(id: &str) -> String {
     let all = matches!(id, "." | "..");
     let mut name = String::with_capacity(id.len());
     for c in id.chars() {
@@ -27,7 +27,7 @@ pub(crate) fn encode(id: &str) -> String {
 }
 
 /// Decodes a file name; none if it isn't the encoding of an id.
-pub(crate) fn decode(name: &str) -> Option<String> {
+pub fn decode(name: &str) -> Option<String> {
     wire::query::decode(name, false).filter(|id| encode(id) == name)
 }
 
