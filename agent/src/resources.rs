@@ -18,7 +18,7 @@ pub(crate) fn complete(given: &ConfiguredResources, work_dir: &Path) -> Resource
     let mut all = given.resources.clone();
     let found = [
         ("cpus", std::thread::available_parallelism().map_or(1, usize::from).to_string()),
-        ("mem", megabytes(memory(), GB, GB).to_string()),
+        ("mem", megabytes(serving::system::System::read().total_memory(), GB, GB).to_string()),
         ("disk", megabytes(disk(work_dir), 5 * GB, 10 * GB).to_string()),
         ("ports", "[31000-32000]".to_owned()),
     ];
@@ -58,13 +58,6 @@ pub(crate) fn complete_as(
 fn megabytes(total: Option<u64>, reserve: u64, fallback: u64) -> u64 {
     let left = total.map_or(fallback, |total| if total > 2 * reserve { total - reserve } else { total / 2 });
     left >> 20
-}
-
-fn memory() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let line = text.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
-    let kilobytes: u64 = line.trim().trim_end_matches("kB").trim().parse().ok()?;
-    Some(kilobytes * 1024)
 }
 
 fn disk(work_dir: &Path) -> Option<u64> {

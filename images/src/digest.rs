@@ -77,9 +77,7 @@ impl Digest {
     }
 
     fn from_ring(algorithm: Algorithm, raw: &[u8]) -> Self {
-        const DIGITS: &[u8; 16] = b"0123456789abcdef";
-        let hex = raw.iter().flat_map(|b| [b >> 4, b & 15]).map(|n| char::from(DIGITS[usize::from(n)]));
-        Self { algorithm, hex: hex.collect::<String>().into() }
+        Self { algorithm, hex: hex::encode(raw).into() }
     }
 }
 

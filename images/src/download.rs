@@ -73,10 +73,10 @@ pub enum DownloadError {
         source: Option<reqwest::Error>,
     },
     /// The file changed during the download, on each attempt.
-    #[error("{host} has another file each time")]
+    #[error("the file on {host} keeps changing")]
     Changed { host: String },
     /// The file is larger than the limit.
-    #[error("it is larger than the {limit} bytes that there is room for")]
+    #[error("it is larger than the {limit} bytes of available space")]
     TooLarge { limit: u64 },
     /// Writing to the disk failed.
     #[error("can't write it")]
@@ -346,7 +346,7 @@ impl Download<'_> {
 
 /// The target of a redirect. A login in the URL is sent to the first server only.
 fn follow(first: &Url, from: &Url, next: Option<Url>) -> Result<Url, DownloadError> {
-    let mut next = next.ok_or_else(|| refused(from, from, "it does not say where to"))?;
+    let mut next = next.ok_or_else(|| refused(from, from, "the response has no valid Location header"))?;
     if !is_http(&next) {
         return Err(refused(from, &next, "only http: and https: are"));
     }

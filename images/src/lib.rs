@@ -4,6 +4,8 @@
 //! layers into a content-addressed store and returns [`Snapshot`]s: the directories that overlayfs needs.
 //! It knows nothing of tasks, containers or mounts.
 //!
+//! [`push`] and [`list_tags`] talk to a registry without a store.
+//!
 //! A [`Downloader`] downloads other files over HTTP, and [`unpack_files`] unpacks archives among them with the same
 //! checks as for layers.
 //!
@@ -32,6 +34,7 @@ mod local;
 mod manifest;
 mod progress;
 mod pull;
+mod push;
 mod reference;
 mod registry;
 mod snapshot;
@@ -44,12 +47,13 @@ pub use digest::{Algorithm, Digest, DigestError, Hasher};
 pub use download::{DownloadError, DownloadEvent, DownloadListener, Downloader};
 pub use fence::{Fence, Fenced, is_host_address};
 pub use limits::Limits;
-pub use local::{ArchiveError, LayoutError, host_files};
+pub use local::{LocalError, LocalPath, host_files};
 pub use manifest::{ConfigError, HistoryEntry, ImageConfig, ManifestError};
 pub use progress::{LayerEvent, NoProgress, Progress};
 pub use pull::{LayerError, PullError, PullOptions};
+pub use push::{PushError, Pushed, push};
 pub use reference::{ArchiveRef, DEFAULT_REGISTRY, ImageName, LayoutRef, NameError, RegistryRef};
-pub use registry::{DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError};
+pub use registry::{DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError, list_tags};
 pub use snapshot::{CopySnapshotter, LayerDir, OverlaySnapshotter, Snapshot, SnapshotError, Snapshotter};
 pub use source::SourceError;
 pub use store::{

@@ -13,7 +13,7 @@ pub enum LayerEvent {
         /// Compressed bytes.
         total: u64,
     },
-    /// The unpacked layer is already in the store.
+    /// The unpacked layer is already in the store; for a push, the registry has the layer.
     Cached,
     /// Compressed bytes arrived.
     Fetching {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::digest::Digest;
-use crate::local::{ArchiveError, LayoutError};
+use crate::local::LocalError;
 use crate::manifest::Descriptor;
 use crate::registry::RegistryError;
 
@@ -18,12 +18,9 @@ pub enum SourceError {
     /// A registry failed.
     #[error(transparent)]
     Registry(Arc<RegistryError>),
-    /// An OCI layout on disk can't be used.
+    /// An OCI layout or image archive on this host can't be used.
     #[error(transparent)]
-    Directory(Arc<LayoutError>),
-    /// An archive of `docker save` can't be used.
-    #[error(transparent)]
-    Archive(Arc<ArchiveError>),
+    Local(Arc<LocalError>),
 }
 
 impl SourceError {
@@ -31,7 +28,7 @@ impl SourceError {
     pub(crate) fn is_content_error(&self) -> bool {
         match self {
             Self::Registry(error) => matches!(**error, RegistryError::WrongLength { .. }),
-            Self::Directory(_) | Self::Archive(_) => true,
+            Self::Local(_) => true,
         }
     }
 }
@@ -42,15 +39,9 @@ impl From<RegistryError> for SourceError {
     }
 }
 
-impl From<LayoutError> for SourceError {
-    fn from(error: LayoutError) -> Self {
-        Self::Directory(Arc::new(error))
-    }
-}
-
-impl From<ArchiveError> for SourceError {
-    fn from(error: ArchiveError) -> Self {
-        Self::Archive(Arc::new(error))
+impl From<LocalError> for SourceError {
+    fn from(error: LocalError) -> Self {
+        Self::Local(Arc::new(error))
     }
 }
 
@@ -113,6 +104,11 @@ pub(crate) trait BlobSource: Send + Sync + 'static {
     /// The digest of that document, if the source can provide it more cheaply than the document itself.
     fn root_digest(&self) -> impl Future<Output = Option<Digest>> + Send {
         std::future::ready(None)
+    }
+
+    /// All entries of a layout's `index.json` that have the image's name; the root document is the one for this host.
+    fn root_entries(&self) -> &[Descriptor] {
+        &[]
     }
 
     /// A manifest from an index.

@@ -142,7 +142,7 @@ impl Trash {
     }
 
     fn move_in(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
-        let id: String = random::<6>().iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(random::<6>());
         let path = match &directory.root {
             Some(_) if !directory.path.exists() => return Ok(()),
             Some(root) => root.join(TRASH).join(&id),

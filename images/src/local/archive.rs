@@ -12,21 +12,20 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::body::{FileBody, Kind};
+use super::body::FileBody;
 use super::compressed::{self, FileIdentity};
 use super::docker::{self, Entry};
-use super::error::ArchiveError;
+use super::error::{LocalError, LocalPath};
 use super::host_files;
-use super::layout::{self, NotChosen};
+use super::layout::{self, Choice};
 use super::members::{Members, Span};
 use crate::compression::Compression;
 use crate::digest::{Algorithm, Digest, Hasher};
 use crate::limits::Limits;
-use crate::manifest::{ConfigFile, Descriptor, ManifestError};
+use crate::manifest::{ConfigFile, Descriptor, ManifestError, OCI_MANIFEST};
 use crate::reference::ArchiveRef;
 use crate::source::{BlobSource, FetchOptions, RawDocument, SourceError};
 
-const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const CONFIG: &str = "application/vnd.oci.image.config.v1+json";
 const LAYER: &str = "application/vnd.oci.image.layer.v1.tar";
 
@@ -36,7 +35,8 @@ pub(crate) struct ArchiveSource {
     file: Arc<File>,
     blobs: BTreeMap<Digest, Span>,
     top: RawDocument,
-    expected_digest: Option<Digest>,
+    /// None if the manifest was generated.
+    choice: Option<Choice>,
     /// Identity of the compressed file; none if the archive isn't compressed.
     pub(crate) compressed: Option<FileIdentity>,
 }
@@ -57,7 +57,7 @@ impl ArchiveSource {
         limits: &Limits,
         directories: &host_files::AllowedDirs,
         options: &DecompressOptions<'_>,
-    ) -> Result<Option<Self>, ArchiveError> {
+    ) -> Result<Option<Self>, LocalError> {
         let Some(archive) = Archive::open(&reference.file, limits, directories, options)? else {
             return Ok(None);
         };
@@ -70,8 +70,8 @@ impl ArchiveSource {
         .map(Some)
     }
 
-    fn span(&self, of: &Descriptor) -> Result<Span, ArchiveError> {
-        let refuse = |why| ArchiveError::Unusable { path: self.path.clone(), why };
+    fn span(&self, of: &Descriptor) -> Result<Span, LocalError> {
+        let refuse = |why| LocalError::Unusable { path: self.path.clone(), why };
         let span = self.blobs.get(&of.digest).ok_or_else(|| refuse(format!("it lacks {}", of.digest)))?;
         if span.size != of.size {
             return Err(refuse(format!("{} has {} bytes, {} are expected", of.digest, span.size, of.size)));
@@ -96,39 +96,38 @@ impl<'a> Archive<'a> {
         limits: &'a Limits,
         directories: &host_files::AllowedDirs,
         options: &DecompressOptions<'_>,
-    ) -> Result<Option<Self>, ArchiveError> {
-        let failed = |source| ArchiveError::Read { path: path.into(), source };
+    ) -> Result<Option<Self>, LocalError> {
+        let failed = |source| LocalError::ReadArchive(path.into(), source);
         let found = host_files::open_path(path).map_err(failed)?;
         if !directories.contains(&found).map_err(failed)? {
-            return Err(ArchiveError::Outside { path: path.into() });
+            return Err(LocalError::Outside(LocalPath::Archive(path.into())));
         }
         let file = host_files::open_regular(&found).map_err(failed)?;
-        let (mut file, mut length) = file.ok_or_else(|| ArchiveError::NotAFile { path: path.into() })?;
+        let (mut file, mut length) = file.ok_or_else(|| LocalError::NotAFile(path.into()))?;
         let (compression, mut identity) = (Compression::at(&file, 0).map_err(failed)?, None);
         if compression != Compression::Plain {
             identity = Some(FileIdentity::of(&file).map_err(failed)?);
             if identity == options.known {
                 return Ok(None);
             }
-            let failed = |source| ArchiveError::Decompress { path: path.into(), source };
+            let failed = |source| LocalError::Decompress(path.into(), source);
             let mut plain = (options.scratch)().map_err(failed)?;
             length = compressed::decompress(&file, compression, &mut plain, limits).map_err(failed)?;
             file = plain;
         }
-        let members =
-            Members::read(&file, length).map_err(|source| ArchiveError::Tar { path: path.into(), source })?;
+        let members = Members::read(&file, length).map_err(|source| LocalError::Tar(path.into(), source))?;
         Ok(Some(Self { path, file, members, limits, compressed: identity }))
     }
 
-    fn unusable(&self, why: impl Into<String>) -> ArchiveError {
-        ArchiveError::Unusable { path: self.path.into(), why: why.into() }
+    fn unusable(&self, why: impl Into<String>) -> LocalError {
+        LocalError::Unusable { path: self.path.into(), why: why.into() }
     }
 
-    fn manifest_error(&self, source: ManifestError) -> ArchiveError {
-        ArchiveError::Manifest { path: self.path.into(), source }
+    fn manifest_error(&self, source: ManifestError) -> LocalError {
+        LocalError::Manifest(self.path.into(), source)
     }
 
-    fn read_small(&self, what: &str, span: Span) -> Result<Vec<u8>, ArchiveError> {
+    fn read_small(&self, what: &str, span: Span) -> Result<Vec<u8>, LocalError> {
         if span.size > self.limits.manifest_bytes {
             return Err(self.unusable(format!("its {what} has {} bytes", span.size)));
         }
@@ -148,27 +147,22 @@ impl<'a> Archive<'a> {
         blobs
     }
 
-    fn layout_source(self, reference: &ArchiveRef) -> Result<ArchiveSource, ArchiveError> {
+    fn layout_source(self, reference: &ArchiveRef) -> Result<ArchiveSource, LocalError> {
         let missing = || self.unusable("it has neither manifest.json nor an OCI layout's index.json");
         let index = self.members.find("index.json").ok_or_else(missing)?;
         let index = self.read_small("index.json", index)?;
-        let entry =
-            layout::choose(&index, reference.image.as_deref(), self.limits).map_err(|error| match error {
-                NotChosen::Unusable(source) => self.manifest_error(source),
-                NotChosen::TooLarge(size) => self.unusable(format!("its manifest has {size} bytes")),
-                NotChosen::Missing(wanted, available) => {
-                    ArchiveError::NoImage { path: self.path.into(), wanted, available }
-                }
-            })?;
+        let at = LocalPath::Archive(self.path.into());
+        let choice = layout::choose(&at, &index, reference.image.as_deref(), self.limits)?;
+        let entry = &choice.entry;
         let blobs = self.named_blobs();
         let span = blobs.get(&entry.digest).filter(|span| span.size == entry.size);
         let span = *span.ok_or_else(|| self.unusable(format!("it lacks its manifest {}", entry.digest)))?;
         let bytes = self.read_small("manifest", span)?;
-        let top = RawDocument { bytes: bytes.into(), content_type: Some(entry.media_type) };
-        Ok(self.source(blobs, top, Some(entry.digest)))
+        let top = RawDocument { bytes: bytes.into(), content_type: Some(entry.media_type.clone()) };
+        Ok(self.source(blobs, top, Some(choice)))
     }
 
-    fn docker_source(self, listing: Span, reference: &ArchiveRef) -> Result<ArchiveSource, ArchiveError> {
+    fn docker_source(self, listing: Span, reference: &ArchiveRef) -> Result<ArchiveSource, LocalError> {
         let listing = self.read_small("manifest.json", listing)?;
         let entries = docker::entries(&listing).map_err(|why| self.unusable(why))?;
         let entry = self.choose(&entries, reference)?;
@@ -187,7 +181,7 @@ impl<'a> Archive<'a> {
         }
         let config_digest = Digest::of(Algorithm::Sha256, &config_bytes);
         let mut manifest = format!(
-            r#"{{"schemaVersion":2,"mediaType":"{MANIFEST}","config":{},"layers":["#,
+            r#"{{"schemaVersion":2,"mediaType":"{OCI_MANIFEST}","config":{},"layers":["#,
             descriptor(CONFIG, &config_digest, config.size)
         );
         let mut blobs = BTreeMap::from([(config_digest, config)]);
@@ -200,13 +194,13 @@ impl<'a> Archive<'a> {
             blobs.insert(digest, span);
         }
         manifest.push_str("]}");
-        let top = RawDocument { bytes: manifest.into(), content_type: Some(MANIFEST.into()) };
+        let top = RawDocument { bytes: manifest.into(), content_type: Some(OCI_MANIFEST.into()) };
         Ok(self.source(blobs, top, None))
     }
 
     /// The blob's digest. Some tools put compressed layers into these archives.
-    fn layer_digest(&self, path: &str, span: Span, diff_id: &Digest) -> Result<Digest, ArchiveError> {
-        let failed = |source| ArchiveError::Read { path: self.path.into(), source };
+    fn layer_digest(&self, path: &str, span: Span, diff_id: &Digest) -> Result<Digest, LocalError> {
+        let failed = |source| LocalError::ReadArchive(self.path.into(), source);
         if Compression::at(&self.file, span.at).map_err(failed)? == Compression::Plain {
             return Ok(diff_id.clone());
         }
@@ -218,7 +212,7 @@ impl<'a> Archive<'a> {
     }
 
     /// The image with this name, or the only image if no name is given.
-    fn choose<'e>(&self, entries: &'e [Entry], reference: &ArchiveRef) -> Result<&'e Entry, ArchiveError> {
+    fn choose<'e>(&self, entries: &'e [Entry], reference: &ArchiveRef) -> Result<&'e Entry, LocalError> {
         let tags = |entry: &'e Entry| entry.repo_tags.as_deref().unwrap_or_default();
         let by =
             |by_tag: bool| entries.iter().find(|e| tags(e).iter().any(|tag| reference.matches(tag, by_tag)));
@@ -232,12 +226,7 @@ impl<'a> Archive<'a> {
         };
         found.ok_or_else(|| {
             let all: Vec<&str> = entries.iter().flat_map(tags).map(String::as_str).take(20).collect();
-            let (wanted, available) = layout::missing(reference.image.as_deref(), &all);
-            ArchiveError::NoImage {
-                path: self.path.into(),
-                wanted,
-                available: crate::printable(&available, 500),
-            }
+            LocalError::no_image(&LocalPath::Archive(self.path.into()), reference.image.as_deref(), &all)
         })
     }
 
@@ -245,10 +234,10 @@ impl<'a> Archive<'a> {
         self,
         blobs: BTreeMap<Digest, Span>,
         top: RawDocument,
-        expected_digest: Option<Digest>,
+        choice: Option<Choice>,
     ) -> ArchiveSource {
         let (path, file) = (self.path.into(), Arc::new(self.file));
-        ArchiveSource { path, file, blobs, top, expected_digest, compressed: self.compressed }
+        ArchiveSource { path, file, blobs, top, choice, compressed: self.compressed }
     }
 }
 
@@ -256,20 +245,19 @@ fn descriptor(media_type: &str, digest: &Digest, size: u64) -> String {
     format!(r#"{{"mediaType":"{media_type}","digest":"{digest}","size":{size}}}"#)
 }
 
-fn read(file: &File, path: &Path, span: Span) -> Result<Vec<u8>, ArchiveError> {
+fn read(file: &File, path: &Path, span: Span) -> Result<Vec<u8>, LocalError> {
     let mut bytes = vec![0; usize::try_from(span.size).unwrap_or(0)];
-    file.read_exact_at(&mut bytes, span.at)
-        .map_err(|source| ArchiveError::Read { path: path.into(), source })?;
+    file.read_exact_at(&mut bytes, span.at).map_err(|source| LocalError::ReadArchive(path.into(), source))?;
     Ok(bytes)
 }
 
-fn hash(file: &File, path: &Path, span: Span) -> Result<Digest, ArchiveError> {
+fn hash(file: &File, path: &Path, span: Span) -> Result<Digest, LocalError> {
     let (mut hasher, mut buffer) = (Hasher::new(Algorithm::Sha256), vec![0; crate::BUFFER_SIZE]);
     while hasher.bytes() < span.size {
         let left = usize::try_from(span.size - hasher.bytes()).unwrap_or(usize::MAX).min(buffer.len());
         let piece = &mut buffer[..left];
         file.read_exact_at(piece, span.at + hasher.bytes())
-            .map_err(|source| ArchiveError::Read { path: path.into(), source })?;
+            .map_err(|source| LocalError::ReadArchive(path.into(), source))?;
         hasher.update(piece);
     }
     Ok(hasher.finish())
@@ -295,11 +283,15 @@ impl BlobSource for ArchiveSource {
     async fn blob(&self, of: &Descriptor, start: FetchOptions) -> Result<FileBody, SourceError> {
         let span = self.span(of)?;
         let from = start.from.min(span.size);
-        let (path, file) = (self.path.clone(), self.file.clone());
-        Ok(FileBody { kind: Kind::Archive, path, file, at: span.at + from, left: span.size - from })
+        let path = LocalPath::Archive(self.path.clone());
+        Ok(FileBody { path, file: self.file.clone(), at: span.at + from, left: span.size - from })
+    }
+
+    fn root_entries(&self) -> &[Descriptor] {
+        self.choice.as_ref().map_or(&[], |choice| &choice.all)
     }
 
     fn expected_digest(&self) -> Option<&Digest> {
-        self.expected_digest.as_ref()
+        self.choice.as_ref().map(|choice| &choice.entry.digest)
     }
 }

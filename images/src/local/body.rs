@@ -3,40 +3,21 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::error::{ArchiveError, LayoutError};
+use super::error::LocalPath;
 use crate::BUFFER_SIZE;
 use crate::source::{BlobBody, SourceError};
 
-/// The kind of image that the file belongs to, for messages.
-#[derive(Clone, Copy)]
-pub(super) enum Kind {
-    Directory,
-    Archive,
-}
-
 /// Reads the file in pieces, and notices if it shrinks meanwhile.
 pub(crate) struct FileBody {
-    pub(super) kind: Kind,
-    pub(super) path: PathBuf,
+    pub(super) path: LocalPath,
     pub(super) file: Arc<File>,
     /// Offset of the next byte.
     pub(super) at: u64,
     pub(super) left: u64,
-}
-
-impl FileBody {
-    fn failed(&self, source: io::Error) -> SourceError {
-        let path = self.path.clone();
-        match self.kind {
-            Kind::Directory => LayoutError::Read { path, source }.into(),
-            Kind::Archive => ArchiveError::Read { path, source }.into(),
-        }
-    }
 }
 
 impl BlobBody for FileBody {
@@ -53,9 +34,10 @@ impl BlobBody for FileBody {
             Ok(Bytes::from(piece))
         };
         let piece: io::Result<Bytes> = crate::pull::blocking(read).await;
-        let piece = piece.map_err(|error| self.failed(error))?;
+        let piece = piece.map_err(|error| self.path.read_error(error))?;
         if piece.is_empty() {
-            return Err(self.failed(io::Error::new(io::ErrorKind::UnexpectedEof, "it became shorter")));
+            let truncated = io::Error::new(io::ErrorKind::UnexpectedEof, "it was truncated while being read");
+            return Err(self.path.read_error(truncated).into());
         }
         self.at += piece.len() as u64;
         self.left -= piece.len() as u64;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 
-use super::body::{FileBody, Kind};
-use super::error::LayoutError;
+use super::body::FileBody;
+use super::error::{LocalError, LocalPath};
 use super::host_files;
-use super::layout::{self, NotChosen};
+use super::layout::{self, Choice};
 use crate::digest::Digest;
 use crate::limits::Limits;
 use crate::manifest::Descriptor;
@@ -20,7 +20,7 @@ use crate::source::{BlobSource, FetchOptions, RawDocument, SourceError};
 pub(crate) struct LayoutSource {
     dir: PathBuf,
     root: Arc<OwnedFd>,
-    entry: Descriptor,
+    choice: Choice,
 }
 
 impl LayoutSource {
@@ -30,21 +30,21 @@ impl LayoutSource {
         reference: &LayoutRef,
         limits: &Limits,
         directories: &host_files::AllowedDirs,
-    ) -> Result<Self, LayoutError> {
+    ) -> Result<Self, LocalError> {
         let LayoutRef { dir, tag } = reference.located();
-        let failed = |source| LayoutError::Read { path: dir.clone(), source };
+        let failed = |source| LocalError::ReadLayout(dir.clone(), source);
         let root = host_files::open_path(&dir).map_err(failed)?;
         if !directories.contains(&root).map_err(failed)? {
-            return Err(LayoutError::Outside { path: dir });
+            return Err(LocalError::Outside(LocalPath::Layout(dir)));
         }
         let layout = Layout { dir: &dir, root: &root };
         layout.read_whole("oci-layout", 4096)?;
         let index = layout.read_whole("index.json", limits.manifest_bytes)?;
-        let entry = layout.choose(&index, tag.as_deref(), limits)?;
-        Ok(Self { root: Arc::new(root), entry, dir })
+        let choice = layout::choose(&LocalPath::Layout(dir.clone()), &index, tag.as_deref(), limits)?;
+        Ok(Self { root: Arc::new(root), choice, dir })
     }
 
-    async fn document(&self, of: &Descriptor) -> Result<RawDocument, LayoutError> {
+    async fn document(&self, of: &Descriptor) -> Result<RawDocument, LocalError> {
         let (root, dir, of) = (self.root.clone(), self.dir.clone(), of.clone());
         let read = move || {
             let layout = Layout { dir: &dir, root: &root };
@@ -63,38 +63,26 @@ struct Layout<'a> {
 impl Layout<'_> {
     /// Opens a regular file below the layout's directory. Links out of the directory, pipes and devices are refused
     /// without opening them.
-    fn file(&self, name: &str) -> Result<(std::fs::File, u64), LayoutError> {
+    fn file(&self, name: &str) -> Result<(std::fs::File, u64), LocalError> {
         let path = self.dir.join(name);
-        let read = |source| LayoutError::Read { path: path.clone(), source };
+        let read = |source| LocalError::ReadLayout(path.clone(), source);
         let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
         let flags = OFlags::PATH | OFlags::CLOEXEC;
         let found = rustix::fs::openat2(self.root, name, flags, Mode::empty(), resolve);
         let file = host_files::open_regular(found.map_err(|errno| read(errno.into()))?).map_err(read)?;
-        file.ok_or(LayoutError::NotAFile { path })
+        file.ok_or(LocalError::NotAFile(path))
     }
 
-    fn read_whole(&self, name: &str, limit: u64) -> Result<Vec<u8>, LayoutError> {
+    fn read_whole(&self, name: &str, limit: u64) -> Result<Vec<u8>, LocalError> {
         use std::io::Read as _;
         let (file, size) = self.file(name)?;
         let path = self.dir.join(name);
         if size > limit {
-            return Err(LayoutError::WrongLength { path, size, expected: limit });
+            return Err(LocalError::WrongLength { path, size, expected: limit });
         }
         let mut whole = Vec::with_capacity(usize::try_from(size).unwrap_or(0));
-        file.take(limit).read_to_end(&mut whole).map_err(|source| LayoutError::Read { path, source })?;
+        file.take(limit).read_to_end(&mut whole).map_err(|source| LocalError::ReadLayout(path, source))?;
         Ok(whole)
-    }
-
-    fn choose(&self, index: &[u8], tag: Option<&str>, limits: &Limits) -> Result<Descriptor, LayoutError> {
-        let dir = self.dir.to_path_buf();
-        layout::choose(index, tag, limits).map_err(|error| match error {
-            NotChosen::Unusable(source) => LayoutError::Index { dir, source },
-            NotChosen::TooLarge(size) => {
-                let path = dir.join("index.json");
-                LayoutError::WrongLength { path, size, expected: limits.manifest_bytes }
-            }
-            NotChosen::Missing(wanted, available) => LayoutError::NoImage { dir, wanted, available },
-        })
     }
 }
 
@@ -110,7 +98,7 @@ impl BlobSource for LayoutSource {
     }
 
     async fn root_document(&self) -> Result<RawDocument, SourceError> {
-        Ok(self.document(&self.entry).await?)
+        Ok(self.document(&self.choice.entry).await?)
     }
 
     async fn manifest(&self, of: &Descriptor) -> Result<RawDocument, SourceError> {
@@ -124,15 +112,19 @@ impl BlobSource for LayoutSource {
             let (file, size) = Layout { dir: &dir, root: &root }.file(&name)?;
             let path = dir.join(&name);
             if size != expected {
-                return Err(LayoutError::WrongLength { path, size, expected });
+                return Err(LocalError::WrongLength { path, size, expected });
             }
             let (at, left) = (start.from, size.saturating_sub(start.from));
-            Ok(FileBody { kind: Kind::Directory, path, file: Arc::new(file), at, left })
+            Ok(FileBody { path: LocalPath::Layout(path), file: Arc::new(file), at, left })
         };
         Ok(crate::pull::blocking(open).await?)
     }
 
+    fn root_entries(&self) -> &[Descriptor] {
+        &self.choice.all
+    }
+
     fn expected_digest(&self) -> Option<&Digest> {
-        Some(&self.entry.digest)
+        Some(&self.choice.entry.digest)
     }
 }

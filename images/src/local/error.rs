@@ -1,98 +1,83 @@
 //! Errors of reading local images.
 
-use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 use crate::manifest::ManifestError;
 use crate::unpack::UnpackError;
 
-/// Why a local image layout could not be read.
-#[derive(Debug, thiserror::Error)]
-pub enum LayoutError {
-    /// The directory, or a file in it, can't be read.
-    #[error(
-        "cannot read {path} of the image layout; is it a directory written by `skopeo copy … oci:DIR:TAG`?"
-    )]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    /// The layout is outside the directories that may hold local images.
-    #[error(
-        "the image layout {path} lies outside of the directories that local images may be in (--local_image_dirs)"
-    )]
-    Outside { path: PathBuf },
-    /// A device, pipe or directory instead of a file.
-    #[error("{path} of the image layout is not a regular file")]
-    NotAFile { path: PathBuf },
-    /// A file has the wrong size or exceeds a limit.
-    #[error("{path} of the image layout has {size} bytes, {expected} are expected")]
-    WrongLength {
-        path: PathBuf,
-        /// Its size in bytes.
-        size: u64,
-        /// Its expected or maximum size.
-        expected: u64,
-    },
-    /// `index.json` can't be used.
-    #[error("the image layout {dir} has an unusable index.json")]
-    Index {
-        dir: PathBuf,
-        #[source]
-        source: ManifestError,
-    },
-    /// `index.json` has no entry for the tag, or several entries and no tag was given.
-    #[error("the image layout {dir} has no image {wanted}; it has {available}")]
-    NoImage { dir: PathBuf, wanted: String, available: String },
+/// An OCI layout or image archive on this host, or a file of a layout.
+#[derive(Debug, Clone)]
+pub enum LocalPath {
+    Layout(PathBuf),
+    Archive(PathBuf),
 }
 
-/// Why an archive of `docker save` could not be read.
+impl LocalPath {
+    pub(super) fn path(&self) -> &Path {
+        let (Self::Layout(path) | Self::Archive(path)) = self;
+        path
+    }
+
+    pub(super) fn read_error(&self, source: io::Error) -> LocalError {
+        match self {
+            Self::Layout(path) => LocalError::ReadLayout(path.clone(), source),
+            Self::Archive(path) => LocalError::ReadArchive(path.clone(), source),
+        }
+    }
+}
+
+impl fmt::Display for LocalPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if matches!(self, Self::Layout(_)) { "layout" } else { "archive" };
+        write!(f, "the image {kind} {}", self.path().display())
+    }
+}
+
+/// Why an OCI layout or an image archive could not be read.
 #[derive(Debug, thiserror::Error)]
-pub enum ArchiveError {
-    /// The file can't be read.
-    #[error("cannot read the image archive {path}")]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    /// The archive is outside the directories that may hold local images.
-    #[error(
-        "the image archive {path} lies outside of the directories that local images may be in (--local_image_dirs)"
-    )]
-    Outside { path: PathBuf },
-    /// The path leads to a device, pipe or directory.
-    #[error("{path} is not a regular file, so it is no image archive")]
-    NotAFile { path: PathBuf },
-    /// The archive is compressed and can't be decompressed.
-    #[error("cannot decompress the image archive {path}")]
-    Decompress {
-        path: PathBuf,
-        /// The fault of the archive, or of the disk that it is decompressed to.
-        #[source]
-        source: io::Error,
-    },
-    /// The tar is malformed.
-    #[error("cannot read the image archive {path}")]
-    Tar {
-        path: PathBuf,
-        #[source]
-        source: UnpackError,
-    },
-    /// `manifest.json` or `index.json` is missing or malformed.
+pub enum LocalError {
+    #[error("cannot read {0} of the image layout; is it a directory written by `skopeo copy … oci:DIR:TAG`?")]
+    ReadLayout(PathBuf, #[source] io::Error),
+    #[error("cannot read the image archive {0}")]
+    ReadArchive(PathBuf, #[source] io::Error),
+    #[error("{0} lies outside of the directories that local images may be in (--local_image_dirs)")]
+    Outside(LocalPath),
+    #[error("{0} is not a regular file")]
+    NotAFile(PathBuf),
+    /// A file of a layout has the wrong size or exceeds a limit.
+    #[error("{path} of the image layout has {size} bytes, {expected} are expected")]
+    WrongLength { path: PathBuf, size: u64, expected: u64 },
+    /// The source is a fault of the archive, or of the disk that it is decompressed to.
+    #[error("cannot decompress the image archive {0}")]
+    Decompress(PathBuf, #[source] io::Error),
+    #[error("cannot read the image archive {0}")]
+    Tar(PathBuf, #[source] UnpackError),
+    /// A part of an archive is missing or malformed.
     #[error(
         "the image archive {path} cannot be used: {why}; write it with `docker save` or `skopeo copy … docker-archive:FILE`"
     )]
     Unusable { path: PathBuf, why: String },
-    /// The manifest or index is malformed.
-    #[error("the image archive {path} cannot be used")]
-    Manifest {
-        path: PathBuf,
-        #[source]
-        source: ManifestError,
-    },
+    #[error("{0} has an unusable index.json")]
+    Index(LocalPath, #[source] ManifestError),
+    #[error("the image archive {0} cannot be used")]
+    Manifest(PathBuf, #[source] ManifestError),
     /// No image has this name, or there are several and no name was given.
-    #[error("the image archive {path} has no image {wanted}; it has {available}")]
-    NoImage { path: PathBuf, wanted: String, available: String },
+    #[error("{at} has no image {wanted}; it has {available}")]
+    NoImage { at: LocalPath, wanted: String, available: String },
+}
+
+impl LocalError {
+    pub(super) fn no_image(at: &LocalPath, wanted: Option<&str>, tags: &[&str]) -> Self {
+        Self::NoImage {
+            at: at.clone(),
+            wanted: wanted
+                .map_or("without a tag that is the only one".to_owned(), |tag| format!("tagged {tag}")),
+            available: if tags.is_empty() {
+                "no tags".to_owned()
+            } else {
+                crate::printable(&tags.join(", "), 500)
+            },
+        }
+    }
 }

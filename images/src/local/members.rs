@@ -44,7 +44,7 @@ impl Members {
                 Kind::Regular if entry.parts.is_some() => {
                     return Err(UnpackError::refuse(
                         &entry.path,
-                        "sparse files have no place in an image archive",
+                        "sparse files are not allowed in an image archive",
                     ));
                 }
                 Kind::Regular => Member::File(Span { at: tar.skip_content(length)?, size: entry.size }),

@@ -10,7 +10,7 @@ pub mod host_files;
 mod layout;
 mod members;
 
-pub use error::{ArchiveError, LayoutError};
+pub use error::{LocalError, LocalPath};
 
 pub(crate) use archive::{ArchiveSource, DecompressOptions};
 pub(crate) use compressed::FileIdentity;

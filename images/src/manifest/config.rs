@@ -109,7 +109,7 @@ impl ConfigFile {
         if own.os != host.os {
             return Err(ConfigError::Platform { image, host: host_name });
         }
-        tracing::warn!(%image, host = %host_name, "this image says that it is made for another processor");
+        tracing::warn!(%image, host = %host_name, "this image was built for another architecture");
         Ok(())
     }
 

@@ -7,8 +7,8 @@ pub(crate) enum DocumentKind {
     Index,
 }
 
-const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
-const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
+pub(crate) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
+pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const DOCKER_MANIFEST: &str = "application/vnd.docker.distribution.manifest.v2+json";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
 
@@ -35,6 +35,11 @@ pub(crate) fn document(media_type: &str) -> Option<DocumentKind> {
 
 pub(crate) fn is_layer(media_type: &str) -> bool {
     LAYERS.iter().any(|start| media_type.starts_with(start)) && !media_type.contains("encrypted")
+}
+
+/// Whether a layer is downloaded from its vendor rather than from the registry, as Windows base layers are.
+pub(crate) fn is_foreign_layer(media_type: &str) -> bool {
+    media_type.contains(".nondistributable.") || media_type.contains(".foreign.")
 }
 
 /// Whether a blob with this type may be an image configuration. Generic types are accepted, because some images have a

@@ -1,6 +1,8 @@
 //! Parses and checks manifests, indexes and image configurations.
 //!
-//! The parser is our own, because `oci-spec` accepts documents of mixed type.
+//! `oci-spec` parses manifests and indexes. A first pass checks what it doesn't: that a document has exactly one type
+//! (CVE-2021-41190), and that its lists are within the limits. Configurations have a parser of their own, because
+//! `oci_spec::image::ImageConfiguration` rejects forms that real images have.
 
 mod config;
 mod document;
@@ -15,5 +17,5 @@ pub use history::HistoryEntry;
 pub(crate) use config::ConfigFile;
 pub(crate) use document::{Descriptor, Document, Manifest};
 pub(crate) use history::ConfigMetadata;
-pub(crate) use media::{ACCEPT, essence, is_generic};
+pub(crate) use media::{ACCEPT, OCI_INDEX, OCI_MANIFEST, essence, is_config, is_foreign_layer, is_generic};
 pub(crate) use platform::Platform;

@@ -68,9 +68,7 @@ pub enum PullError {
         source: Arc<LayerError>,
     },
     /// The whole pull took too long.
-    #[error(
-        "cannot pull {name} within {seconds} s; what came of its layers is kept, so pulling it again goes on from there"
-    )]
+    #[error("cannot pull {name} within {seconds} s; partial downloads are kept, so the next pull resumes")]
     TimedOut { name: String, seconds: u64 },
     /// The store can't be read or written.
     #[error("cannot pull {name}")]
@@ -122,10 +120,10 @@ pub enum LayerError {
     #[error(transparent)]
     Store(#[from] StoreError),
     /// The unpacker panicked.
-    #[error("it made the unpacker fail in a way that it should not; please report it")]
+    #[error("the unpacker panicked; please report this bug")]
     Panicked,
     /// A later stage stopped; its own error is reported.
-    #[error("it was given up")]
+    #[error("it was aborted")]
     Aborted,
 }
 

@@ -34,7 +34,8 @@ pub(super) fn inflate(blob: &mut BlobReader, pool: &Pool, sink: Sink<'_>) -> Res
     }
     drop(unpacked);
     if !blob.fill_buf().map_err(|_| LayerError::Aborted)?.is_empty() {
-        let trailing = io::Error::new(io::ErrorKind::InvalidData, "something follows the compressed stream");
+        let trailing =
+            io::Error::new(io::ErrorKind::InvalidData, "trailing data after the compressed stream");
         return Err(LayerError::Decompress(trailing));
     }
     Ok(())

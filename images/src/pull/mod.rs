@@ -24,7 +24,7 @@ use tokio::sync::mpsc;
 
 use crate::fence::Fence;
 use crate::local::host_files::AllowedDirs;
-use crate::local::{ArchiveError, ArchiveSource, DecompressOptions, FileIdentity, LayoutSource};
+use crate::local::{ArchiveSource, DecompressOptions, FileIdentity, LayoutSource, LocalError};
 use crate::progress::{Fanout, LayerEvent, Progress};
 use crate::reference::{ArchiveRef, ImageName};
 use crate::registry::DockerConfig;
@@ -44,7 +44,7 @@ pub struct PullOptions {
     pub force: bool,
     /// Logins for this pull only, in the form of Docker's `config.json` (Mesos: `Image.Docker.config`). They take
     /// precedence over those of the store; credential helpers named in it are not run. An image that a registry gave
-    /// for such a login is served from the store only to pulls with the same logins; other pulls must be authorized by
+    /// for such a login is served from the store only to pulls with the same credentialss; other pulls must be authorized by
     /// the registry again.
     pub secret: Option<DockerConfig>,
     /// Limits the addresses of registries that the operator hasn't configured, also if the image is in the store.
@@ -160,7 +160,7 @@ async fn open_archive(
     pull: &Pull,
     archive: &ArchiveRef,
     known: Option<FileIdentity>,
-) -> Result<Option<ArchiveSource>, ArchiveError> {
+) -> Result<Option<ArchiveSource>, LocalError> {
     let dirs = pull.allowed_dirs();
     let (archive, store) = (archive.clone(), pull.store.clone());
     blocking(move || {

@@ -63,7 +63,7 @@ impl Drop for Chunk {
 }
 
 fn aborted() -> io::Error {
-    io::Error::new(io::ErrorKind::BrokenPipe, "the stage before gave up")
+    io::Error::new(io::ErrorKind::BrokenPipe, "the previous stage failed")
 }
 
 /// Reads compressed bytes and hashes them: first those saved by an earlier pull, then those from the network.

@@ -35,7 +35,7 @@ impl LayoutRef {
             return Err(NAME_RULE);
         }
         if !Path::new(dir).is_absolute() || dir.contains('\0') {
-            return Err("oci: wants an absolute path, as in oci:/srv/images/busybox:1.36");
+            return Err("oci: requires an absolute path, as in oci:/srv/images/busybox:1.36");
         }
         Ok(Self { dir: dir.into(), tag: tag.map(str::to_owned) })
     }
@@ -86,7 +86,7 @@ impl ArchiveRef {
             None => (text, None),
         };
         if !Path::new(file).is_absolute() || file.contains('\0') {
-            return Err("an archive wants an absolute path, as in docker-archive:/srv/busybox.tar");
+            return Err("an archive requires an absolute path, as in docker-archive:/srv/busybox.tar");
         }
         let usable =
             |image: &str| is_tag(image) || canonical(image).is_some() || (is_layout && is_ref_name(image));

@@ -34,6 +34,9 @@ pub(crate) fn challenges(line: &str) -> usize {
     parse(line).len()
 }
 
+/// RFC 9110 allows these around `=`, too.
+const BLANKS: [char; 2] = [' ', '\t'];
+
 type Parameters = BTreeMap<String, String>;
 
 /// `scheme key=value, key="quoted \" value", scheme …`
@@ -41,11 +44,11 @@ fn parse(line: &str) -> Vec<(String, Parameters)> {
     let mut found: Vec<(String, Parameters)> = Vec::new();
     let mut rest = line.trim_start_matches([' ', ',']);
     while !rest.is_empty() {
-        let word = rest.find([' ', '=', ',']).unwrap_or(rest.len());
+        let word = rest.find([' ', '\t', '=', ',']).unwrap_or(rest.len());
         let (name, after) = (rest[..word].to_ascii_lowercase(), &rest[word..]);
-        match after.strip_prefix('=') {
+        match after.trim_start_matches(BLANKS).strip_prefix('=') {
             Some(value) => {
-                let (value, next) = take_value(value);
+                let (value, next) = take_value(value.trim_start_matches(BLANKS));
                 if let Some((_, parameters)) = found.last_mut() {
                     parameters.entry(name).or_insert(value);
                 }
@@ -63,7 +66,7 @@ fn parse(line: &str) -> Vec<(String, Parameters)> {
 
 fn take_value(text: &str) -> (String, &str) {
     let Some(quoted) = text.strip_prefix('"') else {
-        let end = text.find([',', ' ']).unwrap_or(text.len());
+        let end = text.find([',', ' ', '\t']).unwrap_or(text.len());
         return (text[..end].to_owned(), &text[end..]);
     };
     let mut value = String::new();
@@ -81,13 +84,13 @@ fn take_value(text: &str) -> (String, &str) {
 /// The URL of a registry's token service, and whether it may receive the login: only the registry's own host and known
 /// or listed token services may (CVE-2020-15157 and similar). Others are requested without a login.
 pub(super) fn token_service(peer: &RegistryHost, realm: &str) -> Result<(Url, bool), &'static str> {
-    let url = Url::parse(realm).map_err(|_| "it is no URL")?;
+    let url = Url::parse(realm).map_err(|_| "it is not a valid URL")?;
     let (own, host) = (peer.base.host_str(), url.host_str());
     if host.is_none() {
-        return Err("it is no URL");
+        return Err("it is not a valid URL");
     }
     if !url.username().is_empty() || url.password().is_some() {
-        return Err("the address of its token service carries a login");
+        return Err("the URL of its token service contains credentials");
     }
     let known = |pair: &(&str, &str)| own == Some(pair.0) && host == Some(pair.1);
     let listed = || peer.token_services.iter().any(|service| host == Some(service.as_str()));
@@ -124,6 +127,9 @@ mod tests {
         assert_eq!(of(&[r#"bearer realm=https://a/t"#]), bearer("https://a/t", None));
         assert_eq!(of(&["Basic realm=\"r\"", r#"Bearer realm="u\"v""#]), bearer("u\"v", None));
         assert_eq!(of(&[r#"Basic realm="r", Bearer realm="x", service="y""#]), bearer("x", Some("y")));
+        for blanks in [r#"Bearer realm = "x", service = "y""#, "Bearer\trealm\t=x\t, service= y"] {
+            assert_eq!(of(&[blanks]), bearer("x", Some("y")), "{blanks}");
+        }
         assert_eq!(of(&["Basic"]), Some(Challenge::Basic));
         assert_eq!(of(&["Bearer"]), None);
         assert_eq!(of(&["Negotiate abc=="]), None);

@@ -57,7 +57,7 @@ impl Backoff {
 
 /// Reports the pause and sleeps.
 pub(super) async fn sleep(pause: Duration, why: &str, waiting: &RetryListener) {
-    tracing::debug!(%why, ?pause, "asking again");
+    tracing::debug!(%why, ?pause, "retrying");
     waiting(why, pause);
     tokio::time::sleep(pause).await;
 }

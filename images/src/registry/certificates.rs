@@ -33,7 +33,7 @@ pub(crate) struct CertificateFiles {
 /// Certificates for one registry.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Certificates {
-    authorities: Vec<CertificateDer<'static>>,
+    pub(super) authorities: Vec<CertificateDer<'static>>,
     /// Client certificate with its chain, and its key.
     client: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
 }

@@ -6,24 +6,26 @@ use std::sync::atomic::AtomicBool;
 use reqwest::{Method, StatusCode};
 
 use super::blob::RegistryBody;
+use super::certificates::CertificateFiles;
 use super::endpoint::Endpoint;
 use super::error::RegistryError;
 use super::host::{RegistryHost, TrustedHosts};
 use super::http::Http;
 use super::mirrors::Mirrors;
-use super::token::TokenCache;
+use super::token::{Access, TokenCache};
 use crate::digest::Digest;
 use crate::fence::Fence;
 use crate::manifest::Descriptor;
-use crate::reference::RegistryRef;
+use crate::reference::{RegistryRef, canonical_registry};
 use crate::source::{BlobSource, FetchOptions, Origin, RawDocument, RetryListener, SourceError};
+use crate::store::StoreConfig;
 
 /// State shared by all registries of one store.
 pub(crate) struct Registries {
-    pub(crate) http: Arc<Http>,
+    http: Arc<Http>,
     pub(crate) tokens: Arc<TokenCache>,
-    pub(crate) trust: TrustedHosts,
-    pub(crate) mirrors: Mirrors,
+    trust: TrustedHosts,
+    mirrors: Mirrors,
     /// The registry of names without one, in its canonical form.
     pub(crate) default: String,
 }
@@ -39,6 +41,22 @@ pub(crate) struct RegistrySource {
 }
 
 impl Registries {
+    pub(crate) fn new(config: StoreConfig, access: Access) -> Self {
+        let config = config.with_plain_default();
+        let certificates =
+            CertificateFiles { dir: config.registry_certs_dir, authorities: config.registry_ca_file };
+        Self {
+            http: Arc::new(Http::new(config.limits, certificates)),
+            tokens: Arc::new(TokenCache::new(config.docker_config, access)),
+            trust: TrustedHosts {
+                insecure: config.insecure_registries,
+                token_services: config.token_services,
+            },
+            mirrors: config.mirrors,
+            default: canonical_registry(&config.default_registry),
+        }
+    }
+
     /// The source for one image. `tokens` are set if the pull has logins of its own. The fence doesn't apply to
     /// servers that the operator has configured.
     pub(crate) fn source(

@@ -19,6 +19,8 @@ use crate::manifest::ACCEPT;
 use crate::reference::RegistryRef;
 use crate::source::{FetchOptions, RawDocument, RetryListener};
 
+/// The path at which a registry states how to authenticate.
+pub(super) const API_ROOT: &str = "/v2/";
 /// The header with the digest of a manifest.
 const DIGEST_HEADER: &str = "docker-content-digest";
 /// Retries of a mirror; the next one is tried soon.
@@ -55,7 +57,8 @@ impl Endpoint {
         if self.is_mirror { backoff.at_most(MIRROR_RETRIES) } else { backoff }
     }
 
-    /// Sends a request for a path below `/v2/<repository>/`, with the authorization that the registry requires.
+    /// Sends a request for [`API_ROOT`] or a path below `/v2/<repository>/`, with the authorization that the registry
+    /// requires.
     pub(super) async fn request(
         &self,
         method: Method,
@@ -66,7 +69,10 @@ impl Endpoint {
     ) -> Result<Response, RegistryError> {
         let accept = path.starts_with("manifests/").then_some(ACCEPT);
         let has_digest = path.starts_with("blobs/sha");
-        let path = format!("v2/{}/{path}", self.reference.repository);
+        let path = match path {
+            API_ROOT => path.to_owned(),
+            _ => format!("v2/{}/{path}", self.reference.repository),
+        };
         let authorization = self.tokens.cached_header(&self.reference).await;
         let (from, waiting) = (start.from, start.waiting.clone());
         let url = self.url(&path).await?;
@@ -81,7 +87,7 @@ impl Endpoint {
             let scheme = if request.url.scheme() == "https" { "https" } else { "http" };
             self.http.clients.remember(&self.peer, scheme);
         }
-        self.log_in(request, response, backoff).await
+        self.authenticate(request, response, backoff).await
     }
 
     async fn url(&self, path: &str) -> Result<Url, RegistryError> {
@@ -100,7 +106,7 @@ impl Endpoint {
 
     /// Gets the authorization that the registry requires and repeats the request. If a login that worked before is
     /// refused, it may have expired: it is looked up once more, even if the response has no challenge.
-    async fn log_in(
+    async fn authenticate(
         &self,
         mut request: HttpRequest,
         first: Response,
@@ -147,7 +153,7 @@ impl Endpoint {
         Ok(response)
     }
 
-    fn unauthorized(&self, status: StatusCode, tried: Option<&str>) -> RegistryError {
+    pub(super) fn unauthorized(&self, status: StatusCode, tried: Option<&str>) -> RegistryError {
         RegistryError::Unauthorized {
             registry: self.peer.registry.clone(),
             repository: self.reference.repository.clone(),
@@ -249,7 +255,7 @@ impl Endpoint {
             _ => {
                 let later = retry_after(&response);
                 let body = self.http.read(&self.peer, &what, response, 64 << 10).await.unwrap_or_default();
-                let later = later.map(|time| format!("; it asks to come back in {} s", time.as_secs()));
+                let later = later.map(|time| format!("; it asks to retry in {} s", time.as_secs()));
                 let detail = error_message(&body) + &later.unwrap_or_default();
                 RegistryError::Status { registry, what, status, detail }
             }

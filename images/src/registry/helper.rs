@@ -62,8 +62,8 @@ async fn run(program: &OsStr, registry: &str, time: Duration) -> Result<Option<C
             kill_group(group);
             return Err(match other {
                 Err(_) => format!("it did not answer within {} s", time.as_secs_f32()),
-                Ok(Err(error)) => format!("it could not be talked to ({error})"),
-                Ok(Ok(_)) => format!("it says more than {MAX_OUTPUT} bytes"),
+                Ok(Err(error)) => format!("communication with it failed ({error})"),
+                Ok(Ok(_)) => format!("its output exceeds {MAX_OUTPUT} bytes"),
             });
         }
     };
@@ -168,7 +168,7 @@ mod tests {
             ("echo s3cret; exit 3", "it failed"),
             ("echo s3cret", "not JSON"),
             (HANGING, "did not answer within 1 s"),
-            ("while :; do echo s3cret; done", "says more than 65536 bytes"),
+            ("while :; do echo s3cret; done", "exceeds 65536 bytes"),
             ("kill -9 $$", "it failed"),
         ];
         for (script, expected) in hostile {

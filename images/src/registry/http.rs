@@ -150,7 +150,11 @@ impl Http {
             let response = self.send_once(peer, request, builder).await?;
             match redirect_target(peer, &url, &response)? {
                 Some(next) if request.form.is_some() => {
-                    return Err(refused(peer, &next, "what is sent to a token service is sent nowhere else"));
+                    return Err(refused(
+                        peer,
+                        &next,
+                        "a token request with credentials must not be redirected",
+                    ));
                 }
                 Some(next) => url = next,
                 None => return Ok(response),
@@ -240,9 +244,9 @@ fn redirect_target(
     response: &Response,
 ) -> Result<Option<Url>, RegistryError> {
     let Some(next) = next_url(url, response) else { return Ok(None) };
-    let next = next.ok_or_else(|| refused(peer, url, "it redirects without saying where to"))?;
+    let next = next.ok_or_else(|| refused(peer, url, "the redirect has no valid Location header"))?;
     if !next.username().is_empty() || next.password().is_some() {
-        return Err(refused(peer, &next, "the redirect carries a login"));
+        return Err(refused(peer, &next, "the redirect URL contains credentials"));
     }
     Ok(Some(next))
 }

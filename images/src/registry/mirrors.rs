@@ -24,7 +24,7 @@ pub(super) struct Mirror {
 
 /// Why a list of mirrors can't be parsed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{part:?} is no registry=mirror,mirror: {reason}")]
+#[error("{part:?} is not of the form registry=mirror,mirror: {reason}")]
 pub struct MirrorsError {
     part: String,
     reason: &'static str,

@@ -1,6 +1,6 @@
 //! Client for registries with the distribution protocol (`/v2/`), protected against hostile ones.
 //!
-//! It is built on `reqwest`. ARCHITECTURE.md says why it doesn't use `oci-client`.
+//! Pulls are built on `reqwest`; ARCHITECTURE.md says why. Pushes and tag lists use `oci-client`, in `repository.rs`.
 
 mod auth;
 mod backoff;
@@ -19,20 +19,22 @@ mod helper;
 mod host;
 mod http;
 mod mirrors;
+mod repository;
 mod token;
 mod verifier;
 
 pub use docker_config::{DockerConfig, DockerConfigError};
 pub use error::RegistryError;
 pub use mirrors::{Mirrors, MirrorsError};
+pub use repository::list_tags;
 
 pub(crate) use auth::challenges;
 pub(crate) use backoff::{Backoff, RETRY_RESET_BYTES, SLOW_FAILURE_COST};
 pub(crate) use blob::is_rest;
-pub(crate) use certificates::{CERTS_DIR, CertificateFiles};
+pub(crate) use certificates::CERTS_DIR;
 pub(crate) use client::Registries;
 pub(crate) use guard::{GuardedResolver, ip_literal, is_forbidden, is_loopback_host};
-pub(crate) use host::TrustedHosts;
-pub(crate) use http::{Http, RateWindow, is_temporary, next_url, retry_after};
-pub(crate) use token::TokenCache;
+pub(crate) use http::{RateWindow, is_temporary, next_url, retry_after};
+pub(crate) use repository::Repository;
+pub(crate) use token::Access;
 pub(crate) use verifier::config as tls_config;

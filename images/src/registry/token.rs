@@ -37,11 +37,20 @@ impl CachedToken {
     }
 }
 
+/// What a token must allow.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Access {
+    #[default]
+    Pull,
+    Push,
+}
+
 type Slot = Arc<tokio::sync::Mutex<Option<CachedToken>>>;
 
-/// Authorizations by registry and repository, shared by all pulls with the same logins.
+/// Authorizations by registry and repository, shared by all pulls with the same credentialss.
 #[derive(Default)]
 pub(crate) struct TokenCache {
+    access: Access,
     /// Logins of a single pull; they take precedence over the operator's.
     secret: Option<DockerConfig>,
     /// The operator's logins, as last read.
@@ -72,8 +81,8 @@ impl TokenResponse {
 }
 
 impl TokenCache {
-    pub(crate) fn new(docker_config: Option<DockerConfig>) -> Self {
-        Self { docker_config: Mutex::new(docker_config), ..Self::default() }
+    pub(crate) fn new(docker_config: Option<DockerConfig>, access: Access) -> Self {
+        Self { access, docker_config: Mutex::new(docker_config), ..Self::default() }
     }
 
     fn docker_config(&self) -> Option<DockerConfig> {
@@ -138,8 +147,7 @@ impl TokenCache {
             (_, Some(token @ Credential::RegistryToken(_))) => token.header().map(CachedToken::for_a_day),
             (Challenge::Basic, credential) => credential.and_then(|c| c.header()).map(CachedToken::for_a_day),
             (Challenge::Bearer { realm, service }, credential) => {
-                let service = (realm.as_str(), service.as_deref());
-                Some(request.token(service, credential, &self.without_login, backoff).await?)
+                Some(request.token(self, realm, service.as_deref(), credential, backoff).await?)
             }
         };
         // If this login was refused already, don't try it again.
@@ -156,8 +164,10 @@ impl TokenCache {
             return without_login_hint(registry, &host);
         }
         let docker_config = self.docker_config();
-        let wrong =
-            |whose: &str| format!("the login for {registry} in {whose} is wrong or lacks the right to pull");
+        let action = if self.access == Access::Push { "push" } else { "pull" };
+        let wrong = |whose: &str| {
+            format!("the credentials for {registry} in {whose} are wrong or lack the right to {action}")
+        };
         let found = [&self.secret, &docker_config].into_iter().flatten().find_map(|c| c.stored(of));
         if matches!(found, Some(Credential::IdentityToken(_))) {
             return format!(
@@ -180,7 +190,7 @@ impl TokenCache {
 /// Advice for a user whose login was not sent to a token service.
 fn without_login_hint(registry: &str, host: &str) -> String {
     format!(
-        "its token service {host} is on another host and was asked without the login; if it may have the login, list \
+        "its token service {host} is on another host and was contacted without credentials; to allow it to receive them, list \
          {registry}={host} in --registry_token_services"
     )
 }
@@ -213,9 +223,10 @@ impl AuthRequest<'_> {
     /// Requests a token that allows pulling this one repository, whatever scope the registry suggests.
     async fn token(
         &self,
-        (realm, service): (&str, Option<&str>),
+        cache: &TokenCache,
+        realm: &str,
+        service: Option<&str>,
         mut credential: Option<Credential>,
-        without_login: &Mutex<HashMap<String, String>>,
         backoff: &mut Backoff,
     ) -> Result<CachedToken, RegistryError> {
         let (url, is_trusted) =
@@ -228,15 +239,15 @@ impl AuthRequest<'_> {
             })?;
         let (registry, host) = (self.peer.registry.clone(), url.host_str().unwrap_or_default().to_owned());
         let login = if !is_trusted && credential.take().is_some() {
-            let hint = format!("without the login: {}", without_login_hint(&registry, &host));
-            without_login.lock().unwrap_or_else(PoisonError::into_inner).insert(registry, host);
+            let hint = format!("without credentials: {}", without_login_hint(&registry, &host));
+            cache.without_login.lock().unwrap_or_else(PoisonError::into_inner).insert(registry, host);
             hint
         } else {
-            without_login.lock().unwrap_or_else(PoisonError::into_inner).remove(&registry);
+            cache.without_login.lock().unwrap_or_else(PoisonError::into_inner).remove(&registry);
             let is_known = credential.is_some();
-            if is_known { "with the login it was given" } else { "without a login" }.to_owned()
+            if is_known { "with the configured credentials" } else { "without credentials" }.to_owned()
         };
-        let request = self.token_request(url, service, credential);
+        let request = self.token_request(url, service, credential, cache.access);
         loop {
             match self.token_once(&request, &login, backoff).await {
                 Err(error) if backoff.wait_for_retry(&error, self.waiting).await => {}
@@ -274,8 +285,10 @@ impl AuthRequest<'_> {
         mut url: Url,
         service: Option<&str>,
         credential: Option<Credential>,
+        access: Access,
     ) -> HttpRequest {
-        let scope = format!("repository:{}:pull", self.of.repository);
+        let actions = if access == Access::Push { "pull,push" } else { "pull" };
+        let scope = format!("repository:{}:{actions}", self.of.repository);
         let service = service.map(|service| ("service", service));
         let pairs = service.into_iter().chain([("scope", scope.as_str())]);
         let (mut method, mut form, mut authorization) = (Method::GET, None, None);
@@ -286,7 +299,10 @@ impl AuthRequest<'_> {
                     ("client_id", "tepui"),
                     ("refresh_token", token.as_str()),
                 ];
-                (method, form) = (Method::POST, Some(urlencoded(pairs.chain(own))));
+                method = Method::POST;
+                form = Some(
+                    form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs.chain(own)).finish(),
+                );
             }
             other => {
                 url.query_pairs_mut().extend_pairs(pairs);
@@ -297,13 +313,6 @@ impl AuthRequest<'_> {
         let (accept, waiting) = (None, self.waiting.clone());
         HttpRequest { method, url, what, accept, authorization, from: 0, form, has_digest: false, waiting }
     }
-}
-
-/// Encodes pairs for a form or a URL's query.
-fn urlencoded<'a>(pairs: impl Iterator<Item = (&'a str, &'a str)>) -> String {
-    let mut url = Url::parse("http://form/").expect("a URL");
-    url.query_pairs_mut().extend_pairs(pairs);
-    url.query().unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]

@@ -18,19 +18,23 @@ pub(crate) fn config() -> ClientConfig {
     CONFIG.get_or_init(|| config_builder(&[]).with_no_client_auth()).clone()
 }
 
-/// Trusts these certificates and those that the host trusts; the latter are read once.
-pub(super) fn config_builder(
-    more: &[CertificateDer<'static>],
-) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+/// The certificates that the host trusts, read once.
+pub(super) fn host_certificates() -> &'static [CertificateDer<'static>] {
     static OF_HOST: OnceLock<Vec<CertificateDer<'static>>> = OnceLock::new();
-    let of_host = OF_HOST.get_or_init(|| {
+    OF_HOST.get_or_init(|| {
         let found = rustls_native_certs::load_native_certs();
         for error in found.errors {
             tracing::warn!(%error, "can't read a certificate that this host trusts");
         }
         found.certs
-    });
-    let verifier = Verifier::new(more.iter().chain(of_host).cloned().collect());
+    })
+}
+
+/// Trusts these certificates and those that the host trusts.
+pub(super) fn config_builder(
+    more: &[CertificateDer<'static>],
+) -> ConfigBuilder<ClientConfig, WantsClientCert> {
+    let verifier = Verifier::new(more.iter().chain(host_certificates()).cloned().collect());
     ClientConfig::builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier))
 }
 

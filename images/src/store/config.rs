@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::limits::Limits;
-use crate::reference::DEFAULT_REGISTRY;
+use crate::reference::{DEFAULT_REGISTRY, ImageName, NameError};
 use crate::registry::{CERTS_DIR, DockerConfig, Mirrors};
 
 /// Configuration of an image store.
@@ -50,8 +50,13 @@ impl StoreConfig {
         }
     }
 
+    /// Parses an image name with this configuration's default registry.
+    pub fn name(&self, text: &str) -> Result<ImageName, NameError> {
+        ImageName::parse(text, &self.clone().with_plain_default().default_registry)
+    }
+
     /// Reduces the default registry to a host if it is a URL.
-    pub(super) fn with_plain_default(mut self) -> Self {
+    pub(crate) fn with_plain_default(mut self) -> Self {
         let given = std::mem::take(&mut self.default_registry);
         let (scheme, rest) = given.split_once("://").unwrap_or(("", &given));
         let host = rest.trim_end_matches('/').to_ascii_lowercase();

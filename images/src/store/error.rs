@@ -28,7 +28,7 @@ pub enum StoreError {
     #[error("there is no image {name} in the store; `tepui image list` shows what is there")]
     NotFound { name: String },
     /// Layers that the removal would delete are in use.
-    #[error("image {name} is in use ({by}); end what uses it first")]
+    #[error("image {name} is in use ({by}); stop what uses it first")]
     InUse {
         name: String,
         /// The root file system or process that uses it.

@@ -4,9 +4,9 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use atomic_file::{AtomicFile, Durability};
 use rustix::fs::{CWD, FlockOperation, Mode, OFlags, RenameFlags};
 use serde::{Deserialize, Serialize};
 
@@ -22,8 +22,6 @@ use crate::unpack::{Inherited, Unpacked};
 pub(super) const SEAL: &str = "seal";
 /// The file beside a layer's `fs` that lists which parts depend on the layers below.
 const INHERITED: &str = "inherited";
-/// Numbers temporary files for seals.
-static SEALS: AtomicU64 = AtomicU64::new(0);
 
 /// The content of `layer.json`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -138,11 +136,11 @@ impl StoreState {
         let (root, locks) = (self.root.clone(), self.sync_locks.clone());
         let spawned = std::thread::Builder::new().name("images-sync".into()).spawn(move || {
             if let Err(error) = seal_all(&root, &locks).and_then(|()| sync_layers(&root, &locks)) {
-                tracing::warn!(%error, "layers not settled on the disk");
+                tracing::warn!(%error, "failed to sync layers to disk");
             }
         });
         if let Err(error) = spawned {
-            tracing::warn!(%error, "no thread to settle layers on the disk");
+            tracing::warn!(%error, "failed to start the thread that syncs layers to disk");
         }
     }
 }
@@ -263,10 +261,7 @@ fn seal(dir: &Path) -> Result<(), StoreError> {
     let seal = super::seal::new_seal(&dir.join("fs")).map_err(std::io::Error::from);
     let sealed = seal.and_then(|seal| {
         // Needs no sync of its own: the layer is synced later, and until then a power failure loses the layer anyway.
-        let count = SEALS.fetch_add(1, Ordering::Relaxed);
-        let temporary = dir.join(format!("{SEAL}.{}-{count}", std::process::id()));
-        fs::write(&temporary, seal)?;
-        fs::rename(&temporary, dir.join(SEAL))
+        AtomicFile::new(&dir.join(SEAL)).durability(Durability::None).write(seal.as_ref())
     });
     match sealed {
         Err(error) if dir.join("fs").exists() => Err(failed(error)),

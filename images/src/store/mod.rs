@@ -64,7 +64,7 @@ use crate::local::FileIdentity;
 use crate::progress::Progress;
 use crate::pull::{InFlightPulls, PullError, PullOptions};
 use crate::reference::{ImageName, NameError};
-use crate::registry::{CertificateFiles, Http, Registries, TokenCache, TrustedHosts};
+use crate::registry::{Access, Registries};
 use crate::snapshot::{Inheritance, OverlaySnapshotter, Snapshot, Snapshotter};
 
 /// An image store on this host. Cheap to clone; several processes may open the same store.
@@ -77,7 +77,6 @@ pub struct ImageStore {
 pub(crate) struct StoreState {
     pub(crate) root: Root,
     pub(crate) limits: Limits,
-    pub(crate) default_registry: String,
     pub(crate) local_dirs: Option<Vec<PathBuf>>,
     pub(crate) registries: Registries,
     pub(crate) flights: InFlightPulls,
@@ -111,7 +110,6 @@ impl ImageStore {
     }
 
     fn open_blocking(config: StoreConfig) -> Result<Self, StoreError> {
-        let config = config.with_plain_default();
         let root = Root::open(&config.root)?;
         let (staging, fingerprint_key) = {
             let _locked = root.lock()?;
@@ -120,27 +118,15 @@ impl ImageStore {
             partial::sweep(&root, partial::MAX_PARTIAL_AGE, false)?;
             (staging, names::fingerprint_key(&root)?)
         };
-        let trust =
-            TrustedHosts { insecure: config.insecure_registries, token_services: config.token_services };
-        let certificates =
-            CertificateFiles { dir: config.registry_certs_dir, authorities: config.registry_ca_file };
-        let registries = Registries {
-            http: Arc::new(Http::new(config.limits.clone(), certificates)),
-            tokens: Arc::new(TokenCache::new(config.docker_config)),
-            trust,
-            mirrors: config.mirrors,
-            default: crate::reference::canonical_registry(&config.default_registry),
-        };
         let state = StoreState {
             flights: InFlightPulls::default(),
             leases: Leases::default(),
             sync_locks: Arc::default(),
             inheritances: Mutex::default(),
             known_archives: Mutex::default(),
-            registries,
-            limits: config.limits,
-            default_registry: config.default_registry,
-            local_dirs: config.local_dirs,
+            limits: config.limits.clone(),
+            local_dirs: config.local_dirs.clone(),
+            registries: Registries::new(config, Access::Pull),
             staging,
             fingerprint_key,
             root,
@@ -151,7 +137,7 @@ impl ImageStore {
 
     /// Parses an image name with this store's default registry.
     pub fn name(&self, text: &str) -> Result<ImageName, NameError> {
-        ImageName::parse(text, &self.state.default_registry)
+        ImageName::parse(text, &self.state.registries.default)
     }
 
     /// Makes sure that the image is in the store. An image that is already there needs no request, unless

@@ -85,7 +85,7 @@ impl StoreState {
     pub(crate) fn fingerprint(&self, secret: &DockerConfig) -> LoginFingerprint {
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &self.fingerprint_key);
         let tag = ring::hmac::sign(&key, &secret.identity());
-        LoginFingerprint(tag.as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
+        LoginFingerprint(hex::encode(tag))
     }
 
     /// When the name was last pulled or used, in seconds since 1970.
@@ -102,7 +102,7 @@ impl StoreState {
         let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
         let times = Timestamps { last_access: now, last_modification: now };
         if let Err(error) = rustix::fs::utimensat(CWD, &path, &times, AtFlags::empty()) {
-            tracing::debug!(path = %path.display(), %error, "the time of use is not remembered");
+            tracing::debug!(path = %path.display(), %error, "failed to record the time of last use");
         }
     }
 

@@ -39,7 +39,7 @@ impl StoreState {
         match open(&path, size) {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "the blob is not kept for a later try");
+                tracing::warn!(path = %path.display(), %error, "failed to save the partial blob for resuming");
                 None
             }
         }
@@ -48,7 +48,7 @@ impl StoreState {
     /// Removes the partial blob, because it is complete or wrong.
     pub(crate) fn forget_partial(&self, digest: &Digest) {
         if let Err(error) = files::remove_file(&self.root.by_digest("partial", digest)) {
-            tracing::warn!(%error, "a part of a blob stays behind; pruning removes it");
+            tracing::warn!(%error, "failed to remove a partial blob; pruning removes it");
         }
     }
 }
@@ -114,7 +114,7 @@ impl Partial {
     pub(crate) fn append(&mut self, bytes: &[u8]) {
         let Some(file) = &mut self.file else { return };
         if let Err(error) = file.write_all(bytes) {
-            tracing::debug!(path = %self.path.display(), %error, "the blob is not kept for a later try");
+            tracing::debug!(path = %self.path.display(), %error, "failed to save the partial blob for resuming");
             self.file = None;
             let _ = fs::remove_file(&self.path);
         }

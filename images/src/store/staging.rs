@@ -152,7 +152,7 @@ impl StagedLayer {
 impl Drop for StagedLayer {
     fn drop(&mut self) {
         if let Err(error) = crate::tree::remove_tree(&self.dir) {
-            tracing::warn!(dir = %self.dir.display(), %error, "half-made layer not removed; the next start will");
+            tracing::warn!(dir = %self.dir.display(), %error, "incomplete layer not removed; the next start will");
         }
     }
 }

@@ -40,7 +40,7 @@ pub fn unpack_files(
         let length = archive.metadata().map_err(UnpackError::Read)?.len();
         let whole = FileSection { file: archive, at: 0, left: length, is_cancelled };
         let unpacker = Unpacker::new(Dirs::beneath(open_root(into)?)?, limits);
-        if zip::is_zip(archive).map_err(UnpackError::Read)? {
+        if zip::is_zip(&whole)? {
             return zip::unpack(&whole, unpacker);
         }
         let tar = Compression::at(archive, 0)
@@ -59,7 +59,7 @@ pub fn unpack_gzip(
     is_cancelled: &dyn Fn() -> bool,
 ) -> Result<u64, UnpackError> {
     if Compression::at(compressed, 0).map_err(UnpackError::Read)? != Compression::Gzip {
-        return Err(UnpackError::malformed("it does not begin as gzip's files do"));
+        return Err(UnpackError::malformed("it is not a gzip file"));
     }
     let left = compressed.metadata().map_err(UnpackError::Read)?.len();
     let whole = FileSection { file: compressed, at: 0, left, is_cancelled };

@@ -20,12 +20,12 @@ pub(super) fn set(file: impl AsFd, entry: &Entry, name: &EntryPath) -> Result<()
     let failed = |operation| move |e: Errno| UnpackError::write(operation, &name.display(), e);
     let file = file.as_fd();
     let (uid, gid) = owner(entry.uid, entry.gid);
-    rustix::fs::fchown(file, uid, gid).map_err(failed("give an owner to"))?;
+    rustix::fs::fchown(file, uid, gid).map_err(failed("set the owner of"))?;
     rustix::fs::fchmod(file, Mode::from_raw_mode(entry.mode)).map_err(failed("set the mode of"))?;
     for (key, value) in entry.xattrs.iter().filter(|(key, value)| is_kept(key, value)) {
         match rustix::fs::fsetxattr(file, key.as_slice(), value, XattrFlags::empty()) {
             Err(Errno::OPNOTSUPP) if key.starts_with(b"user.") => {
-                tracing::debug!(path = %name.display(), "the file system takes no user attributes");
+                tracing::debug!(path = %name.display(), "the file system doesn't support user xattrs");
             }
             other => other.map_err(failed("set an extended attribute of"))?,
         }
@@ -78,7 +78,7 @@ pub(super) fn set_by_name(dir: impl AsFd, name: &EntryPath, entry: &Entry) -> Re
     let failed = |operation| move |e: Errno| UnpackError::write(operation, &name.display(), e);
     let (uid, gid) = owner(entry.uid, entry.gid);
     rustix::fs::chownat(&dir, name.last(), uid, gid, AtFlags::SYMLINK_NOFOLLOW)
-        .map_err(failed("give an owner to"))?;
+        .map_err(failed("set the owner of"))?;
     rustix::fs::utimensat(&dir, name.last(), &times(entry.mtime), AtFlags::SYMLINK_NOFOLLOW)
         .map_err(failed("set the time of"))
 }

@@ -134,7 +134,7 @@ impl<R: BufRead> TarStream<R> {
         let mut stored = if kind == Kind::Regular { member_size(stated, pax.size)? } else { 0 };
         let sparse = match pax.sparse {
             Some(_) if kind != Kind::Regular || flag == b'S' => {
-                return Err(UnpackError::refuse(&path, "it is no regular file but has a map of its parts"));
+                return Err(UnpackError::refuse(&path, "it has a sparse map but is not a regular file"));
             }
             Some(sparse) => Some(self.pax_sparse(sparse, &mut stored)?),
             None if flag == b'S' => Some(self.gnu_sparse(header, stored)?),

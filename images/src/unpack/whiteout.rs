@@ -55,7 +55,7 @@ pub(super) fn parse(name: &EntryPath) -> Result<Option<Whiteout<'_>>, UnpackErro
         return Ok(Some(Whiteout::Ignored));
     }
     match name.last().strip_prefix(PREFIX) {
-        Some(b"" | b"." | b"..") => Err(refuse("it is a whiteout of no name")),
+        Some(b"" | b"." | b"..") => Err(refuse("it is a whiteout with an empty name")),
         Some(hidden) => Ok(Some(Whiteout::Name(hidden))),
         None => Ok(None),
     }

@@ -84,7 +84,7 @@ impl Unpacker {
     }
 
     pub(super) fn fifo(&mut self, name: &EntryPath, entry: &Entry) -> Result<(), UnpackError> {
-        let failed = |e: Errno| UnpackError::write("give an owner to", &name.display(), e);
+        let failed = |e: Errno| UnpackError::write("set the owner of", &name.display(), e);
         let parent = self.dirs.open(name.parent())?;
         self.create_replacing(&parent, name, "make the pipe", |parent, last| {
             rustix::fs::mknodat(parent, last, FileType::Fifo, INCOMPLETE_MODE, 0)

@@ -1,11 +1,11 @@
 //! Unpacks zip archives. Members are found by the central directory at the end; from the headers before the members
 //! only the length is used, so that no two readers can see two archives.
 
-use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::os::unix::fs::FileExt as _;
 
 use flate2::{CrcReader, bufread::DeflateDecoder};
+use jiff::civil;
 
 use super::error::UnpackError;
 use super::files::{BUFFER_SIZE, FileSection};
@@ -29,21 +29,31 @@ const IN_ZIP64_FIELD: u64 = 0xffff_ffff;
 /// Systems whose members have Unix attributes.
 const UNIX_SYSTEMS: [u8; 2] = [3, 19];
 
-/// Detects a zip by its first bytes.
-pub(super) fn is_zip(file: &File) -> io::Result<bool> {
-    let mut first = [0; 4];
-    Ok(file.read_at(&mut first, 0)? == first.len() && SIGNATURES.contains(&first))
+/// Detects a zip by its first bytes or, if it has a prefix such as a `#!` line, by an end record that ends the file
+/// exactly. A tar whose last member is a zip doesn't match, because padding follows that member.
+pub(super) fn is_zip(archive: &FileSection<'_>) -> Result<bool, UnpackError> {
+    if SIGNATURES.iter().any(|signature| has_signature(archive, 0, signature)) {
+        return Ok(true);
+    }
+    Ok(EndRecord::find(archive)?.is_some_and(|end| end.ends_file))
 }
 
 pub(super) fn unpack(archive: &FileSection<'_>, mut unpacker: Unpacker) -> Result<Unpacked, UnpackError> {
     let directory = Directory::find(archive)?;
-    let part = FileSection { at: directory.at, left: directory.size, ..*archive };
+    let prefix = directory.prefix(archive);
+    let part = FileSection { at: directory.at + prefix, left: directory.size, ..*archive };
     let mut listing = BufReader::new(part);
     for _ in 0..directory.members {
-        let member = Member::read(&mut listing)?;
+        let mut member = Member::read(&mut listing)?;
+        member.header_at = member.header_at.saturating_add(prefix);
         member.unpack(archive, &mut unpacker)?;
     }
     unpacker.finish()
+}
+
+fn has_signature(archive: &FileSection<'_>, at: u64, signature: &[u8; 4]) -> bool {
+    let mut found = [0; 4];
+    archive.file.read_exact_at(&mut found, at).is_ok() && found == *signature
 }
 
 fn read_error(error: io::Error) -> UnpackError {
@@ -64,36 +74,54 @@ fn field<const N: usize>(bytes: &[u8], at: usize) -> u64 {
     number::<N>(bytes, at).unwrap_or_default()
 }
 
+/// The last end record of a file.
+struct EndRecord {
+    at: u64,
+    fields: Vec<u8>,
+    /// Whether nothing follows its comment.
+    ends_file: bool,
+}
+
+impl EndRecord {
+    fn find(archive: &FileSection<'_>) -> Result<Option<Self>, UnpackError> {
+        let size = archive.left.min((END_SIZE + 0xffff) as u64);
+        let begin = archive.left - size;
+        let mut tail = vec![0; usize::try_from(size).unwrap_or_default()];
+        archive.file.read_exact_at(&mut tail, begin).map_err(read_error)?;
+        let end_of = |at: usize| at + END_SIZE + field::<2>(&tail, at + 20) as usize;
+        let is_record = |at: &usize| tail[*at..].starts_with(b"PK\x05\x06") && end_of(*at) <= tail.len();
+        Ok((0..tail.len()).rev().find(is_record).map(|at| Self {
+            at: begin + at as u64,
+            fields: tail[at..at + END_SIZE].to_vec(),
+            ends_file: end_of(at) == tail.len(),
+        }))
+    }
+}
+
 /// Location of the central directory.
 struct Directory {
+    /// The offset that the archive states.
     at: u64,
     size: u64,
     members: u64,
+    /// The actual offset of the record that follows the directory.
+    end: u64,
 }
 
 impl Directory {
     fn find(archive: &FileSection<'_>) -> Result<Self, UnpackError> {
-        let length = archive.left;
-        let tail = length.min((END_SIZE + 0xffff) as u64);
-        let mut last = vec![0; usize::try_from(tail).unwrap_or_default()];
-        let begin = length - tail;
-        archive.file.read_exact_at(&mut last, begin).map_err(read_error)?;
-        let is_end = |at: &usize| {
-            let comment = field::<2>(&last, at + 20);
-            last[*at..].starts_with(b"PK\x05\x06") && at + END_SIZE + comment as usize <= last.len()
-        };
-        let at = (0..=last.len().saturating_sub(END_SIZE)).rev().find(is_end);
-        let at = at.ok_or_else(|| UnpackError::malformed("the directory at its end is missing"))?;
-        let end = &last[at..];
-        if !matches!(field::<2>(end, 4), 0 | 0xffff) {
-            return Err(UnpackError::malformed("it is a part of an archive that was split"));
+        let record = EndRecord::find(archive)?;
+        let EndRecord { at: end, fields, .. } =
+            record.ok_or_else(|| UnpackError::malformed("its central directory is missing"))?;
+        if !matches!(field::<2>(&fields, 4), 0 | 0xffff) {
+            return Err(UnpackError::malformed("split archives are not supported"));
         }
-        match Self::read_zip64(archive, begin + at as u64)? {
-            Some(zip64) => Ok(zip64),
-            None => {
-                Ok(Self { at: field::<4>(end, 16), size: field::<4>(end, 12), members: field::<2>(end, 10) })
-            }
-        }
+        Ok(Self::read_zip64(archive, end)?.unwrap_or(Self {
+            at: field::<4>(&fields, 16),
+            size: field::<4>(&fields, 12),
+            members: field::<2>(&fields, 10),
+            end,
+        }))
     }
 
     /// Reads the Zip64 record, which precedes the usual end record if there is one.
@@ -104,16 +132,24 @@ impl Directory {
         if !locator.starts_with(b"PK\x06\x07") {
             return Ok(None);
         }
+        // A prefix invalidates the locator's offset; the record then directly precedes the locator.
+        let candidates = [field::<8>(&locator, 8), at.saturating_sub(END_64_SIZE as u64)];
+        let end = candidates.into_iter().find(|at| has_signature(archive, *at, b"PK\x06\x06"));
+        let end = end.ok_or_else(|| UnpackError::malformed("its central directory is missing"))?;
         let mut record = [0; END_64_SIZE];
-        archive.file.read_exact_at(&mut record, field::<8>(&locator, 8)).map_err(read_error)?;
-        if !record.starts_with(b"PK\x06\x06") {
-            return Err(UnpackError::malformed("the directory at its end is missing"));
-        }
+        archive.file.read_exact_at(&mut record, end).map_err(read_error)?;
         Ok(Some(Self {
             at: field::<8>(&record, 48),
             size: field::<8>(&record, 40),
             members: field::<8>(&record, 32),
+            end,
         }))
+    }
+
+    /// Length of a prefix that the offsets don't include, as after `cat launcher app.zip`.
+    fn prefix(&self, archive: &FileSection<'_>) -> u64 {
+        let actual = self.end.checked_sub(self.size).filter(|at| has_signature(archive, *at, b"PK\x01\x02"));
+        actual.map_or(0, |actual| actual.saturating_sub(self.at))
     }
 }
 
@@ -131,7 +167,7 @@ impl Member {
         let mut fixed = [0; ENTRY_SIZE];
         listing.read_exact(&mut fixed).map_err(read_error)?;
         if !fixed.starts_with(b"PK\x01\x02") {
-            return Err(UnpackError::malformed("its directory has something else than members"));
+            return Err(UnpackError::malformed("its central directory is corrupt"));
         }
         let mut part = |at: usize| {
             let mut bytes = vec![0; usize::try_from(field::<2>(&fixed, at)).unwrap_or_default()];
@@ -178,7 +214,7 @@ impl Member {
             12 => Compression::Bzip2.decoder(from).map_err(UnpackError::Read)?,
             93 => Compression::Zstd.decoder(from).map_err(UnpackError::Read)?,
             95 => Compression::Xz.decoder(from).map_err(UnpackError::Read)?,
-            _ => return Err(UnpackError::refuse(&path, "it is packed in a way that is not supported")),
+            _ => return Err(UnpackError::refuse(&path, "its compression method is not supported")),
         };
         let mut content = BufReader::with_capacity(BUFFER_SIZE, CrcReader::new(unpacked));
         if entry.kind == Kind::Symlink {
@@ -263,15 +299,17 @@ fn extended_mtime(extra: &[u8]) -> Option<i64> {
 
 /// The modification time from DOS date and time, which have no time zone.
 fn time(date: u64, time: u64) -> i64 {
-    let bits =
-        |of: u64, at: u32, count: u32| i64::try_from(of >> at & ((1 << count) - 1)).unwrap_or_default();
-    let (year, month, day) =
-        (1980 + bits(date, 9, 7), bits(date, 5, 4).clamp(1, 12), bits(date, 0, 5).max(1));
-    // Days since March of the year 0, so that a leap day is the last day of a year.
-    let (years, months) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let days = years * 365 + years / 4 - years / 100 + years / 400 + (months * 153 + 2) / 5 + day - 1;
-    let seconds = bits(time, 11, 5) * 3600 + bits(time, 5, 6) * 60 + bits(time, 0, 5) * 2;
-    (days - 719_468) * 86_400 + seconds
+    let bits = |of: u64, at: u32, count: u32| i8::try_from(of >> at & ((1 << count) - 1)).unwrap_or_default();
+    // Fields that are out of range carry over, as in unzip, so only the month goes through the calendar.
+    let month = civil::date(1980 + i16::from(bits(date, 9, 7)), bits(date, 5, 4).clamp(1, 12), 1);
+    let days = i64::from(bits(date, 0, 5).max(1)) - 1;
+    let [hours, minutes, seconds] =
+        [bits(time, 11, 5), bits(time, 5, 6), bits(time, 0, 5) * 2].map(i64::from);
+    month.duration_since(civil::date(1970, 1, 1)).as_secs()
+        + days * 86_400
+        + hours * 3600
+        + minutes * 60
+        + seconds
 }
 
 #[cfg(test)]

@@ -109,7 +109,7 @@ async fn failures_are_told_and_temporary_ones_tried_again() {
         (at("/large"), "larger than the 5 bytes", 1),
         (at("/ftp"), "redirects to ftp://files.example.org, which is not followed", 1),
         (at("/loop"), "more than 20 redirects", 21),
-        (at("/nowhere"), "does not say where to", 1),
+        (at("/nowhere"), "no valid Location header", 1),
         ("ftp://files.example.org/f".to_owned(), "begins with ftp:", 0),
         ("http://".to_owned(), "can't be used", 0),
         (format!("http://{deaf}/f"), "can't reach 127.0.0.1:", 0),

@@ -148,6 +148,19 @@ fn of_two_entries_of_one_name_the_last_counts() {
 }
 
 #[test]
+fn a_zip_may_have_a_prefix() {
+    let plain = zip(&[zipped("a", 0o100644, "one"), zipped("b", 0o100644, "two")]);
+    let place = tempfile::tempdir().unwrap();
+    unpack(&[b"#!/usr/bin/env python3\n", &plain[..]].concat(), place.path()).unwrap();
+    assert_eq!(fs::read(place.path().join("b")).unwrap(), b"two");
+
+    // A tar that ends with a zip is still a tar.
+    let place = tempfile::tempdir().unwrap();
+    unpack(&tar(&[Member { data: plain.clone(), ..file("app.zip", "") }]), place.path()).unwrap();
+    assert_eq!(fs::read(place.path().join("app.zip")).unwrap(), plain);
+}
+
+#[test]
 fn bombs_and_broken_zips_are_named() {
     let good = || zipped("f", 0o100644, "content");
     let zeros = vec![0; 2 << 20];
@@ -165,7 +178,7 @@ fn bombs_and_broken_zips_are_named() {
         (zip(&[Zipped { stated: Some(30), ..good() }]), "ends inside a file"),
         (zip(&[Zipped { flags: 1, ..good() }]), "it is encrypted"),
         (zip(&[Zipped { method: 9, ..good() }]), "not supported"),
-        (truncated, "directory at its end is missing"),
+        (truncated, "central directory is missing"),
         (moved, "not where its directory says"),
         (b"<html>Not found</html>".to_vec(), "ends inside a header"),
         (vec![b'x'; 1024], "checksum is wrong"),
@@ -187,7 +200,7 @@ fn a_file_that_gzip_packed_alone() {
     for (bytes, limit, why) in [
         (&bytes[..], 6, "more than 6 bytes"),
         (&bytes[..20], 7, "could not be read"),
-        (b"content", 7, "as gzip's files do"),
+        (b"content", 7, "not a gzip file"),
     ] {
         let error = unpack_gzip(&stored(bytes), &mut into(), limit, &|| false).unwrap_err().to_string();
         assert!(error.contains(why), "{why}: {error}");

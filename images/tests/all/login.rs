@@ -13,7 +13,7 @@ use crate::kit::{config, pull, pull_error};
 /// `user:s3cret`
 const AUTH: &str = "dXNlcjpzM2NyZXQ=";
 /// bcrypt of `s3cret`
-const HTPASSWD: &str = "user:$2y$05$abcdefghijklmnopqrstuuLK7U1u6pVRmL7L1BBM2aS35PSZnDXlK\n";
+pub const HTPASSWD: &str = "user:$2y$05$abcdefghijklmnopqrstuuLK7U1u6pVRmL7L1BBM2aS35PSZnDXlK\n";
 
 async fn store_with(place: &std::path::Path, registry: &str, auth: &str) -> ImageStore {
     let text = format!(r#"{{"auths":{{"{registry}":{{"auth":"{auth}"}}}}}}"#);
@@ -40,10 +40,10 @@ async fn a_real_registry_takes_the_login() {
     assert_eq!(pull(&store, &name).await.unwrap().manifest_digest, image.digest());
     let store = store_with(&place.path().join("2"), &registry.address, "dXNlcjp3cm9uZw==").await;
     let wrong = pull_error(&store, &name).await;
-    assert!(wrong.contains("refuses access to app (401)") && wrong.contains("is wrong"), "{wrong}");
+    assert!(wrong.contains("refuses access to app (401)") && wrong.contains("are wrong"), "{wrong}");
     let store = store_with(&place.path().join("3"), "other.example", AUTH).await;
     let none = pull_error(&store, &name).await;
-    assert!(none.contains("no login") && none.contains("--docker_config"), "{none}");
+    assert!(none.contains("no credentials") && none.contains("--docker_config"), "{none}");
 }
 
 #[tokio::test]
@@ -369,6 +369,6 @@ async fn a_login_that_ran_out_is_looked_up_once_more() {
     let before = server.requests().len();
     store.remove(&store.name(&name).unwrap()).await.unwrap();
     let error = pull_error(&store, &name).await;
-    assert!(error.contains("refuses access to app (403)") && error.contains("is wrong"), "{error}");
+    assert!(error.contains("refuses access to app (403)") && error.contains("are wrong"), "{error}");
     assert!(server.requests().len() - before <= 3);
 }

@@ -41,6 +41,7 @@ mod keep;
 mod labels;
 mod login;
 mod mirrors;
+mod push;
 mod race;
 mod resume;
 mod secrets;

@@ -247,7 +247,7 @@ async fn only_what_may_pass_is_tried_again() {
     assert_eq!((outcome, requests), (Ok(()), 2));
     assert!(time >= Duration::from_secs(3), "manifest, configuration and layer wait a second each: {time:?}");
     let (outcome, requests, _) = tried(Fault::Status(429, "Retry-After: 3600\r\n"), 9).await;
-    assert!(outcome.as_ref().unwrap_err().contains("come back in 3600 s"), "{outcome:?}");
+    assert!(outcome.as_ref().unwrap_err().contains("retry in 3600 s"), "{outcome:?}");
     assert_eq!(requests, 1, "an hour is too long to wait");
 }
 

@@ -115,7 +115,7 @@ async fn a_pull_s_own_login_wins_and_the_operator_s_is_for_everybody() {
     // The operator's login is not used in place of a wrong secret.
     let store = open(&place.path().join("3"), Some(login(&server, A))).await;
     let error = pull_as(&store, &server, Some(login(&server, B))).await.unwrap_err().report();
-    assert!(error.contains("in the secret of this pull is wrong"), "{error}");
+    assert!(error.contains("in the secret of this pull are wrong"), "{error}");
 }
 
 /// A registry that has only the manifest and configuration of an image for anonymous clients, and all of it in `team/`
@@ -188,8 +188,8 @@ async fn child() {
         pull(&store, &name).await.unwrap_or_else(|e| panic!("{what}: {}", e.report()));
     }
     for (what, text, expected) in [
-        ("fails", r#"{"credHelpers":{"REGISTRY":"bad"}}"#, "docker-credential-bad gives no login"),
-        ("knows nothing", r#"{"credsStore":"empty"}"#, "docker-credential-empty knows no login"),
+        ("fails", r#"{"credHelpers":{"REGISTRY":"bad"}}"#, "docker-credential-bad returned no credentials"),
+        ("knows nothing", r#"{"credsStore":"empty"}"#, "docker-credential-empty has no credentials"),
         ("missing", r#"{"credsStore":"nowhere"}"#, "can't be started"),
         ("leads away", r#"{"credsStore":"../good"}"#, "letters, digits"),
     ] {

@@ -76,6 +76,8 @@ fn every_command_has_help_and_a_version() {
         "frameworks list",
         "image",
         "image pull",
+        "image push",
+        "image tags",
         "image list",
         "image inspect",
         "image history",

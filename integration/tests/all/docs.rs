@@ -160,6 +160,8 @@ pub(crate) const COMMANDS: &[&str] = &[
     "quota remove",
     "explain",
     "image pull",
+    "image push",
+    "image tags",
     "image list",
     "image inspect",
     "image history",

@@ -78,7 +78,7 @@ fn a_line_for_each_layer() {
     // Only the digest goes to standard output.
     assert!(result.stdout.starts_with("sha256:") && result.stdout.lines().count() == 1, "{}", result.stdout);
     let again = setup.pull(&[], &name, &[]).wait().expect(0);
-    let there: Vec<String> = layers.iter().map(|layer| format!("layer {layer}: already here")).collect();
+    let there: Vec<String> = layers.iter().map(|layer| format!("layer {layer}: already exists")).collect();
     assert_eq!(
         (again.stderr.lines().collect::<Vec<_>>(), &again.stdout),
         (there.iter().map(String::as_str).collect(), &result.stdout)
@@ -112,7 +112,7 @@ fn progress_bars_on_a_terminal() {
         let part = |bar: &String| bar.contains('/') && !bar.contains("done") && bar.contains("iB");
         bars(&shown, last).into_iter().find(part)
     });
-    assert!(!partly.contains("already here"), "{partly:?}");
+    assert!(!partly.contains("already exists"), "{partly:?}");
     setup.proxy.slow_down(0);
     let result = run.wait().expect(0);
     for layer in &layers {

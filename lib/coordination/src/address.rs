@@ -34,7 +34,7 @@ pub fn without_login(address: &str) -> String {
 
 /// A text that is not a master's address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is no address of a master; expected host:port, such as 127.0.0.1:5050")]
+#[error("'{0}' is not a valid master address; expected host:port, such as 127.0.0.1:5050")]
 pub struct BadAddress(String);
 
 impl std::str::FromStr for HostPort {

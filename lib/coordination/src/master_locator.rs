@@ -37,7 +37,7 @@ impl MasterLocatorError {
         match self {
             MasterLocatorError::Url(why) => why.to_string(),
             MasterLocatorError::Address(_) => {
-                "expected host:port without a login, such as 127.0.0.1:5050".to_owned()
+                "expected host:port without credentials, such as 127.0.0.1:5050".to_owned()
             }
         }
     }

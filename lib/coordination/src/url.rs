@@ -89,7 +89,7 @@ impl FromStr for ZooKeeperUrl {
         for other in urls {
             let other = single(&other)?;
             if (&other.servers, &other.path) != (&url.servers, &url.path) || other.logins.is_empty() {
-                return Err(bad("its lines differ in more than the login"));
+                return Err(bad("its lines differ in more than the credentials"));
             }
             url.logins.extend(other.logins);
         }
@@ -119,7 +119,7 @@ fn single(text: &str) -> Result<ZooKeeperUrl, BadUrl> {
         None => (None, rest),
     };
     if login.is_some_and(|login| login.split_once(':').is_none_or(|(user, _)| user.is_empty())) {
-        return Err(bad("the login has no user, or no password after a colon"));
+        return Err(bad("the credentials must have the form user:password"));
     }
     // Accepts blanks and a trailing comma.
     let hosts = hosts.trim().trim_end_matches([',', ' ']);

@@ -219,7 +219,7 @@ impl MasterLink {
                             self.send(event).await;
                         }
                     }
-                    Ok(None) => return "the master ended the connection".to_owned(),
+                    Ok(None) => return "the master closed the connection".to_owned(),
                     Err(error) => return error_chain(&error),
                 },
                 () = sleep_until(last_event + event_timeout) => {

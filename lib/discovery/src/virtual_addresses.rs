@@ -73,7 +73,7 @@ impl VirtualAddressPoller {
                 () = sleep_until(next) => {
                     let pause = self.update(&mut schedule).await.unwrap_or_else(|why| {
                         if logged.as_ref() != Some(&why) {
-                            tracing::warn!(master = %self.leader, why, "can't get the virtual addresses; known ones stay");
+                            tracing::warn!(master = %self.leader, why, "failed to fetch the VIPs; keeping the known ones");
                             logged = Some(why);
                         }
                         schedule.next_pause()

@@ -99,7 +99,7 @@ impl Authentications {
                 self.logins.retain(|_, (_, since)| now - *since < LOGIN_TIMEOUT);
                 if self.logins.len() >= MAX_LOGINS {
                     return Err(format!(
-                        "more than {MAX_LOGINS} drivers have logged in within {LOGIN_TIMEOUT:?}"
+                        "more than {MAX_LOGINS} drivers have authenticated within {LOGIN_TIMEOUT:?}"
                     ));
                 }
                 self.logins.insert(driver, (login, now));

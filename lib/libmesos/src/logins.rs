@@ -40,14 +40,13 @@ impl Logins {
     pub fn load(path: PathBuf) -> Result<HotReload<Logins>, SecretError> {
         let files = vec![path.clone()];
         let read = move || read_list("credentials", &path).map(|all| Logins::new(&all));
-        HotReload::load("logins for libmesos", move || files.clone(), read)
+        HotReload::load("credentials for libmesos", move || files.clone(), read)
     }
 
     /// Checks the response to a challenge. RFC 2195: the principal, a blank, and the digest in hexadecimal.
     pub fn verify(&self, challenge: &str, response: &str) -> Option<Login> {
         let (principal, digest) = response.rsplit_once(' ')?;
-        let byte = |at: usize| u8::from_str_radix(digest.get(at..at + 2)?, 16).ok();
-        let digest = (0..digest.len()).step_by(2).map(byte).collect::<Option<_>>()?;
+        let digest = hex::decode(digest).ok()?;
         let login = Login { principal: principal.to_owned(), proof: (challenge.to_owned(), digest) };
         self.accepts(&login).then_some(login)
     }
@@ -91,7 +90,7 @@ pub(crate) mod tests {
 
     pub(crate) fn response(principal: &str, secret: &str, challenge: &str) -> String {
         let digest = Key::new_from_slice(secret.as_bytes()).unwrap().chain_update(challenge).finalize();
-        digest.into_bytes().iter().fold(format!("{principal} "), |text, byte| format!("{text}{byte:02x}"))
+        format!("{principal} {}", hex::encode(digest.into_bytes()))
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub fn parse(text: &str) -> Result<Vec<v1::Attribute>, String> {
 }
 
 fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
-    let bad = || format!("'{part}' is no attribute; expected name:value such as rack:r1");
+    let bad = || format!("'{part}' is not a valid attribute; expected name:value such as rack:r1");
     let (name, value) = part.split_once(':').ok_or_else(bad)?;
     let (name, value) = (name.trim(), value.replace([' ', '\t', '\r'], ""));
     if name.is_empty() || value.is_empty() {
@@ -26,7 +26,7 @@ fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
     let mut attribute = v1::Attribute { name: name.to_owned(), ..Default::default() };
     if value.starts_with(['[', '{']) {
         parse_bracketed(&mut attribute, &value).ok_or_else(|| {
-            format!("'{part}' is no attribute; expected ranges such as [1-5,7-9], or a set such as {{a,b}}")
+            format!("'{part}' is not a valid attribute; expected ranges such as [1-5,7-9], or a set such as {{a,b}}")
         })?;
     } else if let Some(number) = number(&value) {
         attribute.set_type(Type::Scalar);
@@ -97,7 +97,7 @@ mod tests {
     #[test]
     fn what_is_no_attribute_is_refused() {
         for bad in ["rack", ":x", "rack:", "a:[1", "a:{x", "a:[5-3]", "a:[]"] {
-            assert!(parse(bad).unwrap_err().contains("is no attribute; expected"), "{bad}");
+            assert!(parse(bad).unwrap_err().contains("is not a valid attribute; expected"), "{bad}");
         }
     }
 }

@@ -6,7 +6,7 @@ use wire::v1;
 
 /// Name of an HTTP client: its address, with the principal of its login if it has one.
 pub fn client_name(principal: Option<&str>, address: IpAddr) -> String {
-    format!("{} at {}", principal.unwrap_or("a client without login"), address.to_canonical())
+    format!("{} at {}", principal.unwrap_or("an unauthenticated client"), address.to_canonical())
 }
 
 /// Name of a scheduler with its principal.
@@ -23,7 +23,7 @@ mod tests {
     fn names_have_the_principal() {
         let address: IpAddr = "::ffff:10.0.0.5".parse().unwrap();
         assert_eq!(client_name(Some("ops"), address), "ops at 10.0.0.5");
-        assert_eq!(client_name(None, address), "a client without login at 10.0.0.5");
+        assert_eq!(client_name(None, address), "an unauthenticated client at 10.0.0.5");
         let mut info = v1::FrameworkInfo { name: "marathon".to_owned(), ..Default::default() };
         assert_eq!(scheduler_name(&info), "scheduler 'marathon'");
         info.principal = Some("ops".to_owned());

@@ -1,5 +1,7 @@
 //! Random number generator for reproducible runs. Deterministic logic may use no other randomness.
 
+use uuid::{Builder, Uuid};
+
 /// Random number generator with a seed (SplitMix64): the same sequence for the same seed on every machine. Not for secrets.
 #[derive(Clone, Debug)]
 pub struct SeededRng(u64);
@@ -53,24 +55,19 @@ impl SeededRng {
 }
 
 /// Sets the version and variant bits of a random UUID.
-pub fn uuid_v4(mut bytes: [u8; 16]) -> [u8; 16] {
-    bytes[6] = (bytes[6] & 0x0f) | 0x40;
-    bytes[8] = (bytes[8] & 0x3f) | 0x80;
-    bytes
+pub fn uuid_v4(bytes: [u8; 16]) -> [u8; 16] {
+    Builder::from_random_bytes(bytes).into_uuid().into_bytes()
 }
 
 /// The usual text form of a UUID: 8-4-4-4-12 lower-case hexadecimal digits.
 pub fn uuid_text(bytes: &[u8; 16]) -> String {
-    let mut text = String::with_capacity(36);
-    for (i, byte) in bytes.iter().enumerate() {
-        if matches!(i, 4 | 6 | 8 | 10) {
-            text.push('-');
-        }
-        for nibble in [byte >> 4, byte & 15] {
-            text.push(char::from_digit(u32::from(nibble), 16).expect("a nibble is below 16"));
-        }
-    }
-    text
+    Uuid::from_bytes_ref(bytes).hyphenated().encode_lower(&mut Uuid::encode_buffer()).to_owned()
+}
+
+/// The inverse of [`uuid_text`]. Other spellings are rejected, because ids are also compared as strings.
+pub fn parse_uuid(text: &str) -> Option<[u8; 16]> {
+    let is_canonical = text.len() == 36 && !text.bytes().any(|byte| byte.is_ascii_uppercase());
+    Uuid::try_parse(text).ok().filter(|_| is_canonical).map(Uuid::into_bytes)
 }
 
 #[cfg(test)]
@@ -90,5 +87,9 @@ mod tests {
         assert_eq!(text.len(), 36);
         assert_eq!(&text[14..15], "4");
         assert!("89ab".contains(&text[19..20]));
+        assert_eq!(parse_uuid(&text), Some(SeededRng::new(1).uuid()));
+        for other in [text.to_uppercase(), text.replace('-', ""), format!("{{{text}}}")] {
+            assert_eq!(parse_uuid(&other), None, "{other}");
+        }
     }
 }

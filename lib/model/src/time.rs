@@ -4,6 +4,13 @@ use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
+use jiff::SignedDuration;
+use jiff::civil::{self, DateTime};
+use jiff::fmt::temporal::Pieces;
+
+/// The Unix epoch in UTC. `jiff::Timestamp` isn't used, because it lacks the last day of 9999, a common "never".
+const EPOCH: DateTime = civil::datetime(1970, 1, 1, 0, 0, 0, 0);
+
 /// A point in time in microseconds since the Unix epoch. Servers derive it from a monotonic clock that is set once by
 /// the wall clock, so it never goes back within a process.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -66,50 +73,27 @@ impl fmt::Debug for Timestamp {
 /// Formats the time in UTC, with seconds: `2026-02-28T23:59:59Z`.
 impl fmt::Display for Timestamp {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let seconds = self.0.div_euclid(1_000_000);
-        let ((year, month, day), rest) = (civil_date(seconds.div_euclid(86_400)), seconds.rem_euclid(86_400));
-        let (hour, minute, second) = (rest / 3600, rest / 60 % 60, rest % 60);
-        write!(f, "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
+        write!(f, "{:.0}Z", utc(SignedDuration::from_micros(self.0)))
     }
 }
 
-/// Converts a number of days since the epoch to year, month and day. It counts in years that begin in March, so that
-/// the leap day comes last.
-pub fn civil_date(days: i64) -> (i64, i64, i64) {
-    let days = days + 719_468;
-    let (era, of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let year = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
-    let day_of_year = of_era - (365 * year + year / 4 - year / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let month = (month + 2) % 12 + 1;
-    (year + era * 400 + i64::from(month <= 2), month, day)
+/// The date and time in UTC, limited to the years up to 9999.
+fn utc(since_epoch: SignedDuration) -> DateTime {
+    EPOCH.saturating_add(since_epoch)
 }
 
-/// Parses a time such as `2017-06-23T16:39:35.297Z`, whose decimals may be missing, to milliseconds since the epoch.
+/// Formats milliseconds since the epoch in UTC, with three decimals: `2017-06-23T16:39:35.297Z`.
+pub fn format_millis(millis: i64) -> String {
+    format!("{:.3}Z", utc(SignedDuration::from_millis(millis)))
+}
+
+/// Parses an RFC 3339 time such as `2017-06-23T16:39:35.297Z` or `2017-06-23T17:39:35+01:00` to milliseconds since the
+/// epoch. The offset is required.
 pub fn parse_millis(text: &str) -> Option<i64> {
-    let (date, time) = text.strip_suffix('Z')?.split_once('T')?;
-    let number = |part: &str| part.bytes().all(|b| b.is_ascii_digit()).then(|| part.parse::<i64>().ok())?;
-    let numbers = |text: &str, separator: char| -> Option<[i64; 3]> {
-        text.split(separator).map(number).collect::<Option<Vec<_>>>()?.try_into().ok()
-    };
-    let [year, month, day] = numbers(date, '-')?;
-    let (time, millis) = time.split_once('.').unwrap_or((time, "0"));
-    let [hour, minute, second] = numbers(time, ':')?;
-    let millis = number(format!("{millis:0<3}").get(..3)?)?;
-    let is_time = hour < 24 && minute < 60 && second < 60;
-    if !(1..=12).contains(&month) || !(1..=31).contains(&day) || year > 9999 || !is_time {
-        return None;
-    }
-    Some(days(year, month, day) * 86_400_000 + hour * 3_600_000 + minute * 60_000 + second * 1000 + millis)
-}
-
-/// Days since the epoch, counted in years that begin in March, so that the leap day comes last.
-fn days(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    era * 146_097 + of_era * 365 + of_era / 4 - of_era / 100 + day_of_year - 719_468
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?);
+    let utc = local.checked_sub(SignedDuration::from(pieces.to_numeric_offset()?)).ok()?;
+    utc.duration_since(EPOCH).as_millis().try_into().ok()
 }
 
 /// Parses a duration in the format of Mesos' flags: a number and one of ns, us, ms, secs, mins, hrs, days, weeks, in any case
@@ -188,7 +172,42 @@ mod tests {
     }
 
     #[test]
+    fn milliseconds_are_formatted_and_parsed() {
+        for (millis, text) in [
+            (-1, "1969-12-31T23:59:59.999Z"),
+            (0, "1970-01-01T00:00:00.000Z"),
+            (951_782_400_000, "2000-02-29T00:00:00.000Z"),
+            (1_498_235_975_297, "2017-06-23T16:39:35.297Z"),
+            (4_107_542_399_999, "2100-02-28T23:59:59.999Z"),
+            (4_107_542_400_000, "2100-03-01T00:00:00.000Z"),
+            (253_402_300_799_999, "9999-12-31T23:59:59.999Z"),
+        ] {
+            assert_eq!((format_millis(millis).as_str(), parse_millis(text)), (text, Some(millis)));
+        }
+        assert_eq!(parse_millis("2017-06-23T16:39:35Z"), Some(1_498_235_975_000));
+        assert_eq!(parse_millis("2017-06-23T16:39:35.29Z"), Some(1_498_235_975_290));
+        for bad in ["", "latest", "2017-06-23", "2017-06-23T16:39:35", "-1-1-1T0:0:0Z"] {
+            assert_eq!(parse_millis(bad), None, "{bad}");
+        }
+    }
+
+    #[test]
+    fn offsets_are_applied() {
+        for text in ["2017-06-23T17:39:35+01:00", "2017-06-24T02:09:35+09:30", "2017-06-23T11:39:35-05:00"] {
+            assert_eq!(parse_millis(text), Some(1_498_235_975_000), "{text}");
+        }
+    }
+
+    #[test]
+    fn dates_that_do_not_exist_are_rejected() {
+        for date in ["2026-02-31", "2026-02-29", "2100-02-29", "2026-04-31", "2026-13-01"] {
+            assert_eq!(parse_millis(&format!("{date}T00:00:00Z")), None, "{date}");
+        }
+    }
+
+    #[test]
     fn time_saturates() {
+        assert_eq!(Timestamp::FAR.to_string(), "9999-12-31T23:59:59Z");
         assert_eq!(Timestamp::FAR + Duration::from_secs(1), Timestamp::FAR);
         assert_eq!(Timestamp::ZERO.since(Timestamp::from_micros(5)), Duration::ZERO);
         assert_eq!(Timestamp::from_secs_f64(f64::NAN), Timestamp::ZERO);

@@ -20,7 +20,9 @@ impl AuthHeader {
     pub fn of_credential(flag: &'static str, path: PathBuf) -> Result<AuthHeader, SecretError> {
         let hot_reload = HotReload::of_file("own logins", path, move |path| {
             let basic = header(&read_one(flag, path)?.basic());
-            basic.ok_or_else(|| BadFile::content(flag, path, "no header can hold this login").into())
+            basic.ok_or_else(|| {
+                BadFile::content(flag, path, "these credentials are not a valid HTTP header value").into()
+            })
         });
         hot_reload.map(|hot_reload: HotReload<HeaderValue>| AuthHeader(hot_reload.into()))
     }
@@ -62,8 +64,8 @@ impl AuthHeader {
         // The value is a secret, so the error doesn't quote it.
         let refused = |why: String| BadFile::content(SECRET, Path::new("…"), why);
         let login = Credential::new(principal, secret).map_err(refused)?;
-        let header =
-            AuthHeader::fixed(&login).ok_or_else(|| refused("no header can hold this login".to_owned()))?;
+        let header = AuthHeader::fixed(&login)
+            .ok_or_else(|| refused("these credentials are not a valid HTTP header value".to_owned()))?;
         Ok(Some(header))
     }
 

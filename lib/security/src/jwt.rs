@@ -69,10 +69,10 @@ impl Key {
         let value = match claims.get("sub") {
             None => None,
             Some(Value::String(principal)) if !principal.is_empty() => Some(principal.clone()),
-            Some(_) => return Err(BadToken("'sub' is no principal")),
+            Some(_) => return Err(BadToken("'sub' is not a valid principal")),
         };
-        let scope =
-            TokenScope::of_claims(&claims).map_err(|_| BadToken("'access' is no list of roles and paths"))?;
+        let scope = TokenScope::of_claims(&claims)
+            .map_err(|_| BadToken("'access' is not a list of roles and paths"))?;
         Ok(Principal { value, scope })
     }
 
@@ -108,7 +108,8 @@ impl Key {
         let (signed, signature) = token.rsplit_once('.').ok_or(BadToken("expected three parts"))?;
         let (header, claims) = signed.split_once('.').ok_or(BadToken("expected three parts"))?;
         check_header(&object(header)?)?;
-        let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| BadToken("a part is no base64url"))?;
+        let signature =
+            URL_SAFE_NO_PAD.decode(signature).map_err(|_| BadToken("a part is not valid base64url"))?;
         hmac::verify(&self.0, signed.as_bytes(), &signature)
             .map_err(|_| BadToken("the signature is wrong"))?;
         // The claims are parsed only after the signature was verified.
@@ -126,8 +127,8 @@ impl Key {
 }
 
 fn object(part: &str) -> Result<Map<String, Value>, BadToken> {
-    let bytes = URL_SAFE_NO_PAD.decode(part).map_err(|_| BadToken("a part is no base64url"))?;
-    serde_json::from_slice(&bytes).map_err(|_| BadToken("a part is no JSON object"))
+    let bytes = URL_SAFE_NO_PAD.decode(part).map_err(|_| BadToken("a part is not valid base64url"))?;
+    serde_json::from_slice(&bytes).map_err(|_| BadToken("a part is not a JSON object"))
 }
 
 /// The key is for one algorithm, so the token may name no other one.
@@ -222,20 +223,20 @@ mod tests {
             (token(r#"{"alg":"HS256","crit":["b64"],"b64":false}"#, claims), "it has extensions"),
             (format!("{signed}."), "the signature is wrong"),
             (format!("{signed}.AAAA"), "the signature is wrong"),
-            (format!("{signed}.="), "a part is no base64url"),
+            (format!("{signed}.="), "a part is not valid base64url"),
             (signed.to_owned(), "expected three parts"),
-            (format!("{good}.x"), "a part is no base64url"),
+            (format!("{good}.x"), "a part is not valid base64url"),
             (String::new(), "expected three parts"),
-            ("..".to_owned(), "a part is no JSON object"),
+            ("..".to_owned(), "a part is not a JSON object"),
             ("x".repeat(9000), "it is too long"),
-            (token(HEADER, "[]"), "a part is no JSON object"),
+            (token(HEADER, "[]"), "a part is not a JSON object"),
             (token(HEADER, r#"{"sub":"me"}"#), "'exp' is missing"),
             (token(HEADER, r#"{"sub":"me","exp":"2000"}"#), "'exp' is missing"),
             (token(HEADER, r#"{"sub":"me","exp":1000}"#), "it has expired"),
             (token(HEADER, r#"{"sub":"me","exp":2000,"nbf":1500}"#), "it is not valid yet"),
             (token(HEADER, r#"{"sub":"me","exp":2000,"nbf":"x"}"#), "it is not valid yet"),
-            (token(HEADER, r#"{"sub":"","exp":2000}"#), "'sub' is no principal"),
-            (token(HEADER, r#"{"sub":7,"exp":2000}"#), "'sub' is no principal"),
+            (token(HEADER, r#"{"sub":"","exp":2000}"#), "'sub' is not a valid principal"),
+            (token(HEADER, r#"{"sub":7,"exp":2000}"#), "'sub' is not a valid principal"),
         ] {
             assert_eq!(verified(&bad), Err(why), "{bad}");
         }

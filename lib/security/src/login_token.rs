@@ -91,12 +91,7 @@ impl TokenKey {
 
     /// A random UUID that all holders of the key have in common. It reveals nothing about the key.
     pub fn id(&self) -> String {
-        let mut id = self.id;
-        // RFC 9562: version 4, variant 10.
-        id[6] = (id[6] & 0x0f) | 0x40;
-        id[8] = (id[8] & 0x3f) | 0x80;
-        let hex: String = id.iter().map(|byte| format!("{byte:02x}")).collect();
-        [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
+        model::random::uuid_text(&model::random::uuid_v4(self.id))
     }
 
     /// Creates a token that is valid until `end`, a time since 1970.

@@ -83,7 +83,7 @@ impl GuardSettings {
             && settings.key.is_none()
         {
             let why = format!(
-                "there are no logins or tokens to check against; give --{credentials} or --jwt_secret_key"
+                "there are no credentials or tokens to check against; give --{credentials} or --jwt_secret_key"
             );
             return Err(invalid_flag(switch, "true", &why));
         }
@@ -174,7 +174,7 @@ impl RequestGuard {
         let private = address.is_loopback() || tls.is_some_and(TlsSettings::is_encryption_required);
         if !private && !self.authenticator.has_no_credentials() {
             tracing::warn!(
-                "logins and tokens are sent to {address} unencrypted; turn on TLS (--ssl_enabled, without \
+                "credentials and tokens are sent to {address} unencrypted; turn on TLS (--ssl_enabled, without \
                  --ssl_support_downgrade)"
             );
         }

@@ -44,10 +44,7 @@ impl fmt::Debug for SecretsKeys {
 
 fn derive(text: &[u8]) -> (String, LessSafeKey) {
     let secret = hmac::Key::new(hmac::HMAC_SHA256, text);
-    let id = hmac::sign(&secret, b"id of secrets").as_ref()[..6]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect();
+    let id = hex::encode(&hmac::sign(&secret, b"id of secrets").as_ref()[..6]);
     let key = UnboundKey::new(&CHACHA20_POLY1305, hmac::sign(&secret, b"encrypt secrets").as_ref());
     (id, LessSafeKey::new(key.expect("a hash has the length of a key")))
 }

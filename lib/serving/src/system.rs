@@ -1,53 +1,45 @@
 //! Load and memory of the host, for `/system/stats.json` and the gauges `system/*`.
 
+use procfs_core::{FromRead as _, LoadAverage, Meminfo};
+
 use crate::metrics::Snapshot;
 
 /// Load and memory of the host. As in Mesos, values that can't be read are left out.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default)]
 pub struct System {
-    /// Load averages over 1, 5 and 15 minutes.
-    pub load: Option<[f64; 3]>,
-    /// Number of processors.
-    pub cpus: Option<f64>,
-    /// In bytes.
-    pub memory_total: Option<f64>,
-    /// In bytes.
-    pub memory_free: Option<f64>,
+    load: Option<LoadAverage>,
+    cpus: Option<usize>,
+    memory: Option<Meminfo>,
 }
 
 impl System {
-    /// Reads the current values from `/proc`, which takes a few microseconds.
+    /// Reads the current values from `/proc`.
     pub fn read() -> System {
-        let load = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
-        let memory = std::fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let cpus = std::thread::available_parallelism().ok();
         System {
-            cpus: cpus.and_then(|count| u32::try_from(count.get()).ok()).map(f64::from),
-            ..System::parse(&load, &memory)
+            load: LoadAverage::from_file("/proc/loadavg").ok(),
+            cpus: std::thread::available_parallelism().ok().map(usize::from),
+            memory: Meminfo::from_file("/proc/meminfo").ok(),
         }
     }
 
-    fn parse(load: &str, memory: &str) -> System {
-        let mut loads = load.split_whitespace().map_while(|word| word.parse::<f64>().ok());
-        let load = (|| Some([loads.next()?, loads.next()?, loads.next()?]))();
-        let bytes = |name: &str| {
-            let line = memory.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))?;
-            let kilobytes: f64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
-            Some(kilobytes * 1024.0)
-        };
-        System { load, cpus: None, memory_total: bytes("MemTotal"), memory_free: bytes("MemFree") }
+    /// Total memory in bytes.
+    pub fn total_memory(&self) -> Option<u64> {
+        self.memory.as_ref().map(|memory| memory.mem_total)
     }
 
     /// The known values, each with its name in `/system/stats.json` and the key of its gauge.
     fn values(&self) -> impl Iterator<Item = (&'static str, &'static str, f64)> {
-        let load = |at: usize| self.load.map(|load| load[at]);
+        // The kernel prints two decimals; widening an f32 would invent more.
+        let widen = |average: f32| (f64::from(average) * 100.0).round() / 100.0;
+        let load = self.load.as_ref();
+        let memory = self.memory.as_ref();
         let all = [
-            ("avg_load_1min", "system/load_1min", load(0)),
-            ("avg_load_5min", "system/load_5min", load(1)),
-            ("avg_load_15min", "system/load_15min", load(2)),
-            ("cpus_total", "system/cpus_total", self.cpus),
-            ("mem_total_bytes", "system/mem_total_bytes", self.memory_total),
-            ("mem_free_bytes", "system/mem_free_bytes", self.memory_free),
+            ("avg_load_1min", "system/load_1min", load.map(|load| widen(load.one))),
+            ("avg_load_5min", "system/load_5min", load.map(|load| widen(load.five))),
+            ("avg_load_15min", "system/load_15min", load.map(|load| widen(load.fifteen))),
+            ("cpus_total", "system/cpus_total", self.cpus.map(|count| count as f64)),
+            ("mem_total_bytes", "system/mem_total_bytes", memory.map(|memory| memory.mem_total as f64)),
+            ("mem_free_bytes", "system/mem_free_bytes", memory.map(|memory| memory.mem_free as f64)),
         ];
         all.into_iter().filter_map(|(name, key, value)| Some((name, key, value?)))
     }
@@ -69,11 +61,9 @@ mod tests {
 
     #[test]
     fn what_the_kernel_writes_is_read() {
-        let memory = "MemTotal:       16384 kB\nMemFree:  1024 kB\nMemAvailable: 7 kB\n";
-        let system = System::parse("0.10 1.50 2.00 1/234 5678\n", memory);
-        assert_eq!(system.load, Some([0.1, 1.5, 2.0]));
-        assert_eq!((system.memory_total, system.memory_free), (Some(16_777_216.0), Some(1_048_576.0)));
-        assert_eq!(System::parse("", "MemTotal: much"), System::default());
+        let load = LoadAverage::from_read(&b"0.10 1.50 2.00 1/234 5678\n"[..]).ok();
+        let system = System { load, ..System::default() };
+        assert_eq!(system.values().map(|(_, _, value)| value).collect::<Vec<_>>(), [0.1, 1.5, 2.0]);
         assert_eq!(System::default().json(), b"{}");
         let here: serde_json::Value = serde_json::from_slice(&System::read().json()).unwrap();
         assert!(here["cpus_total"].as_f64() >= Some(1.0) && here["mem_total_bytes"].as_f64() > Some(0.0));

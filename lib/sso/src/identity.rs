@@ -47,8 +47,9 @@ impl ExpectedClaims<'_> {
     /// TLS takes the place of its signature (OpenID Connect Core 3.1.3.7).
     pub(crate) fn check(&self, token: &str) -> Result<Claims, &'static str> {
         let decoded = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
-        let claims: Claims =
-            decoded.and_then(|json| serde_json::from_slice(&json).ok()).ok_or("it is no unencrypted JWT")?;
+        let claims: Claims = decoded
+            .and_then(|json| serde_json::from_slice(&json).ok())
+            .ok_or("it is not an unencrypted JWT")?;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
         if !text("iss")
             .is_some_and(|issuer| issuer == self.issuer || is_google(issuer) && is_google(self.issuer))
@@ -126,7 +127,7 @@ impl ClaimNames {
             !name.contains(|letter: char| letter.is_control() || letter.is_whitespace() || letter == ':');
         if name.is_empty() || name.len() > MAX_NAME_LENGTH || !is_plain {
             return Err(format!(
-                "The claim '{}' is no principal: it must have 1 to {MAX_NAME_LENGTH} bytes without spaces and colons",
+                "The claim '{}' is not a valid principal: it must have 1 to {MAX_NAME_LENGTH} bytes without spaces and colons",
                 self.name
             ));
         }
@@ -138,7 +139,7 @@ impl ClaimNames {
         }
         // Otherwise a person could have the name of a login, such as that of Marathon.
         if is_email && !name.contains('@') {
-            return Err(format!("The provider's claim 'email' is no address: {name}"));
+            return Err(format!("The provider's claim 'email' is not a valid address: {name}"));
         }
         let name = if is_email { name.to_ascii_lowercase() } else { name.to_owned() };
         // Keycloak names groups by their paths.

@@ -68,7 +68,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// Error: the other side of a link uses another version of the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "the other end speaks version {0} of the agent link, this one version {PROTOCOL_VERSION}; run releases of tepui \
+    "the peer speaks version {0} of the agent link, this one version {PROTOCOL_VERSION}; run releases of tepui \
      that belong together"
 )]
 pub struct ProtocolVersionError(pub u32);

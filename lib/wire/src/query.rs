@@ -1,5 +1,9 @@
 //! Parses `name=value&name=value` in URLs and form bodies, and decodes percent-encoding.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+/// Everything but the unreserved characters of RFC 3986.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 /// Most pairs that are read.
 const MAX_PAIRS: usize = 1000;
 
@@ -30,15 +34,7 @@ impl Query {
 
 /// Percent-encodes all but letters, digits and `-._~`.
 pub fn encode(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for byte in text.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            out.push(char::from(byte));
-        } else {
-            out.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    out
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 /// Decodes percent-encoding; with `plus` each `+` becomes a space. None if the encoding is malformed or the result

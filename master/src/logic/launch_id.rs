@@ -5,12 +5,9 @@
 
 use std::fmt;
 
-use model::random::{SeededRng, uuid_text};
+use model::random::{SeededRng, parse_uuid, uuid_text};
 
 use super::state::TaskKey;
-
-/// Positions of the dashes in the text of a UUID.
-const DASHES: [usize; 4] = [8, 13, 18, 23];
 
 /// Random id of one launch of a task. A task id can be used again after the task's end, a launch id can't.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,20 +24,7 @@ impl LaunchId {
 
     /// Parses the field of a message. None if it is unset, or no UUID in its usual form.
     pub fn parse(text: &str) -> Option<LaunchId> {
-        let text = text.as_bytes();
-        if text.len() != 36 || DASHES.iter().any(|at| text[*at] != b'-') {
-            return None;
-        }
-        let mut digits = text.iter().copied().filter(|byte| *byte != b'-').map(|byte| match byte {
-            b'0'..=b'9' => Some(byte - b'0'),
-            b'a'..=b'f' => Some(byte - b'a' + 10),
-            _ => None,
-        });
-        let mut bytes = [0; 16];
-        for byte in &mut bytes {
-            *byte = (digits.next()?? << 4) | digits.next()??;
-        }
-        Some(LaunchId(bytes))
+        parse_uuid(text).map(LaunchId)
     }
 }
 

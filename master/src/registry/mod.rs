@@ -360,7 +360,7 @@ mod tests {
         assert!(why.contains("10.0.0.250-10.0.0.250 belongs to agents a and c"), "{why}");
         changed = all.clone();
         changed["networks"][0]["subnet"] = json!("x");
-        assert!(import(&changed).unwrap_err().contains("network 'vnet1': 'x' is no subnet"));
+        assert!(import(&changed).unwrap_err().contains("network 'vnet1': 'x' is not a valid subnet"));
         changed = all.clone();
         changed["unreachable"] = json!([]);
         let agents = import(&changed).unwrap()["vnet1"].agents.clone();

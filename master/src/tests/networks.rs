@@ -86,7 +86,7 @@ async fn requests_about_networks_have_fitting_codes() {
         ("", 400, "Expecting a network in JSON"),
         (r#"{"name": "b", "subnet": 5}"#, 400, "Expecting a network in JSON"),
         (r#"{"name": "b"}"#, 400, "the subnet is missing"),
-        (r#"{"name": "b", "subnet": "10.0.0.0/33"}"#, 400, "'10.0.0.0/33' is no subnet"),
+        (r#"{"name": "b", "subnet": "10.0.0.0/33"}"#, 400, "'10.0.0.0/33' is not a valid subnet"),
         (r#"{"name": "a", "subnet": "10.0.1.0/24"}"#, 409, "exists with other settings"),
         (r#"{"name": "b", "subnet": "10.0.0.0/24", "vni": 5}"#, 409, "network 'a' has the vni 5"),
     ] {

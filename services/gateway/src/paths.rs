@@ -93,23 +93,7 @@ fn with_slashes(path: &str) -> String {
 
 /// Decodes percent-encoding. What is malformed stays as it is.
 fn decoded(path: &str) -> String {
-    let mut rest = path.as_bytes();
-    let mut bytes = Vec::with_capacity(path.len());
-    while let Some((first, after)) = rest.split_first() {
-        let digit = |at: usize| after.get(at).and_then(|byte| char::from(*byte).to_digit(16));
-        let code = if *first == b'%' { digit(0).zip(digit(1)) } else { None };
-        match code.and_then(|(high, low)| u8::try_from(high << 4 | low).ok()) {
-            Some(byte) => {
-                bytes.push(byte);
-                rest = after.get(2..).unwrap_or_default();
-            }
-            None => {
-                bytes.push(*first);
-                rest = after;
-            }
-        }
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned()
 }
 
 /// Removes the first of these prefixes that the path begins with, and returns it without a trailing slash.

@@ -1,17 +1,18 @@
-//! `tepui image …`: manages an agent's image store, whether or not the agent is running.
+//! `tepui image …`: manages an agent's image store, whether or not the agent is running, and pushes to registries.
 
 mod progress;
 mod prune;
+mod push;
 mod running_agents;
 mod show;
 mod store_flags;
+mod tags;
 mod verify;
 
 use std::process::ExitCode;
-use std::sync::Arc;
 
 use clap::{Arg, ArgMatches, Command};
-use images::{Image, ImageName, ImageStore, NoProgress, Progress, PullOptions};
+use images::{Image, ImageName, ImageStore, PullOptions};
 use model::shared_flags::{
     DOCKER_CONFIG, DOCKER_REGISTRY, INSECURE_REGISTRIES, REGISTRY_CA_FILE, REGISTRY_MIRRORS,
     REGISTRY_TOKEN_SERVICES,
@@ -24,7 +25,6 @@ use crate::flags::{FlagSet, Flags, switch};
 use crate::logging::Level;
 use crate::names;
 use crate::print;
-use progress::{Bars, Lines};
 use store_flags::{MASTER, STORE, WORK_DIR};
 
 const PULL: FlagSet = FlagSet {
@@ -39,6 +39,19 @@ const PULL: FlagSet = FlagSet {
         REGISTRY_MIRRORS,
         REGISTRY_TOKEN_SERVICES,
         switch("force", "Ask the registry even if the image is in the store."),
+        api::JSON,
+    ],
+    shared: &[],
+    ignored: &[],
+};
+/// Flags of the commands that use a registry but no store.
+const REMOTE: FlagSet = FlagSet {
+    flags: &[
+        DOCKER_REGISTRY,
+        DOCKER_CONFIG,
+        INSECURE_REGISTRIES,
+        REGISTRY_CA_FILE,
+        REGISTRY_TOKEN_SERVICES,
         api::JSON,
     ],
     shared: &[],
@@ -63,6 +76,9 @@ pub fn describe(command: Command) -> Command {
         .arg_required_else_help(true)
         .subcommands([
             verb(&PULL, "pull", "Pull an image into the store").arg(name()),
+            verb(&REMOTE, "push", "Push an OCI layout or an image archive to a registry")
+                .args(push::arguments()),
+            verb(&REMOTE, "tags", "List the tags of a repository in a registry").arg(tags::argument()),
             verb(&SHOW, "list", "List the images in the store"),
             verb(&SHOW, "inspect", "Show the details of an image in the store").arg(name()),
             verb(&SHOW, "history", "Show the build steps of an image").arg(name()),
@@ -81,6 +97,7 @@ pub fn describe(command: Command) -> Command {
 fn table(verb: &str) -> &'static FlagSet {
     match verb {
         "pull" => &PULL,
+        "push" | "tags" => &REMOTE,
         "prune" => &prune::TABLE,
         "verify" => &verify::TABLE,
         _ => &SHOW,
@@ -94,6 +111,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     provide_tls();
     let mut config = store_flags::store_config(&flags)?;
     let as_json = flags.values.bool("json")?;
+    match verb {
+        "push" => return block_on(push::run(config, matches, as_json)),
+        "tags" => return block_on(tags::run(config, matches, as_json)),
+        _ => {}
+    }
     block_on(async {
         store_flags::find_running(&flags, &mut config).await?;
         if verb != "pull" {
@@ -117,13 +139,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 
 async fn pull(store: &ImageStore, name: &ImageName, flags: &Flags) -> Result<(), CommandError> {
     let as_json = flags.values.bool("json")?;
-    let progress: Arc<dyn Progress> = match (as_json, std::io::IsTerminal::is_terminal(&std::io::stderr())) {
-        (true, _) => Arc::new(NoProgress),
-        (false, true) => Arc::new(Bars::default()),
-        (false, false) => Arc::new(Lines::default()),
-    };
     let options = PullOptions { force: flags.values.bool("force")?, ..PullOptions::default() };
-    let image = store.pull(name, options, progress).await.map_err(failed)?;
+    let image = store.pull(name, options, progress::display(as_json)).await.map_err(failed)?;
     store.seal().await.map_err(failed)?;
     print::result(as_json, &description(&image), &image.manifest_digest.to_string()).map_err(failed)
 }

@@ -1,13 +1,23 @@
-//! Shows the progress of a pull: a bar for each layer on a terminal, otherwise plain lines.
+//! Shows the progress of a pull or push: a bar for each layer on a terminal, otherwise plain lines.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::io::IsTerminal as _;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use images::{Digest, LayerEvent, Progress};
+use images::{Digest, LayerEvent, NoProgress, Progress};
 use indicatif::{MultiProgress, ProgressBar, ProgressStyle};
 
 use crate::print;
+
+/// The display that suits stderr; none with `--json`.
+pub fn display(as_json: bool) -> Arc<dyn Progress> {
+    match (as_json, std::io::stderr().is_terminal()) {
+        (true, _) => Arc::new(NoProgress),
+        (false, true) => Arc::new(Bars::default()),
+        (false, false) => Arc::new(Lines::default()),
+    }
+}
 
 /// The beginning of a digest, long enough to distinguish layers.
 fn short(digest: &Digest) -> String {
@@ -25,7 +35,7 @@ fn describe_resume(pause: Duration) -> String {
 
 /// A progress bar for each layer.
 #[derive(Default)]
-pub struct Bars {
+struct Bars {
     all: MultiProgress,
     layers: Mutex<BTreeMap<String, ProgressBar>>,
 }
@@ -47,7 +57,7 @@ impl Progress for Bars {
         let bar = self.bar(short(digest));
         match event {
             LayerEvent::Planned { total } => bar.set_length(total),
-            LayerEvent::Cached => bar.finish_with_message("already here"),
+            LayerEvent::Cached => bar.finish_with_message("already exists"),
             LayerEvent::Fetching { done, total } => {
                 bar.set_length(total);
                 bar.set_position(done);
@@ -70,7 +80,7 @@ impl Progress for Bars {
 
 /// One line for each finished layer and each pause.
 #[derive(Default)]
-pub struct Lines {
+struct Lines {
     sizes: Mutex<BTreeMap<String, u64>>,
 }
 
@@ -82,7 +92,7 @@ impl Progress for Lines {
             LayerEvent::Planned { total } => {
                 sizes.insert(layer, total);
             }
-            LayerEvent::Cached => print::note(format_args!("layer {layer}: already here")),
+            LayerEvent::Cached => print::note(format_args!("layer {layer}: already exists")),
             LayerEvent::Done => {
                 let size =
                     sizes.get(&layer).map_or_else(String::new, |size| format!(", {}", print::bytes(*size)));

@@ -84,7 +84,7 @@ pub fn inspect(store: &ImageStore, name: &ImageName, as_json: bool) -> Result<()
         ("pulled", ago(found.pulled_at)),
         ("used", ago(found.used_at)),
         ("pinned", set(found.pinned, "yes")),
-        ("private", set(found.is_private, "yes: only for pulls with the same login")),
+        ("private", set(found.is_private, "yes: only for pulls with the same credentials")),
     ];
     let mut table = TextTable::of_properties(["IMAGE", &found.name], rows);
     for (name, value) in &config.env {

@@ -73,7 +73,7 @@ fn print_report(found: &Verification) -> std::io::Result<()> {
     let read = print::bytes(found.bytes);
     writeln!(
         print::Stdout,
-        "{} images, {} layers ({read}) and {} documents looked at: {} problems",
+        "{} images, {} layers ({read}) and {} documents checked: {} problems",
         found.names,
         found.layers,
         found.documents,
@@ -85,6 +85,6 @@ fn state(problem: &Problem) -> &'static str {
     match problem.repaired {
         None => "still there; --repair removes it",
         Some(true) => "removed; pull the image again",
-        Some(false) => "in use, so it stays",
+        Some(false) => "in use, so not removed",
     }
 }

@@ -1,7 +1,8 @@
 //! Parses manifests and indexes of Docker and OCI, and refuses documents that could be read as both.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 
+use oci_spec::image as oci;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
@@ -45,17 +46,31 @@ pub enum ManifestError {
 }
 
 /// A reference to a blob. `urls` and `data` are ignored: content always comes from the registry itself.
-#[derive(Debug, Clone, Deserialize)]
-#[serde(rename_all = "camelCase")]
+#[derive(Debug, Clone)]
 pub(crate) struct Descriptor {
-    #[serde(default)]
     pub(crate) media_type: String,
     pub(crate) digest: Digest,
     pub(crate) size: u64,
-    #[serde(default)]
     pub(crate) platform: Option<Platform>,
-    #[serde(default)]
-    annotations: Option<BTreeMap<String, String>>,
+    annotations: Option<HashMap<String, String>>,
+}
+
+impl TryFrom<&oci::Descriptor> for Descriptor {
+    type Error = ManifestError;
+
+    fn try_from(of: &oci::Descriptor) -> Result<Self, ManifestError> {
+        Ok(Self {
+            media_type: of.media_type().to_string(),
+            digest: of.digest().as_ref().parse().map_err(malformed)?,
+            size: of.size(),
+            platform: of.platform().as_ref().map(|platform| Platform {
+                os: platform.os().to_string(),
+                architecture: platform.architecture().to_string(),
+                variant: platform.variant().clone(),
+            }),
+            annotations: of.annotations().clone(),
+        })
+    }
 }
 
 impl Descriptor {
@@ -100,73 +115,74 @@ pub(crate) enum Document {
     Index(Index),
 }
 
+/// The keys that decide a document's type, and the lengths of its lists.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct RawManifest {
+struct Outline {
     schema_version: u32,
-    #[serde(default)]
     media_type: Option<String>,
-    #[serde(default)]
-    config: Option<Descriptor>,
-    #[serde(default)]
-    layers: Option<Vec<Descriptor>>,
-    #[serde(default)]
-    manifests: Option<Vec<Descriptor>>,
+    config: Option<IgnoredAny>,
+    layers: Option<Vec<IgnoredAny>>,
+    manifests: Option<Vec<IgnoredAny>>,
     #[serde(flatten)]
     other_keys: BTreeMap<String, IgnoredAny>,
 }
 
 impl Document {
-    /// Parses a document that came with `content_type`, from the transport or the parent's descriptor. Every statement
-    /// about its type must agree with the others and with its fields (CVE-2021-41190).
+    /// Like [`Document::parse_any`], but a manifest must be that of a container image.
     pub(crate) fn parse(
         bytes: &[u8],
         content_type: Option<&str>,
         limits: &Limits,
     ) -> Result<Self, ManifestError> {
-        let raw: RawManifest = serde_json::from_slice(bytes).map_err(|e| parse_error(bytes, &e))?;
-        if raw.schema_version != 2 {
-            let media_type = format!("schema version {}", raw.schema_version);
-            return Err(ManifestError::Unsupported { what: "a manifest", media_type });
+        let (document, _) = Self::parse_any(bytes, content_type, limits)?;
+        if let Self::Manifest(Manifest { config, layers }) = &document {
+            if !media::is_config(&config.media_type) {
+                return Err(unsupported("an image configuration", &config.media_type));
+            }
+            if let Some(other) = layers.iter().find(|layer| !media::is_layer(&layer.media_type)) {
+                return Err(unsupported("a layer", &other.media_type));
+            }
         }
-        refuse_lookalikes(&raw.other_keys)?;
-        let stated = agreed_type(content_type, raw.media_type.as_deref())?;
-        let kind = media::document(&stated)
-            .ok_or_else(|| ManifestError::Unsupported { what: "a manifest", media_type: short(&stated) })?;
-        match kind {
-            DocumentKind::Manifest => raw.manifest(limits).map(Self::Manifest),
-            DocumentKind::Index => raw.index(limits).map(Self::Index),
-        }
-    }
-}
-
-impl RawManifest {
-    fn manifest(self, limits: &Limits) -> Result<Manifest, ManifestError> {
-        if self.manifests.is_some() {
-            return Err(ambiguous("an image manifest with a list of manifests"));
-        }
-        let missing = |field| ManifestError::Malformed(format!("an image manifest without {field:?}"));
-        let config = self.config.ok_or_else(|| missing("config"))?;
-        let layers = self.layers.ok_or_else(|| missing("layers"))?;
-        check_count("layers", layers.len(), limits.layers)?;
-        if !media::is_config(&config.media_type) {
-            let media_type = short(&config.media_type);
-            return Err(ManifestError::Unsupported { what: "an image configuration", media_type });
-        }
-        if let Some(other) = layers.iter().find(|layer| !media::is_layer(&layer.media_type)) {
-            return Err(ManifestError::Unsupported { what: "a layer", media_type: short(&other.media_type) });
-        }
-        Ok(Manifest { config, layers })
+        Ok(document)
     }
 
-    fn index(self, limits: &Limits) -> Result<Index, ManifestError> {
-        if self.config.is_some() || self.layers.is_some() {
-            return Err(ambiguous("an index with layers or a configuration"));
+    /// Parses a document that came with `content_type`, from the transport or the parent's descriptor, and returns it
+    /// with its media type. Every statement about the type must agree with the others and with the document's fields.
+    pub(crate) fn parse_any(
+        bytes: &[u8],
+        content_type: Option<&str>,
+        limits: &Limits,
+    ) -> Result<(Self, String), ManifestError> {
+        let outline: Outline = serde_json::from_slice(bytes).map_err(malformed)?;
+        if outline.schema_version != 2 {
+            return Err(unsupported("a manifest", &format!("schema version {}", outline.schema_version)));
         }
-        let missing = || ManifestError::Malformed("an index without \"manifests\"".into());
-        let manifests = self.manifests.ok_or_else(missing)?;
-        check_count("entries", manifests.len(), limits.index_entries)?;
-        Ok(Index { manifests })
+        refuse_lookalikes(&outline.other_keys)?;
+        let media_type = agreed_type(content_type, outline.media_type.as_deref())?;
+        let descriptors =
+            |all: &[oci::Descriptor]| all.iter().map(Descriptor::try_from).collect::<Result<_, _>>();
+        let document = match media::document(&media_type) {
+            None => return Err(unsupported("a manifest", &media_type)),
+            Some(DocumentKind::Manifest) => {
+                if outline.manifests.is_some() {
+                    return Err(ambiguous("an image manifest with a list of manifests"));
+                }
+                check_count("layers", outline.layers.unwrap_or_default().len(), limits.layers)?;
+                let manifest: oci::ImageManifest = serde_json::from_slice(bytes).map_err(malformed)?;
+                let config = manifest.config().try_into()?;
+                Self::Manifest(Manifest { config, layers: descriptors(manifest.layers())? })
+            }
+            Some(DocumentKind::Index) => {
+                if outline.config.is_some() || outline.layers.is_some() {
+                    return Err(ambiguous("an index with layers or a configuration"));
+                }
+                check_count("entries", outline.manifests.unwrap_or_default().len(), limits.index_entries)?;
+                let index: oci::ImageIndex = serde_json::from_slice(bytes).map_err(malformed)?;
+                Self::Index(Index { manifests: descriptors(index.manifests())? })
+            }
+        };
+        Ok((document, media_type))
     }
 }
 
@@ -211,23 +227,16 @@ fn refuse_lookalikes(other_keys: &BTreeMap<String, IgnoredAny>) -> Result<(), Ma
     Ok(())
 }
 
-/// The error for a document that can't be parsed. Schema 1 has other fields and gets its own message.
-fn parse_error(bytes: &[u8], error: &serde_json::Error) -> ManifestError {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct Version {
-        schema_version: u32,
-    }
-    match serde_json::from_slice::<Version>(bytes) {
-        Ok(Version { schema_version: 1 }) => {
-            ManifestError::Unsupported { what: "a manifest", media_type: "schema version 1".into() }
-        }
-        _ => ManifestError::Malformed(short(&error.to_string())),
-    }
-}
-
 fn check_count(what: &'static str, count: usize, limit: usize) -> Result<(), ManifestError> {
     if count > limit { Err(ManifestError::TooMany { what, count, limit }) } else { Ok(()) }
+}
+
+fn malformed(error: impl std::fmt::Display) -> ManifestError {
+    ManifestError::Malformed(short(&error.to_string()))
+}
+
+fn unsupported(what: &'static str, media_type: &str) -> ManifestError {
+    ManifestError::Unsupported { what, media_type: short(media_type) }
 }
 
 fn ambiguous(why: &str) -> ManifestError {

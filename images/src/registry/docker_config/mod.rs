@@ -140,7 +140,7 @@ impl DockerConfig {
         match crate::pull::blocking(move || Self::load_unless_blank(&path)).await {
             Ok(now) => now.unwrap_or(self),
             Err(error) => {
-                tracing::warn!(%error, "using the logins that were read before");
+                tracing::warn!(%error, "keeping the previously loaded credentials");
                 self
             }
         }
@@ -181,7 +181,7 @@ impl DockerConfig {
             Ok(None) => Ok(stored.cloned()),
             // The credential in the file still works if `credsStore` is broken.
             Err(error) if stored.is_some() && !self.helpers.contains_key(registry) => {
-                tracing::warn!(%error, "using the login in \"auths\" instead");
+                tracing::warn!(%error, "using the credentials in \"auths\" instead");
                 Ok(stored.cloned())
             }
             Err(error) => Err(error),
@@ -199,13 +199,13 @@ impl DockerConfig {
         let registry = &of.registry;
         if let Some(helper_program) = self.helper_program(of) {
             return format!(
-                "docker-credential-{} knows no login for {registry}, nor has the Docker configuration one in \
+                "docker-credential-{} has no credentials for {registry}, nor does the Docker configuration in \
                  \"auths\"; or the image does not exist",
                 helper_program.escape_default()
             );
         }
         format!(
-            "no login for {registry} is known (add one to \"auths\" in --docker_config), or the image does not exist"
+            "no credentials for {registry} are configured (add them to \"auths\" in --docker_config), or the image does not exist"
         )
     }
 }

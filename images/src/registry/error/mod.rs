@@ -28,6 +28,12 @@ pub enum RegistryError {
         /// Tag or digest.
         target: String,
     },
+    /// 404 for a list of tags.
+    #[error("registry {registry} has no repository {repository}")]
+    UnknownRepository { registry: String, repository: String },
+    /// A failure of a push or tag list that has no variant of its own.
+    #[error("the request to registry {registry} for {what} failed: {why}")]
+    Request { registry: String, what: String, why: String },
     /// 404 for a blob that a manifest names.
     #[error("registry {registry} has a manifest in {repository} but not its {what}; push the image again")]
     MissingBlob {
@@ -116,7 +122,7 @@ pub enum RegistryError {
         source: crate::Fenced,
     },
     /// The token service returned no token.
-    #[error("the token service {realm} of registry {registry} gives no token: {why}")]
+    #[error("the token service {realm} of registry {registry} returned no token: {why}")]
     Token {
         registry: String,
         /// Host of the token service.
@@ -124,7 +130,7 @@ pub enum RegistryError {
         why: String,
     },
     /// A credential helper of the Docker configuration failed.
-    #[error("the credential helper {program} gives no login for registry {registry}: {why}")]
+    #[error("the credential helper {program} returned no credentials for registry {registry}: {why}")]
     Helper {
         registry: String,
         program: String,
@@ -132,7 +138,9 @@ pub enum RegistryError {
         why: String,
     },
     /// Neither the mirrors nor the registry could provide it.
-    #[error("no mirror of registry {registry} could help ({mirrors}), so it was asked itself")]
+    #[error(
+        "no mirror of registry {registry} could serve the request ({mirrors}), so the registry itself was tried"
+    )]
     Mirrors {
         registry: String,
         /// Each mirror with its error.
@@ -152,7 +160,7 @@ pub enum RegistryError {
         source: Arc<reqwest::Error>,
     },
     /// The registry's host and the repository don't form a valid URL.
-    #[error("registry {registry} and path {path:?} make no URL")]
+    #[error("registry {registry} and path {path:?} don't form a valid URL")]
     Url {
         registry: String,
         /// Path and query.
@@ -219,7 +227,7 @@ fn advice(registry: &str, error: &reqwest::Error) -> String {
     match causes(error).find_map(|cause| cause.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::Other(_))) => {
             format!(
-                "this host doesn't trust the authority that signed its certificate: put the authority's certificate into \
+                "this host doesn't trust the CA that signed its certificate: put the CA certificate into \
                  {CERTS_DIR}/{registry}/ca.crt, or name the file with --registry_ca_file"
             )
         }
@@ -232,7 +240,7 @@ fn advice(registry: &str, error: &reqwest::Error) -> String {
             | AlertDescription::HandshakeFailure
             | AlertDescription::UnknownCA,
         )) => format!(
-            "it may want a client certificate that it trusts: put client.cert and client.key into {CERTS_DIR}/{registry}"
+            "it may require a trusted client certificate: put client.cert and client.key into {CERTS_DIR}/{registry}"
         ),
         _ => "check its address, that it runs, and (for one without TLS) that it is listed in --insecure_registries"
             .to_owned(),
@@ -244,7 +252,9 @@ fn tls_error(error: &reqwest::Error) -> Option<&rustls::Error> {
     causes(error).filter(|_| error.is_connect()).find_map(|cause| cause.downcast_ref())
 }
 
-fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+pub(super) fn causes<'a>(
+    error: &'a (dyn Error + 'static),
+) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |error: &&'a (dyn Error + 'static)| source_of(*error))
 }
 

@@ -65,7 +65,7 @@ pub enum FencedStoreError {
     },
     /// ZooKeeper doesn't respond, or refuses the request.
     #[error(
-        "can't {doing} {path} in ZooKeeper; check that a majority of its servers runs, and the login in the URL"
+        "can't {doing} {path} in ZooKeeper; check that a majority of its servers runs, and the credentials in the URL"
     )]
     ZooKeeper {
         /// `read`, `write` or `protect`.
@@ -74,7 +74,7 @@ pub enum FencedStoreError {
         source: zookeeper_client::Error,
     },
     /// A thread of this process ended unexpectedly.
-    #[error("the thread that uses {} ended unexpectedly; start this process again", .path.display())]
+    #[error("the thread that uses {} exited unexpectedly; restart this process", .path.display())]
     Ended { path: PathBuf },
 }
 

@@ -378,7 +378,7 @@ impl<'a> Group<'a> {
         let text = error.to_string();
         if self.last_warning.as_ref() != Some(&text) {
             let advice = match error {
-                Error::NoAuth => "; its nodes belong to another login: give user and password in the URL",
+                Error::NoAuth => "; its nodes belong to another user: give user and password in the URL",
                 _ => "",
             };
             tracing::warn!(ensemble = %self.session.url, "the ZooKeeper ensemble can't be used now: {text}{advice}");

@@ -273,7 +273,7 @@ async fn run_sessions(
                 publisher.stand_by();
                 status.set(None);
                 let Some(error) = ended else { return };
-                tracing::warn!(ensemble = %url, %error, "the ZooKeeper session ended; opening another");
+                tracing::warn!(ensemble = %url, %error, "the ZooKeeper session was lost; opening a new one");
                 last_contact = BootInstant::now();
             }
             Err(error) => {

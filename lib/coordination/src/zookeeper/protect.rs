@@ -54,7 +54,7 @@ impl Session {
         if is_same(&wanted, &before) {
             return Ok(());
         }
-        tracing::info!(ensemble = %self.url, node = self.path(), "the node belongs to the logins in --zk from now on");
+        tracing::info!(ensemble = %self.url, node = self.path(), "the node belongs to the users in --zk from now on");
         match self.client.set_acl(self.path(), &wanted, None).await {
             // An operator has set another ACL.
             Ok(_) | Err(Error::NoAuth) => Ok(()),
@@ -95,14 +95,14 @@ impl Session {
         };
         match protected {
             Ok(()) => {
-                tracing::info!(ensemble = %self.url, nodes, "only the logins in --zk can read and change {root} from now on");
+                tracing::info!(ensemble = %self.url, nodes, "only the users in --zk can read and change {root} from now on");
                 Ok(true)
             }
             // An operator has set other ACLs.
             Err(Error::NoAuth) => {
                 tracing::warn!(
                     ensemble = %self.url,
-                    "the login in --zk may not change the rights of {root}, so others may be able to read it; give it ADMIN there"
+                    "the user in --zk may not change the ACL of {root}, so others may be able to read it; give it ADMIN there"
                 );
                 Ok(false)
             }

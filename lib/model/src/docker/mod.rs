@@ -82,7 +82,7 @@ impl RunOptions {
     /// # Errors
     /// The reason why the parameter is invalid.
     pub fn add(&mut self, key: &str, value: &str) -> Result<(), String> {
-        let bad = |expected: &str| format!("'{value}' is no value for '{key}'; expected {expected}");
+        let bad = |expected: &str| format!("'{value}' is not a valid value for '{key}'; expected {expected}");
         match option_name(key).as_str() {
             "env" => {
                 let (name, value) = value

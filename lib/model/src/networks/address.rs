@@ -4,85 +4,79 @@ use core::net::Ipv4Addr;
 use std::fmt;
 use std::str::FromStr;
 
+use ipnet::Ipv4Net;
+
 /// A subnet such as 10.0.0.0/24.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Subnet {
-    network: Ipv4Addr,
-    prefix: u8,
-}
+pub struct Subnet(Ipv4Net);
 
 impl Subnet {
     /// The subnet that contains an address, by prefix length (at most 32).
     pub fn around(address: Ipv4Addr, prefix: u8) -> Subnet {
-        let prefix = prefix.min(32);
-        Subnet { network: Ipv4Addr::from_bits(address.to_bits() & mask(prefix)), prefix }
+        Subnet(Ipv4Net::new_assert(address, prefix.min(32)).trunc())
     }
 
     /// The network address, which no host has.
     pub fn network(self) -> Ipv4Addr {
-        self.network
+        self.0.addr()
     }
 
     /// The broadcast address, which no host has.
     pub fn broadcast(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.network.to_bits() | !mask(self.prefix))
+        self.0.broadcast()
     }
 
     /// Prefix length.
     pub fn prefix(self) -> u8 {
-        self.prefix
+        self.0.prefix_len()
     }
 
     /// The netmask, such as 255.255.255.0.
     pub fn netmask(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(mask(self.prefix))
+        self.0.netmask()
     }
 
     /// The first usable address.
     pub fn first(self) -> Ipv4Addr {
-        // Subnets of one or two addresses have no network address.
-        Ipv4Addr::from_bits(self.network.to_bits() + u32::from(self.prefix < 31))
+        self.0.hosts().next().unwrap_or(self.network())
     }
 
     /// The last usable address.
     pub fn last(self) -> Ipv4Addr {
-        Ipv4Addr::from_bits(self.broadcast().to_bits() - u32::from(self.prefix < 31))
+        self.0.hosts().next_back().unwrap_or(self.broadcast())
     }
 
     /// Whether an address is in the subnet.
     pub fn contains(self, address: Ipv4Addr) -> bool {
-        address.to_bits() & mask(self.prefix) == self.network.to_bits()
+        self.0.contains(&address)
     }
 
     /// Whether two subnets have addresses in common.
     pub fn overlaps(self, other: Subnet) -> bool {
-        self.contains(other.network) || other.contains(self.network)
+        self.0.contains(&other.0) || other.0.contains(&self.0)
     }
-}
-
-fn mask(prefix: u8) -> u32 {
-    u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or(0)
 }
 
 impl FromStr for Subnet {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Subnet, String> {
-        let invalid = || format!("'{}' is no subnet such as 10.0.0.0/24", text.escape_default());
+        let invalid = || format!("'{}' is not a valid subnet such as 10.0.0.0/24", text.escape_default());
+        // The parser of ipnet accepts leading zeros, which other tools read as octal.
         let (address, prefix) = text.split_once('/').ok_or_else(invalid)?;
-        let address: Ipv4Addr = address.parse().map_err(|_| invalid())?;
-        let prefix = prefix.parse::<u8>().ok().filter(|prefix| *prefix <= 32).ok_or_else(invalid)?;
-        let subnet = Subnet::around(address, prefix);
-        if subnet.network == address {
-            return Ok(subnet);
+        let address = address.parse().map_err(|_| invalid())?;
+        let given =
+            prefix.parse().ok().and_then(|prefix| Ipv4Net::new(address, prefix).ok()).ok_or_else(invalid)?;
+        if given != given.trunc() {
+            return Err(format!("{given} is an address in the subnet {}; give the subnet", given.trunc()));
         }
-        Err(format!("{address}/{prefix} is an address in the subnet {subnet}; give the subnet"))
+        Ok(Subnet(given))
     }
 }
 
 impl fmt::Display for Subnet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.network, self.prefix)
+        self.0.fmt(f)
     }
 }
 
@@ -123,7 +117,10 @@ impl FromStr for AddressRange {
             return Ok(AddressRange { first: subnet.network(), last: subnet.broadcast() });
         }
         let invalid = || {
-            format!("'{}' is no range such as 10.0.0.100-10.0.0.200 or 10.0.0.128/25", text.escape_default())
+            format!(
+                "'{}' is not a valid range such as 10.0.0.100-10.0.0.200 or 10.0.0.128/25",
+                text.escape_default()
+            )
         };
         let (first, last) = text.split_once('-').ok_or_else(invalid)?;
         let address = |text: &str| text.trim().parse::<Ipv4Addr>().map_err(|_| invalid());
@@ -180,7 +177,7 @@ mod tests {
             ["", "10.0.0.0", "10.0.0/24", "10.0.0.0/33", "10.0.0.0/-1", "10.0.0.0/24/1", "fd00::/8", "a/b"]
         {
             let why = text.parse::<Subnet>().unwrap_err();
-            assert!(why.contains("is no subnet such as"), "{text}: {why}");
+            assert!(why.contains("is not a valid subnet such as"), "{text}: {why}");
         }
         let why = "10.0.0.7/24".parse::<Subnet>().unwrap_err();
         assert_eq!(why, "10.0.0.7/24 is an address in the subnet 10.0.0.0/24; give the subnet");

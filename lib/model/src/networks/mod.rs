@@ -174,7 +174,10 @@ fn check_interfaces(names: &[String]) -> Result<(), String> {
 fn check_address(text: &str, network: &NamedNetwork, subnet: Subnet) -> Result<(), String> {
     let name = &network.name;
     let address: Ipv4Addr = text.parse().map_err(|_| {
-        format!("'{}' is no IPv4 address; choose one of network '{name}' ({subnet})", text.escape_default())
+        format!(
+            "'{}' is not a valid IPv4 address; choose one in network '{name}' ({subnet})",
+            text.escape_default()
+        )
     })?;
     if !subnet.contains(address) {
         return Err(format!("{address} is not in the subnet {subnet} of network '{name}'"));
@@ -194,7 +197,7 @@ fn unknown(name: &str, known: &Networks) -> String {
         return "docker.network USER needs the name of a network in network_infos".to_owned();
     }
     if name == BUILT_IN_NETWORK {
-        return format!("a container in '{name}', the built-in network, can't be in other ones");
+        return format!("a container in '{name}', the bridge network, can't join other networks");
     }
     let names = known.networks.iter().map(|network| &network.name).chain(&known.cni);
     let listed: Vec<&str> = names.clone().take(MAX_LISTED).map(String::as_str).collect();

@@ -54,7 +54,7 @@ impl Conversion {
     /// the agent has by its flags.
     pub fn of(operation: &Operation, role: Option<&Role>) -> Result<Vec<Conversion>, String> {
         let messages = resources_of_operation(&mut operation.clone())
-            .ok_or_else(|| format!("{} is no operation on resources", operation.r#type().as_str_name()))?
+            .ok_or_else(|| format!("{} is not an operation on resources", operation.r#type().as_str_name()))?
             .into_iter()
             .map(|message| Ok(Resource::from_wire(message)?.allocated_to(role)))
             .collect::<Result<Vec<Resource>, super::BadResource>>();

@@ -86,7 +86,7 @@ fn amount(text: &str) -> Result<Amount, &'static str> {
             inner.split(',').map(str::trim).filter(|i| !i.is_empty()).map(str::to_owned).collect();
         return Ok(Amount::Set(items));
     }
-    let number: f64 = text.parse().map_err(|_| "has a value that is no number")?;
+    let number: f64 = text.parse().map_err(|_| "has a value that is not a number")?;
     match Milli::from_f64(number) {
         Some(amount) if amount >= Milli::ZERO => Ok(Amount::Scalar(amount)),
         _ => Err("has a value that is negative or too large"),
@@ -128,7 +128,7 @@ mod tests {
         check("", "");
         let tail = "; expected name:value or name(role):value, such as cpus:4 or ports:[31000-32000]";
         check("cpus", &format!("'cpus' has no ':'{tail}"));
-        check("cpus:x", &format!("'cpus:x' has a value that is no number{tail}"));
+        check("cpus:x", &format!("'cpus:x' has a value that is not a number{tail}"));
         check("cpus:-1", &format!("'cpus:-1' has a value that is negative or too large{tail}"));
         check("ports:[5-3]", &format!("'ports:[5-3]' has a range that ends before it begins{tail}"));
         check("cpus:1;cpus:[1-2]", &format!("'cpus:[1-2]' has another type of value than before{tail}"));

@@ -3,26 +3,15 @@
 use core::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 /// A network, or a single address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AllowedNetwork {
-    address: IpAddr,
-    prefix: u8,
-}
+pub struct AllowedNetwork(IpNet);
 
 impl AllowedNetwork {
     pub fn contains(self, client: IpAddr) -> bool {
-        match (self.address, client.to_canonical()) {
-            (IpAddr::V4(own), IpAddr::V4(client)) => {
-                let shift = 32_u32.saturating_sub(self.prefix.into());
-                (own.to_bits() ^ client.to_bits()).checked_shr(shift).unwrap_or(0) == 0
-            }
-            (IpAddr::V6(own), IpAddr::V6(client)) => {
-                let shift = 128_u32.saturating_sub(self.prefix.into());
-                (own.to_bits() ^ client.to_bits()).checked_shr(shift).unwrap_or(0) == 0
-            }
-            _ => false,
-        }
+        self.0.contains(&client.to_canonical())
     }
 }
 
@@ -30,16 +19,13 @@ impl FromStr for AllowedNetwork {
     type Err = String;
 
     fn from_str(text: &str) -> Result<AllowedNetwork, String> {
-        let refused = || format!("'{}' is no network such as 10.1.40.0/24", text.escape_default());
-        let (address, prefix) =
-            text.split_once('/').map_or((text, None), |(address, prefix)| (address, Some(prefix)));
-        let address: IpAddr = address.parse().map_err(|_| refused())?;
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix.map_or(Ok(longest), str::parse::<u8>).map_err(|_| refused())?;
-        if prefix > longest {
-            return Err(refused());
-        }
-        Ok(AllowedNetwork { address, prefix })
+        // The parser of ipnet accepts leading zeros, which other tools read as octal.
+        let parse = || match text.split_once('/') {
+            Some((address, prefix)) => IpNet::new(address.parse().ok()?, prefix.parse().ok()?).ok(),
+            None => text.parse::<IpAddr>().ok().map(IpNet::from),
+        };
+        let invalid = || format!("'{}' is not a valid network such as 10.1.40.0/24", text.escape_default());
+        parse().map(AllowedNetwork).ok_or_else(invalid)
     }
 }
 

@@ -198,7 +198,7 @@ fn paths(text: &str) -> Result<Vec<PathPattern>, String> {
 
 fn redirect_target(text: &str) -> Result<String, String> {
     if !text.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(format!("'{}' is no path such as /content", text.escape_default()));
+        return Err(format!("'{}' is not a valid path such as /content", text.escape_default()));
     }
     Ok(text.to_owned())
 }

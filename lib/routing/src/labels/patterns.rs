@@ -19,7 +19,8 @@ pub enum HostPattern {
 impl HostPattern {
     /// Reads a name as people write it: in any letter case, perhaps with a port or a dot at its end.
     pub fn parse(text: &str) -> Result<HostPattern, String> {
-        let refused = || format!("'{}' is no host name such as shop.example.com", text.escape_default());
+        let refused =
+            || format!("'{}' is not a valid host name such as shop.example.com", text.escape_default());
         let without_port = match text.rsplit_once(':') {
             Some((host, port)) if !port.is_empty() && port.bytes().all(|byte| byte.is_ascii_digit()) => host,
             _ => text,
@@ -76,7 +77,7 @@ impl PathPattern {
         let is_allowed =
             |c: char| !c.is_control() && !c.is_whitespace() && !matches!(c, '{' | '}' | '?' | '#');
         if text.len() > MAX_PATH || !text.chars().all(is_allowed) {
-            return Err(format!("'{}' is no path such as /api", text.escape_default()));
+            return Err(format!("'{}' is not a valid path such as /api", text.escape_default()));
         }
         let slash = if text.starts_with('/') { "" } else { "/" };
         Ok(PathPattern { text: format!("{slash}{text}"), is_exact, ignores_case: false })
@@ -135,7 +136,8 @@ pub enum PortChoice {
 impl PortChoice {
     /// Reads Traefik's form: `80`, `index:1` or `name:http`.
     pub fn parse(text: &str) -> Result<PortChoice, String> {
-        let refused = || format!("'{}' is no port such as 80, index:0 or name:http", text.escape_default());
+        let refused =
+            || format!("'{}' is not a valid port such as 80, index:0 or name:http", text.escape_default());
         if let Some(index) = text.strip_prefix("index:") {
             return index.trim().parse().map(PortChoice::Index).map_err(|_| refused());
         }

@@ -70,7 +70,8 @@ fn put<T>(into: &mut Vec<T>, values: Vec<T>, what: &str) -> Result<(), String> {
 pub(super) fn parse_first_version(text: &str) -> Result<Alternative, String> {
     let mut rule = Alternative::default();
     for matcher in text.split(';').map(str::trim).filter(|matcher| !matcher.is_empty()) {
-        let refused = || format!("'{}' is no matcher such as Host:shop.example", matcher.escape_default());
+        let refused =
+            || format!("'{}' is not a valid matcher such as Host:shop.example", matcher.escape_default());
         let (name, values) = matcher.split_once(':').ok_or_else(refused)?;
         if parts(values).next().is_none() {
             return Err(refused());

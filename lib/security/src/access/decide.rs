@@ -148,7 +148,7 @@ impl Policy {
         if allowed {
             return Ok(());
         }
-        let client = subject.name.as_deref().unwrap_or("A client without a login").escape_debug();
+        let client = subject.name.as_deref().unwrap_or("An unauthenticated client").escape_debug();
         let (name, why) = (action.row().name, self.explain(reason, action, object));
         let needs_login = subject.name.is_none() && matches!(reason, Reason::NoGrant(_));
         Err(Denied { action, reason, needs_login, text: format!("{client} is not allowed to {name}: {why}") })

@@ -41,7 +41,7 @@ impl FromStr for Role {
     fn from_str(text: &str) -> Result<Role, String> {
         let mut all = [Role::View, Role::Edit, Role::Admin].into_iter();
         all.find(|role| role.as_str().eq_ignore_ascii_case(text)).ok_or_else(|| {
-            format!("'{}' is no role; the roles are view, edit and admin", text.escape_debug())
+            format!("'{}' is not a valid role; the roles are view, edit and admin", text.escape_debug())
         })
     }
 }
@@ -67,7 +67,7 @@ pub enum Who {
 fn check_name(name: &str) -> Result<String, String> {
     if name.is_empty() || name.len() > MAX_NAME || name.trim() != name || name.chars().any(char::is_control) {
         return Err(format!(
-            "a name has 1 to {MAX_NAME} bytes, no control characters, and no blanks at its ends"
+            "a name has 1 to {MAX_NAME} bytes, no control characters, and no leading or trailing spaces"
         ));
     }
     Ok(name.to_owned())
@@ -252,7 +252,7 @@ impl Grants {
             ));
         }
         if change.path().is_root() && !new.has_admin(author, logins) {
-            return Err("After this change no login could change permissions; first make one admin: \
+            return Err("After this change no user could change permissions; first make one admin: \
                         tepui access grant NAME admin"
                 .to_owned());
         }
@@ -273,7 +273,7 @@ impl Grants {
             };
         }
         if let Some(member) = remove.iter().find(|member| !members.remove(*member)) {
-            return Err(format!("'{}' is no member of the team {name}", member.escape_debug()));
+            return Err(format!("'{}' is not a member of the team {name}", member.escape_debug()));
         }
         self.teams.retain(|_, members| !members.is_empty());
         Ok(())

@@ -30,7 +30,7 @@ impl Path {
         let is_special = |segment: &&str| [".", "..", "*", "%"].contains(segment);
         if segments.iter().any(is_special) || text.chars().any(char::is_control) {
             return Err(format!(
-                "'{}' is no path; write one like /shop, which also covers all below it",
+                "'{}' is not a valid path; write one like /shop, which also covers all below it",
                 text.escape_debug()
             ));
         }

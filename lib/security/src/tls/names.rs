@@ -85,6 +85,5 @@ pub(super) fn parse_names(flag: &str, values: &FlagValues) -> Result<Vec<String>
 /// Hash of the subject, which has no unique text form.
 fn subject(der: &[u8]) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA256, der);
-    let hex: String = hash.as_ref().iter().take(16).map(|byte| format!("{byte:02x}")).collect();
-    format!("subject:{hex}")
+    format!("subject:{}", hex::encode(&hash.as_ref()[..16]))
 }

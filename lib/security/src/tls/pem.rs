@@ -42,7 +42,7 @@ pub(super) fn pair(cert: &Path, key: &Path) -> Result<Pair, TlsError> {
     // Anyone who can read the key can impersonate this server.
     let pem = read_secret(KEY, key, PEM)?;
     let secret = PrivateKeyDer::from_pem_slice(&pem)
-        .map_err(|_| BadFile::content(KEY, key, "there is no key in PEM in it"))?;
+        .map_err(|_| BadFile::content(KEY, key, "it contains no PEM-encoded key"))?;
     Ok((chain, secret))
 }
 
@@ -56,7 +56,7 @@ pub(super) fn authorities(settings: &TlsSettings) -> Result<RootCertStore, TlsEr
                 for certificate in all {
                     let added = store.add(certificate);
                     added.map_err(|why| {
-                        BadFile::content(flag, &path, format!("no certificate of an authority: {why}"))
+                        BadFile::content(flag, &path, format!("not a valid CA certificate: {why}"))
                     })?;
                 }
             }

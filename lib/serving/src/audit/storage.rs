@@ -52,7 +52,7 @@ fn lock<T>(part: &Mutex<T>) -> MutexGuard<'_, T> {
 /// Opens the file for appending. Only its owner may read a new one.
 pub(super) fn open(path: &Path) -> io::Result<File> {
     let file = OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
-    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is no regular file")) }
+    if file.metadata()?.is_file() { Ok(file) } else { Err(io::Error::other("it is not a regular file")) }
 }
 
 fn predecessor(path: &Path) -> PathBuf {

@@ -121,7 +121,7 @@ impl ResolvedPath {
         match FileType::from_raw_mode(stat.st_mode) {
             FileType::RegularFile => {}
             FileType::Directory => return Err(FilesError::Bad("Cannot read a directory".to_owned())),
-            _ => return Err(FilesError::Bad(format!("'{}' is no regular file", self.path))),
+            _ => return Err(FilesError::Bad(format!("'{}' is not a regular file", self.path))),
         }
         // Opens the file that was checked, even if another one has replaced it since.
         let opened = File::open(format!("/proc/self/fd/{}", handle.as_raw_fd()));
@@ -180,7 +180,9 @@ impl ResolvedPath {
             Errno::XDEV | Errno::LOOP => {
                 FilesError::Bad(format!("'{}' leads out of what is shown", self.path))
             }
-            Errno::NAMETOOLONG | Errno::INVAL => FilesError::Bad(format!("'{}' is no path", self.path)),
+            Errno::NAMETOOLONG | Errno::INVAL => {
+                FilesError::Bad(format!("'{}' is not a valid path", self.path))
+            }
             other => FilesError::Io { path: self.path.clone(), source: other.into() },
         }
     }

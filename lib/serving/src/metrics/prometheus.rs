@@ -23,7 +23,7 @@ const SHARED: &Descriptions = &[
     ("system/mem_free_bytes", "Memory of the host that is not in use, not even by caches."),
     ("tepui/disk/free_bytes", "Free space for users other than root on the disk of --work_dir."),
     ("tepui/disk/total_bytes", "Size of the disk of --work_dir."),
-    ("tepui/tls/certificate_end_secs", "End of this process's certificate, in seconds since 1970."),
+    ("tepui/tls/certificate_end_secs", "Expiry time of this process's certificate, in seconds since 1970."),
     ("tepui/zookeeper/connected", "1 if all sessions with ZooKeeper are connected to a server, else 0."),
     ("tepui/master/connected", "1 if there is a connection to the leading master, else 0."),
 ];

@@ -98,7 +98,7 @@ impl<'a> Reader<'a> {
             let rest = &self.text[self.at..];
             let Some(end) = rest.bytes().position(|byte| matches!(byte, b'"' | b'\\' | 0..=0x1f)) else {
                 self.at = self.text.len();
-                return self.syntax("the string does not end");
+                return self.syntax("unterminated string");
             };
             self.at += end;
             match rest.as_bytes()[end] {

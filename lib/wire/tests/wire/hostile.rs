@@ -146,7 +146,7 @@ fn broken_json_is_refused() {
         (r#"{"x":"\ud800\u0041"}"#, "bad \\u escape in a string"),
         (r#"{"x":"\udc00"}"#, "bad \\u escape in a string"),
         ("{\"x\":\"\n\"}", "control character in a string"),
-        (r#"{"x":"abc"#, "the string does not end"),
+        (r#"{"x":"abc"#, "unterminated string"),
         ("{} {}", "text after the end of the value"),
         ("{}\0", "text after the end of the value"),
         ("\u{feff}{}", "expected a value"),

@@ -24,7 +24,7 @@ impl Instance {
     pub(super) fn new(task: &TaskKey, address: SocketAddr) -> Instance {
         let id = format!("{} {} {address}", task.0.as_str(), task.1.as_str());
         let hash = ring::digest::digest(&ring::digest::SHA256, id.as_bytes());
-        let cookie = hash.as_ref().iter().take(8).map(|byte| format!("{byte:02x}")).collect();
+        let cookie = hex::encode(&hash.as_ref()[..8]);
         Instance { address, cookie, load: Arc::default() }
     }
 }

@@ -6,7 +6,7 @@ use http::header::{CACHE_CONTROL, HeaderValue, SET_COOKIE};
 /// marathon-lb: the name of its cookie. Each app has one of its own, since several may share a host.
 fn name(app: &str) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA256, app.as_bytes());
-    let id: String = hash.as_ref().iter().take(4).map(|byte| format!("{byte:02x}")).collect();
+    let id = hex::encode(&hash.as_ref()[..4]);
     format!("mesosphere_server_id_{id}")
 }
 

@@ -62,10 +62,7 @@ impl Logouts {
 
 fn store(directory: &Path, user: &str, ids: &[String]) -> io::Result<()> {
     fs::create_dir_all(directory)?;
-    let path = directory.join(hash(user));
-    let temporary = path.with_extension(std::process::id().to_string());
-    fs::write(&temporary, ids.join("\n"))?;
-    fs::rename(temporary, path)
+    atomic_file::write(&directory.join(hash(user)), ids.join("\n"))
 }
 
 /// The hash of a JWT's claims. They are signed as they are spelled, which the signature itself is not.
@@ -74,7 +71,7 @@ fn token_id(token: &str) -> String {
 }
 
 fn hash(text: &str) -> String {
-    digest(&SHA256, text.as_bytes()).as_ref().iter().take(12).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&digest(&SHA256, text.as_bytes()).as_ref()[..12])
 }
 
 #[cfg(test)]

@@ -103,10 +103,10 @@ fn the_last_admin_stays() {
 fn invalid_changes_are_refused() {
     for (invalid, message) in [
         (revoke("anna", "/shop/web"), "no grant at exactly /shop/web"),
-        (grant("anna", "view", "/shop/*"), "is no path"),
+        (grant("anna", "view", "/shop/*"), "is not a valid path"),
         (grant("team:", "view", "/"), "a name has"),
         (json!({"team": {"name": "web", "add": ["team:db"]}}), "can't be a member"),
-        (json!({"team": {"name": "web", "remove": ["anna"]}}), "is no member"),
+        (json!({"team": {"name": "web", "remove": ["anna"]}}), "is not a member"),
     ] {
         let error = change(&shop().grants, invalid).unwrap_err();
         assert!(error.contains(message), "{error}");
