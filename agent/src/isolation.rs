@@ -154,7 +154,7 @@ fn switch(isolation: &mut Isolation, name: &str) -> Result<(), String> {
         | "volume/sandbox_path"
         | "volume/secret" => {}
         _ if UNSUPPORTED.contains(&name) => return Err(format!("'{name}' is not supported yet")),
-        _ => return Err(format!("'{name}' is no isolator; see --help for the names")),
+        _ => return Err(format!("'{name}' is not a valid isolator; see --help for the names")),
     }
     Ok(())
 }
@@ -225,11 +225,11 @@ mod tests {
         for (text, why) in [
             ("", "expected a list such as cgroups,namespaces"),
             ("cgroups,cgroups", "'cgroups' comes twice"),
-            ("cgroup", "'cgroup' is no isolator; see --help for the names"),
+            ("cgroup", "'cgroup' is not a valid isolator; see --help for the names"),
             ("disk/xfs", "'disk/xfs' is not supported yet"),
             (
                 "disk/xfs,com_example_Module",
-                "'disk/xfs' is not supported yet; 'com_example_Module' is no isolator; see --help for the names",
+                "'disk/xfs' is not supported yet; 'com_example_Module' is not a valid isolator; see --help for the names",
             ),
         ] {
             assert_eq!(parse(text).unwrap_err(), why, "{text}");

@@ -8,6 +8,7 @@ use wire::{link, v1};
 
 use super::effect::{Effect, Write};
 use super::event::LinkId;
+use super::shutdown::Initiator;
 use super::state::{AfterCheckpoint, Executor, RegistrationState, State};
 
 /// Longest back-off of a registration. Mesos: 1 min.
@@ -80,7 +81,9 @@ impl State {
                 self.warn(format!("The master refuses the registration: {}", refused.message));
             }
             Body::Ping(ping) => self.ping(link, &ping),
-            Body::Shutdown(shutdown) => self.start_shutdown((false, shutdown.keeps_id), shutdown.message),
+            Body::Shutdown(shutdown) => {
+                self.start_shutdown(Initiator::Master { keeps_id: shutdown.keeps_id }, shutdown.message);
+            }
             body => self.on_master_command(body),
         }
     }

@@ -13,11 +13,20 @@ const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
 /// The client that ends the tasks, for the log.
 const BY: &str = "the shutdown of the agent";
 
+/// Who asked for a shutdown.
+#[derive(Clone, Copy)]
+pub(super) enum Initiator {
+    /// The agent unregisters from the master.
+    Operator,
+    /// With `keeps_id`, the next start registers with the same id.
+    Master { keeps_id: bool },
+}
+
 impl State {
     /// The operator shuts the agent down. A second request kills the tasks without a grace period.
     pub(super) fn shutdown_requested(&mut self) {
         if self.shutdown.is_none() {
-            return self.start_shutdown((true, false), "the operator asked for it".to_owned());
+            return self.start_shutdown(Initiator::Operator, "the operator asked for it".to_owned());
         }
         for container in self.containers.keys().cloned().collect::<Vec<_>>() {
             match self.task_in(&container) {
@@ -37,12 +46,14 @@ impl State {
         found.is_some_and(|found| !found.is_of_client() && !found.has_ended())
     }
 
-    /// Ends all executors and tasks, then exits. `unregister` is false if the master ordered it.
-    pub(super) fn start_shutdown(&mut self, (unregister, keeps_id): (bool, bool), why: String) {
+    /// Stops all executors and tasks, then exits.
+    pub(super) fn start_shutdown(&mut self, initiator: Initiator, why: String) {
         if self.shutdown.is_some() {
             return;
         }
         let deadline = self.now + self.settings.shutdown_grace + SHUTDOWN_MARGIN;
+        let unregister = matches!(initiator, Initiator::Operator);
+        let keeps_id = matches!(initiator, Initiator::Master { keeps_id: true });
         self.shutdown = Some(ShutdownState { keeps_id, unregister, why, deadline, ended: None });
         let executors = self.frameworks.values().flat_map(|framework| framework.executors.values());
         for run in executors.map(|executor| executor.run.clone()).collect::<Vec<_>>() {

@@ -118,7 +118,7 @@ async fn failures(world: &mut World) {
         ("missing", server.url("missing"), "answers 404 Not Found"),
         ("hdfs", "hdfs://store/x.tgz".to_owned(), "hdfs:// is not supported"),
         ("host", "file:///etc/hostname".to_owned(), "--fetcher_local_dirs"),
-        ("broken", server.put("broken.zip", "PK\x03\x04 and no more"), "no good archive"),
+        ("broken", server.put("broken.zip", "PK\x03\x04 and no more"), "not a valid archive"),
     ] {
         let last = end(world, fetching(id, "true", vec![uri(&good), uri(&url)])).await;
         let beginning =
@@ -153,7 +153,7 @@ async fn hostile(world: &mut World) {
     for output in ["../up", "/tmp/up"] {
         let out = Uri { output_file: Some(output.to_owned()), ..uri(&server.put("f", "f")) };
         let last = end(world, fetching("out", "true", vec![out])).await;
-        assert!(last.contains("no path inside the sandbox"), "{last}");
+        assert!(last.contains("not a path inside the sandbox"), "{last}");
     }
     let runs = world.sandbox("tar").parent().unwrap().parent().unwrap().to_owned();
     assert!(!runs.join("up").exists() && !runs.join("runs/up").exists());

@@ -208,7 +208,8 @@ async fn register(
     is_again: bool,
 ) -> Result<(), String> {
     let run = run.filter(|run| call.container.as_ref().is_none_or(|container| *container == run.container));
-    let run = run.ok_or_else(|| format!("the sender is no executor '{}' of this agent", call.executor))?;
+    let run =
+        run.ok_or_else(|| format!("the sender is not the executor '{}' of this agent", call.executor))?;
     if is_again && DriverAddress::load(&api.context.paths, &run).await.as_ref() != Some(driver) {
         return Err(format!("another driver was registered for executor '{}'", call.executor));
     }

@@ -88,7 +88,7 @@ pub(super) async fn get_containers(
     let measured = measure_all(api, of_clients.collect()).await;
     all.containers.extend(measured.into_iter().map(|(container, statistics)| {
         let disk = api.context.disk.of(&container.id);
-        let usage = Usage::new(api, (statistics, disk), container.client_size().as_ref());
+        let usage = Usage::new(api, statistics, disk, container.client_size().as_ref());
         shown(&view, &container.id, usage)
     }));
     Ok(all)
@@ -113,7 +113,7 @@ fn tasks_in(api: &Api, view: &View, measured: &Measured) -> Vec<response::get_co
     let tasks = tasks.map(|(container, statistics)| {
         let task = view.tasks_of(executor).find(|task| task.container.as_ref() == Some(&container.id));
         let size = task.map(|task| (task.resources.clone(), task.info.limits.clone()));
-        shown(view, &container.id, Usage::new(api, (statistics.clone(), None), size.as_ref()))
+        shown(view, &container.id, Usage::new(api, statistics.clone(), None, size.as_ref()))
     });
     tasks.collect()
 }
@@ -136,7 +136,7 @@ fn usage_of(api: &Api, view: &View, measured: &Measured) -> Option<Usage> {
     let executor = &measured.executor;
     let disk = api.context.disk.of(&executor.run.container);
     let size = (view.resources_of(executor), view.limits_of(executor));
-    Usage::new(api, (measured.total(), disk), Some(&size))
+    Usage::new(api, measured.total(), disk, Some(&size))
 }
 
 impl Usage {
@@ -144,7 +144,8 @@ impl Usage {
     /// measured.
     fn new(
         api: &Api,
-        (measured, disk): (Option<Statistics>, Option<u64>),
+        measured: Option<Statistics>,
+        disk: Option<u64>,
         size: Option<&(Resources, BTreeMap<String, v1::value::Scalar>)>,
     ) -> Option<Usage> {
         if measured.is_none() && disk.is_none() {

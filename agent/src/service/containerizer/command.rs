@@ -91,7 +91,7 @@ fn secret(variable: &v1::environment::Variable) -> Result<String, String> {
         "The environment variable {name} refers to a secret, which only the master resolves, when it launches a task; give it by value"
     ))?;
     String::from_utf8(value.data.to_vec())
-        .map_err(|_| format!("The secret of the environment variable {name} is no text"))
+        .map_err(|_| format!("The secret of the environment variable {name} is not valid UTF-8"))
 }
 
 /// Merges environments: later ones override, and variables keep the order of their first mention.

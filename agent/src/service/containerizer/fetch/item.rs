@@ -64,7 +64,7 @@ impl Item {
         let inside = output.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir));
         let Some(last) = output.file_name().filter(|_| inside) else {
             return match given {
-                Some(given) => refuse(&format!("its output_file '{given}' is no path inside the sandbox")),
+                Some(given) => refuse(&format!("its output_file '{given}' is not a path inside the sandbox")),
                 None => refuse("it ends without the name of a file; set output_file"),
             };
         };
@@ -235,10 +235,10 @@ mod tests {
             (uri("http://a/b\\c"), "characters"),
             (uri("http://a/b\nc"), "characters"),
             (uri(&format!("http://a/{}", "x".repeat(256))), "too long"),
-            (output("/etc/passwd"), "no path inside the sandbox"),
-            (output("../x"), "no path inside the sandbox"),
-            (output("a/../../x"), "no path inside the sandbox"),
-            (output("."), "no path inside the sandbox"),
+            (output("/etc/passwd"), "not a path inside the sandbox"),
+            (output("../x"), "not a path inside the sandbox"),
+            (output("a/../../x"), "not a path inside the sandbox"),
+            (output("."), "not a path inside the sandbox"),
         ] {
             let error = read(&uri).unwrap_err();
             assert!(error.contains(why), "{}: {error}", uri.value);

@@ -338,13 +338,13 @@ pub(super) fn copy(mut from: &File, mut into: &File, is_cancelled: &dyn Fn() -> 
 /// Opens the same file with a file position of its own.
 fn reopen(file: &File) -> Result<File, String> {
     let opened = host_files::open_regular(file).map_err(|error| error.to_string())?;
-    opened.map(|(file, _)| file).ok_or_else(|| "it is no file any more".to_owned())
+    opened.map(|(file, _)| file).ok_or_else(|| "it is no longer a regular file".to_owned())
 }
 
 /// Rewords errors of the unpacker, whose messages are about image layers.
 fn describe_error(error: &UnpackError) -> String {
     match error {
-        UnpackError::Malformed(why) => format!("it is no good archive: {why}"),
+        UnpackError::Malformed(why) => format!("it is not a valid archive: {why}"),
         UnpackError::Refused { path, reason } => format!("{path:?} is refused: {reason}"),
         UnpackError::TooMuch { what, limit } => format!("it holds more than {limit} {what}"),
         UnpackError::Read(source) => format!("it can't be unpacked: {source}"),

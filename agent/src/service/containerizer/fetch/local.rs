@@ -29,7 +29,7 @@ pub(super) fn open(path: &Path, dirs: &[PathBuf], user: Option<&HostUser>) -> Re
         return Err(format!("the task's user may not read {}", path.display()));
     }
     let file = open_regular(&found).map_err(failed)?;
-    file.map(|(file, _)| file).ok_or_else(|| format!("{} is no regular file", path.display()))
+    file.map(|(file, _)| file).ok_or_else(|| format!("{} is not a regular file", path.display()))
 }
 
 /// Whether the user could open the file by its path.
@@ -76,7 +76,7 @@ mod tests {
             ("allowed/link", "--fetcher_local_dirs"),
             ("allowed/../secret", "--fetcher_local_dirs"),
             ("allowed/missing", "No such file"),
-            ("allowed/closed", "no regular file"),
+            ("allowed/closed", "not a regular file"),
         ] {
             let error = open(name, None).unwrap_err();
             assert!(error.contains(why), "{name}: {error}");

@@ -63,7 +63,7 @@ impl Step for VolumesStep {
                 let found = start.containerizer.blocking(move |shared| {
                     let mut persistent = PersistentVolumes::find(shared, &launch, has_image)?;
                     let allowed = &policy::config_for(&shared.config, &confinement).host_volumes;
-                    let mut mounts = resolve(volumes, allowed, (&shared.paths, &mut persistent), &launch)?;
+                    let mut mounts = resolve(volumes, allowed, &shared.paths, &mut persistent, &launch)?;
                     persistent.add_mounts(&mut mounts);
                     Ok::<_, LaunchFailure>((mounts, persistent))
                 });
@@ -81,7 +81,8 @@ impl Step for VolumesStep {
 fn resolve(
     volumes: Vec<WantedVolume>,
     allowed: &HostVolumes,
-    (paths, persistent): (&Paths, &mut PersistentVolumes),
+    paths: &Paths,
+    persistent: &mut PersistentVolumes,
     launch: &Launch,
 ) -> Result<Vec<Volume>, LaunchFailure> {
     // `docker run -v` creates missing directories.
@@ -116,7 +117,7 @@ fn shared_dir(sandbox: &Path, path: &Path) -> Result<PathBuf, String> {
     let is_own = [CONTAINERS, TASKS].into_iter().any(|own| path.starts_with(own));
     if !is_plain || path.as_os_str().is_empty() || is_own {
         return Err(format!(
-            "'{}' is no directory that tasks can share: it has to be in the sandbox of their executor, outside of \
+            "'{}' is not a directory that tasks can share: it has to be in the sandbox of their executor, outside of \
              '{CONTAINERS}' and '{TASKS}'",
             path.display()
         ));
@@ -219,7 +220,7 @@ mod tests {
         assert_eq!(fs::metadata(&shared).unwrap().permissions().mode() & 0o7777, SHARED_MODE);
         for bad in ["", ".", "/etc", "..", "volumes/../tasks", "tasks", "tasks/t", "containers/c"] {
             let why = shared_dir(&sandbox, Path::new(bad)).unwrap_err();
-            assert!(why.contains("is no directory that tasks can share"), "{bad}: {why}");
+            assert!(why.contains("is not a directory that tasks can share"), "{bad}: {why}");
         }
         for (name, target) in [("out", "/"), ("up", "../.."), ("inner", "../../containers")] {
             symlink(target, shared.join(name)).unwrap();
