@@ -42,12 +42,16 @@ pub fn assert_stays(span: Duration, what: impl Display, mut condition: impl FnMu
     let start = Instant::now();
     while start.elapsed() < span {
         assert!(condition(), "did not stay so for {span:?}: {what}");
-        std::thread::park_timeout(MIN_POLL_INTERVAL);
+        pause(start);
     }
 }
 
 /// Pauses between two polls. The pause grows with the time since the first poll, since each one takes processor time
 /// from the processes under test.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "`park_timeout` returns at once after a scoped thread has exited"
+)]
 pub(crate) fn pause(start: Instant) {
-    std::thread::park_timeout((start.elapsed() / 16).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
+    std::thread::sleep((start.elapsed() / 16).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL));
 }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::thread;
+use std::time::Duration;
 
 use integration::client::post;
 use integration::eventually::default_timeout;
@@ -24,6 +25,8 @@ const HALF: usize = 5_000;
 const THREADS: usize = 8;
 /// So many connections in a row reach every instance, of at most three.
 const ENOUGH: usize = 60;
+/// Timeout of a connection that is retried. One that begins while the rules are written may never be answered.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A connection to an instance.
 struct Session {
@@ -34,8 +37,12 @@ struct Session {
 
 impl Session {
     fn open(at: SocketAddr) -> io::Result<Session> {
-        let stream = TcpStream::connect_timeout(&at, default_timeout())?;
-        stream.set_read_timeout(Some(default_timeout()))?;
+        Session::open_within(at, default_timeout())
+    }
+
+    fn open_within(at: SocketAddr, timeout: Duration) -> io::Result<Session> {
+        let stream = TcpStream::connect_timeout(&at, timeout)?;
+        stream.set_read_timeout(Some(timeout))?;
         let mut session = Session { stream: BufReader::new(stream), instance: String::new() };
         session.instance = session.receive()?;
         Ok(session)
@@ -159,7 +166,7 @@ impl Fixture {
 fn open_sessions(host: &Host, at: SocketAddr, instances: &[String]) -> Vec<Session> {
     let mut found = BTreeMap::new();
     eventually(format!("a connection to each of {instances:?}"), || {
-        let session = host.run(|| Session::open(at)).ok()?;
+        let session = host.run(|| Session::open_within(at, ATTEMPT_TIMEOUT)).ok()?;
         found.insert(session.instance.clone(), session);
         found.keys().eq(instances).then_some(())
     });
@@ -242,7 +249,13 @@ fn addresses_outlive_agents_and_firewall_rules() {
         move |host: &Host| host.run(|| Session::open(at)).is_ok_and(|session| session.instance == *instance)
     };
     let wait = |what: &str| {
-        eventually(what, || [named, fixed].into_iter().all(|at| hosts.iter().all(is_open(at))).then_some(()));
+        for host in &hosts {
+            for at in [named, fixed] {
+                let session =
+                    eventually(what, || host.run(|| Session::open_within(at, ATTEMPT_TIMEOUT)).ok());
+                assert_eq!(session.instance, *instance);
+            }
+        }
     };
     wait("both addresses work on both hosts");
     let mut sessions: Vec<Session> =
@@ -267,7 +280,7 @@ fn addresses_outlive_agents_and_firewall_rules() {
     fixture.marathon.send("PUT", "/v2/apps/web", &json!({"instances": 0})).expect(200);
     eventually("connections are refused when no instance is left", || {
         let refused = |host: &Host| {
-            let error = host.run(|| TcpStream::connect_timeout(&named, default_timeout())).err();
+            let error = host.run(|| TcpStream::connect_timeout(&named, ATTEMPT_TIMEOUT)).err();
             error.is_some_and(|error| error.kind() == io::ErrorKind::ConnectionRefused)
         };
         hosts.iter().all(refused).then_some(())
