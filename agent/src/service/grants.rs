@@ -1,8 +1,8 @@
 //! The agent's copy of the grants. The master sends them after each registration and each change. The copy is kept on
 //! disk, so that it also holds after a restart without a master.
 
-use std::fs::{self, File};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -143,9 +143,5 @@ fn no_grants() -> Grants {
 
 fn write(path: &Path, json: &[u8]) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)?;
-    let new = path.with_extension("new");
-    let mut file = File::create(&new)?;
-    file.write_all(json)?;
-    file.sync_all()?;
-    fs::rename(new, path)
+    atomic_file::write(path, json)
 }

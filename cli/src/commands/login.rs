@@ -1,8 +1,8 @@
 //! `tepui login`: single sign-on for commands. It writes a token of the cluster to a file.
 
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::DirBuilder;
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -94,12 +94,5 @@ fn write_token(file: &Path, token: &str) -> io::Result<()> {
     if let Some(directory) = file.parent() {
         DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     }
-    let new = file.with_added_extension(format!("{}.new", std::process::id()));
-    let mut opened = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&new)?;
-    let written = writeln!(opened, "{token}").and_then(|()| fs::rename(&new, file));
-    if written.is_err() {
-        // The caller gets the first error.
-        let _ = fs::remove_file(&new);
-    }
-    written
+    atomic_file::write(file, format!("{token}\n"))
 }

@@ -1,11 +1,12 @@
 //! The file layout of the store, and functions to read and write its files.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use atomic_file::{AtomicFile, Durability};
 use rustix::fs::FlockOperation;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -91,27 +92,17 @@ impl Root {
         Ok(file)
     }
 
-    /// Writes a whole file durably: to a temporary name, synced, then renamed, and the directory synced.
+    /// Replaces a file durably.
     pub(super) fn write(&self, path: &Path, bytes: &[u8]) -> Result<(), StoreError> {
-        self.replace(path, bytes, File::sync_all)?;
-        sync_dir(path.parent().unwrap_or(&self.path)).map_err(|e| StoreError::io("write", path, e))
+        self.replace(path, bytes, Durability::Full)
     }
 
-    fn replace(
-        &self,
-        path: &Path,
-        bytes: &[u8],
-        sync: impl FnOnce(&File) -> io::Result<()>,
-    ) -> Result<(), StoreError> {
+    fn replace(&self, path: &Path, bytes: &[u8], durability: Durability) -> Result<(), StoreError> {
+        // The staging area is swept, so a crash leaves nothing behind.
         let count = COUNTER.fetch_add(1, Ordering::Relaxed);
         let temporary = self.path.join("staging").join(format!("w{}-{count}", std::process::id()));
-        let outcome = write_new(&temporary, bytes)
-            .and_then(|file| sync(&file))
-            .and_then(|()| fs::rename(&temporary, path));
-        outcome.map_err(|error| {
-            let _ = fs::remove_file(&temporary);
-            StoreError::io("write", path, error)
-        })
+        let file = AtomicFile::new(path).via(temporary).durability(durability);
+        file.write(bytes).map_err(|error| StoreError::io("write", path, error))
     }
 
     pub(super) fn write_record<T: Serialize>(&self, path: &Path, record: &T) -> Result<(), StoreError> {
@@ -124,7 +115,7 @@ impl Root {
         path: &Path,
         record: &T,
     ) -> Result<(), StoreError> {
-        self.replace(path, &encode(path, record)?, |_| Ok(()))
+        self.replace(path, &encode(path, record)?, Durability::None)
     }
 }
 
@@ -186,10 +177,6 @@ pub(super) fn open_dir(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(flags.cast_signed()).open(path)
 }
 
-pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
-    open_dir(path)?.sync_all()
-}
-
 /// Locks a file; repeats the call if a signal interrupts it.
 pub(super) fn flock(file: &File, operation: FlockOperation) -> io::Result<()> {
     loop {
@@ -202,10 +189,4 @@ pub(super) fn flock(file: &File, operation: FlockOperation) -> io::Result<()> {
 
 pub(super) fn is_absent(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
-}
-
-fn write_new(path: &Path, bytes: &[u8]) -> io::Result<File> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
-    file.write_all(bytes)?;
-    Ok(file)
 }

@@ -24,13 +24,7 @@ impl Dev {
     fn start(env: TestEnv) -> Dev {
         let mut command = pdeathsig_command(binary());
         command.args(["dev", "--port=0", "--agent_port=0", "--marathon_port=0", "--chronos_port=0"]);
-        command.args([
-            "--dns_port=0",
-            "--dns_http_port=0",
-            "--gateway_port=0",
-            "--ingress_port=0",
-            "--json",
-        ]);
+        command.args(["--dns_port=0", "--dns_http_port=0", "--gateway_port=0", "--ingress_port=0", "--json"]);
         command.args(["--agents=2", "--public_agents=1"]).arg(format!("--cgroups_root={}", env.name()));
         for name in ["work_dir", "runtime_dir"] {
             command.arg(format!("--{name}={}", env.dir().join(name).display()));

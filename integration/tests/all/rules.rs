@@ -12,6 +12,7 @@ use serde_json::Value;
 /// The crates of this workspace, and which others each may depend on.
 const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("testkit", &[]),
+    ("atomic_file", &[]),
     ("wire", &[]),
     ("images", &[]),
     ("runtime", &[]),
@@ -263,7 +264,9 @@ fn crates_depend_only_on_allowed_crates() {
         };
         let dependency = all(&package, "dependencies").filter(|dependency| dependency["kind"] != "dev");
         for dependency in dependency.map(|dependency| text(dependency, "name")) {
-            if allowed.contains_key(dependency) && !is_allowed.contains(dependency) {
+            // Every crate may write files with `atomic_file`.
+            let is_restricted = allowed.contains_key(dependency) && dependency != "atomic_file";
+            if is_restricted && !is_allowed.contains(dependency) {
                 violations.push(format!("{name} uses {dependency}"));
             }
         }

@@ -1,13 +1,13 @@
 //! Saves the tables in a file, so that a process that restarts while no master leads serves the last known endpoints.
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
-use std::io::{self, Write as _};
+use std::fs;
+use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use atomic_file::AtomicFile;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
@@ -78,15 +78,8 @@ fn save(path: &Path, directory: &Directory) -> io::Result<()> {
         ..Snapshot::default()
     };
     let saved = Saved { leader, state, virtual_addresses: directory.virtual_addresses().clone() };
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    // A crash may have left one. If it can't be removed, the next step says why.
-    let _ = fs::remove_file(&temporary);
-    // Labels may contain password hashes.
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    file.write_all(&serde_json::to_vec(&saved)?)?;
-    file.sync_data()?;
-    fs::rename(&temporary, path)
+    // Labels may contain password hashes, so the file must stay private.
+    AtomicFile::new(path).via(path.with_added_extension("new")).write(&serde_json::to_vec(&saved)?)
 }
 
 #[cfg(test)]

@@ -1,10 +1,11 @@
 //! Reads and replaces the files of authority and members. Only their owner can read them.
 
-use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use atomic_file::AtomicFile;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -67,20 +68,8 @@ pub(crate) fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<Vec<(PathBuf, 
 
 /// Replaces a file in one step, durably. The caller holds the directory's [`lock`].
 pub(crate) fn replace(path: &Path, content: &str, mode: u32) -> Result<(), CaError> {
-    let new = path.with_added_extension("part");
-    let write = || {
-        let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new)?;
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.write_all(content.as_bytes())?;
-        file.sync_all()?;
-        fs::rename(&new, path)?;
-        File::open(path.with_file_name("."))?.sync_all()
-    };
-    write().map_err(|source| {
-        // The first error is the one to report.
-        let _ = fs::remove_file(&new);
-        failed("write", path)(source)
-    })
+    let file = AtomicFile::new(path).via(path.with_added_extension("part")).mode(mode);
+    file.write(content.as_bytes()).map_err(failed("write", path))
 }
 
 pub(crate) fn replace_json(path: &Path, value: &impl Serialize) -> Result<(), CaError> {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, Read, Write as _};
+use std::io::{self, Read};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use atomic_file::{AtomicFile, Durability};
 use model::Timestamp;
 use prost::Message;
 use rustix::fs::FallocateFlags;
@@ -116,22 +117,8 @@ pub(super) fn replace(file: &Path, message: &impl Message) -> Result<(), Checkpo
 /// Replaces a file atomically: after a crash it has either the old or the new content. The caller has to sync its
 /// directory.
 pub(crate) fn replace_bytes(file: &Path, bytes: &[u8]) -> Result<(), CheckpointError> {
-    let mut temporary = file.as_os_str().to_owned();
-    temporary.push(".tmp");
-    let temporary = PathBuf::from(temporary);
-    let written = OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .open(&temporary)
-        .and_then(|mut open| open.write_all(bytes).and_then(|()| open.sync_all()))
-        .and_then(|()| fs::rename(&temporary, file));
-    if let Err(error) = written {
-        let _ = fs::remove_file(&temporary);
-        return Err(failed("write", file, error));
-    }
-    Ok(())
+    let atomic = AtomicFile::new(file).via(file.with_added_extension("tmp"));
+    atomic.durability(Durability::Content).write(bytes).map_err(|error| failed("write", file, error))
 }
 
 /// Creates or replaces a link.

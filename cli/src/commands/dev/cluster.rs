@@ -174,7 +174,8 @@ impl Cluster {
                 .map(|plan| HostAddresses::address(plan.ip_number())),
         };
         let gateway = start_gateway(flags, work, &servers)?;
-        let for_visitors = *visitors.get_or_init(|| gateway.ingress_addresses()[0].unwrap_or(gateway.address()));
+        let for_visitors =
+            *visitors.get_or_init(|| gateway.ingress_addresses()[0].unwrap_or(gateway.address()));
         let kinds = plans.iter().map(|plan| plan.is_public);
         let addresses = Addresses {
             gateway: gateway.address(),

@@ -148,12 +148,8 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
         PendingWrite::Secret { change, .. } => Some((&change.path, change.secret.as_ref()?)),
         _ => None,
     });
-    let own = state
-        .secrets
-        .table
-        .iter()
-        .chain(pending)
-        .filter(|(path, _)| team.covers(&Path::of(path.folder())));
+    let own =
+        state.secrets.table.iter().chain(pending).filter(|(path, _)| team.covers(&Path::of(path.folder())));
     let mut sizes: BTreeMap<&SecretPath, usize> =
         own.map(|(path, it)| (path, it.sealed.bytes.len())).collect();
     let size = new.sealed.bytes.len();

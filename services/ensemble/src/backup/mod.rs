@@ -6,12 +6,12 @@
 mod log_file;
 mod restore;
 
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, File};
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use atomic_file::AtomicFile;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use model::flags::FlagValues;
@@ -92,20 +92,11 @@ fn try_save(data_dir: &Path, target: &Path) -> Result<BackupSummary, BackupError
         |error: io::Error| BackupError::Read { directory: data_dir.to_owned(), reason: error.to_string() };
     let selected = select(&data_dir.join(DATA)).map_err(failed)?;
     let (parts, zxid) = selected.ok_or_else(|| BackupError::NoData(data_dir.to_owned()))?;
-    // The target appears only when it is complete.
-    let unfinished = PathBuf::from(format!("{}.part", target.display()));
-    let written = write_archive(parts, &unfinished).and_then(|bytes| {
-        fs::rename(&unfinished, target)?;
-        Ok(bytes)
-    });
-    match written {
-        Ok(bytes) => Ok(BackupSummary { file: target.to_owned(), bytes, zxid: format!("{zxid:#x}") }),
-        Err(source) => {
-            // It may not even have been created.
-            let _ = fs::remove_file(&unfinished);
-            Err(BackupError::Write { file: target.to_owned(), source })
-        }
-    }
+    let bytes = AtomicFile::new(target)
+        .via(target.with_added_extension("part"))
+        .write_with(|file| write_archive(parts, file))
+        .map_err(|source| BackupError::Write { file: target.to_owned(), source })?;
+    Ok(BackupSummary { file: target.to_owned(), bytes, zxid: format!("{zxid:#x}") })
 }
 
 /// Opens the newest complete snapshot and all logs with later transactions. Returns the last transaction, too. None if
@@ -175,10 +166,8 @@ fn is_sealed(snapshot: &mut File) -> io::Result<bool> {
     Ok(end == SEAL)
 }
 
-/// Writes the archive, and returns its size. Only its owner can read it: the data contains secrets.
-fn write_archive(parts: Vec<Part>, target: &Path) -> io::Result<u64> {
-    let mut options = OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).mode(0o600).open(target)?;
+/// Writes the archive, and returns its size.
+fn write_archive(parts: Vec<Part>, file: &mut File) -> io::Result<u64> {
     let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::fast()));
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     for part in parts {
@@ -189,7 +178,6 @@ fn write_archive(parts: Vec<Part>, target: &Path) -> io::Result<u64> {
         archive.append_data(&mut header, format!("{DATA}/{}", part.name), part.file.take(part.length))?;
     }
     let file = archive.into_inner()?.finish()?;
-    file.sync_all()?;
     Ok(file.metadata()?.len())
 }
 

@@ -126,8 +126,7 @@ impl Ingress {
         relay: Option<ChallengeRelay>,
         directory: watch::Receiver<Directory>,
     ) -> Result<Ingress, IngressError> {
-        let http =
-            settings.http_port.map(|port| open("ingress_http_port", settings.ip, port)).transpose()?;
+        let http = settings.http_port.map(|port| open("ingress_http_port", settings.ip, port)).transpose()?;
         let https =
             settings.https_port.map(|port| open("ingress_https_port", settings.ip, port)).transpose()?;
         let (tables, routes) = watch::channel(Arc::new(RoutingTable::default()));

@@ -82,12 +82,15 @@ impl BuiltInNetwork {
     }
 
     /// The gateway of all containers; none without containers.
-    pub(in crate::service::contain) fn gateway(&self) -> watch::Receiver<Option<Ipv4Addr>> {
+    pub(in crate::service::containerizer) fn gateway(&self) -> watch::Receiver<Option<Ipv4Addr>> {
         self.gateway.subscribe()
     }
 
     /// The container with this address. Those in a named network share the address of that, so none of them is found.
-    pub(in crate::service::contain) async fn container_at(&self, address: IpAddr) -> Option<ContainerId> {
+    pub(in crate::service::containerizer) async fn container_at(
+        &self,
+        address: IpAddr,
+    ) -> Option<ContainerId> {
         let state = self.state.lock().await;
         let mut containers = state.containers.iter().filter(|(id, _)| !devices::is_of_network(id));
         let found = containers.find(|(_, member)| member.network.addresses().contains(&address));
@@ -264,7 +267,7 @@ impl BuiltInNetwork {
     }
 
     /// Restores settings of the host's network that other programs removed, while there are containers. Blocks.
-    pub(in crate::service::contain) fn maintain(&self, runtime: &Runtime) {
+    pub(in crate::service::containerizer) fn maintain(&self, runtime: &Runtime) {
         let mut state = self.state.blocking_lock();
         state.stop_unused_relay();
         if state.is_unused() {
@@ -281,7 +284,7 @@ impl BuiltInNetwork {
     }
 
     /// Stops the DNS forwarder if no container needs it, because the agent exits. Blocks.
-    pub(in crate::service::contain) fn leave_unused(&self) {
+    pub(in crate::service::containerizer) fn leave_unused(&self) {
         self.state.blocking_lock().stop_unused_relay();
     }
 

@@ -27,7 +27,7 @@ const MEMORY_LIMIT: u64 = 32 << 20;
 const MAX_PROCESSES: u64 = 8;
 
 /// Whether a container belongs to a named network, and to no task or API call.
-pub(in crate::service::contain) fn is_of_network(container: &ContainerId) -> bool {
+pub(in crate::service::containerizer) fn is_of_network(container: &ContainerId) -> bool {
     vni_of(container).is_some()
 }
 

@@ -129,7 +129,7 @@ impl NamedNetworks {
     }
 
     /// Finds the networks' own containers that an earlier agent process started. Blocks.
-    pub(in crate::service::contain) fn recover(&self, shared: &Shared) {
+    pub(in crate::service::containerizer) fn recover(&self, shared: &Shared) {
         let running = shared.runtime.containers();
         let running = running.iter().map(|id| ContainerId::new(id.as_str()));
         self.devices.restore_networks(running.chain(shared.network.containers()));
@@ -260,7 +260,7 @@ impl NamedNetworks {
 
     /// Restores devices and rules that other programs have removed, removes those of networks that the agent has left,
     /// and looks for changes of the CNI configuration. Blocks.
-    pub(in crate::service::contain) fn maintain(&self, shared: &Shared) {
+    pub(in crate::service::containerizer) fn maintain(&self, shared: &Shared) {
         if let Some(cni) = &shared.cni {
             let names = cni.names();
             self.addresses().networks.set_cni_networks(names);
@@ -298,7 +298,7 @@ impl NamedNetworks {
     }
 
     /// Removes networks without containers at once, because the agent ends. Blocks.
-    pub(in crate::service::contain) fn leave_unused(&self, shared: &Shared) {
+    pub(in crate::service::containerizer) fn leave_unused(&self, shared: &Shared) {
         let has_containers = !self.containers().is_empty();
         let mut addresses = self.addresses();
         addresses.networks.forget_idle();

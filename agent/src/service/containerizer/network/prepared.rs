@@ -48,7 +48,7 @@ pub(super) struct Prepared {
 
 /// What the agent holds in a container's network. The namespace must be open until the container has started, and the
 /// agent serves its executor until this is dropped.
-pub(in crate::service::contain) struct HeldNetwork {
+pub(in crate::service::containerizer) struct HeldNetwork {
     _namespace: NetworkNamespace,
     _socket: Option<oneshot::Sender<()>>,
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
+use atomic_file::{AtomicFile, Durability};
 use model::ContainerId;
 use model::file_names::{decode, encode};
 use prost::Message as _;
@@ -36,8 +37,9 @@ impl RecordDir {
     /// Writes a file atomically.
     pub(super) fn write(&self, name: &str, content: &[u8]) -> Result<(), String> {
         // The temporary name is not that of any record.
-        let (path, draft) = (self.0.join(encode(name)), self.0.join(format!("%%{}", encode(name))));
-        let write = || fs::write(&draft, content).and_then(|()| fs::rename(&draft, &path));
+        let draft = self.0.join(format!("%%{}", encode(name)));
+        let path = self.0.join(encode(name));
+        let write = || AtomicFile::new(&path).via(draft.clone()).durability(Durability::None).write(content);
         let written = match write() {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 fs::create_dir_all(&self.0).and_then(|()| write())

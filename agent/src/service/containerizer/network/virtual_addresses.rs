@@ -66,7 +66,7 @@ impl VirtualAddresses {
     }
 
     /// Removes the tables of an earlier boot that the host has loaded with a saved ruleset. Blocks.
-    pub(in crate::service::contain) fn remove_stale_tables(&self) {
+    pub(in crate::service::containerizer) fn remove_stale_tables(&self) {
         if let Err(error) = runtime::remove_stale_tables(&lock(&self.table)) {
             tracing::warn!("ports and VIPs may lead to former containers: {}", error_chain(&error));
         }
@@ -86,7 +86,7 @@ impl VirtualAddresses {
     }
 
     /// Removes everything from the host if no container runs, because the agent ends. Blocks.
-    pub(in crate::service::contain) fn leave_unused(&self, shared: &Shared) {
+    pub(in crate::service::containerizer) fn leave_unused(&self, shared: &Shared) {
         if shared.runtime.containers().iter().any(|id| shared.runtime.has_keeper(id)) {
             return;
         }

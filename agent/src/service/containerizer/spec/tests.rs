@@ -15,7 +15,7 @@ use crate::config::tests::with;
 use crate::logic::RunId;
 
 /// The configuration of an agent with few flags.
-pub(in crate::service::contain) fn defaults() -> Config {
+pub(in crate::service::containerizer) fn defaults() -> Config {
     Config {
         ip: [10, 0, 0, 1].into(),
         isolation: Isolation::default(),
@@ -42,12 +42,12 @@ fn image_users() -> Config {
 }
 
 /// The launch of a command task.
-pub(in crate::service::contain) fn launch(task: v1::TaskInfo) -> Launch {
+pub(in crate::service::containerizer) fn launch(task: v1::TaskInfo) -> Launch {
     let resources = Resources::from_wire(&task.resources).unwrap();
     launch_of(Program::Task(Arc::new(task)), resources)
 }
 
-pub(in crate::service::contain) fn launch_of(program: Program, resources: Resources) -> Launch {
+pub(in crate::service::containerizer) fn launch_of(program: Program, resources: Resources) -> Launch {
     Launch {
         run: Arc::new(run("t", "c1")),
         framework: Arc::new(v1::FrameworkInfo {
@@ -63,7 +63,7 @@ pub(in crate::service::contain) fn launch_of(program: Program, resources: Resour
     }
 }
 
-pub(in crate::service::contain) fn run(executor: &str, container: &str) -> RunId {
+pub(in crate::service::containerizer) fn run(executor: &str, container: &str) -> RunId {
     RunId {
         agent: "A-S0".into(),
         framework: "F".into(),
@@ -74,7 +74,7 @@ pub(in crate::service::contain) fn run(executor: &str, container: &str) -> RunId
 }
 
 /// The spec of a launch, for which the earlier steps have prepared this.
-pub(in crate::service::contain) fn spec(
+pub(in crate::service::containerizer) fn spec(
     config: &Config,
     launch: &Launch,
     sandbox: &Path,

@@ -2,7 +2,7 @@
 //! certificates of a test server are never used in earnest.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
-use std::io::{self, Write as _};
+use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -59,7 +59,7 @@ impl Storage {
     }
 
     pub(super) fn put_account(&self, account: &[u8]) -> io::Result<()> {
-        write(&self.0, ACCOUNT, account)
+        atomic_file::write(&self.0.join(ACCOUNT), account)
     }
 
     /// Removes an account that the server doesn't know.
@@ -68,18 +68,9 @@ impl Storage {
     }
 
     pub(super) fn put_certificate(&self, name: &str, pem: &[u8]) -> io::Result<()> {
-        write(&self.certificates(), &format!("{name}.pem"), pem)
+        // The temporary file is hidden, so it isn't read as a certificate.
+        atomic_file::write(&self.certificates().join(format!("{name}.pem")), pem)
     }
-}
-
-/// Replaces a file in one step. The temporary file is hidden, so that it isn't read as a certificate.
-fn write(dir: &Path, name: &str, bytes: &[u8]) -> io::Result<()> {
-    let temporary = dir.join(format!(".{name}.new"));
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(bytes)?;
-    file.sync_all()?;
-    fs::rename(&temporary, dir.join(name))?;
-    File::open(dir)?.sync_all()
 }
 
 #[cfg(test)]

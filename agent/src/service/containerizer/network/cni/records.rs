@@ -1,12 +1,13 @@
 //! Records of connected interfaces, which contain all that DEL needs.
 
 use std::collections::BTreeSet;
-use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write as _};
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
+use std::fs::{self, DirBuilder};
+use std::io;
+use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
+use atomic_file::AtomicFile;
 use model::ContainerId;
 use model::file_names::{decode, encode};
 use serde::{Deserialize, Serialize};
@@ -79,11 +80,7 @@ impl Records {
 /// Replaces the file atomically. Configurations may contain passwords, so only the agent's user can read it.
 fn replace(directory: &Path, content: &[u8]) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
-    let temporary = directory.join(TEMPORARY_FILE);
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
-    file.write_all(content)?;
-    file.sync_all()?;
-    fs::rename(&temporary, directory.join(FILE))
+    AtomicFile::new(&directory.join(FILE)).via(directory.join(TEMPORARY_FILE)).write(content)
 }
 
 fn remove(directory: &Path) -> io::Result<()> {

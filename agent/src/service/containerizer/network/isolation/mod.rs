@@ -161,7 +161,7 @@ impl NetworkIsolation {
     }
 
     /// Follows policies, the master's messages and this host's addresses, and restores removed rules. Blocks.
-    pub(in crate::service::contain) fn maintain(&self, shared: &Shared) {
+    pub(in crate::service::containerizer) fn maintain(&self, shared: &Shared) {
         self.state_needs(shared);
         let results = [shared.network.isolate(shared), shared.named.isolate(shared), self.save()];
         for why in results.into_iter().filter_map(Result::err) {
@@ -187,7 +187,7 @@ impl NetworkIsolation {
     }
 
     /// Removes the records if there are no containers, because the agent ends. Blocks.
-    pub(in crate::service::contain) fn leave_unused(&self, shared: &Shared) {
+    pub(in crate::service::containerizer) fn leave_unused(&self, shared: &Shared) {
         self.maintain(shared);
         self.records.remove_empty();
     }
@@ -203,7 +203,7 @@ impl NetworkIsolation {
 }
 
 /// Records a container's path, and gets the addresses of the cluster before anything is sent for an isolated one.
-pub(in crate::service::contain) struct IsolationStep;
+pub(in crate::service::containerizer) struct IsolationStep;
 
 impl Step for IsolationStep {
     fn name(&self) -> &'static str {
@@ -291,7 +291,7 @@ impl RuntimeContainerizer {
     }
 
     /// What a container may reach, if it is isolated. A nested one has to be named by its outermost parent.
-    pub(in crate::service::contain) async fn isolation_of(
+    pub(in crate::service::containerizer) async fn isolation_of(
         &self,
         container: ContainerId,
     ) -> Option<IsolatedContainer> {
@@ -307,7 +307,7 @@ impl RuntimeContainerizer {
 
 impl Shared {
     /// What the isolated containers at a path may reach. `policy` is where their policy is set. Blocks.
-    pub(in crate::service::contain) fn isolation_at(
+    pub(in crate::service::containerizer) fn isolation_at(
         &self,
         path: &Path,
         policy: Path,
