@@ -6,9 +6,11 @@
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! use std::sync::Arc;
 //!
-//! let mut flags = model::flags::FlagValues::defaults(agent::FLAGS);
-//! flags.set("work_dir", "/var/lib/tepui");
-//! let config = agent::Config::from_flags(&flags)?;
+//! use model::flags::FlagGroup as _;
+//!
+//! let mut flags = agent::Flags::default();
+//! flags.work_dir.set("/var/lib/tepui");
+//! let config = agent::Config::from_flags(&flags.values())?;
 //! let detector = Arc::new(coordination::Standalone::at("127.0.0.1:5050".parse()?));
 //! let running = agent::Agent::start(config, detector).await?;
 //! println!("listening on {}", running.address());
@@ -46,7 +48,7 @@ pub use config::{
 pub use containerizer::{
     ConnectedInterface, ContainerTally, Containerizer, EventSink, ExecutorSocket, ImagePull, Pending,
 };
-pub use flags::{FLAGS, IGNORED};
+pub use flags::{Flags, IGNORED};
 pub use joined::{InputEnd, JoinError, Joined, JoinedProcess};
 pub use service::lock_runtime_dir;
 

@@ -5,52 +5,55 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use coordination::{HostPort, MasterLocator, MasterLocatorError};
 use http::StatusCode;
-use model::flags::{Flag, FlagType, invalid_flag};
+use model::shared_flags as shared;
 use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use security::credentials::{Credential, read_one};
-use security::{AuthHeader, ClientTls, TlsSettings};
+use security::{AuthHeader, ClientTls};
 use serde_json::Value;
 use wire::query::encode;
 
 use crate::agent_client::AgentClient;
 use crate::context::{CommandError, failed, usage};
-use crate::flags::{FlagSet, Flags, option, switch};
+use crate::flags::Flags;
 use crate::print::visible;
 
-pub use model::shared_flags::MASTER;
+pub use security::flags::ConnectionFlags;
 
-/// TLS and login flags for connecting to a master.
-pub const CONNECT_FLAGS: &[&[Flag]] = &[security::tls::flags::TLS, LOGIN];
-/// A set with these flags, to which commands add their own.
-pub const CONNECTED: FlagSet = FlagSet { flags: &[], shared: CONNECT_FLAGS, ignored: &[] };
-/// Logins are read from files, because every user of a host can see the arguments of a process.
-const LOGIN: &[Flag] = &[
-    option(
-        "credential",
-        FlagType::Path,
-        "File with your login: {\"principal\":...,\"secret\":...} or both words on a line.",
-    ),
-    option("token_file", FlagType::Path, "File with a token, instead of --credential."),
-];
+pub use crate::flags::JsonFlag;
+
+model::flags! {
+    /// The address of the master.
+    pub struct MasterFlag {
+        master: shared::Master,
+    }
+
+    /// Flags of the commands that ask the master, and have no flags of their own.
+    pub struct MasterClientFlags {
+        master: MasterFlag,
+        json: JsonFlag,
+        connection: ConnectionFlags,
+    }
+}
+
 /// Time limit for ZooKeeper to name a leader.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
-/// `--json` of every command whose output programs may read.
-pub const JSON: Flag = switch("json", "Print JSON, for programs.");
 
 /// Reads `--master`.
 pub fn master(flags: &Flags) -> Result<MasterLocator, CommandError> {
-    let text = flags.values.text("master").unwrap_or("127.0.0.1:5050");
+    let MasterFlag { master } = flags.typed();
+    let text = master.text();
     let refused =
-        |why: MasterLocatorError| invalid_flag("master", &MasterLocator::hide_login(text), &why.reason());
+        |why: MasterLocatorError| master.invalid_value(&MasterLocator::hide_login(text), why.reason());
     Ok(text.parse().map_err(refused)?)
 }
 
 /// The HTTP client for masters and agents, with TLS and login.
 pub fn http(flags: &Flags) -> Result<HttpClient, CommandError> {
-    let login = match (flags.values.path("credential"), flags.values.path("token_file")) {
+    let ConnectionFlags { credential, token_file, .. } = flags.typed();
+    let login = match (credential.get()?, token_file.get()?) {
         (Some(_), Some(_)) => return Err(usage("give --credential or --token_file, not both")),
-        (Some(path), None) => Some(AuthHeader::of_credential("credential", path).map_err(failed)?),
-        (None, Some(path)) => Some(AuthHeader::of_token("token_file", path).map_err(failed)?),
+        (Some(path), None) => Some(AuthHeader::of_credential(credential.name(), path).map_err(failed)?),
+        (None, Some(path)) => Some(AuthHeader::of_token(token_file.name(), path).map_err(failed)?),
         (None, None) => None,
     };
     Ok(HttpClient::secured(tls(flags)?, login))
@@ -58,13 +61,13 @@ pub fn http(flags: &Flags) -> Result<HttpClient, CommandError> {
 
 /// TLS for connections to masters and agents, if it is on.
 pub fn tls(flags: &Flags) -> Result<Option<ClientTls>, CommandError> {
-    TlsSettings::from_flags(&flags.values)?.map(ClientTls::load).transpose().map_err(failed)
+    flags.typed::<ConnectionFlags>().tls.settings()?.map(ClientTls::load).transpose().map_err(failed)
 }
 
 /// The login in `--credential`.
 pub fn credential(flags: &Flags) -> Result<Option<Credential>, CommandError> {
-    let path = flags.values.path("credential");
-    path.map(|path| read_one("credential", &path)).transpose().map_err(failed)
+    let ConnectionFlags { credential, .. } = flags.typed();
+    credential.get()?.map(|path| read_one(credential.name(), &path)).transpose().map_err(failed)
 }
 
 /// The address of the leading master.

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use coordination::{HostPort, Leader, LeaderDetector as _, MasterLocator, Standalone, without_login};
-use model::flags::{FlagValues, invalid_flag};
+use model::flags::Setting;
 use sdk::http::HttpClient;
 use security::{ClientTls, TlsSettings};
 use serving::Pages;
@@ -35,13 +35,12 @@ pub fn client(tls: Option<&TlsSettings>) -> Option<HttpClient> {
 /// The scheduler in `--marathon` or `--chronos`, if given. `host:port` uses TLS if the master does; `http://…` and
 /// `https://…` decide it.
 pub fn scheduler(
-    flag: &str,
-    values: &FlagValues,
+    flag: &Setting<Option<String>>,
     client: &HttpClient,
     tls: Option<&TlsSettings>,
 ) -> Result<Option<Server>, CommandError> {
-    let Some(text) = values.text(flag).filter(|text| !text.trim().is_empty()) else { return Ok(None) };
-    let refused = |why: &str| CommandError::from(invalid_flag(flag, &without_login(text), why));
+    let Some(text) = flag.text().filter(|text| !text.trim().is_empty()) else { return Ok(None) };
+    let refused = |why: &str| CommandError::from(flag.invalid_value(&without_login(text), why));
     let expected = "expected host:port or http(s)://host:port, without a login";
     let (address, client) = match text.trim().trim_end_matches('/').split_once("://") {
         None => (text.trim(), client.clone()),
@@ -105,17 +104,17 @@ fn leading_master(masters: &MasterLocator, session_timeout: Duration) -> watch::
 /// Adds a console to a gateway. It shows the Marathon and the Chronos in the flags.
 pub fn with_gateway_console(
     config: gateway::Config,
-    values: &FlagValues,
+    flags: &gateway::Flags,
 ) -> Result<gateway::Config, CommandError> {
     let tls = config.tls.as_ref();
     let Some(client) = client(tls) else { return Ok(config) };
-    let named = |flag| scheduler(flag, values, &client, tls);
-    let [marathon, chronos] = [named("marathon")?, named("chronos")?];
+    let named = |flag| scheduler(flag, &client, tls);
+    let [marathon, chronos] = [named(&flags.marathon)?, named(&flags.chronos)?];
     let pages = web_console::pages(ConsoleSettings {
         port: config.port,
         is_encrypted: tls.is_some(),
         begins_with_apps: false,
-        cluster: values.non_empty("cluster").unwrap_or_default().to_owned(),
+        cluster: flags.cluster.non_empty().unwrap_or_default().to_owned(),
         master: Server::new(leading_master(&config.master, ZOOKEEPER_SESSION), client),
         marathon,
         chronos,
@@ -142,9 +141,9 @@ mod tests {
             ("ftp://user:hush@host", "--marathon=…@host: expected host:port"),
             ("here", "--marathon=here: expected host:port"),
         ] {
-            let mut values = FlagValues::default();
-            values.set("marathon", text);
-            let refused = scheduler("marathon", &values, &HttpClient::new(), None);
+            let mut flags = gateway::Flags::default();
+            flags.marathon.set(text);
+            let refused = scheduler(&flags.marathon, &HttpClient::new(), None);
             let Err(CommandError::Usage(why)) = refused else { panic!("{text} is not refused") };
             assert!(why.to_string().starts_with(shown), "{why}");
         }

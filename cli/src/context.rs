@@ -7,8 +7,9 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::ArgMatches;
+use security::tls::flags::TlsFlags;
 
-use crate::flags::{BadUsage, FlagSet, FlagSources, Flags, normalise};
+use crate::flags::{BadUsage, CommonFlags, FlagSet, FlagSources, Flags, normalise};
 use crate::legacy_arguments;
 use crate::logging::{self, Level};
 use crate::names;
@@ -157,7 +158,7 @@ impl Invocation {
             matches,
             &FlagSources { variable: &variable, directories: &directories, files: &files },
         )?;
-        logging::start(flags.values.text("log_format").unwrap_or("text"), level).map_err(usage)?;
+        logging::start(flags.typed::<CommonFlags>().log_format.text(), level).map_err(usage)?;
         flags.log();
         for (name, _) in of_package.iter().filter(|(_, value)| value.is_none()) {
             tracing::warn!(
@@ -180,7 +181,8 @@ impl Invocation {
 /// Renews a certificate from `tepui ca` whenever it is due. Commands wait for the first attempt, as they may end before
 /// they would load a new file.
 fn keep_certificate_renewed(flags: &Flags, level: Level) -> Result<(), CommandError> {
-    let Some(dir) = flags.values.non_empty("ssl_dir").map(Path::new) else { return Ok(()) };
+    let TlsFlags { ssl_dir, .. } = flags.typed();
+    let Some(dir) = ssl_dir.non_empty().map(Path::new) else { return Ok(()) };
     if level == Level::Command {
         authority::renew_if_due(dir);
     }

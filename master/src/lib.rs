@@ -35,7 +35,7 @@ use tokio::task::JoinHandle;
 #[doc(hidden)]
 pub use api::endpoint_stream;
 pub use config::Config;
-pub use flags::FLAGS;
+pub use flags::Flags;
 pub use service::registry_store::RegistryError;
 pub use serving::version::VERSION;
 

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::BadFlag;
 use tokio::time::Instant;
 use wire::v1;
 
-const FLAG: &str = "rate_limits";
+use crate::Flags;
+
 /// Longest interval between two calls.
 const MAX_INTERVAL: Duration = Duration::from_secs(86_400);
 
@@ -34,9 +35,9 @@ pub struct Throttle {
 
 impl RateLimits {
     /// Reads the flag, which has Mesos' `RateLimits` as JSON.
-    pub fn from_flags(values: &FlagValues) -> Result<RateLimits, BadFlag> {
-        let Some(text) = values.non_empty(FLAG) else { return Ok(RateLimits::default()) };
-        let invalid = |why: String| invalid_flag(FLAG, text, &why);
+    pub fn from_flags(flags: &Flags) -> Result<RateLimits, BadFlag> {
+        let Some(text) = flags.rate_limits.non_empty() else { return Ok(RateLimits::default()) };
+        let invalid = |why: String| flags.rate_limits.invalid(why);
         let given: v1::RateLimits = wire::json::from_slice(text.as_bytes()).map_err(|why| {
             invalid(format!(
                 r#"expected {{"limits": [{{"principal": "p", "qps": 10, "capacity": 1000}}]}}: {why}"#
@@ -92,9 +93,9 @@ mod tests {
     use super::*;
 
     fn read(text: &str) -> Result<RateLimits, BadFlag> {
-        let mut values = FlagValues::default();
-        values.set(FLAG, text);
-        RateLimits::from_flags(&values)
+        let mut flags = Flags::default();
+        flags.rate_limits.set(text);
+        RateLimits::from_flags(&flags)
     }
 
     #[test]

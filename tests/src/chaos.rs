@@ -232,7 +232,8 @@ impl World {
             let hosts = self.agents.iter().filter_map(|node| node.state.as_ref()?.view().agent);
             hosts.into_iter().any(|agent| agent == *id)
         };
-        let lost: Vec<_> = master.state.unreachable.keys().filter(|id| !known(id)).cloned().collect();
+        let lost: Vec<_> =
+            master.state.agents.unreachable().keys().filter(|id| !known(id)).cloned().collect();
         lost.into_iter().for_each(|agent| self.mark_agent_gone(agent));
     }
 
@@ -283,10 +284,11 @@ impl World {
         if let Some((executor, _)) = master.executors.iter().next() {
             return Err(format!("the master still has executor {executor:?}"));
         }
-        if let Some(task) = master.tasks.values().chain(master.unreachable_tasks.values()).next() {
+        if let Some(task) = master.tasks.values().chain(master.tasks.unreachable().values()).next() {
             return Err(format!("the master still has {task:?}"));
         }
-        if let Some((name, network)) = master.networks.iter().find(|(_, network)| !network.agents.is_empty())
+        if let Some((name, network)) =
+            master.networks.table.iter().find(|(_, network)| !network.agents.is_empty())
         {
             return Err(format!("network '{name}' still has {:?}", network.agents));
         }

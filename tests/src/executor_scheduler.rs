@@ -42,7 +42,7 @@ impl World {
             return Vec::new();
         };
         let executors = executors_of(&master.state.executors, framework);
-        executors.map(|((_, agent, id), _)| (agent.clone(), id.clone())).collect()
+        executors.map(|(key, _)| (key.agent.clone(), key.id.clone())).collect()
     }
 
     /// Sends a message to a random executor, or shuts it down.

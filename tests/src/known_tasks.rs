@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use master::logic::{OfferOut, SchedulerAction};
+use master::logic::{OfferOut, SchedulerAction, TaskKey};
 use model::{AgentId, TaskId, TaskState, Timestamp};
 use wire::v1;
 use wire::v1::offer::Operation;
@@ -152,7 +152,7 @@ impl World {
     /// Whether a master has the task of which a call acknowledges an update.
     pub(crate) fn has_acknowledged_task(&self, instance: u64, call: &Call) -> bool {
         let SchedulerAction::Acknowledge { task, .. } = &call.action else { return false };
-        let key = (call.framework.clone(), task.clone());
+        let key = TaskKey::new(&call.framework, task.clone());
         self.masters.get(&instance).is_some_and(|master| master.state.tasks.contains(&key))
     }
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use agent::logic::Program;
 use bytes::Bytes;
-use master::logic::{ExecutorKey, SchedulerAction, SchedulerEvent, State as MasterState};
+use master::logic::{ExecutorKey, SchedulerAction, SchedulerEvent, State as MasterState, TaskKey};
 use model::{ContainerId, FrameworkId, TaskId, TaskState, Timestamp};
 use wire::link::{from_agent, from_master};
 use wire::{link, v1};
@@ -153,7 +153,7 @@ impl Launches {
     ) {
         match action {
             SchedulerAction::Kill { task, .. } => {
-                let row = master.tasks.get(&(framework.clone(), task.clone()));
+                let row = master.tasks.get(&TaskKey::new(framework, task.clone()));
                 let launch = row.filter(|row| row.kill.is_some()).and_then(|row| row.launch);
                 let launch = launch.map(|launch| ContainerId::new(launch.to_string()));
                 if let Some(launched) = launch.and_then(|launch| self.rows.get_mut(&launch)) {
@@ -161,7 +161,7 @@ impl Launches {
                 }
             }
             SchedulerAction::Shutdown { agent, executor } => {
-                let key = (framework.clone(), agent.clone(), executor.clone());
+                let key = ExecutorKey::new(framework, agent, executor.clone());
                 if master.executors.get(&key).is_some_and(|row| row.is_shut_down) {
                     self.shut_down.insert(key, now);
                 }
@@ -269,7 +269,7 @@ impl Launched {
 fn executor_of(message: &link::RunTasks) -> Option<ExecutorKey> {
     let framework = message.framework.as_ref()?.id.as_ref()?;
     let (task, executor) = (message.tasks.first()?, message.executor.as_ref()?);
-    Some((framework.into(), (&task.agent_id).into(), (&executor.executor_id).into()))
+    Some(ExecutorKey::new(&framework.into(), &(&task.agent_id).into(), &executor.executor_id))
 }
 
 impl World {
@@ -293,7 +293,7 @@ impl World {
         let SchedulerEvent::Update(status) = event else { return };
         let Some(launch) = self.launches.of_update(status) else { return };
         let Some(launched) = self.launches.get(launch) else { return };
-        let key = (launched.framework.clone(), launched.task.clone());
+        let key = TaskKey::new(&launched.framework, launched.task.clone());
         let row = self.masters.get(&instance).and_then(|master| master.state.tasks.get(&key));
         let current = row.and_then(|row| row.launch).map(|launch| ContainerId::new(launch.to_string()));
         if current.is_some_and(|current| current != *launch) {
@@ -314,7 +314,7 @@ impl World {
         if !is_lasting || node.leaving || !node.host.has_run(run) {
             return false;
         }
-        let executor = (run.framework.clone(), run.agent.clone(), run.executor.clone());
+        let executor = ExecutorKey::new(&run.framework, &run.agent, run.executor.clone());
         let is_shut_down = self.launches.shut_down.contains_key(&executor);
         let launched = self.launches.get(id);
         let is_kill_requested = self.unwanted.contains(&run.task)

@@ -7,7 +7,7 @@
 use agent::logic::Program;
 use master::logic::{
     CallId, DrainPhase, Event, InverseOffer, MOVES_TASKS_LABEL, MaintenanceAction, MaintenanceChange,
-    OperatorAction, RegistryOperation, RegistryState, SchedulerAction,
+    OperatorAction, RegistryOperation, RegistryState, SchedulerAction, TaskKey,
 };
 use model::random::SeededRng;
 use model::time::parse_duration;
@@ -86,7 +86,8 @@ impl World {
         let Some(state) = self.leader().filter(|_| is_due).map(|master| &master.state) else { return };
         let registered =
             state.agents.iter().map(|(id, row)| (id, machine(&row.facts.info.hostname, &row.facts.address)));
-        let lost = state.unreachable.iter().map(|(id, lost)| (id, machine(&lost.hostname, &lost.address)));
+        let lost =
+            state.agents.unreachable().iter().map(|(id, lost)| (id, machine(&lost.hostname, &lost.address)));
         let all: Vec<_> = registered.chain(lost).map(|(id, machine)| (id.clone(), machine)).collect();
         let down = state.maintenance.schedule.down_machines();
         let target =
@@ -97,12 +98,14 @@ impl World {
 
     /// Brings all machines up, and reactivates the agents that don't wait for the end of a drain.
     pub(crate) fn end_maintenance(&mut self) {
-        let Some(tables) = self.leader().map(|master| master.state.maintenance.clone()) else { return };
+        let Some(tables) = self.leader().map(|master| &master.state.maintenance) else { return };
+        let deactivated = tables.deactivated.clone();
         if !tables.schedule.is_empty() {
-            self.call_about_maintenance(MaintenanceAction::MachinesUp(tables.schedule.down_machines()));
+            let down = tables.schedule.down_machines();
+            self.call_about_maintenance(MaintenanceAction::MachinesUp(down));
             self.call_about_maintenance(schedule(Vec::new(), 0));
         }
-        for (agent, deactivation) in tables.deactivated.iter() {
+        for (agent, deactivation) in deactivated.iter() {
             if deactivation.drain.is_none_or(|drain| drain.phase == DrainPhase::Drained) {
                 self.call_about_maintenance(MaintenanceAction::Reactivate(agent.clone()));
             }
@@ -131,7 +134,8 @@ impl World {
     /// Records a kill by a drain, so that the agent may carry it out.
     pub(crate) fn record_drain_kill(&mut self, instance: u64, message: &Body) {
         let (Body::KillTask(kill), Some(master)) = (message, self.masters.get(&instance)) else { return };
-        let row = master.state.tasks.get(&(kill.framework_id.as_str().into(), kill.task_id.as_str().into()));
+        let row =
+            master.state.tasks.get(&TaskKey::new(&kill.framework_id.as_str().into(), kill.task_id.as_str()));
         if row.is_some_and(|row| is_draining(&master.registry_checker.contents, &row.agent)) {
             self.launches.request_kill(self.now, &ContainerId::new(kill.launch_id.as_str()));
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use master::logic::{
     AgentRegistration, AgentReport, CallId, Effect, Event, LaunchId, LinkId, NetworkAction, NewNetwork,
     OperatorAction, ReportedExecutor, ReportedTask, SchedulerAction, SchedulerEvent, State, StreamId,
-    WriteId,
+    Subscription, WriteId,
 };
 use model::overview::NamedNetwork;
 use model::random::{SeededRng, uuid_text};
@@ -334,12 +334,14 @@ impl MasterFuzzer {
                 // A stream's number is not reused while the stream is open.
                 self.step(Event::StreamLost { stream });
                 Event::Subscribe {
-                    constraints: None,
                     stream,
                     stream_token,
                     caller: Default::default(),
-                    info: Box::new(info),
-                    suppressed_roles: Vec::new(),
+                    subscription: Subscription {
+                        constraints: None,
+                        info: Box::new(info),
+                        suppressed_roles: Vec::new(),
+                    },
                 }
             }
             _ => {
@@ -404,7 +406,11 @@ impl MasterFuzzer {
                 info.checkpoint = Some(self.chance(50));
                 info.role = Some(if self.chance(50) { "*" } else { "other" }.to_owned());
                 let suppressed_roles = if self.chance(30) { vec!["*".to_owned()] } else { Vec::new() };
-                SchedulerAction::UpdateFramework { constraints: None, info: Box::new(info), suppressed_roles }
+                SchedulerAction::UpdateFramework(Subscription {
+                    constraints: None,
+                    info: Box::new(info),
+                    suppressed_roles,
+                })
             }
             77 => {
                 let (agent, executor) = (self.agent(), self.executor());

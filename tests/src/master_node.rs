@@ -99,7 +99,7 @@ impl MasterNode {
         let mut changed = self.state.agents.iter().filter(|(id, row)| {
             self.checked_agents.get(*id).is_none_or(|before| !std::sync::Arc::ptr_eq(before, row))
         });
-        if let Some((agent, _)) = changed.find(|(id, _)| !self.state.fits(id)) {
+        if let Some((agent, _)) = changed.find(|(_, row)| row.is_overcommitted()) {
             return Err(format!("more is used and offered of agent {agent} than it has"));
         }
         self.checked_agents = self.state.agents.clone();

@@ -54,7 +54,8 @@ impl World {
             self.launches.shut_down.get(executor).is_some_and(|requested| *requested < before)
         };
         let ending = master.state.executors.iter().filter(|(_, row)| row.is_shut_down);
-        let mut ending = ending.map(|(executor, _)| executor).filter(|executor| is_connected(&executor.1));
+        let mut ending =
+            ending.map(|(executor, _)| executor).filter(|executor| is_connected(&executor.agent));
         if let Some(executor) = ending.find(|executor| is_late(executor)) {
             return Err(format!("executor {executor:?} was shut down, but goes on"));
         }

@@ -144,23 +144,26 @@ impl RegistryChecker {
     /// Checks that the master's state agrees with the registry.
     pub fn check_state(&self, state: &State) -> Result<(), String> {
         let RegistryState { admitted, unreachable, gone, .. } = &self.contents;
-        let shown = state.agents.len() + state.recovered.len();
+        let shown = state.agents.len() + state.agents.recovered().len();
         let known = |agent: &AgentId| admitted.contains_key(agent);
-        let members = state.agents.keys().chain(state.recovered.keys());
+        let members = state.agents.keys().chain(state.agents.recovered().keys());
         if let Some(agent) = members.into_iter().find(|agent| !known(agent)) {
             return Err(format!("agent {agent} is shown but the registry hasn't it"));
         }
-        if shown != admitted.len() || !state.unreachable.iter().eq(unreachable) || *gone != state.gone {
+        if shown != admitted.len()
+            || !state.agents.unreachable().iter().eq(unreachable)
+            || gone != state.agents.gone()
+        {
             return Err("the master's lists of agents are not the registry's".to_owned());
         }
         let (shown, stored) = (&state.maintenance, &self.contents.maintenance);
         if shown.schedule != stored.schedule || !shown.deactivated.iter().eq(&stored.deactivated) {
             return Err("the master's maintenance is not the registry's".to_owned());
         }
-        if *state.networks != self.contents.networks {
+        if *state.networks.table != self.contents.networks {
             return Err("the master's networks are not the registry's".to_owned());
         }
-        if *state.virtual_addresses != self.contents.virtual_addresses {
+        if *state.vips.addresses != self.contents.virtual_addresses {
             return Err("the master's virtual addresses are not the registry's".to_owned());
         }
         Ok(())

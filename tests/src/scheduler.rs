@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use master::logic::{CallError, CallId, Event, OfferOut, SchedulerAction, SchedulerEvent, StreamId};
+use master::logic::{
+    CallError, CallId, Event, OfferOut, SchedulerAction, SchedulerEvent, StreamId, Subscription,
+};
 use model::{FrameworkId, OfferId, TaskId};
 use wire::v1;
 
@@ -129,12 +131,14 @@ impl World {
         let scheduler = &self.schedulers[index];
         let info = v1::FrameworkInfo { id: scheduler.id.as_ref().map(Into::into), ..scheduler.info.clone() };
         let event = Event::Subscribe {
-            constraints: None,
             stream: StreamId(id),
             stream_token: scheduler.token().into(),
             caller: Default::default(),
-            info: Box::new(info),
-            suppressed_roles: Vec::new(),
+            subscription: Subscription {
+                constraints: None,
+                info: Box::new(info),
+                suppressed_roles: Vec::new(),
+            },
         };
         self.pass_to_master(instance, event);
     }

@@ -12,7 +12,9 @@
 
 use std::time::Duration;
 
-use master::logic::{Caller, Event, NetworkAction, NewNetwork, OperatorAction, SchedulerAction, StreamId};
+use master::logic::{
+    Caller, Event, NetworkAction, NewNetwork, OperatorAction, SchedulerAction, StreamId, Subscription,
+};
 use model::overview::NamedNetwork;
 use model::time::parse_duration;
 use model::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId};
@@ -144,12 +146,10 @@ impl Scenario {
         info.id = id.as_ref().map(Into::into);
         let (stream_token, caller, info) = (token.into(), Caller::default(), Box::new(info));
         self.step(Event::Subscribe {
-            constraints: None,
             stream,
             stream_token,
             caller,
-            info,
-            suppressed_roles,
+            subscription: Subscription { constraints: None, info, suppressed_roles },
         });
     }
 
@@ -164,7 +164,11 @@ impl Scenario {
         }
         self.call(
             name,
-            SchedulerAction::UpdateFramework { constraints: None, info: Box::new(info), suppressed_roles },
+            SchedulerAction::UpdateFramework(Subscription {
+                constraints: None,
+                info: Box::new(info),
+                suppressed_roles,
+            }),
         );
     }
 

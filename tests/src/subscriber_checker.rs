@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use master::logic::{OperatorEvent, State};
-use model::{AgentId, FrameworkId, TaskId, TaskState};
+use master::logic::{OperatorEvent, State, TaskKey};
+use model::{AgentId, FrameworkId, TaskState};
 
 #[derive(Debug, Default)]
 pub struct SubscriberChecker {
@@ -12,7 +12,7 @@ pub struct SubscriberChecker {
     agents: BTreeSet<AgentId>,
     frameworks: BTreeSet<FrameworkId>,
     /// Tasks of frameworks that are not completed, including ended tasks.
-    tasks: BTreeMap<(FrameworkId, TaskId), TaskState>,
+    tasks: BTreeMap<TaskKey, TaskState>,
 }
 
 impl SubscriberChecker {
@@ -30,13 +30,13 @@ impl SubscriberChecker {
             | OperatorEvent::EndpointChanged(..)
             | OperatorEvent::EndpointRemoved(..) => Ok(()),
             OperatorEvent::TaskAdded(task) => {
-                let key = (task.framework.clone(), task.id.clone());
+                let key = task.key();
                 // Ids of ended tasks may be reused, and a lost agent may return after it was forgotten.
                 let may_be_again = |state: TaskState| state.is_terminal() || state == TaskState::Unreachable;
                 new(self.tasks.insert(key, task.latest_state).is_none_or(may_be_again))
             }
             OperatorEvent::TaskUpdated { framework, state, status } => {
-                let key = (framework.clone(), TaskId::from(&status.task_id));
+                let key = TaskKey::new(framework, &status.task_id);
                 known(self.tasks.insert(key, *state).is_some())
             }
             OperatorEvent::AgentAdded(agent) => new(self.agents.insert(agent.facts.id.clone())),
@@ -46,7 +46,7 @@ impl SubscriberChecker {
             OperatorEvent::FrameworkAdded(row) => new(self.frameworks.insert(row.id.clone())),
             OperatorEvent::FrameworkUpdated(row) => known(self.frameworks.contains(&row.id)),
             OperatorEvent::FrameworkRemoved(row) => {
-                self.tasks.retain(|key, _| key.0 != row.id);
+                self.tasks.retain(|key, _| key.framework != row.id);
                 known(self.frameworks.remove(&row.id))
             }
         }
@@ -56,9 +56,9 @@ impl SubscriberChecker {
         self.subscribed = true;
         self.agents = state.agents.keys().cloned().collect();
         self.frameworks = state.frameworks.keys().cloned().collect();
-        let live = state.tasks.iter().chain(state.unreachable_tasks.iter());
+        let live = state.tasks.iter().chain(state.tasks.unreachable().iter());
         let ended = state.frameworks.values().flat_map(|framework| &framework.completed);
-        let ended = ended.map(|task| ((task.framework.clone(), task.id.clone()), task.latest_state));
+        let ended = ended.map(|task| (task.key(), task.latest_state));
         self.tasks = ended.chain(live.map(|(key, task)| (key.clone(), task.latest_state))).collect();
     }
 
@@ -73,7 +73,7 @@ impl SubscriberChecker {
         if !self.frameworks.iter().eq(state.frameworks.keys()) {
             return Err(format!("frameworks {:?}", self.frameworks));
         }
-        for (key, task) in state.tasks.iter().chain(state.unreachable_tasks.iter()) {
+        for (key, task) in state.tasks.iter().chain(state.tasks.unreachable().iter()) {
             if self.tasks.get(key) != Some(&task.latest_state) {
                 return Err(format!(
                     "task {key:?} is {:?}, reported was {:?}",

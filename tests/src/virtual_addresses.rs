@@ -70,7 +70,7 @@ fn instances_of(state: &State, row: &Task, host: &str, is_draining: bool) -> Vec
     let ports = discovery.and_then(|discovery| discovery.ports.as_ref());
     let describe = |(port, index): (VirtualPort, usize)| {
         let number = ports.map_or(0, |ports| ports.ports[index].number);
-        let address = state.virtual_addresses.get(&port.name).map(|kept| kept.address.to_string());
+        let address = state.vips.addresses.get(&port.name).map(|kept| kept.address.to_string());
         instance_text(
             &address.unwrap_or_default(),
             port.port.into(),
@@ -98,10 +98,12 @@ fn expected_instances(state: &State) -> BTreeSet<String> {
 /// The instances on agents that the master doesn't reach. Whether they get traffic depends on the others.
 fn fallback_instances(state: &State) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for row in state.tasks.values().chain(state.unreachable_tasks.values()) {
+    for row in state.tasks.values().chain(state.tasks.unreachable().values()) {
         let silent =
             state.agents.get(&row.agent).filter(|agent| agent.is_cut_off).map(|agent| &agent.facts.address);
-        if let Some(host) = silent.or_else(|| state.unreachable.get(&row.agent).map(|lost| &lost.address)) {
+        if let Some(host) =
+            silent.or_else(|| state.agents.unreachable().get(&row.agent).map(|lost| &lost.address))
+        {
             found.extend(
                 [false, true].into_iter().flat_map(|draining| instances_of(state, row, host, draining)),
             );

@@ -4,7 +4,7 @@
 use http::{Response, Uri};
 use model::ContainerId;
 use security::Caller;
-use security::access::{Action, Check, Denied, Needs, Object, ObjectKind, Path, Policy, Role, Subject};
+use security::access::{AccessPolicy, Action, Check, Denied, Needs, Object, ObjectKind, Path, Role, Subject};
 use serving::refusals::{self, METRICS_ENDPOINT};
 use tokio::sync::watch;
 use wire::v1::agent::Call;
@@ -107,7 +107,7 @@ fn command_user(call: &Call, kind: Type) -> Option<&str> {
 
 /// The decisions that allowed a request. A stream ends when one of them changes.
 pub(super) struct Permit {
-    policy: watch::Receiver<Policy>,
+    policy: watch::Receiver<AccessPolicy>,
     subject: Subject,
     needs: Vec<(Action, Object)>,
 }
@@ -154,7 +154,7 @@ impl Api {
         let mut admitted = policy.admit(&subject, check, route.endpoint());
         if let (Check::Filter(_), Some(endpoint)) = (check, route.endpoint()) {
             // Grants filter such a page, so only the ACL file closes it.
-            let by_file = Policy { acls: policy.acls, ..Policy::default() };
+            let by_file = AccessPolicy { acls: policy.acls, ..AccessPolicy::default() };
             let (subject, object) =
                 (Subject { scope: None, ..subject }, Object::named(endpoint, Path::root()));
             admitted = admitted.and_then(|()| by_file.require(&subject, Action::GetEndpoint, &object));
@@ -211,7 +211,8 @@ impl Api {
                 }
                 // A call for standalone containers also reaches that of a task. Grants decide by the task's path.
                 _ if is_task && action.row().kind == ObjectKind::Whole => {
-                    let by_file = Policy { acls: self.context.policy.now().acls, ..Policy::default() };
+                    let by_file =
+                        AccessPolicy { acls: self.context.policy.now().acls, ..AccessPolicy::default() };
                     let allowed =
                         by_file.require(&Subject { scope: None, ..caller.subject() }, action, object);
                     allowed.map_err(|denied| self.refusal(&denied, READWRITE))?;

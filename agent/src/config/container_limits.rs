@@ -2,65 +2,65 @@
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting, invalid_flag};
 use model::size::parse_bytes;
 use model::{Milli, Resources, Role};
 use runtime::{Controller, HugetlbLimit, IdRange, IoMax, Limits};
 
+use crate::Flags;
 use crate::isolation::Isolators;
-
-/// A flag, the part of a container's limits that it sets, and advice for hosts that can't apply it.
-type FlagPart = (&'static str, fn(&Limits) -> Limits, &'static str);
-
-const FLAG_PARTS: [FlagPart; 5] = [
-    (
-        "container_cpuset_cpus",
-        |all| Limits { cpuset_cpus: all.cpuset_cpus.clone(), ..no_limits() },
-        "name CPUs of this host (lscpu shows them)",
-    ),
-    (
-        "container_cpuset_mems",
-        |all| Limits { cpuset_mems: all.cpuset_mems.clone(), ..no_limits() },
-        "name memory nodes of this host (lscpu shows them)",
-    ),
-    (
-        "container_io_weight",
-        |all| Limits { io_weight: all.io_weight, ..no_limits() },
-        "give the disks the scheduler bfq (echo bfq >/sys/block/DISK/queue/scheduler), or use a kernel with \
-         CONFIG_BLK_CGROUP_IOCOST and pure cgroup v2",
-    ),
-    (
-        "container_io_max",
-        |all| Limits { io_max: all.io_max.clone(), ..no_limits() },
-        "name whole disks, no partitions (lsblk shows them), and limits that are not 0",
-    ),
-    (
-        "container_hugetlb",
-        |all| Limits { hugetlb: all.hugetlb.clone(), ..no_limits() },
-        "name sizes of /sys/kernel/mm/hugepages, on a host with pure cgroup v2 or the v1 controller hugetlb",
-    ),
-];
 
 fn no_limits() -> Limits {
     Limits { pids_max: None, ..Limits::default() }
 }
 
 /// The limits that one flag sets.
-pub(crate) struct FlagLimits<'a> {
+#[derive(Clone, Debug)]
+pub(crate) struct FlagLimits {
     pub(crate) flag: &'static str,
-    pub(crate) value: &'a str,
+    pub(crate) value: String,
     pub(crate) limits: Limits,
     /// Advice for hosts that can't apply the limits.
     pub(crate) remedy: &'static str,
 }
 
-/// Splits the limits by flag. `flags` are those with a value.
-pub(crate) fn limits_by_flag<'a>(limits: &Limits, flags: &'a [(String, String)]) -> Vec<FlagLimits<'a>> {
-    let value = |flag: &str| flags.iter().find(|(name, _)| name == flag).map(|(_, value)| value.as_str());
-    let given = FLAG_PARTS.into_iter().filter_map(|(flag, part, remedy)| {
-        Some(FlagLimits { flag, value: value(flag)?, limits: part(limits), remedy })
-    });
-    given.filter(|one| !one.limits.needed_controllers().is_empty()).collect()
+impl FlagLimits {
+    fn new<T>(flag: &Setting<T>, limits: Limits, remedy: &'static str) -> Option<FlagLimits> {
+        Some(FlagLimits { flag: flag.name(), value: flag.given()?.to_owned(), limits, remedy })
+    }
+}
+
+/// Splits the limits by the flags that set them.
+pub(super) fn limits_by_flag(flags: &Flags, all: &Limits) -> impl Iterator<Item = FlagLimits> + use<> {
+    let parts = [
+        FlagLimits::new(
+            &flags.container_cpuset_cpus,
+            Limits { cpuset_cpus: all.cpuset_cpus.clone(), ..no_limits() },
+            "name CPUs of this host (lscpu shows them)",
+        ),
+        FlagLimits::new(
+            &flags.container_cpuset_mems,
+            Limits { cpuset_mems: all.cpuset_mems.clone(), ..no_limits() },
+            "name memory nodes of this host (lscpu shows them)",
+        ),
+        FlagLimits::new(
+            &flags.container_io_weight,
+            Limits { io_weight: all.io_weight, ..no_limits() },
+            "give the disks the scheduler bfq (echo bfq >/sys/block/DISK/queue/scheduler), or use a kernel with \
+             CONFIG_BLK_CGROUP_IOCOST and pure cgroup v2",
+        ),
+        FlagLimits::new(
+            &flags.container_io_max,
+            Limits { io_max: all.io_max.clone(), ..no_limits() },
+            "name whole disks, no partitions (lsblk shows them), and limits that are not 0",
+        ),
+        FlagLimits::new(
+            &flags.container_hugetlb,
+            Limits { hugetlb: all.hugetlb.clone(), ..no_limits() },
+            "name sizes of /sys/kernel/mm/hugepages, on a host with pure cgroup v2 or the v1 controller hugetlb",
+        ),
+    ];
+    parts.into_iter().flatten()
 }
 
 /// Default limit of processes and threads in a container: enough for large Java servers, and half of Linux' smallest
@@ -69,9 +69,9 @@ const DEFAULT_PIDS_MAX: u64 = 16_384;
 /// Values that `pids.max` accepts and with which a container can start.
 const PIDS_MAX_RANGE: std::ops::RangeInclusive<u64> = 10..=4_194_304;
 
-fn pids_max(values: &FlagValues, isolators: &Isolators) -> Result<u64, BadFlag> {
-    let Some(text) = values.text("container_pids_max") else { return Ok(DEFAULT_PIDS_MAX) };
-    let refuse = |why: &str| invalid_flag("container_pids_max", text, why);
+fn pids_max(flags: &Flags, isolators: &Isolators) -> Result<u64, BadFlag> {
+    let Some(text) = flags.container_pids_max.text() else { return Ok(DEFAULT_PIDS_MAX) };
+    let refuse = |why: &str| flags.container_pids_max.invalid(why);
     if !isolators.runtime.controllers.contains(&Controller::Pids) {
         return Err(refuse("it needs cgroups/pids in --isolation"));
     }
@@ -88,9 +88,9 @@ pub struct Overhead {
 }
 
 /// Reads `--task_overhead`.
-pub(super) fn overhead(values: &FlagValues) -> Result<Overhead, BadFlag> {
-    let text = values.text("task_overhead").unwrap_or_default();
-    let refuse = |why: &str| invalid_flag("task_overhead", text, why);
+pub(super) fn overhead(flags: &Flags) -> Result<Overhead, BadFlag> {
+    let text = flags.task_overhead.text().unwrap_or_default();
+    let refuse = |why: &str| flags.task_overhead.invalid(why);
     let all = model::resources::parse(text, &Role::star()).map_err(|why| refuse(&why.to_string()))?;
     let overhead = Overhead { cpus: all.cpus(), mem: all.mem() };
     let only: Resources = all.filter(|resource| !matches!(&*resource.name, "cpus" | "mem"));
@@ -98,39 +98,35 @@ pub(super) fn overhead(values: &FlagValues) -> Result<Overhead, BadFlag> {
 }
 
 /// Reads the limits.
-pub(super) fn limits(values: &FlagValues, isolators: &Isolators) -> Result<Limits, BadFlag> {
+pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, BadFlag> {
     let limits = Limits {
-        cpuset_cpus: values.text("container_cpuset_cpus").map(str::to_owned),
-        cpuset_mems: values.text("container_cpuset_mems").map(str::to_owned),
-        io_weight: values.number("container_io_weight")?,
-        io_max: read(values, "container_io_max", ';', io_max)?,
-        hugetlb: read(values, "container_hugetlb", ',', hugetlb)?,
-        pids_max: Some(pids_max(values, isolators)?),
+        cpuset_cpus: flags.container_cpuset_cpus.get()?,
+        cpuset_mems: flags.container_cpuset_mems.get()?,
+        io_weight: flags.container_io_weight.get()?,
+        io_max: read(&flags.container_io_max, ';', io_max)?,
+        hugetlb: read(&flags.container_hugetlb, ',', hugetlb)?,
+        pids_max: Some(pids_max(flags, isolators)?),
         ..Limits::default()
     };
-    for (flag, part, _) in FLAG_PARTS {
-        let (text, part) = (values.text(flag).unwrap_or_default(), part(&limits));
-        part.check().map_err(|why| invalid_flag(flag, text, &why))?;
+    for FlagLimits { flag, value, limits: part, .. } in limits_by_flag(flags, &limits) {
+        part.check().map_err(|why| invalid_flag(flag, &value, &why))?;
         let is_missing = |one: &&Controller| !isolators.runtime.controllers.contains(one);
         if let Some(controller) = part.needed_controllers().iter().find(is_missing) {
             let why = format!("it needs cgroups/{} in --isolation", controller.as_str());
-            return Err(invalid_flag(flag, text, &why));
+            return Err(invalid_flag(flag, &value, &why));
         }
     }
     Ok(limits)
 }
 
 fn read<T>(
-    values: &FlagValues,
-    flag: &str,
+    flag: &Setting<Option<String>>,
     between: char,
     one: impl Fn(&str) -> Result<T, String>,
 ) -> Result<Vec<T>, BadFlag> {
-    let Some(text) = values.text(flag) else { return Ok(Vec::new()) };
-    text.split(between)
-        .map(|part| one(part.trim()))
-        .collect::<Result<_, _>>()
-        .map_err(|why| invalid_flag(flag, text, &why))
+    let all =
+        flag.parse(|text| text.split(between).map(|part| one(part.trim())).collect::<Result<_, _>>())?;
+    Ok(all.unwrap_or_default())
 }
 
 fn io_max(text: &str) -> Result<IoMax, String> {
@@ -182,13 +178,13 @@ fn hugetlb(text: &str) -> Result<HugetlbLimit, String> {
 }
 
 /// Reads `--user_namespace_ids`.
-pub(super) fn user_ids(values: &FlagValues) -> Result<IdRange, BadFlag> {
-    let text = values.text("user_namespace_ids").unwrap_or_default();
+pub(super) fn user_ids(flags: &Flags) -> Result<IdRange, BadFlag> {
+    let text = flags.user_namespace_ids.text();
     let numbers =
         text.split_once(':').and_then(|(base, length)| Some((base.parse().ok()?, length.parse().ok()?)));
     let ids = numbers.map(|(base, length)| IdRange { base, length }).filter(|ids| ids.is_usable());
     let why = "expected FIRST:COUNT such as 1879048192:65536, with ids of 1000 and above that nobody on this host has";
-    ids.ok_or_else(|| invalid_flag("user_namespace_ids", text, why))
+    ids.ok_or_else(|| flags.user_namespace_ids.invalid(why))
 }
 
 #[cfg(test)]

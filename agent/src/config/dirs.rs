@@ -2,7 +2,9 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting};
+
+use crate::Flags;
 
 /// Files and directories of the host that tasks may mount.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
@@ -14,21 +16,17 @@ pub struct HostVolumes {
 }
 
 /// Reads `--host_path_volume_dirs` and `--host_path_volume_force_creation`.
-pub(super) fn host_volumes(values: &FlagValues) -> Result<HostVolumes, BadFlag> {
+pub(super) fn host_volumes(flags: &Flags) -> Result<HostVolumes, BadFlag> {
     // Mesos: separated by colons.
-    let created_in = dirs(values, "host_path_volume_force_creation", ':')?.unwrap_or_default();
-    let mut dirs = dirs(values, "host_path_volume_dirs", ',')?.unwrap_or_default();
+    let created_in = dirs(&flags.host_path_volume_force_creation, ':')?.unwrap_or_default();
+    let mut dirs = dirs(&flags.host_path_volume_dirs, ',')?.unwrap_or_default();
     dirs.extend(created_in.iter().cloned());
     Ok(HostVolumes { dirs, created_in })
 }
 
 /// Reads a list of absolute paths.
-pub(super) fn dirs(
-    values: &FlagValues,
-    name: &str,
-    separator: char,
-) -> Result<Option<Vec<PathBuf>>, BadFlag> {
-    let Some(text) = values.text(name) else { return Ok(None) };
+pub(super) fn dirs(flag: &Setting<Option<String>>, separator: char) -> Result<Option<Vec<PathBuf>>, BadFlag> {
+    let Some(text) = flag.text() else { return Ok(None) };
     let dirs = text.split(separator).map(str::trim).filter(|dir| !dir.is_empty()).map(|dir| {
         let path = Path::new(dir);
         let plain = path.is_absolute() && path.components().all(|c| c != Component::ParentDir);
@@ -37,19 +35,21 @@ pub(super) fn dirs(
     let dirs: Option<Vec<PathBuf>> = dirs.collect();
     let between = if separator == ':' { "colons" } else { "commas" };
     let why = format!("expected absolute paths separated by {between}");
-    dirs.map(Some).ok_or_else(|| invalid_flag(name, text, &why))
+    dirs.map(Some).ok_or_else(|| flag.invalid(why))
 }
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     #[test]
     fn what_tasks_may_mount() {
         let read = |flags: &[(&str, &str)]| {
-            let mut values = FlagValues::defaults(crate::FLAGS);
+            let mut values = FlagValues::default();
             flags.iter().for_each(|(name, value)| values.set(name, *value));
-            host_volumes(&values).map_err(|error| error.flag)
+            host_volumes(&Flags::from(&values)).map_err(|error| error.flag)
         };
         assert_eq!(read(&[]), Ok(HostVolumes::default()));
         let given = read(&[

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, invalid_flag};
 use model::size::parse_bytes;
 
+use crate::Flags;
 use crate::rotation::{self, InvalidSetting};
 
 /// Mesos' name of the logger that rotates, and its short name.
@@ -19,32 +20,33 @@ pub struct Logger {
     pub prefix: String,
 }
 
-pub(super) fn logger(values: &FlagValues) -> Result<Logger, BadFlag> {
-    let rotates = match values.text("container_logger").unwrap_or("sandbox") {
+pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
+    let rotates = match flags.container_logger.text() {
         "sandbox" => false,
         name if LOGROTATE_NAMES.contains(&name) => true,
-        other => {
-            return Err(invalid_flag(
-                "container_logger",
-                other,
-                "expected sandbox or logrotate; modules can't be loaded",
-            ));
+        _ => {
+            return Err(flags
+                .container_logger
+                .invalid("expected sandbox or logrotate; modules can't be loaded"));
         }
     };
-    let setting = |name: &str| values.text(name);
+    // Tasks override these settings by name, so `rotation` looks them up by name.
+    let given = [
+        (flags.max_stdout_size.name(), Some(flags.max_stdout_size.text())),
+        (flags.max_stderr_size.name(), Some(flags.max_stderr_size.text())),
+        (flags.logrotate_stdout_options.name(), flags.logrotate_stdout_options.given()),
+        (flags.logrotate_stderr_options.name(), flags.logrotate_stderr_options.given()),
+    ];
+    let setting = |name: &str| given.iter().find(|(flag, _)| *flag == name)?.1;
     // Validated even when rotation is off.
     let (rotation, ignored) = rotation::read(rotation::DEFAULT, &setting)
         .map_err(|InvalidSetting { name, value, why }| invalid_flag(name, &value, &why))?;
     for option in ignored {
         tracing::warn!(option, "ignoring an unsupported logrotate option");
     }
-    let prefix = values.text("environment_variable_prefix").unwrap_or("CONTAINER_LOGGER_");
+    let prefix = flags.environment_variable_prefix.text();
     if prefix.is_empty() || prefix.contains(['=', '\0']) {
-        return Err(invalid_flag(
-            "environment_variable_prefix",
-            prefix,
-            "expected the beginning of a variable's name",
-        ));
+        return Err(flags.environment_variable_prefix.invalid("expected the beginning of a variable's name"));
     }
     Ok(Logger { rotation: rotates.then_some(rotation), prefix: prefix.to_owned() })
 }
@@ -97,11 +99,11 @@ fn share(percent: f64, of: u64) -> u64 {
     (of as f64 * percent / 100.0) as u64
 }
 
-pub(super) fn min_free_disk(values: &FlagValues) -> Result<MinFreeDisk, BadFlag> {
-    let text = values.text("min_free_disk").unwrap_or_default();
+pub(super) fn min_free_disk(flags: &Flags) -> Result<MinFreeDisk, BadFlag> {
+    let text = flags.min_free_disk.text();
     let bad = || {
         let why = "expected a size such as 500MB, a percentage such as 5%, or both with a comma between; 0 turns the check off";
-        invalid_flag("min_free_disk", text, why)
+        flags.min_free_disk.invalid(why)
     };
     let mut limit = MinFreeDisk { percent: None, bytes: None };
     for part in text.split(',').map(str::trim) {
@@ -119,11 +121,11 @@ pub(super) fn min_free_disk(values: &FlagValues) -> Result<MinFreeDisk, BadFlag>
     Ok(limit)
 }
 
-pub(super) fn disk_quota(values: &FlagValues, isolated: bool) -> Result<DiskQuota, BadFlag> {
-    let enforced = values.bool("enforce_container_disk_quota")?;
-    let interval = values.duration_or("container_disk_watch_interval", 15)?;
+pub(super) fn disk_quota(flags: &Flags, isolated: bool) -> Result<DiskQuota, BadFlag> {
+    let enforced = flags.enforce_container_disk_quota.get()?;
+    let interval = flags.container_disk_watch_interval.get()?;
     if interval.is_zero() {
-        return Err(invalid_flag("container_disk_watch_interval", "0", "expected a time such as 15secs"));
+        return Err(flags.container_disk_watch_interval.invalid_value("0", "expected a time such as 15secs"));
     }
     // Mesos enforces nothing when the isolator isn't named; here the flag alone turns the limit on.
     Ok(DiskQuota { measured: isolated || enforced, enforced, interval })
@@ -131,16 +133,18 @@ pub(super) fn disk_quota(values: &FlagValues, isolated: bool) -> Result<DiskQuot
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     #[test]
     fn limits_of_free_space() {
         let read = |text: &str| {
-            let mut values = FlagValues::defaults(crate::FLAGS);
+            let mut values = FlagValues::default();
             if !text.is_empty() {
                 values.set("min_free_disk", text);
             }
-            min_free_disk(&values)
+            min_free_disk(&Flags::from(&values))
                 .map(|limit| (limit.of_bytes(10 << 30) >> 20, limit.of_files(1000), limit.is_off()))
         };
         assert_eq!(read("").unwrap(), (512, 50, false));

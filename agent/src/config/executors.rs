@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::BadFlag;
+
+use crate::Flags;
 
 /// Mesos: longest `--executor_reregistration_timeout`.
 const MAX_REREGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
@@ -24,24 +26,22 @@ pub struct Executors {
     pub accepts_libmesos: bool,
 }
 
-pub(super) fn executors(values: &FlagValues) -> Result<Executors, BadFlag> {
-    let name = "executor_reregistration_timeout";
-    let reregistration_timeout = values.duration_or(name, 2)?;
+pub(super) fn executors(flags: &Flags) -> Result<Executors, BadFlag> {
+    let reregistration_timeout = flags.executor_reregistration_timeout.get()?;
     if reregistration_timeout > MAX_REREGISTRATION_TIMEOUT {
-        let text = values.text(name).unwrap_or_default();
-        return Err(invalid_flag(name, text, "expected at most 15secs"));
+        return Err(flags.executor_reregistration_timeout.invalid("expected at most 15secs"));
     }
-    let token_key = values.non_empty("jwt_secret_key").map(PathBuf::from);
-    let needs_token = values.bool("authenticate_http_executors")?;
+    let token_key = flags.jwt_secret_key.path();
+    let needs_token = flags.authenticate_http_executors.get()?;
     if needs_token && token_key.is_none() {
         let why = "there is no key for the tokens of executors; give --jwt_secret_key";
-        return Err(invalid_flag("authenticate_http_executors", "true", why));
+        return Err(flags.authenticate_http_executors.invalid_value("true", why));
     }
     Ok(Executors {
-        registration_timeout: values.duration_or("executor_registration_timeout", 60)?,
+        registration_timeout: flags.executor_registration_timeout.get()?,
         reregistration_timeout,
         token_key,
         needs_token,
-        accepts_libmesos: values.bool("libmesos")?,
+        accepts_libmesos: flags.libmesos.get()?,
     })
 }

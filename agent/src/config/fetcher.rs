@@ -3,11 +3,12 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting};
 use model::size::parse_bytes;
 
 use super::absolute;
 use super::dirs::dirs;
+use crate::Flags;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Fetcher {
@@ -32,36 +33,35 @@ impl Fetcher {
     }
 }
 
-pub(super) fn fetcher(values: &FlagValues) -> Result<Fetcher, BadFlag> {
-    let size = values.text("fetcher_cache_size").unwrap_or("2GB");
+pub(super) fn fetcher(flags: &Flags) -> Result<Fetcher, BadFlag> {
+    let size = flags.fetcher_cache_size.text();
     let cache_size = parse_bytes(size)
-        .ok_or_else(|| invalid_flag("fetcher_cache_size", size, "expected a size such as 2GB, or 0B"))?;
-    let stall_timeout = values.duration_or("fetcher_stall_timeout", 60)?;
+        .ok_or_else(|| flags.fetcher_cache_size.invalid("expected a size such as 2GB, or 0B"))?;
+    let stall_timeout = flags.fetcher_stall_timeout.get()?;
     if stall_timeout < Duration::from_secs(1) {
-        return Err(invalid_flag("fetcher_stall_timeout", "0", "expected a time such as 1mins"));
+        return Err(flags.fetcher_stall_timeout.invalid_value("0", "expected a time such as 1mins"));
     }
-    let path = |name: &str| match values.text(name).unwrap_or_default() {
-        "" => Ok(None),
-        _ => absolute(values, name).map(Some),
-    };
+    let path = |flag: &Setting<Option<PathBuf>>| flag.non_empty().map(|_| absolute(flag)).transpose();
     Ok(Fetcher {
         cache_size,
-        cache_dir: path("fetcher_cache_dir")?,
+        cache_dir: path(&flags.fetcher_cache_dir)?,
         stall_timeout,
-        local_dirs: dirs(values, "fetcher_local_dirs", ',')?.unwrap_or_default(),
-        frameworks_home: path("frameworks_home")?,
+        local_dirs: dirs(&flags.fetcher_local_dirs, ',')?.unwrap_or_default(),
+        frameworks_home: path(&flags.frameworks_home)?,
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     #[test]
     fn directories_that_are_missing_are_named() {
         let dir = tempfile::tempdir().unwrap();
         let (there, gone) = (dir.path().to_owned(), dir.path().join("gone"));
-        let mut settings = fetcher(&FlagValues::defaults(crate::FLAGS)).unwrap();
+        let mut settings = fetcher(&Flags::default()).unwrap();
         settings.local_dirs = vec![there.clone(), gone.clone()];
         settings.frameworks_home = Some(there);
         assert_eq!(settings.missing_dirs(), [("fetcher_local_dirs", gone.as_path())]);
@@ -73,9 +73,9 @@ mod tests {
     #[test]
     fn mesos_flags_and_directories_of_the_host() {
         let read = |flags: &[(&str, &str)]| {
-            let mut values = FlagValues::defaults(crate::FLAGS);
+            let mut values = FlagValues::default();
             flags.iter().for_each(|(name, value)| values.set(name, *value));
-            fetcher(&values).map_err(|error| error.flag)
+            fetcher(&Flags::from(&values)).map_err(|error| error.flag)
         };
         let usual = read(&[]).unwrap();
         assert_eq!((usual.cache_size, usual.stall_timeout), (2 << 30, Duration::from_secs(60)));

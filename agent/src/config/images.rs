@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use coordination::without_login;
 use images::{ImageName, Mirrors};
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::BadFlag;
 
 use super::absolute;
 use super::dirs::dirs;
+use crate::Flags;
 
 /// Settings for pulling and storing images.
 #[derive(Clone, Debug)]
@@ -48,34 +49,34 @@ pub struct ImageCollection {
     pub excluded: Vec<String>,
 }
 
-pub(super) fn images(values: &FlagValues) -> Result<Images, BadFlag> {
+pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
     let list = |text: &str| {
         text.split(',').map(str::trim).filter(|p| !p.is_empty()).map(str::to_owned).collect::<Vec<_>>()
     };
-    let store_dir = match values.text("docker_store_dir") {
-        Some(_) => Some(absolute(values, "docker_store_dir")?),
-        None => None,
-    };
-    let mut insecure_registries = values.text("insecure_registries").map(list).unwrap_or_default();
-    let registry =
-        values.text("docker_registry").map(|text| registry(text, &mut insecure_registries)).transpose()?;
+    let store_dir = flags.docker_store_dir.text().map(|_| absolute(&flags.docker_store_dir)).transpose()?;
+    let mut insecure_registries = flags.insecure_registries.text().map(list).unwrap_or_default();
+    let registry = flags
+        .docker_registry
+        .text()
+        .map(|text| registry(flags, text, &mut insecure_registries))
+        .transpose()?;
     Ok(Images {
         store_dir,
         registry,
-        credentials: values.text("docker_config").map(str::to_owned),
+        credentials: flags.docker_config.get()?,
         insecure_registries,
-        registry_ca_file: values.non_empty("registry_ca_file").map(PathBuf::from),
-        mirrors: mirrors(values)?,
-        token_services: token_services(values)?,
-        local_dirs: dirs(values, "local_image_dirs", ',')?,
-        collection: collection(values)?,
-        ignore_runtime: values.bool("docker_ignore_runtime")?,
-        use_user: values.bool("image_user")?,
+        registry_ca_file: flags.registry_ca_file.path(),
+        mirrors: mirrors(flags)?,
+        token_services: token_services(flags)?,
+        local_dirs: dirs(&flags.local_image_dirs, ',')?,
+        collection: collection(flags)?,
+        ignore_runtime: flags.docker_ignore_runtime.get()?,
+        use_user: flags.image_user.get()?,
     })
 }
 
 /// Mesos takes a URL or a directory of saved images; here directories have a flag of their own.
-fn registry(text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
+fn registry(flags: &Flags, text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
     let plain = text.strip_prefix("http://");
     let bare = plain.or(text.strip_prefix("https://")).unwrap_or(text).trim_end_matches('/');
     // Parsed in the same way as a task's short image name.
@@ -83,7 +84,7 @@ fn registry(text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
     if !usable || text.starts_with('/') {
         let why = "expected a registry such as registry.example.com:5000; for images in a directory name them \
                    oci:/directory or docker-archive:/file.tar";
-        return Err(invalid_flag("docker_registry", &without_login(text), why));
+        return Err(flags.docker_registry.invalid_value(&without_login(text), why));
     }
     if plain.is_some() {
         insecure.push(bare.to_owned());
@@ -91,17 +92,17 @@ fn registry(text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
     Ok(bare.to_owned())
 }
 
-fn mirrors(values: &FlagValues) -> Result<Mirrors, BadFlag> {
-    let Some(text) = values.text("registry_mirrors") else { return Ok(Mirrors::default()) };
+fn mirrors(flags: &Flags) -> Result<Mirrors, BadFlag> {
+    let Some(text) = flags.registry_mirrors.text() else { return Ok(Mirrors::default()) };
     text.parse().map_err(|why: images::MirrorsError| {
         // The parser's message would repeat a part of the login.
         let why = if text.contains('@') { "a mirror can't have a login".to_owned() } else { why.to_string() };
-        invalid_flag("registry_mirrors", &without_login(text), &why)
+        flags.registry_mirrors.invalid_value(&without_login(text), why)
     })
 }
 
-fn token_services(values: &FlagValues) -> Result<Vec<(String, String)>, BadFlag> {
-    let Some(text) = values.text("registry_token_services") else { return Ok(Vec::new()) };
+fn token_services(flags: &Flags) -> Result<Vec<(String, String)>, BadFlag> {
+    let Some(text) = flags.registry_token_services.text() else { return Ok(Vec::new()) };
     let pair = |part: &str| {
         let (registry, host) = part.split_once('=')?;
         let (registry, host) = (registry.trim(), host.trim());
@@ -110,18 +111,16 @@ fn token_services(values: &FlagValues) -> Result<Vec<(String, String)>, BadFlag>
     let parts = text.split(',').filter(|part| !part.trim().is_empty());
     let pairs: Option<Vec<(String, String)>> = parts.map(pair).collect();
     pairs.ok_or_else(|| {
-        invalid_flag(
-            "registry_token_services",
-            text,
-            "expected registry=host, such as r.example.com=gitlab.example.com",
-        )
+        flags
+            .registry_token_services
+            .invalid("expected registry=host, such as r.example.com=gitlab.example.com")
     })
 }
 
 /// `--image_gc_config`: JSON of three fields, of which the first two are required.
-fn collection(values: &FlagValues) -> Result<Option<ImageCollection>, BadFlag> {
-    let Some(text) = values.text("image_gc_config") else { return Ok(None) };
-    let refuse = |why: &str| invalid_flag("image_gc_config", text, why);
+fn collection(flags: &Flags) -> Result<Option<ImageCollection>, BadFlag> {
+    let Some(text) = flags.image_gc_config.text() else { return Ok(None) };
+    let refuse = |why: &str| flags.image_gc_config.invalid(why);
     let json: serde_json::Value =
         serde_json::from_str(text).map_err(|why| refuse(&format!("no JSON: {why}")))?;
     let headroom = json["image_disk_headroom"].as_f64().filter(|share| (0.0..=1.0).contains(share));

@@ -8,17 +8,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{MasterLocator, MasterLocatorError};
-use model::flags::{BadFlag, FlagValues, invalid_flag, refuse_all, unsupported};
+use model::flags::{
+    BadFlag, FlagGroup as _, FlagValue as _, FlagValues, Setting, invalid_flag, refuse_all, unsupported,
+};
 use model::size::parse_bytes;
 use security::access::Acls;
-use security::{GuardSettings, TlsSettings};
+use security::{GuardFlags, GuardSettings, TlsSettings};
 use serving::address::{hostname_flag, listen_ip};
 use serving::audit::AuditSettings;
 use serving::client_limits::{Rate, rate_from_flags};
 use wire::v1;
 
+use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
+use crate::isolation;
 use crate::logic::Reconfiguration;
-use crate::{flags, isolation};
 
 mod container_limits;
 mod dirs;
@@ -30,8 +33,8 @@ mod networks;
 mod privileges;
 mod resources;
 
+use container_limits::FlagLimits;
 pub use container_limits::Overhead;
-pub(crate) use container_limits::limits_by_flag;
 pub use dirs::HostVolumes;
 pub use disk_space::{DiskQuota, Logger, MinFreeDisk};
 pub use executors::Executors;
@@ -102,6 +105,8 @@ pub struct Config {
     pub user_ids: runtime::IdRange,
     /// Limits of every container, whatever its task requests.
     pub limits: runtime::Limits,
+    /// The same limits, split by flag, for errors about what the host lacks.
+    pub(crate) limits_by_flag: Vec<FlagLimits>,
     /// Resources that containers get beyond their tasks' requests.
     pub overhead: Overhead,
     /// Refuse to start if the host lacks any of the isolation.
@@ -178,118 +183,126 @@ impl Config {
         SocketAddr::new(self.advertise_ip.unwrap_or(self.ip), self.advertise_port.unwrap_or(self.port))
     }
 
-    /// Reads and checks the flags of [`FLAGS`](crate::FLAGS).
+    /// Reads and checks the flags of [`Flags`].
     pub fn from_flags(values: &FlagValues) -> Result<Config, BadFlag> {
-        let cgroups_root = cgroups_root(values)?;
-        let mut values = values.clone();
-        if values.text("cgroups_root").is_none() {
-            values.set("cgroups_root", &*cgroups_root);
-        }
-        let values = &values;
-        let mut wrong = unsupported(values, flags::REFUSED_SWITCHES, flags::REFUSED_SETTINGS, refuse)?;
-        wrong.extend(isolators(values).err().into_iter().chain(disk_space::logger(values).err()));
+        let flags = &Flags::from(values);
+        let cgroups_root = cgroups_root(flags)?;
+        let mut wrong =
+            unsupported(values, &[UnsupportedSwitches::table(), UnsupportedFlags::table()].concat(), refuse)?;
+        wrong.extend(
+            flags.isolation.parse(isolation::parse).err().into_iter().chain(disk_space::logger(flags).err()),
+        );
         refuse_all(wrong)?;
-        let isolators = isolators(values)?;
+        let isolators = flags.isolation.parse(isolation::parse)?;
         for name in &isolators.without_effect {
             tracing::warn!(
                 "--isolation: {name} is ignored: tasks that need it are refused, others don't need it"
             );
         }
-        let user_ids = container_limits::user_ids(values)?;
-        let networks = networks::networks(values)?;
+        let user_ids = container_limits::user_ids(flags)?;
+        let networks = networks::networks(flags)?;
         if isolators.cni && networks.cni.is_none() {
             tracing::warn!(
                 "--isolation: network/cni has no effect without --network_cni_plugins_dir and --network_cni_config_dir: there \
                  are no CNI networks that tasks could join"
             );
         }
+        let tls = flags.tls.settings()?;
+        let guard = guard(flags)?;
+        let is_guarded = tls.as_ref().is_some_and(TlsSettings::is_client_cert_required)
+            || guard.protects(READONLY) && guard.protects(READWRITE);
+        let limits = container_limits::limits(flags, &isolators)?;
+        let by_flag = container_limits::limits_by_flag(flags, &limits);
         Ok(Config {
-            ip: listen_ip(values, is_guarded, "read the files of all tasks and run commands in them")?,
-            port: values.number("port")?.unwrap_or(5051),
-            advertise_ip: values.number("advertise_ip")?,
-            advertise_port: values.number("advertise_port")?,
-            hostname: hostname_flag(values, "a1.example.com")?,
-            hostname_lookup: values.bool("hostname_lookup")?,
+            ip: listen_ip(
+                &flags.ip,
+                &flags.insecure,
+                is_guarded,
+                "read the files of all tasks and run commands in them",
+            )?,
+            port: flags.port.get()?,
+            advertise_ip: flags.advertise_ip.get()?,
+            advertise_port: flags.advertise_port.get()?,
+            hostname: hostname_flag(&flags.hostname, "a1.example.com")?,
+            hostname_lookup: flags.hostname_lookup.get()?,
             host_ip: None,
-            tls: TlsSettings::from_flags(values)?,
-            guard: guard(values)?,
-            audit: AuditSettings::from_flags(values, "agent")?,
-            http_rate_limit: rate_from_flags(values)?,
-            acls: Acls::from_flags(values)?,
-            credential: values.non_empty("credential").map(PathBuf::from),
-            master: master(values)?,
-            zk_session_timeout: values.duration_or("zk_session_timeout", 10)?.max(Duration::from_secs(1)),
-            work_dir: seen_by_tasks(values, "work_dir")?,
-            runtime_dir: absolute(values, "runtime_dir")?,
+            tls,
+            guard,
+            audit: AuditSettings::from_flags(&flags.audit, flags.work_dir.path().as_deref(), "agent")?,
+            http_rate_limit: rate_from_flags(&flags.rate_limit)?,
+            acls: Acls::load(flags.acls.non_empty())?,
+            credential: flags.credential.path(),
+            master: master(flags)?,
+            zk_session_timeout: flags.zk_session_timeout.get()?.max(Duration::from_secs(1)),
+            work_dir: seen_by_tasks(&flags.work_dir)?,
+            runtime_dir: absolute(&flags.runtime_dir)?,
             keeper_command: (PathBuf::from("/proc/self/exe"), vec![OsString::from("supervise")]),
             user_namespace: isolators.users.then_some(user_ids),
             user_ids,
-            limits: container_limits::limits(values, &isolators)?,
-            overhead: container_limits::overhead(values)?,
-            disk_quota: disk_space::disk_quota(values, isolators.disk)?,
-            min_free_disk: disk_space::min_free_disk(values)?,
-            privileges: privileges::privileges(values, &isolators)?,
+            limits,
+            limits_by_flag: by_flag.filter(|one| !one.limits.needed_controllers().is_empty()).collect(),
+            overhead: container_limits::overhead(flags)?,
+            disk_quota: disk_space::disk_quota(flags, isolators.disk)?,
+            min_free_disk: disk_space::min_free_disk(flags)?,
+            privileges: privileges::privileges(flags, &isolators)?,
             isolation: isolators.runtime,
             isolation_of_v1: isolators.only_v1,
-            isolation_strict: values.bool("isolation_strict")?,
+            isolation_strict: flags.isolation_strict.get()?,
+            flags: displayed_flags(values, flags, &cgroups_root),
             cgroups_root,
-            cgroups_enable_cfs: values.bool("cgroups_enable_cfs")?,
-            counts_processes: values.bool("cgroups_cpu_enable_pids_and_tids_count")?,
-            resources: resources::resources(values)?,
-            attributes: resources::attributes(values)?,
-            domain: model::domain::from_flags(values)?,
-            reconfiguration: reconfiguration(values)?,
-            images: images::images(values)?,
-            fetcher: fetcher::fetcher(values)?,
-            host_volumes: dirs::host_volumes(values)?,
+            cgroups_enable_cfs: flags.cgroups_enable_cfs.get()?,
+            counts_processes: flags.cgroups_cpu_enable_pids_and_tids_count.get()?,
+            resources: resources::resources(flags)?,
+            attributes: resources::attributes(flags)?,
+            domain: flags.domain.parse(model::domain::parse)?,
+            reconfiguration: reconfiguration(flags)?,
+            images: images::images(flags)?,
+            fetcher: fetcher::fetcher(flags)?,
+            host_volumes: dirs::host_volumes(flags)?,
             networks,
-            sandbox_directory: seen_by_tasks(values, "sandbox_directory")?,
-            switch_user: values.bool("switch_user")?,
-            environment: environment(values)?,
-            shm_bytes: values.text("default_container_shm_size").map(shm_bytes).transpose()?,
-            shares_pid: !values.bool("disallow_sharing_agent_pid_namespace")?,
-            shares_ipc: !values.bool("disallow_sharing_agent_ipc_namespace")?,
-            logger: disk_space::logger(values)?,
-            registration_backoff: values.duration_or("registration_backoff_factor", 1)?,
-            shutdown_grace: values.duration_or("executor_shutdown_grace_period", 5)?,
-            executors: executors::executors(values)?,
+            sandbox_directory: seen_by_tasks(&flags.sandbox_directory)?,
+            switch_user: flags.switch_user.get()?,
+            environment: environment(flags)?,
+            shm_bytes: flags.default_container_shm_size.parse(shm_bytes)?,
+            shares_pid: !flags.disallow_sharing_agent_pid_namespace.get()?,
+            shares_ipc: !flags.disallow_sharing_agent_ipc_namespace.get()?,
+            logger: disk_space::logger(flags)?,
+            registration_backoff: flags.registration_backoff_factor.get()?,
+            shutdown_grace: flags.executor_shutdown_grace_period.get()?,
+            executors: executors::executors(flags)?,
             last_acknowledgements: Duration::from_secs(5),
-            heartbeat_interval: values
-                .duration_or("http_heartbeat_interval", 30)?
-                .max(Duration::from_secs(1)),
-            recover: recover(values)?,
-            strict: values.bool("strict")?,
-            gc_delay: values.duration_or("gc_delay", 604_800)?,
-            volume_trash_retention: values.duration_or("volume_trash_retention", 86_400)?,
-            gc_disk_headroom: headroom(values)?,
-            disk_watch_interval: values.duration_or("disk_watch_interval", 60)?.max(Duration::from_secs(1)),
-            max_completed_executors: values.number("max_completed_executors_per_framework")?.unwrap_or(150),
-            external_log_file: values.path("external_log_file"),
-            flags: values.iter().map(|(name, value)| (name.to_owned(), shown(name, value))).collect(),
+            heartbeat_interval: flags.http_heartbeat_interval.get()?.max(Duration::from_secs(1)),
+            recover: recover(flags)?,
+            strict: flags.strict.get()?,
+            gc_delay: flags.gc_delay.get()?,
+            volume_trash_retention: flags.volume_trash_retention.get()?,
+            gc_disk_headroom: headroom(flags)?,
+            disk_watch_interval: flags.disk_watch_interval.get()?.max(Duration::from_secs(1)),
+            max_completed_executors: flags.max_completed_executors_per_framework.get()?,
+            external_log_file: flags.external_log_file.get()?,
         })
     }
 }
 
-/// Flags whose JSON may contain secrets. If the value is the path of a file, it is shown.
-const MAY_BE_SECRET: &[&str] = &["docker_config", "executor_environment_variables"];
-
-/// A flag's value as the API shows it: without the password of a ZooKeeper URL, and without secrets.
-fn shown(name: &str, value: &str) -> String {
-    if MAY_BE_SECRET.contains(&name) && !value.starts_with('/') {
-        return "…".to_owned();
+/// The flags as the API shows them: with the actual cgroup root, without the password of a ZooKeeper URL, and without
+/// JSON that may contain secrets. The path of a file with such JSON is shown.
+fn displayed_flags(values: &FlagValues, flags: &Flags, cgroups_root: &str) -> Vec<(String, String)> {
+    let mut shown = values.clone();
+    if !flags.cgroups_root.is_given() {
+        shown.set(flags.cgroups_root.name(), cgroups_root);
     }
-    match value.parse::<MasterLocator>() {
-        Ok(ensemble @ MasterLocator::Ensemble(_)) if name == "master" => ensemble.to_string(),
-        _ => value.to_owned(),
+    if let Some(Ok(ensemble @ MasterLocator::Ensemble(_))) = flags.master.text().map(str::parse) {
+        shown.set(flags.master.name(), ensemble.to_string());
     }
+    for name in [flags.docker_config.name(), flags.executor_environment_variables.name()] {
+        if values.text(name).is_some_and(|text| !text.starts_with('/')) {
+            shown.set(name, "…");
+        }
+    }
+    shown.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-fn isolators(values: &FlagValues) -> Result<isolation::Isolators, BadFlag> {
-    let text = values.text("isolation").unwrap_or("cgroups,namespaces");
-    isolation::parse(text).map_err(|why| invalid_flag("isolation", text, &why))
-}
-
-/// The error for a flag in [`flags::REFUSED_SETTINGS`]. The value may be a secret, so it isn't shown.
+/// The error for a flag in [`UnsupportedFlags`]. The value may be a secret, so it isn't shown.
 fn refuse(name: &str, value: &str) -> BadFlag {
     let is_logger = value.contains("LogrotateContainerLogger");
     let why = if is_logger { LOGROTATE_ADVICE } else { "not supported yet; leave the flag out" };
@@ -300,47 +313,49 @@ fn refuse(name: &str, value: &str) -> BadFlag {
 const LOGROTATE_ADVICE: &str = "modules are not supported; leave the flag out and give --container_logger=logrotate \
     with --max_stdout_size, --max_stderr_size, --logrotate_stdout_options and --logrotate_stderr_options";
 
-/// Whether all clients must authenticate.
-fn is_guarded(values: &FlagValues) -> Result<bool, BadFlag> {
-    let (tls, guard) = (TlsSettings::from_flags(values)?, guard(values)?);
-    let certified = tls.is_some_and(|tls| tls.is_client_cert_required());
-    Ok(certified || guard.protects(READONLY) && guard.protects(READWRITE))
+fn guard(flags: &Flags) -> Result<GuardSettings, BadFlag> {
+    GuardSettings::from_flags(GuardFlags {
+        ip: flags.ip.get()?,
+        hostname: flags.hostname.text(),
+        credentials: &flags.http_credentials,
+        jwt_secret_key: flags.jwt_secret_key.path(),
+        firewall_rules: Some(&flags.firewall_rules),
+        realms: &[
+            (&flags.authenticate_http_readonly, READONLY),
+            (&flags.authenticate_http_readwrite, READWRITE),
+        ],
+    })
 }
 
-fn guard(values: &FlagValues) -> Result<GuardSettings, BadFlag> {
-    let realms = [("authenticate_http_readonly", READONLY), ("authenticate_http_readwrite", READWRITE)];
-    GuardSettings::from_flags(values, "http_credentials", &realms)
-}
-
-fn master(values: &FlagValues) -> Result<Option<MasterLocator>, BadFlag> {
-    let Some(text) = values.text("master") else { return Ok(None) };
+fn master(flags: &Flags) -> Result<Option<MasterLocator>, BadFlag> {
+    let Some(text) = flags.master.text() else { return Ok(None) };
     let refused =
-        |why: MasterLocatorError| invalid_flag("master", &MasterLocator::hide_login(text), &why.reason());
+        |why: MasterLocatorError| flags.master.invalid_value(&MasterLocator::hide_login(text), why.reason());
     text.parse().map(Some).map_err(refused)
 }
 
-fn absolute(values: &FlagValues, name: &str) -> Result<PathBuf, BadFlag> {
-    let text = values.required(name)?;
+fn absolute<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
+    let text = flag.required()?;
     let path = Path::new(text);
     let plain = path.components().all(|part| !matches!(part, std::path::Component::ParentDir));
     // Overlayfs separates the layers in its options with colons and commas.
     if !path.is_absolute() || !plain || text.contains([':', ',', '\\', '\n']) {
-        return Err(invalid_flag(name, text, "expected an absolute path without '..', ':', ',' and '\\'"));
+        return Err(flag.invalid("expected an absolute path without '..', ':', ',' and '\\'"));
     }
     Ok(path.components().collect())
 }
 
 /// A directory that is mounted into containers. Below /dev, /proc or /sys every task with a filesystem of its own would
 /// fail.
-fn seen_by_tasks(values: &FlagValues, name: &str) -> Result<PathBuf, BadFlag> {
-    let path = absolute(values, name)?;
+fn seen_by_tasks<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
+    let path = absolute(flag)?;
     // Symbolic links may lead there, and the last directories may not exist yet.
     let real = path.ancestors().find_map(|above| above.canonicalize().ok()).unwrap_or_default();
     let own = ["/dev", "/proc", "/sys"];
     if own.iter().any(|own| path.starts_with(own) || real.starts_with(own)) {
         let why = "every container has its own /dev, /proc and /sys, so tasks wouldn't find their files there; choose a \
                    directory elsewhere";
-        return Err(invalid_flag(name, values.text(name).unwrap_or_default(), why));
+        return Err(flag.invalid(why));
     }
     Ok(path)
 }
@@ -352,56 +367,53 @@ fn default_cgroups_root() -> String {
     layout.and_then(|layout| layout.delegated_root()).unwrap_or("mesos").to_owned()
 }
 
-fn cgroups_root(values: &FlagValues) -> Result<String, BadFlag> {
-    let Some(text) = values.text("cgroups_root") else { return Ok(default_cgroups_root()) };
+fn cgroups_root(flags: &Flags) -> Result<String, BadFlag> {
+    let Some(text) = flags.cgroups_root.text() else { return Ok(default_cgroups_root()) };
     let text = text.trim_matches('/');
     let fits = |part: &str| !part.is_empty() && part != "." && part != "..";
     if !text.split('/').all(fits) || text.contains(['\0', '\n']) {
-        return Err(invalid_flag("cgroups_root", text, "expected the name of a cgroup such as mesos"));
+        return Err(flags.cgroups_root.invalid_value(text, "expected the name of a cgroup such as mesos"));
     }
     Ok(text.to_owned())
 }
 
-fn environment(values: &FlagValues) -> Result<BTreeMap<String, String>, BadFlag> {
-    let Some(text) = values.text("executor_environment_variables") else { return Ok(BTreeMap::new()) };
+fn environment(flags: &Flags) -> Result<BTreeMap<String, String>, BadFlag> {
+    let Some(text) = flags.executor_environment_variables.text() else { return Ok(BTreeMap::new()) };
     // The values may be secrets.
     serde_json::from_str(text).map_err(|why| {
-        invalid_flag(
-            "executor_environment_variables",
-            "…",
-            &format!("expected a JSON object of texts: {why}"),
-        )
+        flags
+            .executor_environment_variables
+            .invalid_value("…", format!("expected a JSON object of texts: {why}"))
     })
 }
 
-fn recover(values: &FlagValues) -> Result<Recover, BadFlag> {
-    match values.text("recover").unwrap_or("reconnect") {
+fn recover(flags: &Flags) -> Result<Recover, BadFlag> {
+    match flags.recover.text() {
         "reconnect" => Ok(Recover::Reconnect),
         "cleanup" => Ok(Recover::Cleanup),
-        other => Err(invalid_flag("recover", other, "expected reconnect or cleanup")),
+        _ => Err(flags.recover.invalid("expected reconnect or cleanup")),
     }
 }
 
-fn reconfiguration(values: &FlagValues) -> Result<Reconfiguration, BadFlag> {
-    match values.text("reconfiguration_policy").unwrap_or("additive") {
+fn reconfiguration(flags: &Flags) -> Result<Reconfiguration, BadFlag> {
+    match flags.reconfiguration_policy.text() {
         "equal" => Ok(Reconfiguration::Equal),
         "additive" => Ok(Reconfiguration::Additive),
         // Mesos knows 'any' as a name, and refuses it too.
-        other => Err(invalid_flag("reconfiguration_policy", other, "expected equal or additive")),
+        _ => Err(flags.reconfiguration_policy.invalid("expected equal or additive")),
     }
 }
 
-fn shm_bytes(text: &str) -> Result<u64, BadFlag> {
-    let bytes = parse_bytes(text).filter(|bytes| *bytes > 0);
-    bytes.ok_or_else(|| invalid_flag("default_container_shm_size", text, "expected a size such as 64MB"))
+fn shm_bytes(text: &str) -> Result<u64, &'static str> {
+    parse_bytes(text).filter(|bytes| *bytes > 0).ok_or("expected a size such as 64MB")
 }
 
-fn headroom(values: &FlagValues) -> Result<f64, BadFlag> {
-    let share: f64 = values.number("gc_disk_headroom")?.unwrap_or(0.1);
+fn headroom(flags: &Flags) -> Result<f64, BadFlag> {
+    let share = flags.gc_disk_headroom.parse(f64::parse)?;
     if (0.0..=1.0).contains(&share) {
         return Ok(share);
     }
-    Err(invalid_flag("gc_disk_headroom", &share.to_string(), "expected a share from 0 to 1"))
+    Err(flags.gc_disk_headroom.invalid_value(&share.to_string(), "expected a share from 0 to 1"))
 }
 
 #[cfg(test)]

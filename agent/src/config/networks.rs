@@ -3,18 +3,17 @@
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Json, Setting};
 use runtime::Ipv4Range;
 use serde_json::Value;
+
+use crate::Flags;
 
 /// Marathon's name for the host's own bridge network (`--mesos_bridge_name`): here the built-in network.
 pub(crate) const BUILT_IN_NETWORK: &str = "mesos-bridge";
 
 /// MTUs that the kernel accepts; IPv6 needs at least 1280 bytes.
 const MTU_RANGE: std::ops::RangeInclusive<u32> = 1280..=65_535;
-
-/// The port that the standard assigns to VXLAN.
-const DEFAULT_VXLAN_PORT: u16 = 4789;
 
 /// Settings of the containers' networks.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -81,25 +80,25 @@ pub struct Dns {
     pub options: Vec<String>,
 }
 
-pub(super) fn networks(values: &FlagValues) -> Result<ContainerNetworks, BadFlag> {
-    let text = values.text("container_network_ranges").unwrap_or_default();
+pub(super) fn networks(flags: &Flags) -> Result<ContainerNetworks, BadFlag> {
+    let text = flags.container_network_ranges.text();
     let ranges =
         text.split(',').map(str::trim).filter(|range| !range.is_empty()).map(str::parse::<Ipv4Range>);
     let ranges: Vec<Ipv4Range> = ranges
         .collect::<Result<_, _>>()
-        .map_err(|why: String| invalid_flag("container_network_ranges", text, &why))?;
+        .map_err(|why: String| flags.container_network_ranges.invalid(why))?;
     if ranges.is_empty() {
-        return Err(invalid_flag("container_network_ranges", text, "expected a range such as 10.215.0.0/16"));
+        return Err(flags.container_network_ranges.invalid("expected a range such as 10.215.0.0/16"));
     }
-    let mtu = values.number("container_network_mtu")?;
+    let mtu = flags.container_network_mtu.get()?;
     if let Some(mtu) = mtu.filter(|mtu| !MTU_RANGE.contains(mtu)) {
         let why = format!("expected {} to {}", MTU_RANGE.start(), MTU_RANGE.end());
-        return Err(invalid_flag("container_network_mtu", &mtu.to_string(), &why));
+        return Err(flags.container_network_mtu.invalid_value(&mtu.to_string(), why));
     }
-    let servers = values.text("dns").unwrap_or_default();
+    let servers = flags.dns.text().unwrap_or_default();
     let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
-    let dns = servers.map(addresses).collect::<Result<Vec<_>, _>>()?.concat();
-    let defaults = DefaultDns::read(values)?;
+    let dns = servers.map(|server| addresses(flags, server)).collect::<Result<Vec<_>, _>>()?.concat();
+    let defaults = DefaultDns::read(flags)?;
     let dns_of_mesos = defaults.find("mesos", |entry| {
         let name = entry["network_name"].as_str();
         entry["network_mode"] == "CNI" && name.is_none_or(|name| name == BUILT_IN_NETWORK)
@@ -112,68 +111,70 @@ pub(super) fn networks(values: &FlagValues) -> Result<ContainerNetworks, BadFlag
         dns_of_mesos,
         dns_of_docker,
         dns_of_named: defaults.of_named()?,
-        vxlan_port: vxlan_port(values)?,
-        cni: cni(values)?,
+        vxlan_port: vxlan_port(flags)?,
+        cni: cni(flags)?,
     })
 }
 
-fn vxlan_port(values: &FlagValues) -> Result<u16, BadFlag> {
-    match values.number("vxlan_port")?.unwrap_or(DEFAULT_VXLAN_PORT) {
-        0 => Err(invalid_flag("vxlan_port", "0", "expected a port from 1 to 65535")),
+fn vxlan_port(flags: &Flags) -> Result<u16, BadFlag> {
+    match flags.vxlan_port.get()? {
+        0 => Err(flags.vxlan_port.invalid_value("0", "expected a port from 1 to 65535")),
         port => Ok(port),
     }
 }
 
 /// Mesos: without both flags there are no CNI networks, with one of them alone the agent doesn't start.
-fn cni(values: &FlagValues) -> Result<Option<CniSettings>, BadFlag> {
-    let [plugins_flag, config_flag] = ["network_cni_plugins_dir", "network_cni_config_dir"];
-    let (plugins, config_dir) = match (values.non_empty(plugins_flag), values.non_empty(config_flag)) {
-        (None, None) => return Ok(None),
-        (Some(plugins), Some(config_dir)) => (plugins, config_dir),
-        (Some(plugins), None) => {
-            return Err(invalid_flag(plugins_flag, plugins, "it needs --network_cni_config_dir as well"));
-        }
-        (None, Some(config_dir)) => {
-            return Err(invalid_flag(config_flag, config_dir, "it needs --network_cni_plugins_dir as well"));
-        }
-    };
+fn cni(flags: &Flags) -> Result<Option<CniSettings>, BadFlag> {
+    let (plugins, config_dir) =
+        match (flags.network_cni_plugins_dir.non_empty(), flags.network_cni_config_dir.non_empty()) {
+            (None, None) => return Ok(None),
+            (Some(plugins), Some(config_dir)) => (plugins, config_dir),
+            (Some(_), None) => {
+                return Err(flags
+                    .network_cni_plugins_dir
+                    .invalid("it needs --network_cni_config_dir as well"));
+            }
+            (None, Some(_)) => {
+                return Err(flags
+                    .network_cni_config_dir
+                    .invalid("it needs --network_cni_plugins_dir as well"));
+            }
+        };
     let plugins = plugins.split(':').filter(|directory| !directory.is_empty()).map(PathBuf::from).collect();
-    let persists = values.bool("network_cni_root_dir_persist")?;
+    let persists = flags.network_cni_root_dir_persist.get()?;
     Ok(Some(CniSettings { plugins, config_dir: config_dir.into(), persists }))
 }
 
 /// Resolves the address of a name server. A host may have several addresses.
-fn addresses(server: &str) -> Result<Vec<SocketAddr>, BadFlag> {
+fn addresses(flags: &Flags, server: &str) -> Result<Vec<SocketAddr>, BadFlag> {
     if let Ok(ip) = server.parse::<IpAddr>() {
         return Ok(vec![SocketAddr::new(ip, 53)]);
     }
     let found = server.to_socket_addrs().map(Iterator::collect);
     found.map_err(|error| {
         let why = format!("expected a name server such as 127.0.0.1:8053 or 10.0.0.1: {error}");
-        invalid_flag("dns", server, &why)
+        flags.dns.invalid_value(server, why)
     })
 }
 
 /// `--default_container_dns`: `{"mesos": [{"network_mode", "network_name", "dns"}], "docker": [the same]}`.
 struct DefaultDns<'a> {
-    text: &'a str,
+    flag: &'a Setting<Option<Json>>,
     all: Value,
 }
 
 impl DefaultDns<'_> {
-    fn read(values: &FlagValues) -> Result<DefaultDns<'_>, BadFlag> {
-        let Some(text) = values.text("default_container_dns") else {
-            return Ok(DefaultDns { text: "", all: Value::Null });
-        };
-        let dns = |all| DefaultDns { text, all };
-        match serde_json::from_str(text) {
-            Ok(all @ Value::Object(_)) => Ok(dns(all)),
-            _ => Err(dns(Value::Null).refused("expected {\"mesos\":[...],\"docker\":[...]}")),
-        }
+    fn read(flags: &Flags) -> Result<DefaultDns<'_>, BadFlag> {
+        let flag = &flags.default_container_dns;
+        let all = flag.parse(|text| match serde_json::from_str(text) {
+            Ok(all @ Value::Object(_)) => Ok(all),
+            _ => Err(r#"expected {"mesos":[...],"docker":[...]}"#),
+        })?;
+        Ok(DefaultDns { flag, all: all.unwrap_or_default() })
     }
 
     fn refused(&self, why: &str) -> BadFlag {
-        invalid_flag("default_container_dns", self.text, why)
+        self.flag.invalid(why)
     }
 
     /// The entries for containers of one type.
@@ -219,12 +220,14 @@ impl DefaultDns<'_> {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     fn with(name: &str, value: &str) -> Result<ContainerNetworks, BadFlag> {
-        let mut values = FlagValues::defaults(crate::FLAGS);
+        let mut values = FlagValues::default();
         values.set(name, value);
-        networks(&values)
+        networks(&Flags::from(&values))
     }
 
     #[test]
@@ -259,9 +262,9 @@ mod tests {
     #[test]
     fn cni_takes_plugins_and_networks() {
         let of = |pairs: &[(&str, &str)]| {
-            let mut values = FlagValues::defaults(crate::FLAGS);
+            let mut values = FlagValues::default();
             pairs.iter().for_each(|(name, value)| values.set(name, *value));
-            networks(&values).map(|networks| networks.cni)
+            networks(&Flags::from(&values)).map(|networks| networks.cni)
         };
         let plugins = ("network_cni_plugins_dir", "/opt/cni/bin:/usr/lib/cni:");
         let networks = ("network_cni_config_dir", "/etc/cni/net.d");

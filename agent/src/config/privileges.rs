@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Json, Setting};
 use runtime::Capability;
 
+use crate::Flags;
 use crate::isolation::Isolators;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -18,10 +19,10 @@ pub struct Privileges {
 }
 
 /// Reads `--effective_capabilities`, `--bounding_capabilities` and `--allow_privileged`.
-pub(super) fn privileges(values: &FlagValues, isolators: &Isolators) -> Result<Privileges, BadFlag> {
-    let allow_privileged = values.bool("allow_privileged")?;
-    let default = capabilities(values, "effective_capabilities", isolators)?;
-    let bounding = capabilities(values, "bounding_capabilities", isolators)?;
+pub(super) fn privileges(flags: &Flags, isolators: &Isolators) -> Result<Privileges, BadFlag> {
+    let allow_privileged = flags.allow_privileged.get()?;
+    let default = capabilities(&flags.effective_capabilities, isolators)?;
+    let bounding = capabilities(&flags.bounding_capabilities, isolators)?;
     if !isolators.runtime.capabilities {
         // Root has all capabilities; the seccomp filter depends on those that the task requests.
         return Ok(Privileges {
@@ -35,24 +36,20 @@ pub(super) fn privileges(values: &FlagValues, isolators: &Isolators) -> Result<P
     let default =
         default.unwrap_or_else(|| Capability::defaults().intersection(&bounding).copied().collect());
     if let Some(beyond) = default.difference(&bounding).next() {
-        let text = values.text("effective_capabilities").unwrap_or_default();
         let why = format!("{beyond} is not among --bounding_capabilities");
-        return Err(invalid_flag("effective_capabilities", text, &why));
+        return Err(flags.effective_capabilities.invalid(why));
     }
     Ok(Privileges { default, bounding, allow_privileged })
 }
 
 fn capabilities(
-    values: &FlagValues,
-    flag: &str,
+    flag: &Setting<Option<Json>>,
     isolators: &Isolators,
 ) -> Result<Option<BTreeSet<Capability>>, BadFlag> {
-    let Some(text) = values.text(flag) else { return Ok(None) };
-    let refuse = |why: String| invalid_flag(flag, text, &why);
-    if !isolators.runtime.capabilities {
-        return Err(refuse("it needs linux/capabilities in --isolation".to_owned()));
+    if flag.is_given() && !isolators.runtime.capabilities {
+        return Err(flag.invalid("it needs linux/capabilities in --isolation"));
     }
-    read(text).map(Some).map_err(refuse)
+    flag.parse(read)
 }
 
 /// Reads Mesos' JSON, `{"capabilities": ["NET_RAW", ...]}`, or a comma-separated list of names.

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::BadFlag;
 use model::{Resources, Role};
 use wire::v1;
+
+use crate::Flags;
 
 /// Resources that the operator sets.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -16,20 +18,18 @@ pub struct ConfiguredResources {
     pub role: Option<Role>,
 }
 
-pub(super) fn resources(values: &FlagValues) -> Result<ConfiguredResources, BadFlag> {
-    let role = values.text("default_role").unwrap_or("*");
-    let role = Role::new(role).map_err(|why| invalid_flag("default_role", role, &why.to_string()))?;
+pub(super) fn resources(flags: &Flags) -> Result<ConfiguredResources, BadFlag> {
+    let role = flags.default_role.parse(Role::new)?;
     let reserved = Some(role.clone()).filter(|role| *role != Role::star());
-    let Some(text) = values.text("resources") else {
+    let Some(text) = flags.resources.text() else {
         return Ok(ConfiguredResources { role: reserved, ..ConfiguredResources::default() });
     };
     if text.trim_start().starts_with('[') {
-        let given = of_json(text, &role).map_err(|why| invalid_flag("resources", text, &why))?;
+        let given = of_json(text, &role).map_err(|why| flags.resources.invalid(why))?;
         return Ok(ConfiguredResources { role: reserved, ..given });
     }
     let one_line = one_line(text);
-    let resources = model::resources::parse(&one_line, &role)
-        .map_err(|why| invalid_flag("resources", text, &why.to_string()))?;
+    let resources = model::resources::parse(&one_line, &role).map_err(|why| flags.resources.invalid(why))?;
     Ok(ConfiguredResources { resources, names: model::resources::names(&one_line), role: reserved })
 }
 
@@ -92,10 +92,9 @@ fn refuse_dynamic(message: &v1::Resource) -> Result<(), String> {
     }
 }
 
-pub(super) fn attributes(values: &FlagValues) -> Result<Vec<v1::Attribute>, BadFlag> {
-    let text = values.text("attributes").unwrap_or_default();
-    let all =
-        model::attributes::parse(&one_line(text)).map_err(|why| invalid_flag("attributes", text, &why))?;
+pub(super) fn attributes(flags: &Flags) -> Result<Vec<v1::Attribute>, BadFlag> {
+    let text = flags.attributes.text().unwrap_or_default();
+    let all = model::attributes::parse(&one_line(text)).map_err(|why| flags.attributes.invalid(why))?;
     for attribute in &all {
         let value = attribute.text.as_ref().map_or("", |text| text.value.as_str());
         if attribute.name.contains(['"', '\'']) || value.contains(['"', '\'']) {

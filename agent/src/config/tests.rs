@@ -1,10 +1,9 @@
 //! Parsing of an agent's flags.
 
 use super::*;
-use crate::FLAGS;
 
 pub(crate) fn with(pairs: &[(&str, &str)]) -> Result<Config, BadFlag> {
-    let mut values = FlagValues::defaults(FLAGS);
+    let mut values = Flags::defaults();
     values.set("work_dir", "/var/lib/tepui");
     pairs.iter().for_each(|(name, value)| values.set(name, *value));
     Config::from_flags(&values)
@@ -192,7 +191,8 @@ fn resources_as_text_and_as_json() {
 
 #[test]
 fn no_flag_is_both_known_and_ignored() {
-    let mut names: Vec<&str> = FLAGS.iter().flat_map(|f| f.aliases.iter().copied().chain([f.name])).collect();
+    let mut names: Vec<&str> =
+        Flags::table().iter().flat_map(|f| f.aliases.iter().copied().chain([f.name])).collect();
     names.extend(crate::IGNORED);
     let all = names.len();
     names.sort_unstable();
@@ -294,7 +294,7 @@ fn what_every_container_gets() {
     let limits = &config.limits;
     assert_eq!((limits.cpuset_cpus.as_deref(), limits.cpuset_mems.as_deref()), (Some("0-1"), None));
     assert_eq!((limits.io_max.len(), limits.hugetlb.len(), limits.pids_max), (2, 2, Some(16_384)));
-    let limits = limits_by_flag(&config.limits, &config.flags);
+    let limits = config.limits_by_flag;
     let flags: Vec<&str> = limits.iter().map(|one| one.flag).collect();
     assert_eq!(flags, ["container_cpuset_cpus", "container_io_max", "container_hugetlb"]);
     assert_eq!(limits[1].value, "8:0 rbps=1MB; 8:16 wiops=5");

@@ -1,23 +1,4 @@
-//! Flags of Mesos' agent that have no effect here: refused if ignoring them would be unsafe, else ignored.
-
-/// Booleans of [`FLAGS`] that protect something and can't be turned on yet.
-pub(crate) const REFUSED_SWITCHES: &[&str] =
-    &["enforce_container_ports", "xfs_kill_containers", "cgroups_limit_swap"];
-
-/// Other flags of [`FLAGS`] that would be unsafe to ignore.
-pub(crate) const REFUSED_SETTINGS: &[&str] = &[
-    "seccomp_profile_name",
-    "allowed_devices",
-    "default_container_info",
-    "secret_resolver",
-    "modules",
-    "modules_dir",
-    "hooks",
-    "master_detector",
-    "resource_provider_config_dir",
-    "csi_plugin_config_dir",
-    "nvidia_gpu_devices",
-];
+//! Flags of Mesos' agent that have no effect here, and are ignored.
 
 /// Flags of Mesos' agent that are accepted with a warning and have no effect.
 pub const IGNORED: &[&str] = &[

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::resources::resources_of_operation;
 use model::{ContainerId, ExecutorId, FrameworkId, Resource, Role};
-use security::access::{Acls, Action, Object, Path, Policy, Restrictions, Rights, Subject, Violation};
+use security::access::{AccessPolicy, Acls, Action, Object, Path, Restrictions, Rights, Subject, Violation};
 use wire::v1;
 
 use super::containers::{Container, Owner, outer_id, root_of};
@@ -235,7 +235,7 @@ impl State {
     pub(super) fn check_launch(&self, framework: &v1::FrameworkInfo, task: &Task) -> Result<(), String> {
         let Some(acls) = self.acls.clone() else { return Ok(()) };
         let subject = Subject { claimed: framework.principal.clone(), ..Subject::default() };
-        let policy = Policy { acls: Some(acls), ..Policy::default() };
+        let policy = AccessPolicy { acls: Some(acls), ..AccessPolicy::default() };
         let allowed = policy.require(&subject, Action::RunTask, &task.object(framework));
         allowed.map_err(|denied| format!("Task is not authorized to launch on this agent. {denied}"))
     }

@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use runtime::HostUser;
-use security::access::{Acls, Action, Grants, Object, Path, Policy, Restrictions, Subject};
+use security::access::{AccessPolicy, AccessRecord, Acls, Action, Object, Path, Restrictions, Subject};
 
 /// A snapshot of the rules for the processes of one workload. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Confinement {
     /// The workload's path; `/` for a standalone container.
     pub(crate) path: Path,
-    grants: Arc<Grants>,
+    grants: Arc<AccessRecord>,
     /// The ACL files that forbid root. Under the others a process could switch to any user itself.
     acls: Vec<Arc<Acls>>,
     principal: Option<String>,
@@ -21,7 +21,7 @@ pub(crate) struct Confinement {
 impl Confinement {
     /// `paths` are those of an executor's tasks, and `principal` is that of its framework.
     pub(crate) fn new(
-        grants: Arc<Grants>,
+        grants: Arc<AccessRecord>,
         acls: impl IntoIterator<Item = Arc<Acls>>,
         paths: &[Path],
         principal: Option<&str>,
@@ -60,7 +60,7 @@ impl Confinement {
 
 fn check(acls: &Arc<Acls>, principal: Option<&str>, user: &str) -> Result<(), String> {
     let subject = Subject { claimed: principal.map(str::to_owned), ..Subject::default() };
-    let policy = Policy { acls: Some(acls.clone()), ..Policy::default() };
+    let policy = AccessPolicy { acls: Some(acls.clone()), ..AccessPolicy::default() };
     let object = Object::user(user, Path::root());
     policy.require(&subject, Action::RunTask, &object).map_err(|denied| {
         format!(

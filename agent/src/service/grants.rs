@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use security::access::{self, Acls, Grants, Policy};
+use security::access::{self, AccessPolicy, AccessRecord, Acls, Grants};
 use tokio::sync::watch;
 
 use super::{Confinement, Paths};
@@ -19,7 +19,7 @@ const MASTER_ACLS_FILE: &str = "master_acls.json";
 /// The agent's policy, with the file of its grants. Clones share the policy.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentPolicy {
-    policy: watch::Sender<Policy>,
+    policy: watch::Sender<AccessPolicy>,
     file: PathBuf,
     /// The `run_tasks` rules of the master's ACL file.
     master_acls: watch::Sender<Option<Arc<Acls>>>,
@@ -34,8 +34,8 @@ impl AgentPolicy {
     pub(crate) fn load(config: &Config, paths: &Paths) -> AgentPolicy {
         let file = paths.meta().join(FILE);
         let grants = match fs::read(&file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Grants::default()),
-            read => read.and_then(|json| Ok(Grants::from_json(&json)?)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(AccessRecord::default()),
+            read => read.and_then(|json| Ok(AccessRecord::from_json(&json)?)),
         };
         let grants = grants.unwrap_or_else(|error| {
             tracing::warn!(
@@ -46,7 +46,7 @@ impl AgentPolicy {
         });
         let master_acls = fs::read_to_string(file.with_file_name(MASTER_ACLS_FILE)).unwrap_or_default();
         AgentPolicy {
-            policy: watch::Sender::new(Policy { acls: config.acls.clone(), grants: grants.into() }),
+            policy: watch::Sender::new(AccessPolicy { acls: config.acls.clone(), grants: grants.into() }),
             file,
             master_acls: watch::Sender::new(parse_acls(&master_acls)),
             is_unreadable: Arc::default(),
@@ -63,7 +63,7 @@ impl AgentPolicy {
         if self.is_unreadable.load(Ordering::Relaxed) {
             return Err("This agent can't read the master's workload policies; upgrade the agent".to_owned());
         }
-        let Policy { acls, grants } = self.now();
+        let AccessPolicy { acls, grants } = self.now();
         let acls = [acls, self.master_acls.borrow().clone()].into_iter().flatten();
         Ok(Confinement::new(grants, acls.filter(|_| self.switch_user), paths, principal))
     }
@@ -83,17 +83,17 @@ impl AgentPolicy {
         }
     }
 
-    pub(crate) fn now(&self) -> Policy {
+    pub(crate) fn now(&self) -> AccessPolicy {
         self.policy.borrow().clone()
     }
 
-    pub(crate) fn subscribe(&self) -> watch::Receiver<Policy> {
+    pub(crate) fn subscribe(&self) -> watch::Receiver<AccessPolicy> {
         self.policy.subscribe()
     }
 
     /// Applies the grants that the master has sent. Returns the agent's copy if it is newer: the master may need it.
-    pub(crate) fn set_grants(&self, json: &[u8]) -> Option<Arc<Grants>> {
-        let grants = Grants::from_json(json);
+    pub(crate) fn set_grants(&self, json: &[u8]) -> Option<Arc<AccessRecord>> {
+        let grants = AccessRecord::from_json(json);
         self.is_unreadable.store(grants.is_err(), Ordering::Relaxed);
         let grants = grants.unwrap_or_else(|error| {
             tracing::error!(
@@ -107,7 +107,7 @@ impl AgentPolicy {
             tracing::error!(
                 "the master has lost its grants and workload policies, so this agent keeps its copy in {}. {}",
                 self.file.display(),
-                Grants::LOSS_REMEDY
+                AccessRecord::LOSS_REMEDY
             );
         } else if *copy != grants {
             self.policy.send_modify(|policy| policy.grants = grants.into());
@@ -137,8 +137,8 @@ fn parse_acls(json: &str) -> Option<Arc<Acls>> {
     Acls::parse(json).ok().map(|(acls, _)| acls.into())
 }
 
-fn no_grants() -> Grants {
-    Grants { rows: Vec::new(), ..Grants::default() }
+fn no_grants() -> AccessRecord {
+    AccessRecord::without_policies(Grants { rows: Vec::new(), ..Grants::default() })
 }
 
 fn write(path: &Path, json: &[u8]) -> io::Result<()> {

@@ -9,7 +9,7 @@ use runtime::{ContainerId, ContainerSpec, Host, LaunchError, Rootfs, Runtime, Ru
 
 use super::host;
 use crate::AgentError;
-use crate::config::{Config, limits_by_flag};
+use crate::config::Config;
 
 /// Warnings about the host that were logged. The agents of `tepui dev` share a process, and would repeat them.
 static LOGGED_WARNINGS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
@@ -117,7 +117,7 @@ pub(super) fn try_user_namespace(
 }
 
 fn try_limits(config: &Config, runtime: &Runtime) -> Result<(), AgentError> {
-    for one in limits_by_flag(&config.limits, &config.flags) {
+    for one in &config.limits_by_flag {
         let tried = runtime.try_limits(&one.limits, &config.isolation);
         tried.map_err(|error| AgentError::Limit {
             flag: one.flag,

@@ -13,6 +13,7 @@ use agent::{
     Running,
 };
 use model::ContainerId;
+use model::flags::FlagGroup as _;
 use runtime::Exit;
 use runtime::protocol::JoinRequest;
 use rustix::pipe::{PipeFlags, pipe_with};
@@ -220,7 +221,7 @@ impl TestAgent {
     }
 
     pub fn config_with(&self, more: &[(&str, &str)]) -> Config {
-        let mut flags = model::flags::FlagValues::defaults(agent::FLAGS);
+        let mut flags = agent::Flags::defaults();
         flags.set("work_dir", self.work_dir().to_str().unwrap());
         flags.set("port", "0");
         flags.set("registration_backoff_factor", "10ms");

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use security::access::{self, Grants, Rule, WorkloadPolicy};
+use security::access::{self, AccessRecord, Rule, WorkloadPolicy};
 use serde_json::{Value, json};
 use wire::link::from_master::Body as FromMaster;
 use wire::media::{self, ContentType};
@@ -50,7 +50,7 @@ async fn restrict(world: &World) {
 }
 
 async fn restrict_except(world: &World, allowed: &[Rule]) {
-    let mut grants = Grants::default();
+    let mut grants = AccessRecord::default();
     let allow = [Rule::HostNetwork, Rule::ClusterAccess].iter().chain(allowed).copied().collect();
     let policy = WorkloadPolicy { allow, ..Default::default() };
     grants.policies.insert(access::Path::of("/shop"), policy);
@@ -329,7 +329,7 @@ async fn run_tasks(world: &mut World) {
     let acls = access::Acls::parse(&acls).unwrap().0.run_tasks_json();
     world
         .master
-        .send(FromMaster::Grants(link::Grants { json: Grants::default().to_json().into(), acls }))
+        .send(FromMaster::Grants(link::Grants { json: AccessRecord::default().to_json().into(), acls }))
         .await;
     let layout = world.path("hostile");
     let users = |root: &Path| {

@@ -9,6 +9,7 @@ use std::process::{Child, Command};
 use std::sync::Arc;
 
 use agent::{Agent, Config, Running};
+use model::flags::FlagGroup as _;
 
 use crate::common::{TestMaster, eventually};
 use crate::image;
@@ -28,7 +29,7 @@ pub struct World {
 }
 
 fn config(given: impl IntoIterator<Item = (String, String)>) -> Config {
-    let mut flags = model::flags::FlagValues::defaults(agent::FLAGS);
+    let mut flags = agent::Flags::defaults();
     given.into_iter().for_each(|(name, value)| flags.set(&name, value));
     Config::from_flags(&flags).unwrap()
 }

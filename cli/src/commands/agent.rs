@@ -15,11 +15,7 @@ use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, 
 use crate::flags::FlagSet;
 use crate::logging::Level;
 
-const TABLE: FlagSet = FlagSet {
-    flags: agent::FLAGS,
-    shared: &[tls::TLS, tls::SERVER, tls::AGENT],
-    ignored: &[agent::IGNORED, LOGGING, tls::IGNORED],
-};
+const TABLE: FlagSet = FlagSet::of::<agent::Flags>().ignoring(&[agent::IGNORED, LOGGING, tls::IGNORED]);
 
 pub fn describe(command: Command) -> Command {
     TABLE
@@ -31,7 +27,8 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
     warn_of_extra_arguments(matches);
-    discover_ip(&mut flags.values)?;
+    let agent::Flags { ip_discovery_command, ip, .. } = flags.typed();
+    discover_ip(&ip_discovery_command, &ip, &mut flags.values)?;
     let config = Config::from_flags(&flags.values)?;
     provide_tls();
     raise_open_files();

@@ -1,6 +1,7 @@
 //! `tepui ca`: runs the cluster's certificate authority. Its subcommands let hosts join, list them and remove them.
 
 use std::io::{self, IsTerminal as _, Read as _};
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -8,68 +9,72 @@ use std::time::Duration;
 use anyhow::Context as _;
 use authority::{Authority, Config, HostCertificate, Names, Server, Token};
 use clap::{Arg, ArgMatches, Command};
-use model::flags::{BadFlag, Flag, FlagType, invalid_flag};
+use model::flags::{BadFlag, Setting};
 use model::time::format_duration;
 use serde_json::{Value, json};
-use serving::address::{advertised_ip, ip_flag};
+use serving::address::advertised_ip;
 
 use super::group::{self, Member};
 use super::service::{LOGGING, ShutdownSignal, raise_open_files};
-use crate::api::JSON;
+use crate::api::JsonFlag;
 use crate::context::{CommandResult, Invocation, block_on, failed, usage};
-use crate::flags::{FlagSet, Flags, all_values, option};
+use crate::flags::{FlagSet, Flags, all_values};
 use crate::logging::Level;
 use crate::print::{self, TextTable, utc};
 
-const WORK_DIR: Flag = Flag::new(
-    "work_dir",
-    FlagType::Path,
-    Some("/var/lib/tepui/ca"),
-    "Directory with the authority's key, members and tokens.",
-);
-const SSL_DIR: Flag = Flag::new(
-    "ssl_dir",
-    FlagType::Path,
-    Some("/etc/tepui/tls"),
-    "Directory for the certificate and key of this host.",
-);
-const SERVER_FLAGS: &[Flag] = &[
-    option("ip", FlagType::Text, "IP address to listen on, which other hosts can reach. Required."),
-    Flag::new("port", FlagType::Number, Some("5055"), "Port to listen on."),
-    option(
-        "hostname",
-        FlagType::Text,
-        "Comma-separated names and further addresses of this host, for its certificate. Other hosts connect to the \
-         first one instead of --ip.",
-    ),
-    Flag::new(
-        "lifetime",
-        FlagType::Duration,
-        Some("90days"),
-        "Lifetime of certificates, from 10secs to 3650days. They are renewed after a third of it.",
-    ),
-    WORK_DIR,
-    SSL_DIR,
-];
-const VALID: Flag = Flag::new(
-    "valid",
-    FlagType::Duration,
-    Some("1hrs"),
-    "Time after which the token expires, at most 30days.",
-);
-const SERVER: FlagSet = FlagSet { flags: SERVER_FLAGS, shared: &[], ignored: &[LOGGING] };
+model::shared_flags! {
+    /// Directory with the authority's key, members and tokens.
+    pub WorkDir: PathBuf = "/var/lib/tepui/ca",
+    /// Directory for the certificate and key of this host.
+    pub SslDir: PathBuf = "/etc/tepui/tls",
+}
+
+model::flags! {
+    /// Flags of `tepui ca`.
+    pub struct ServerFlags {
+        /// IP address to listen on, which other hosts can reach. Required.
+        ip: Option<IpAddr>,
+        /// Port to listen on.
+        port: u16 = "5055",
+        /// Comma-separated names and further addresses of this host, for its certificate. Other hosts connect to the
+        /// first one instead of --ip.
+        hostname: Option<String>,
+        /// Lifetime of certificates, from 10secs to 3650days. They are renewed after a third of it.
+        lifetime: Duration = "90days",
+        work_dir: WorkDir,
+        ssl_dir: SslDir,
+    }
+
+    /// Flags of `tepui ca token`.
+    pub struct TokenFlags {
+        /// Time after which the token expires, at most 30days.
+        valid: Duration = "1hrs",
+        work_dir: WorkDir,
+        json: JsonFlag,
+    }
+
+    /// Flags of the other commands that run on the authority's host.
+    pub struct AuthorityFlags {
+        work_dir: WorkDir,
+        json: JsonFlag,
+    }
+
+    /// Flags of the commands that run on a member's host.
+    pub struct HostFlags {
+        ssl_dir: SslDir,
+        json: JsonFlag,
+    }
+}
+
+const SERVER: FlagSet = FlagSet::of::<ServerFlags>().ignoring(&[LOGGING]);
 const DAY: u64 = 86_400;
 /// Most bytes of standard input that are read for a token.
 const MAX_TOKEN: u64 = 4096;
 
-const fn flag_set(flags: &'static [Flag]) -> FlagSet {
-    FlagSet { flags, shared: &[&[JSON]], ignored: &[] }
-}
-
 const COMMANDS: &[Member] = &[
     Member {
         name: "token",
-        flags: flag_set(&[VALID, WORK_DIR]),
+        flags: FlagSet::of::<TokenFlags>(),
         describe: |command| {
             let names = Arg::new("names").required(true).num_args(1..).value_name("NAME");
             command
@@ -80,7 +85,7 @@ const COMMANDS: &[Member] = &[
     },
     Member {
         name: "join",
-        flags: flag_set(&[SSL_DIR]),
+        flags: FlagSet::of::<HostFlags>(),
         describe: |command| {
             let token = Arg::new("token").value_name("TOKEN");
             command
@@ -91,7 +96,7 @@ const COMMANDS: &[Member] = &[
     },
     Member {
         name: "renew",
-        flags: flag_set(&[SSL_DIR]),
+        flags: FlagSet::of::<HostFlags>(),
         describe: |command| {
             command.about("Renew the certificate of this host now; servers do that by themselves")
         },
@@ -99,13 +104,13 @@ const COMMANDS: &[Member] = &[
     },
     Member {
         name: "list",
-        flags: flag_set(&[WORK_DIR]),
+        flags: FlagSet::of::<AuthorityFlags>(),
         describe: |command| command.about("List members and unused tokens; run this on the authority's host"),
         run: list,
     },
     Member {
         name: "remove",
-        flags: flag_set(&[WORK_DIR]),
+        flags: FlagSet::of::<AuthorityFlags>(),
         describe: |command| {
             let name = Arg::new("name").required(true).value_name("NAME");
             command
@@ -135,11 +140,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if matches.subcommand().is_some() {
         return group::run(invocation, matches, COMMANDS);
     }
-    let flags = invocation.flags(&SERVER, matches, Level::Service)?;
-    if flags.values.non_empty("ip").is_none() {
+    let flags: ServerFlags = invocation.flags(&SERVER, matches, Level::Service)?.typed();
+    let Some(ip) = flags.ip.non_empty().and(flags.ip.get().transpose()) else {
         return Err(usage("--ip is required: the address at which the other hosts reach this one"));
-    }
-    let config = config(&flags)?;
+    };
+    let config = config(&flags, ip?)?;
     raise_open_files();
     super::forbid_core_files();
     block_on(async {
@@ -152,49 +157,44 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     })
 }
 
-fn config(flags: &Flags) -> Result<Config, BadFlag> {
-    let ip = ip_flag(&flags.values, "ip")?;
-    let hostname = flags.values.text("hostname").unwrap_or_default();
+fn config(flags: &ServerFlags, ip: IpAddr) -> Result<Config, BadFlag> {
+    let hostname = flags.hostname.text().unwrap_or_default();
     let names = Names::try_from(vec![hostname.to_owned(), advertised_ip(ip).to_string()]);
-    let port = flags.values.number("port")?.filter(|port| *port != 0);
+    let port = Some(flags.port.get()?).filter(|port| *port != 0);
     Ok(Config {
         ip,
-        port: port.ok_or_else(|| invalid_flag("port", "0", "members need a port that stays the same"))?,
-        names: names.map_err(|why| invalid_flag("hostname", hostname, &why))?,
-        work_dir: path(flags, "work_dir")?,
-        ssl_dir: path(flags, "ssl_dir")?,
-        lifetime: duration(flags, "lifetime", 10, 3650 * DAY)?,
+        port: port.ok_or_else(|| flags.port.invalid_value("0", "members need a port that stays the same"))?,
+        names: names.map_err(|why| flags.hostname.invalid(why))?,
+        work_dir: path(&flags.work_dir)?,
+        ssl_dir: path(&flags.ssl_dir)?,
+        lifetime: duration(&flags.lifetime, 10, 3650 * DAY)?,
     })
 }
 
-fn path(flags: &Flags, name: &str) -> Result<PathBuf, BadFlag> {
-    flags
-        .values
-        .non_empty(name)
-        .map(PathBuf::from)
-        .ok_or_else(|| invalid_flag(name, "", "expected a directory"))
+fn path(flag: &Setting<PathBuf>) -> Result<PathBuf, BadFlag> {
+    if flag.text().is_empty() { Err(flag.invalid("expected a directory")) } else { flag.get() }
 }
 
 /// Reads a duration between two limits in seconds.
-fn duration(flags: &Flags, name: &str, least: u64, most: u64) -> Result<Duration, BadFlag> {
-    let value = flags.values.duration_or(name, 0)?;
+fn duration(flag: &Setting<Duration>, least: u64, most: u64) -> Result<Duration, BadFlag> {
+    let value = flag.get()?;
     if !(least..=most).contains(&value.as_secs()) {
         let [least, most] = [least, most].map(|seconds| format_duration(Duration::from_secs(seconds)));
-        let text = flags.values.text(name).unwrap_or_default();
-        return Err(invalid_flag(name, text, &format!("expected at least {least} and at most {most}")));
+        return Err(flag.invalid(format!("expected at least {least} and at most {most}")));
     }
     Ok(value)
 }
 
 fn report(flags: &Flags, value: &Value, text: &str) -> CommandResult {
-    print::result(flags.values.bool("json")?, value, text).map_err(failed)?;
+    print::result(flags.json()?, value, text).map_err(failed)?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn token(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let names = Names::try_from(all_values(matches, "names")).map_err(usage)?;
-    let valid = duration(flags, "valid", 1, 30 * DAY)?;
-    let authority = Authority::open(&path(flags, "work_dir")?).map_err(failed)?;
+    let own: TokenFlags = flags.typed();
+    let valid = duration(&own.valid, 1, 30 * DAY)?;
+    let authority = Authority::open(&path(&own.work_dir)?).map_err(failed)?;
     let token = authority.create_token(names, valid).map_err(failed)?.reveal();
     if io::stdout().is_terminal() {
         let valid = format_duration(valid);
@@ -209,7 +209,7 @@ fn join(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         None => read_token().context("can't read the token from standard input").map_err(failed)?,
     };
     let token: Token = text.parse().map_err(usage)?;
-    let dir = path(flags, "ssl_dir")?;
+    let dir = path(&flags.typed::<HostFlags>().ssl_dir)?;
     let certificate = block_on(async { authority::join(&dir, &token).await.map_err(failed) })?;
     let text =
         format!("joined as {}; servers of this host need --ssl_dir={}", certificate.names, dir.display());
@@ -232,20 +232,20 @@ fn describe_certificate(certificate: &HostCertificate) -> Value {
 }
 
 fn renew(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let dir = path(flags, "ssl_dir")?;
+    let dir = path(&flags.typed::<HostFlags>().ssl_dir)?;
     let certificate = block_on(async { authority::renew(&dir).await.map_err(failed) })?;
     let text = format!("the certificate of {} is valid until {}", certificate.names, utc(certificate.until));
     report(flags, &describe_certificate(&certificate), &text)
 }
 
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let authority = Authority::open(&path(flags, "work_dir")?).map_err(failed)?;
+    let authority = Authority::open(&path(&flags.typed::<AuthorityFlags>().work_dir)?).map_err(failed)?;
     let members = authority.members().map_err(failed)?.into_iter();
     let tokens = authority.open_tokens().map_err(failed)?.into_iter();
     let rows = members
         .map(|member| (member.names, "member", utc(member.until)))
         .chain(tokens.map(|token| (token.names, "token", utc(token.until))));
-    if flags.values.bool("json")? {
+    if flags.json()? {
         let rows = rows.map(|(names, kind, until)| json!({ "names": names, "kind": kind, "until": until }));
         print::json(&rows.collect()).map_err(failed)?;
     } else {
@@ -258,7 +258,7 @@ fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
 
 fn remove(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = matches.get_one::<String>("name").map_or("", String::as_str);
-    let authority = Authority::open(&path(flags, "work_dir")?).map_err(failed)?;
+    let authority = Authority::open(&path(&flags.typed::<AuthorityFlags>().work_dir)?).map_err(failed)?;
     let until = authority.remove(name).map_err(failed)?.map(utc);
     let text = match &until {
         Some(_) => {

@@ -15,7 +15,7 @@ use crate::flags::{FlagSet, Flags};
 use crate::{api, print};
 
 const COMMANDS: &[Member] = members![list, share, release];
-const COMMON_FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+const COMMON_FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 /// Path of the claims in the master's API.
 const PATH: &str = "/claims";
 
@@ -37,7 +37,7 @@ fn name_argument() -> Arg {
 
 /// Sends a change with the command's arguments.
 fn change(flags: &Flags, matches: &ArgMatches, verb: &str) -> CommandResult {
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let name = matches.get_one::<String>("claim").map_or("", String::as_str).parse::<Claim>();
     let name = name.map_err(|invalid| usage(invalid.to_string()))?;
     let path = matches.get_one::<String>("path");
@@ -58,7 +58,7 @@ mod list {
     }
 
     pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-        let as_json = flags.values.bool("json")?;
+        let as_json = flags.json()?;
         let answer = send(flags, &HttpRequest::get(PATH))?;
         let all: Value =
             serde_json::from_slice(&answer.body).context("the answer is not JSON").map_err(failed)?;

@@ -13,11 +13,15 @@ use crate::context::{CommandResult, Invocation, block_on, failed, provide_tls};
 use crate::flags::FlagSet;
 use crate::logging::Level;
 
-const TABLE: FlagSet = FlagSet {
-    flags: dns::FLAGS,
-    shared: &[login::FLAGS, api::CONNECT_FLAGS[0], api::CONNECT_FLAGS[1]],
-    ignored: &[LOGGING, OF_GLOG, tls::IGNORED],
-};
+model::flags! {
+    pub struct DnsFlags {
+        server: dns::Flags,
+        login: login::LoginFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<DnsFlags>().ignoring(&[LOGGING, OF_GLOG, tls::IGNORED]);
 /// Flags of Mesos-DNS for its log, which have no effect.
 const OF_GLOG: &[&str] =
     &["alsologtostderr", "log_backtrace_at", "logtostderr", "stderrthreshold", "v", "vmodule", "vv"];
@@ -35,7 +39,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     raise_open_files();
     dns::read_config_file(&mut flags.values)?;
     let (client, _) = login::client(&flags)?;
-    let config = Config::from_flags(&flags.values, client)?;
+    let config = Config::from_flags(&flags.typed(), client)?;
     block_on(async {
         let mut stop = ShutdownSignal::listen().map_err(failed)?;
         let mut server = NameServer::start(config).map_err(failed)?;

@@ -6,7 +6,6 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
 use ensemble::{BackupSummary, Config, Ensemble, ReplaceError, ServerStatus};
-use model::flags::Flag;
 use serde_json::json;
 
 use super::group::{self, Member};
@@ -17,13 +16,33 @@ use crate::flags::{FlagSet, Flags};
 use crate::logging::Level;
 use crate::print::{self, TextTable};
 
-const TABLE: FlagSet = FlagSet { flags: ensemble::FLAGS, shared: &[], ignored: &[LOGGING] };
+model::flags! {
+    pub struct StatusFlags {
+        own: ensemble::StatusFlags,
+        json: api::JsonFlag,
+    }
 
-const JSON: &[&[Flag]] = &[&[api::JSON]];
+    pub struct BackupFlags {
+        own: ensemble::BackupFlags,
+        json: api::JsonFlag,
+    }
+
+    pub struct RestoreFlags {
+        own: ensemble::RestoreFlags,
+        json: api::JsonFlag,
+    }
+
+    pub struct ReplaceFlags {
+        own: ensemble::ReplaceFlags,
+        json: api::JsonFlag,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<ensemble::Flags>().ignoring(&[LOGGING]);
 const COMMANDS: &[Member] = &[
     Member {
         name: "status",
-        flags: FlagSet { flags: ensemble::STATUS_FLAGS, shared: JSON, ignored: &[] },
+        flags: FlagSet::of::<StatusFlags>(),
         describe: |command| {
             command.about("Show the servers of the ensemble; exits with 1 while no majority serves")
         },
@@ -31,7 +50,7 @@ const COMMANDS: &[Member] = &[
     },
     Member {
         name: "backup",
-        flags: FlagSet { flags: ensemble::BACKUP_FLAGS, shared: JSON, ignored: &[] },
+        flags: FlagSet::of::<BackupFlags>(),
         describe: |command| {
             command.about("Save the data of this host's server, also while it runs").arg(argument(
                 "file",
@@ -43,7 +62,7 @@ const COMMANDS: &[Member] = &[
     },
     Member {
         name: "restore",
-        flags: FlagSet { flags: ensemble::RESTORE_FLAGS, shared: JSON, ignored: &[] },
+        flags: FlagSet::of::<RestoreFlags>(),
         describe: |command| {
             command
                 .about("Restore a backup on this host; all servers must be stopped, and need the same backup")
@@ -53,7 +72,7 @@ const COMMANDS: &[Member] = &[
     },
     Member {
         name: "replace",
-        flags: FlagSet { flags: ensemble::REPLACE_FLAGS, shared: JSON, ignored: &[] },
+        flags: FlagSet::of::<ReplaceFlags>(),
         describe: |command| {
             command
                 .about(
@@ -93,7 +112,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }
     let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     raise_open_files();
-    let config = Config::from_flags(&flags.values)?;
+    let config = Config::from_flags(&flags.typed())?;
     block_on(async {
         let mut stop = ShutdownSignal::listen().map_err(failed)?;
         let mut member = Ensemble::start(config).map_err(failed)?;
@@ -107,8 +126,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 fn status(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let status = block_on(async { Ok(ensemble::status(&flags.values).await?) })?;
-    if flags.values.bool("json")? {
+    let status = block_on(async { Ok(ensemble::status(&flags.typed()).await?) })?;
+    if flags.json()? {
         print::json(&json!(status)).map_err(failed)?;
     } else {
         let mut table = TextTable::new(&ServerStatus::HEADING);
@@ -123,13 +142,13 @@ fn status(flags: &Flags, _: &ArgMatches) -> CommandResult {
 
 fn backup(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let file = PathBuf::from(text_of(matches, "file"));
-    let saved = block_on(async { ensemble::backup(&flags.values, &file).await.map_err(failed) })?;
+    let saved = block_on(async { ensemble::backup(&flags.typed(), &file).await.map_err(failed) })?;
     report("saved", &saved, flags)
 }
 
 fn restore(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let file = PathBuf::from(text_of(matches, "file"));
-    let restored = block_on(async { ensemble::restore(&flags.values, &file).await.map_err(failed) })?;
+    let restored = block_on(async { ensemble::restore(&flags.typed(), &file).await.map_err(failed) })?;
     report("restored", &restored, flags)
 }
 
@@ -137,14 +156,14 @@ fn report(verb: &str, backup: &BackupSummary, flags: &Flags) -> CommandResult {
     let BackupSummary { file, bytes, zxid } = backup;
     let size = print::bytes(*bytes);
     let text = format!("{verb} {} ({size}), up to the transaction {zxid}", file.display());
-    print::result(flags.values.bool("json")?, &json!(backup), &text).map_err(failed)?;
+    print::result(flags.json()?, &json!(backup), &text).map_err(failed)?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn replace(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (old, new) = (text_of(matches, "old"), text_of(matches, "new"));
     let replaced = block_on(async {
-        ensemble::replace(&flags.values, old, new).await.map_err(|error| match error {
+        ensemble::replace(&flags.typed(), old, new).await.map_err(|error| match error {
             ReplaceError::Usage(bad) => CommandError::from(bad),
             other => failed(other),
         })
@@ -153,6 +172,6 @@ fn replace(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         "{} takes the place of {}; start it there with: tepui ensemble --servers={}",
         replaced.new, replaced.old, replaced.servers
     );
-    print::result(flags.values.bool("json")?, &json!(replaced), &text).map_err(failed)?;
+    print::result(flags.json()?, &json!(replaced), &text).map_err(failed)?;
     Ok(ExitCode::SUCCESS)
 }

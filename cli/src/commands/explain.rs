@@ -13,18 +13,21 @@ use super::role::{fetch, fetch_all};
 use super::task::with_cluster;
 use crate::api::{self, escape, text};
 use crate::context::{CommandResult, Invocation, failed};
-use crate::flags::{FlagSet, switch};
+use crate::flags::FlagSet;
 use crate::logging::Level;
 use crate::print::{self, TextTable, visible};
 
-const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        switch("as_role", "Take the name as a role, also if a framework has it."),
-        api::JSON,
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct ExplainFlags {
+        master: api::MasterFlag,
+        /// Take the name as a role, also if a framework has it.
+        as_role: bool,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+const FLAGS: FlagSet = FlagSet::of::<ExplainFlags>();
 
 pub fn describe(command: Command) -> Command {
     let subject = Arg::new("subject").required(true).value_name("ROLE|FRAMEWORK");
@@ -36,8 +39,9 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&FLAGS, matches, Level::Command)?;
+    let own: ExplainFlags = flags.typed();
     let name = matches.get_one::<String>("subject").map_or("", String::as_str).trim();
-    let (as_role, as_json) = (flags.values.bool("as_role")?, flags.values.bool("json")?);
+    let (as_role, as_json) = (own.as_role.get()?, flags.json()?);
     let mut explanation: OfferExplanation = with_cluster(&flags, async |cluster| {
         let roles = fetch_all(&cluster).await?.roles;
         let roles: Vec<&str> = roles.iter().map(|role| role.name.as_str()).collect();

@@ -12,17 +12,13 @@ use crate::flags::FlagSet;
 use crate::logging::Level;
 use crate::{api, console};
 
-const TABLE: FlagSet = FlagSet {
-    flags: gateway::FLAGS,
-    shared: &[api::CONNECT_FLAGS[0], api::CONNECT_FLAGS[1], tls::SERVER],
-    ignored: &[LOGGING, tls::IGNORED],
-};
+const TABLE: FlagSet = FlagSet::of::<gateway::Flags>().ignoring(&[LOGGING, tls::IGNORED]);
 
 pub fn describe(command: Command) -> Command {
-    let about = "Start a gateway: one address for operators, with a login, and one for visitors of apps";
+    let about = "Start a gateway: an authenticating reverse proxy for operators, and ingress for apps";
     TABLE.add_to(command.about(about)).after_help(
         "Operators find the console at /, and all servers below it: /mesos/, /marathon/, /service/NAME/, /agent/ID/. \
-         Visitors find apps by host name: `tepui app create --expose=shop.example`.\n\n\
+         Ingress routes to apps by host name: `tepui app create --expose=shop.example`.\n\n\
          Example: tepui gateway --marathon=127.0.0.1:8080 --ingress_http_port=80",
     )
 }
@@ -33,10 +29,11 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     provide_tls();
     raise_open_files();
     super::forbid_core_files();
-    let config = Config::from_flags(&flags.values, api::http(&flags)?)?;
+    let own: gateway::Flags = flags.typed();
+    let config = Config::from_flags(&own, api::http(&flags)?)?;
     block_on(async {
         let mut stop = ShutdownSignal::listen().map_err(failed)?;
-        let config = console::with_gateway_console(config, &flags.values)?;
+        let config = console::with_gateway_console(config, &own)?;
         let mut gateway = Gateway::start(config).map_err(failed)?;
         tokio::select! {
             why = gateway.ended() => return Err(failed(why)),

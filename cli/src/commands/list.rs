@@ -13,7 +13,7 @@ use crate::logging::Level;
 use crate::names;
 use crate::print::{self, TextTable};
 
-pub const TABLE: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub const TABLE: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 /// A command whose only subcommand is `list`.
 pub fn describe(command: Command, about: &'static str, list: &'static str) -> Command {
@@ -35,7 +35,7 @@ pub fn run(
 /// Fetches `page` from the master and prints it.
 pub fn print(flags: &Flags, page: &str, table: impl FnOnce(&Value) -> TextTable) -> CommandResult {
     let answer = with_cluster(flags, async |cluster| api::get(&cluster.http, &cluster.master, page).await)?;
-    if flags.values.bool("json")? {
+    if flags.json()? {
         print::json(&answer).map_err(failed)?;
     } else {
         table(&answer).print().map_err(failed)?;

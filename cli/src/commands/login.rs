@@ -9,25 +9,26 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
 use clap::{ArgMatches, Command};
-use model::flags::FlagType;
 use model::text::shell_word;
 use sdk::http::HttpClient;
 use sso::{DevicePoll, SignInClient, SignedIn};
 
 use crate::api;
 use crate::context::{CommandResult, Invocation, block_on, failed, usage};
-use crate::flags::{FlagSet, option};
+use crate::flags::FlagSet;
 use crate::logging::Level;
 use crate::print;
 
-const TABLE: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        option("token_file", FlagType::Path, "File for the token. Default: ~/.config/tepui/token."),
-    ],
-    shared: &[security::tls::flags::TLS],
-    ignored: &[],
-};
+model::flags! {
+    pub struct LoginFlags {
+        master: api::MasterFlag,
+        /// File for the token. Default: ~/.config/tepui/token.
+        token_file: Option<PathBuf>,
+        tls: security::tls::flags::TlsFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<LoginFlags>();
 /// RFC 8628: the default interval of polls, and its growth when the provider wants fewer.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -42,8 +43,9 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
+    let own: LoginFlags = flags.typed();
     let default = || Some(std::env::home_dir()?.join(".config/tepui/token"));
-    let file = flags.values.path("token_file").or_else(default);
+    let file = own.token_file.get()?.or_else(default);
     let file = file.ok_or_else(|| usage("there is no home directory; give --token_file"))?;
     let file = std::path::absolute(file).map_err(failed)?;
     let (master, http) = (api::master(&flags)?, HttpClient::secured(api::tls(&flags)?, None));

@@ -16,11 +16,15 @@ use crate::context::{CommandResult, Invocation, block_on, failed, provide_tls};
 use crate::flags::FlagSet;
 use crate::logging::Level;
 
-const TABLE: FlagSet = FlagSet {
-    flags: master::flags::FLAGS,
-    shared: &[tls::TLS, tls::SERVER, tls::MASTER, sso::FLAGS],
-    ignored: &[master::flags::IGNORED, LOGGING, tls::IGNORED],
-};
+model::flags! {
+    pub struct MasterFlags {
+        server: master::Flags,
+        sso: sso::Flags,
+    }
+}
+
+const TABLE: FlagSet =
+    FlagSet::of::<MasterFlags>().ignoring(&[master::flags::IGNORED, LOGGING, tls::IGNORED]);
 
 pub fn describe(command: Command) -> Command {
     TABLE
@@ -32,13 +36,14 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
     warn_of_extra_arguments(matches);
-    discover_ip(&mut flags.values)?;
+    let MasterFlags { server, sso } = flags.typed();
+    discover_ip(&server.ip_discovery_command, &server.ip, &mut flags.values)?;
     let mut config = Config::from_flags(&flags.values)?;
     config.raise_loop_priority = Some(runtime::set_realtime_priority);
-    let single_sign_on = sso::Settings::from_flags(&flags.values)?;
+    let single_sign_on = sso::Settings::from_flags(&sso, server.jwt_secret_key.trimmed())?;
     provide_tls();
-    if let Some(dir) = flags.values.non_empty("ssl_dir") {
-        authority::follow_removals(dir.into()).map_err(failed)?;
+    if let Some(dir) = server.tls.server.client.ssl_dir.path() {
+        authority::follow_removals(dir).map_err(failed)?;
     }
     let single_sign_on = single_sign_on.map(sso::routes).transpose()?.unwrap_or_default();
     raise_open_files();
@@ -50,8 +55,8 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
             Some(url) => Arc::new(ZooKeeper::start(url, config.zk_session_timeout)),
         };
         if let Some(client) = console::client(config.tls.as_ref()) {
-            let named = |flag| console::scheduler(flag, &flags.values, &client, config.tls.as_ref());
-            let schedulers = [named("marathon")?, named("chronos")?];
+            let named = |flag| console::scheduler(flag, &client, config.tls.as_ref());
+            let schedulers = [named(&server.marathon)?, named(&server.chronos)?];
             let pages = console::of_master(&config, backend.leader(), client, schedulers);
             config.console = Some(pages.merge(single_sign_on));
         }

@@ -9,21 +9,33 @@ use anyhow::{Context as _, anyhow};
 use clap::{Arg, ArgMatches, Command};
 use coordination::{BadUrl, ZooKeeperUrl};
 use master::registry::{self, MAX_TEXT, RegistryLocation};
-use model::flags::{Flag, FlagType, invalid_flag};
 use serde_json::json;
 
 use crate::api;
 use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, usage};
-use crate::flags::{FlagSet, Flags, clean, option, switch};
+use crate::flags::{FlagSet, Flags, clean};
 use crate::logging::Level;
 use crate::print;
 
-const ZK: Flag = option("zk", FlagType::Text, "The ensemble that keeps it, as for `tepui master`.");
-const WORK_DIR: Flag =
-    option("work_dir", FlagType::Path, "The directory of a single master that keeps it; it must not run.");
-const FORCE: Flag = switch("force", "Put the imported registry in the place of another one.");
-const EXPORT: FlagSet = FlagSet { flags: &[ZK, WORK_DIR], shared: &[], ignored: &[] };
-const IMPORT: FlagSet = FlagSet { flags: &[ZK, WORK_DIR, FORCE, api::JSON], shared: &[], ignored: &[] };
+model::flags! {
+    /// Where the registry is.
+    pub struct LocationFlags {
+        /// The ensemble that keeps it, as for `tepui master`.
+        zk: Option<String>,
+        /// The directory of a single master that keeps it; it must not run.
+        work_dir: Option<PathBuf>,
+    }
+
+    pub struct ImportFlags {
+        location: LocationFlags,
+        /// Put the imported registry in the place of another one.
+        force: bool,
+        json: api::JsonFlag,
+    }
+}
+
+const EXPORT: FlagSet = FlagSet::of::<LocationFlags>();
+const IMPORT: FlagSet = FlagSet::of::<ImportFlags>();
 
 pub fn describe(command: Command) -> Command {
     let file =
@@ -59,22 +71,22 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     }
     let flags = invocation.flags(&IMPORT, matches, Level::Command)?;
     let into = registry_location(&flags)?;
-    let force = flags.values.bool("force")?;
+    let force = flags.typed::<ImportFlags>().force.get()?;
     let file = matches.try_get_one::<String>("file").ok().flatten().map(PathBuf::from);
     let text = read(file).map_err(failed)?;
     let agents = block_on(async { registry::import(&into, &text, force).await.map_err(failed) })?;
     let text = format!("imported a registry of {agents} agents");
-    print::result(flags.values.bool("json")?, &json!({ "agents": agents }), &text).map_err(failed)?;
+    print::result(flags.json()?, &json!({ "agents": agents }), &text).map_err(failed)?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn registry_location(flags: &Flags) -> Result<RegistryLocation, CommandError> {
-    let work_dir = flags.values.non_empty("work_dir").map(PathBuf::from);
-    match (flags.values.text("zk"), work_dir) {
+    let own: LocationFlags = flags.typed();
+    let work_dir = own.work_dir.path();
+    match (own.zk.text(), work_dir) {
         (Some(zk), None) => {
             // The text may contain a password.
-            let url: ZooKeeperUrl =
-                zk.parse().map_err(|why: BadUrl| invalid_flag("zk", "zk://…", &why.to_string()))?;
+            let url: ZooKeeperUrl = zk.parse().map_err(|why: BadUrl| own.zk.invalid_value("zk://…", why))?;
             Ok(RegistryLocation::Ensemble(url))
         }
         (None, Some(directory)) => Ok(RegistryLocation::File(directory)),

@@ -17,7 +17,7 @@ use crate::context::{CommandResult, Invocation, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
 
-const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 const COMMANDS: &[Member] = &[Member { name: "list", flags: FLAGS, describe: describe_list, run: list }];
 
 pub fn describe(command: Command) -> Command {
@@ -35,7 +35,7 @@ fn describe_list(command: Command) -> Command {
 }
 
 fn list(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let all = with_cluster(flags, async |cluster| fetch_all(&cluster).await)?;
     let printed = if as_json { print::json(&json!(all)) } else { table(&all.roles).print() };
     printed.map_err(failed)?;

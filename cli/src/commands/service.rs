@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::process::{Command, Stdio};
 
 use clap::{Arg, ArgMatches};
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, FlagValues, Setting};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
@@ -26,10 +26,13 @@ pub fn warn_of_extra_arguments(matches: &ArgMatches) {
 }
 
 /// Runs the command in `--ip_discovery_command`, if given, and sets `ip` to the address that it prints.
-pub fn discover_ip(values: &mut FlagValues) -> Result<(), BadFlag> {
-    const FLAG: &str = "ip_discovery_command";
-    let Some(line) = values.text(FLAG).filter(|line| !line.trim().is_empty()) else { return Ok(()) };
-    let failed = |why: &str| invalid_flag(FLAG, line, why);
+pub fn discover_ip(
+    flag: &Setting<Option<String>>,
+    ip: &Setting<IpAddr>,
+    values: &mut FlagValues,
+) -> Result<(), BadFlag> {
+    let Some(line) = flag.text().filter(|line| !line.trim().is_empty()) else { return Ok(()) };
+    let failed = |why: &str| flag.invalid(why);
     let mut command = Command::new("/bin/sh");
     command.args(["-c", line]).stdin(Stdio::null()).stderr(Stdio::inherit());
     let ended = command.output().map_err(|error| failed(&format!("can't be run: {error}")))?;
@@ -40,7 +43,7 @@ pub fn discover_ip(values: &mut FlagValues) -> Result<(), BadFlag> {
     if address.parse::<IpAddr>().is_err() {
         return Err(failed(&format!("the command printed '{address}' instead of an IP address")));
     }
-    values.set("ip", address);
+    values.set(ip.name(), address);
     Ok(())
 }
 
@@ -102,8 +105,10 @@ mod tests {
     fn an_address_is_what_the_command_prints() {
         let discovered = |line: &str| {
             let mut values = FlagValues::default();
-            values.set("ip_discovery_command", line);
-            discover_ip(&mut values).map(|()| values.text("ip").map(str::to_owned))
+            let mut flags = agent::Flags::default();
+            flags.ip_discovery_command.set(line);
+            discover_ip(&flags.ip_discovery_command, &flags.ip, &mut values)
+                .map(|()| values.text("ip").map(str::to_owned))
         };
         assert_eq!(discovered("echo ' 10.0.0.7 '").unwrap().as_deref(), Some("10.0.0.7"));
         assert_eq!(discovered("").unwrap(), None);

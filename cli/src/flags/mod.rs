@@ -12,25 +12,28 @@ use std::path::{Path, PathBuf};
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use model::flags::{Flag, FlagType, FlagValues};
+use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
 use model::text::nearest;
+use security::tls::flags::TlsFlags;
 
-pub use model::flags::{option, switch};
 pub use spelling::normalise;
 
-/// `--config_dir`: a directory of flags, and whether it must exist.
-const CONFIG_DIR: Flag = option(
-    "config_dir",
-    FlagType::Path,
-    "Directory with one file per flag: the file is named like the flag and holds its value. For a \
-         boolean, create an empty file '?name' (true) or '?no-name' (false).",
-);
-const LOG_FORMAT: Flag = Flag::new(
-    "log_format",
-    FlagType::Text,
-    Some("text"),
-    "Format of the log on standard error: text or json.",
-);
+model::flags! {
+    /// Flags of all commands.
+    pub struct CommonFlags {
+        /// Directory with one file per flag: the file is named like the flag and holds its value. For a boolean, create
+        /// an empty file '?name' (true) or '?no-name' (false).
+        config_dir: Option<PathBuf>,
+        /// Format of the log on standard error: text or json.
+        log_format: String = "text",
+    }
+
+    /// `--json` of every command whose output programs may read.
+    pub struct JsonFlag {
+        /// Print JSON, for programs.
+        json: bool,
+    }
+}
 
 /// Address variables of Mesos' library, which the variables for flags override. The port to listen on is never read
 /// from there, because tasks have `LIBPROCESS_PORT=0`.
@@ -47,17 +50,12 @@ const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
 const SECRETS: [&str; 4] =
     ["docker_config", "http_credentials", "http_notification_credentials", "mesos_authentication_secret"];
 
-/// Flags of all commands.
-const COMMON: [Flag; 2] = [CONFIG_DIR, LOG_FORMAT];
-
 /// The flags that a command takes.
 #[derive(Clone, Copy, Debug)]
 pub struct FlagSet {
-    pub flags: &'static [Flag],
-    /// Flags shared with other commands.
-    pub shared: &'static [&'static [Flag]],
+    table: fn() -> &'static [Flag],
     /// Mesos flags that are accepted without effect.
-    pub ignored: &'static [&'static [&'static str]],
+    ignored: &'static [&'static [&'static str]],
 }
 
 /// Unusable arguments, which stop a command before it starts. Displays as the whole message.
@@ -72,7 +70,7 @@ pub enum BadUsage {
     #[error("the environment variable {0} is not valid UTF-8")]
     NotText(String),
     #[error(transparent)]
-    Value(#[from] model::flags::BadFlag),
+    Value(#[from] BadFlag),
     #[error("{0}")]
     Other(String),
 }
@@ -96,6 +94,16 @@ pub enum Note {
 }
 
 impl Flags {
+    /// The values of the flags in `G`, which is the command's group or a part of it.
+    pub fn typed<G: FlagGroup>(&self) -> G {
+        G::from(&self.values)
+    }
+
+    /// Reads `--json`.
+    pub fn json(&self) -> Result<bool, BadFlag> {
+        self.typed::<JsonFlag>().json.get()
+    }
+
     /// Writes the notes into the log.
     pub fn log(&self) {
         for note in &self.notes {
@@ -111,13 +119,19 @@ impl Flags {
 }
 
 impl FlagSet {
+    /// The flags of the group `G`.
+    pub const fn of<G: FlagGroup>() -> FlagSet {
+        FlagSet { table: G::table, ignored: &[] }
+    }
+
+    /// Also accepts these flags of Mesos, which have no effect.
+    pub const fn ignoring(self, ignored: &'static [&'static [&'static str]]) -> FlagSet {
+        FlagSet { ignored, ..self }
+    }
+
     /// All flags of the command, including those of all commands.
     fn rows(&self) -> impl Iterator<Item = &Flag> + '_ {
-        COMMON
-            .iter()
-            .filter(|common| self.flags.iter().all(|flag| flag.name != common.name))
-            .chain(self.flags)
-            .chain(self.shared.iter().copied().flatten())
+        CommonFlags::table().iter().chain((self.table)())
     }
 
     /// The flag with this name or former name.
@@ -127,7 +141,7 @@ impl FlagSet {
 
     /// Whether the command has the flags about TLS.
     pub fn speaks_tls(&self) -> bool {
-        self.row("ssl_enabled").is_some()
+        self.row(TlsFlags::default().ssl_enabled.name()).is_some()
     }
 
     /// Flags without effect, without duplicates and without those that this command does use.
@@ -240,7 +254,7 @@ impl FlagSet {
 
     /// The directory in --config_dir, or else the default ones, and whether each must exist.
     fn directories(&self, found: &FoundValues, sources: &FlagSources<'_>) -> Vec<(PathBuf, bool)> {
-        match found.values.get(CONFIG_DIR.name) {
+        match found.values.get(CommonFlags::default().config_dir.name()) {
             Some((_, directory)) => {
                 vec![(PathBuf::from(directory.strip_prefix("file://").unwrap_or(directory)), true)]
             }

@@ -2,25 +2,37 @@
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt as _;
+use std::time::Duration;
+
+use model::flags::Json;
 
 use super::*;
 
-const FLAGS: &[Flag] = &[
-    Flag::new("work_dir", FlagType::Path, None, "Where state lives."),
-    Flag::new("port", FlagType::Number, Some("5051"), "Port."),
-    Flag::new("strict", FlagType::Bool, Some("true"), "Strict."),
-    Flag::new("resources", FlagType::Text, None, "Resources."),
-    Flag::new("domain", FlagType::Json, None, "Domain."),
-    Flag::new("advertise_ip", FlagType::Text, None, "Address."),
-    Flag::new("command", FlagType::Text, None, "Command."),
-    Flag::new("master", FlagType::Text, None, "Master."),
-    Flag::new("agent_ping_timeout", FlagType::Duration, None, "Ping.").aliases(&["slave_ping_timeout"]),
-];
-const TABLE: FlagSet = FlagSet {
-    flags: FLAGS,
-    shared: &[security::tls::flags::TLS],
-    ignored: &[&["quorum"], &["launcher_dir", "quorum"]],
-};
+model::flags! {
+    struct TestFlags {
+        /// Where state lives.
+        work_dir: Option<PathBuf>,
+        /// Port.
+        port: u16 = "5051",
+        /// Strict.
+        strict: bool = "true",
+        /// Resources.
+        resources: Option<String>,
+        /// Domain.
+        domain: Option<Json>,
+        /// Address.
+        advertise_ip: Option<String>,
+        /// Command.
+        command: Option<String>,
+        /// Master.
+        master: Option<String>,
+        /// Ping.
+        agent_ping_timeout | slave_ping_timeout: Option<Duration>,
+        tls: TlsFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<TestFlags>().ignoring(&[&["quorum"], &["launcher_dir", "quorum"]]);
 
 /// Arguments, environment and directory of one case.
 #[derive(Default)]
@@ -275,7 +287,7 @@ fn json_can_stand_in_a_file_named_by_its_path() {
 
 #[test]
 fn ingress_flags_keep_their_former_names() {
-    let table = FlagSet { flags: gateway::FLAGS, shared: &[], ignored: &[] };
+    let table = FlagSet::of::<gateway::Flags>();
     let command = table.add_to(Command::new("gateway"));
     let matches = command.get_matches_from(["gateway", "--visitors_http_port=80"]);
     let variable = |name: &str| (name == "TEPUI_VISITORS_HTTPS_PORT").then(|| OsString::from("443"));

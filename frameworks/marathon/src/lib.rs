@@ -11,4 +11,4 @@ pub mod logic;
 pub mod messages;
 mod service;
 
-pub use service::{Config, FLAGS, HTTP_FLAGS, IGNORED, start};
+pub use service::{Config, Flags, IGNORED, start};

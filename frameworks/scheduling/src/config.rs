@@ -6,8 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coordination::{BadUrl, Leader, MasterLocator, MasterLocatorError, ZooKeeperUrl};
-use model::flags::{BadFlag, FlagValues, invalid_flag};
-use model::time::parse_duration;
+use model::flags::{BadFlag, Setting};
 use model::{FrameworkId, Role};
 use sdk::http::HttpClient;
 use serving::HttpSettings;
@@ -15,6 +14,7 @@ use serving::audit::AuditSettings;
 use wire::v1::FrameworkInfo;
 
 use crate::capabilities;
+use crate::flags::ServiceFlags;
 
 /// Configuration of a scheduler with records and an HTTP API.
 #[derive(Clone, Debug)]
@@ -51,64 +51,50 @@ pub struct ServiceConfig {
 pub struct ServiceDefaults {
     /// The realm of the HTTP login, which browsers show.
     pub realm: &'static str,
-    /// The default of the flag `framework_name`.
-    pub framework_name: &'static str,
     /// The content of its records, for messages.
     pub records: &'static str,
-    /// The flag for the records' path in ZooKeeper, used together with `zk_hosts`.
-    pub path_flag: &'static str,
-    /// Flags that are refused when they are given, each with the reason.
-    pub refused: &'static [(&'static str, &'static str)],
 }
 
 impl ServiceConfig {
-    /// Reads `master`, `zk`, `zk_session_timeout`, `work_dir`, `hostname`, `framework_name`, `mesos_role`,
-    /// `mesos_user`, `failover_timeout`, `webui_url`, and the flags of the HTTP server. `client` connects to the
-    /// masters, with the credentials of `principal` if there is one. The error names the invalid flag.
+    /// Reads the flags. `client` connects to the masters, with the credentials of `principal` if there is one. The
+    /// error names the invalid flag.
     pub fn from_flags(
-        values: &FlagValues,
+        flags: &ServiceFlags<'_>,
         client: HttpClient,
         principal: Option<String>,
         defaults: ServiceDefaults,
     ) -> Result<ServiceConfig, BadFlag> {
         let key_store = "Java's key stores can't be read; give --ssl_cert_file and --ssl_key_file";
-        for (name, why) in defaults.refused.iter().chain(&[("ssl_keystore_path", key_store)]) {
-            if let Some(value) = values.non_empty(name) {
-                return Err(invalid_flag(name, value, why));
-            }
-        }
-        let text = |name: &str| values.non_empty(name).map(str::to_owned);
-        let audit = AuditSettings::from_flags(values, defaults.realm)?;
+        flags.ssl_keystore_path.refuse(key_store)?;
+        let work_dir = flags.work_dir.path();
+        let audit = AuditSettings::from_flags(flags.audit, work_dir.as_deref(), defaults.realm)?;
         let http = HttpSettings {
             public_paths: &["/ping"],
             audit,
-            ..HttpSettings::from_flags(values, defaults.realm)?
+            ..HttpSettings::from_flags(flags.http, flags.http_port.get()?, defaults.realm)?
         };
-        let zk = ensemble(values, defaults.path_flag, http.ip)?;
-        let work_dir = text("work_dir").map(PathBuf::from);
+        let zk = ensemble(flags, http.ip)?;
         if zk.is_none() && work_dir.is_none() {
             let why = format!(
                 "a directory for the {} must be given, or --zk for several processes",
                 defaults.records
             );
-            return Err(invalid_flag("work_dir", "", &why));
+            return Err(flags.work_dir.invalid_value("", why));
         }
         Ok(ServiceConfig {
             http,
-            master: master(values)?,
+            master: master(flags)?,
             client,
             principal,
             zk,
-            zk_session_timeout: duration_flag(values, "zk_session_timeout", Duration::from_millis(1))?
-                .unwrap_or(Duration::from_secs(10)),
+            zk_session_timeout: duration_flag(flags.zk_session_timeout, Duration::from_millis(1))?,
             work_dir,
-            hostname: text("hostname"),
-            framework_name: text("framework_name").unwrap_or_else(|| defaults.framework_name.to_owned()),
-            role: role(values)?,
-            user: text("mesos_user").unwrap_or_else(|| "root".to_owned()),
-            failover_timeout: duration_flag(values, "failover_timeout", Duration::from_secs(1))?
-                .unwrap_or(Duration::from_secs(604_800)),
-            webui_url: text("webui_url"),
+            hostname: flags.http.host.hostname.non_empty().map(str::to_owned),
+            framework_name: flags.framework_name.non_empty().to_owned(),
+            role: role(flags)?,
+            user: flags.mesos_user.non_empty().to_owned(),
+            failover_timeout: duration_flag(flags.failover_timeout, Duration::from_secs(1))?,
+            webui_url: flags.webui_url.non_empty().map(str::to_owned),
         })
     }
 
@@ -143,45 +129,39 @@ impl ServiceConfig {
     }
 }
 
-fn master(values: &FlagValues) -> Result<MasterLocator, BadFlag> {
-    let text = values.text("master").unwrap_or("127.0.0.1:5050");
-    let refused =
-        |why: MasterLocatorError| invalid_flag("master", &MasterLocator::hide_login(text), &why.to_string());
+fn master(flags: &ServiceFlags<'_>) -> Result<MasterLocator, BadFlag> {
+    let text = flags.master.text();
+    let refused = |why: MasterLocatorError| flags.master.invalid_value(&MasterLocator::hide_login(text), why);
     text.parse().map_err(refused)
 }
 
 /// The ZooKeeper URL. Refuses to publish a loopback address to other hosts.
-fn ensemble(values: &FlagValues, path_flag: &str, ip: IpAddr) -> Result<Option<ZooKeeperUrl>, BadFlag> {
-    let text = values.non_empty("zk").map(str::to_owned);
-    let Some(text) = text.or_else(|| url_of_hosts(values, path_flag)) else { return Ok(None) };
-    let url: ZooKeeperUrl =
-        text.parse().map_err(|why: BadUrl| invalid_flag("zk", "zk://…", &why.to_string()))?;
+fn ensemble(flags: &ServiceFlags<'_>, ip: IpAddr) -> Result<Option<ZooKeeperUrl>, BadFlag> {
+    let text = flags.zk.non_empty().map(str::to_owned);
+    let Some(text) = text.or_else(|| url_of_hosts(flags)) else { return Ok(None) };
+    let url: ZooKeeperUrl = text.parse().map_err(|why: BadUrl| flags.zk.invalid_value("zk://…", why))?;
     let checked = url.check_published(ip, "process", "--http_address");
-    checked.map_err(|why| invalid_flag("zk", &url.to_string(), &why))?;
+    checked.map_err(|why| flags.zk.invalid_value(&url.to_string(), why))?;
     Ok(Some(url))
 }
 
 /// The URL from Chronos' flags, which Marathon before 0.9 had, too: `zk_hosts`, with or without the rest of the URL,
 /// and a path for the records.
-fn url_of_hosts(values: &FlagValues, path_flag: &str) -> Option<String> {
-    let hosts = values.text("zk_hosts").map(str::trim).filter(|hosts| !hosts.is_empty())?;
+fn url_of_hosts(flags: &ServiceFlags<'_>) -> Option<String> {
+    let hosts = flags.zk_hosts.trimmed()?;
     let hosts = hosts.strip_prefix("zk://").unwrap_or(hosts);
     let hosts = hosts.split('/').next().unwrap_or(hosts);
-    let path = values.text(path_flag).unwrap_or_default().trim().trim_matches('/');
+    let path = flags.zk_path.text().trim().trim_matches('/');
     Some(format!("zk://{hosts}/{path}"))
 }
 
-fn role(values: &FlagValues) -> Result<String, BadFlag> {
-    let text = values.non_empty("mesos_role").unwrap_or("*");
-    let role = Role::new(text).map_err(|why| invalid_flag("mesos_role", text, &why.to_string()))?;
+fn role(flags: &ServiceFlags<'_>) -> Result<String, BadFlag> {
+    let text = flags.mesos_role.non_empty();
+    let role = Role::new(text).map_err(|why| flags.mesos_role.invalid(why))?;
     Ok(role.as_str().to_owned())
 }
 
 /// Parses a duration. Marathon and Chronos: a number without a unit is allowed, in the flag's own `unit`.
-pub fn duration_flag(values: &FlagValues, name: &str, unit: Duration) -> Result<Option<Duration>, BadFlag> {
-    let Some(text) = values.text(name) else { return Ok(None) };
-    if let Ok(number) = text.parse::<u32>() {
-        return Ok(Some(unit * number));
-    }
-    parse_duration(text).map(Some).map_err(|why| invalid_flag(name, text, &why))
+pub fn duration_flag(flag: &Setting<Duration>, unit: Duration) -> Result<Duration, BadFlag> {
+    flag.text().parse::<u32>().map_or_else(|_| flag.get(), |number| Ok(unit * number))
 }

@@ -1,39 +1,48 @@
-//! Flags that are the same for all schedulers. [`ServiceConfig`](crate::ServiceConfig) reads them, and some more whose
-//! help or default differs.
+//! Flags that are the same for all schedulers, and [`ServiceFlags`], through which a scheduler passes on its own.
 
-use model::flags::FlagType::{Duration, Path, Text};
-use model::flags::{Flag, option};
-use model::shared_flags::zk_session_timeout;
+use std::path::PathBuf;
+use std::time::Duration;
 
-pub const ZK_SESSION_TIMEOUT: Flag = zk_session_timeout(
-    "ZooKeeper session timeout. Another process takes over if the leader loses contact for this long. A number alone is \
-     in milliseconds.",
-);
+use model::flags::Setting;
+use serving::HttpFlags;
+use serving::audit::AuditFlags;
 
-pub const HOSTNAME: Flag = option(
-    "hostname",
-    Text,
-    "Host name to advertise to clients, other processes and the master. Default: the address.",
-);
+model::shared_flags! {
+    /// ZooKeeper session timeout. Another process takes over if the leader loses contact for this long. A number alone
+    /// is in milliseconds.
+    pub ZkSessionTimeout: Duration = "10secs",
+    /// How long tasks run on while no process leads. A number alone is in seconds.
+    pub FailoverTimeout: Duration = "1weeks",
+    /// Refused: give --ssl_cert_file and --ssl_key_file.
+    pub SslKeystorePath: Option<String>,
+    /// URL of this framework's page, as the master shows it. Default: that of the API.
+    pub WebuiUrl: Option<String>,
+}
 
-pub const FAILOVER_TIMEOUT: Flag = Flag::new(
-    "failover_timeout",
-    Duration,
-    Some("1weeks"),
-    "How long tasks run on while no process leads. A number alone is in seconds.",
-);
+/// The flags from which a [`ServiceConfig`](crate::ServiceConfig) is read. Their help, defaults and names differ between
+/// schedulers.
+pub struct ServiceFlags<'a> {
+    pub master: &'a Setting<String>,
+    pub work_dir: &'a Setting<Option<PathBuf>>,
+    pub zk: &'a Setting<Option<String>>,
+    pub zk_hosts: &'a Setting<Option<String>>,
+    /// The path of the records in the ensemble of `zk_hosts`.
+    pub zk_path: &'a Setting<String>,
+    pub zk_session_timeout: &'a Setting<Duration>,
+    pub framework_name: &'a Setting<String>,
+    pub mesos_role: &'a Setting<String>,
+    pub mesos_user: &'a Setting<String>,
+    pub failover_timeout: &'a Setting<Duration>,
+    pub webui_url: &'a Setting<Option<String>>,
+    pub ssl_keystore_path: &'a Setting<Option<String>>,
+    pub audit: &'a AuditFlags,
+    pub http: &'a HttpFlags,
+    pub http_port: &'a Setting<u16>,
+}
 
-pub const JWT_SECRET_KEY: Flag = option(
-    "jwt_secret_key",
-    Path,
-    "Accept the cluster's tokens as logins: the file with their key, as the master has it.",
-);
-
-pub const SSL_KEYSTORE_PATH: Flag =
-    option("ssl_keystore_path", Text, "Refused: give --ssl_cert_file and --ssl_key_file.");
-
-pub const WEBUI_URL: Flag = option(
-    "webui_url",
-    Text,
-    "URL of this framework's page, as the master shows it. Default: that of the API.",
-);
+impl ServiceFlags<'_> {
+    /// Whether a flag says where to store the records.
+    pub fn names_store(&self) -> bool {
+        self.zk.is_given() || self.zk_hosts.is_given() || self.work_dir.is_given()
+    }
+}

@@ -10,7 +10,7 @@ use coordination::{RecordChange, StoreContents};
 use http::StatusCode;
 use model::CowMap;
 use sdk::grants::{GrantsCopy, UnknownGrants};
-use security::access::{Check, Denied, Grants, PATH_LABEL, Policy, Rights, Subject};
+use security::access::{AccessPolicy, AccessRecord, Check, Denied, Grants, PATH_LABEL, Rights, Subject};
 use serving::Caller;
 use tokio::sync::mpsc;
 
@@ -53,7 +53,7 @@ impl Permissions {
         if check.before_handler().is_empty() {
             return Ok(self.current_rights(subject));
         }
-        let policy = self.or_open(self.grants.policy().await).map_err(|why| NotAllowed {
+        let policy = self.or_open(self.grants.access_policy().await).map_err(|why| NotAllowed {
             status: StatusCode::SERVICE_UNAVAILABLE,
             message: why.to_string(),
         })?;
@@ -63,39 +63,41 @@ impl Permissions {
 
     /// The client's rights at this moment; it has none while the grants are unknown.
     pub fn current_rights(&self, subject: Subject) -> Rights {
-        let nothing =
-            |_| Policy { acls: None, grants: Grants { rows: Vec::new(), ..Grants::default() }.into() };
-        self.or_open(self.grants.current()).unwrap_or_else(nothing).rights(subject)
+        let nothing = |_| {
+            let grants = Grants { rows: Vec::new(), ..Grants::default() };
+            AccessPolicy { acls: None, grants: AccessRecord::without_policies(grants).into() }
+        };
+        self.or_open(self.grants.current_access_policy()).unwrap_or_else(nothing).rights(subject)
     }
 
     /// The grants at this moment, for their workload policies. There are no policies while the grants are unknown.
-    pub fn current_grants(&self) -> Arc<Grants> {
-        self.grants.current().unwrap_or_default().grants
+    pub fn current_grants(&self) -> Arc<AccessRecord> {
+        self.grants.current_access_policy().unwrap_or_default().grants
     }
 
     /// A scheduler without logins can't tell its clients apart. It works before it has reached a master for the first
     /// time.
-    fn or_open(&self, policy: Result<Policy, UnknownGrants>) -> Result<Policy, UnknownGrants> {
+    fn or_open(&self, policy: Result<AccessPolicy, UnknownGrants>) -> Result<AccessPolicy, UnknownGrants> {
         match policy {
-            Err(UnknownGrants::NoAnswer(_)) if !self.has_logins => Ok(Policy::default()),
+            Err(UnknownGrants::NoAnswer(_)) if !self.has_logins => Ok(AccessPolicy::default()),
             other => other,
         }
     }
 }
 
 /// The grants among the records of a scheduler. A record that can't be read is replaced when the master answers.
-pub(crate) fn stored_grants(contents: &StoreContents) -> Option<Arc<Grants>> {
-    contents.records.get(RECORD_KEY).and_then(|json| Grants::from_json(json).ok()).map(Arc::new)
+pub(crate) fn stored_grants(contents: &StoreContents) -> Option<Arc<AccessRecord>> {
+    contents.records.get(RECORD_KEY).and_then(|json| AccessRecord::from_json(json).ok()).map(Arc::new)
 }
 
 /// Stores the grants whenever they change, until the term is over.
 pub(crate) async fn store_grants<L: SchedulerLogic>(
     copy: GrantsCopy,
-    mut stored: Option<Arc<Grants>>,
+    mut stored: Option<Arc<AccessRecord>>,
     outbox: mpsc::Sender<Vec<Outgoing<L>>>,
 ) -> TermEnd {
     loop {
-        let grants = copy.changed_from(stored.as_ref()).await;
+        let grants = copy.record_changed_from(stored.as_ref()).await;
         let record = RecordChange::Put { key: RECORD_KEY.to_owned(), value: grants.to_json() };
         if outbox.send(vec![Outgoing::Grants(record)]).await.is_err() {
             // The outbox reports why it has ended.

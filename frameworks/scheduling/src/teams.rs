@@ -1,7 +1,7 @@
 //! What schedulers check when a team submits a workload: its workload policy, and the team's share of the store.
 
 use model::networks::wanted;
-use security::access::{Action, ForeignNetwork, Grants, Path, Rights, Role, Violation};
+use security::access::{AccessRecord, Action, ForeignNetwork, Path, Rights, Role, Violation};
 
 use crate::LaunchInfo;
 
@@ -23,7 +23,7 @@ pub enum Forbidden {
 
 impl LaunchInfo {
     /// Applies the checks of workload policies that the master makes when this is launched at a path.
-    pub fn check_policy(&self, grants: &Grants, path: &Path) -> Result<(), Forbidden> {
+    pub fn check_policy(&self, grants: &AccessRecord, path: &Path) -> Result<(), Forbidden> {
         if let Some(restrictions) = grants.restrictions_at(path) {
             match &self.executor {
                 Some(executor) => restrictions.check_group(executor, &self.tasks)?,
@@ -52,7 +52,7 @@ pub fn editable_paths(rights: &Rights) -> Vec<Path> {
 
 /// The path whose limits a client's workload counts against. There are none without a workload policy, and none for
 /// clients that may edit the whole cluster.
-pub fn limited_team(grants: &Grants, rights: &Rights, workload: &Path) -> Option<Path> {
+pub fn limited_team(grants: &AccessRecord, rights: &Rights, workload: &Path) -> Option<Path> {
     let restrictions = grants.restrictions_at(workload).filter(|_| !rights.may_all(&[Action::EditApp]))?;
     Some(if restrictions.path.is_root() { workload.top_level() } else { restrictions.path.clone() })
 }

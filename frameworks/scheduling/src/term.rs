@@ -77,7 +77,7 @@ impl Term {
         logic.apply(now, Event::Elected(Box::new(stored)), &mut effects);
         logic.reconcile(now, &mut effects);
         let stored_grants = stored_grants(&self.contents);
-        stored_grants.iter().for_each(|stored| self.grants.restore(stored.clone()));
+        stored_grants.iter().for_each(|stored| self.grants.restore_record(stored.clone()));
         let storing = store_grants(self.grants, stored_grants, outgoing.clone());
         let (event_loop, view) = EventLoop::new(logic, effects, clock, outgoing);
         let outbox = Outbox { store: self.store, lease: self.lease, master, publish };

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use coordination::{HostPort, Leader};
 use http::StatusCode;
-use security::access::{Grants, Policy};
+use security::access::{AccessPolicy, AccessRecord, Grants, Policy};
 use tokio::sync::watch;
 
 use crate::http::{HttpClient, HttpRequest};
@@ -27,7 +27,7 @@ pub struct GrantsCopy(watch::Sender<CopyState>);
 #[derive(Clone, Debug, Default)]
 struct CopyState {
     /// From the master, or else from the server's records.
-    grants: Option<Arc<Grants>>,
+    grants: Option<Arc<AccessRecord>>,
     /// The version that the master has last sent. It is lower than that of `grants` after the loss of its registry.
     master_version: u64,
     last_request: RequestResult,
@@ -60,10 +60,10 @@ pub enum UnknownGrants {
 }
 
 impl CopyState {
-    fn policy(&self) -> Result<Policy, UnknownGrants> {
+    fn policy(&self) -> Result<AccessPolicy, UnknownGrants> {
         match (&self.last_request, &self.grants) {
             (RequestResult::Refused(why), _) => Err(UnknownGrants::Refused(why.clone())),
-            (_, Some(grants)) => Ok(Policy { acls: None, grants: grants.clone() }),
+            (_, Some(grants)) => Ok(AccessPolicy { acls: None, grants: grants.clone() }),
             (RequestResult::Failed(why), None) => Err(UnknownGrants::NoAnswer(why.clone())),
             (_, None) => Err(UnknownGrants::NoAnswer("none is known to lead".to_owned())),
         }
@@ -72,24 +72,24 @@ impl CopyState {
 
 impl GrantsCopy {
     /// The policy at this moment.
-    pub fn current(&self) -> Result<Policy, UnknownGrants> {
+    pub fn current_access_policy(&self) -> Result<AccessPolicy, UnknownGrants> {
         self.0.borrow().policy()
     }
 
     /// The policy. After the start this waits a moment for the master's first answer.
-    pub async fn policy(&self) -> Result<Policy, UnknownGrants> {
+    pub async fn access_policy(&self) -> Result<AccessPolicy, UnknownGrants> {
         let mut state = self.0.subscribe();
         let has_result = state.wait_for(|state| state.last_request != RequestResult::None);
         // Without an answer the result names the cause.
         let _ = tokio::time::timeout(FIRST_ANSWER_TIMEOUT, has_result).await.is_ok();
-        self.current()
+        self.current_access_policy()
     }
 
-    /// Uses the grants that this server has stored, until the master sends its own.
-    pub fn restore(&self, stored: Arc<Grants>) {
+    /// Uses the record that this server has stored, until the master sends its own.
+    pub fn restore_record(&self, stored: Arc<AccessRecord>) {
         self.0.send_modify(|state| {
             let is_received = state.last_request == RequestResult::Received;
-            let is_newer = |known: &Arc<Grants>| match is_received {
+            let is_newer = |known: &Arc<AccessRecord>| match is_received {
                 true => is_kept(&stored, known),
                 false => known.version < stored.version,
             };
@@ -99,12 +99,16 @@ impl GrantsCopy {
         });
     }
 
-    /// Waits until there are other grants than these, and returns them.
-    pub async fn changed_from(&self, known: Option<&Arc<Grants>>) -> Arc<Grants> {
+    /// Waits until there is another record than this one, and returns it.
+    pub async fn record_changed_from(&self, known: Option<&Arc<AccessRecord>>) -> Arc<AccessRecord> {
+        self.wait_for(|record| Some(record) != known).await
+    }
+
+    async fn wait_for(&self, is_wanted: impl Fn(&Arc<AccessRecord>) -> bool) -> Arc<AccessRecord> {
         let mut state = self.0.subscribe();
         loop {
             let current = state.borrow_and_update().grants.clone();
-            if let Some(grants) = current.filter(|grants| Some(grants) != known) {
+            if let Some(grants) = current.filter(&is_wanted) {
                 return grants;
             }
             // This can't fail: the sender belongs to this copy.
@@ -143,7 +147,7 @@ impl GrantsCopy {
         let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get(path) };
         let result = match client.send_request(master, &request).await {
             Err(error) => RequestResult::Failed(model::error_chain(&error)),
-            Ok(answer) => match (answer.status, Grants::from_json(&answer.body)) {
+            Ok(answer) => match (answer.status, AccessRecord::from_json(&answer.body)) {
                 (StatusCode::OK, Ok(grants)) => {
                     self.record(RequestResult::Received, Some(grants));
                     return Duration::ZERO;
@@ -162,7 +166,7 @@ impl GrantsCopy {
         RETRY_PAUSE
     }
 
-    fn record(&self, result: RequestResult, received: Option<Grants>) {
+    fn record(&self, result: RequestResult, received: Option<AccessRecord>) {
         self.0.send_modify(|state| {
             let was_refused = matches!(state.last_request, RequestResult::Refused(_));
             match &result {
@@ -189,13 +193,41 @@ impl GrantsCopy {
     }
 }
 
+/// The same without workload policies, for servers that only need grants and teams. Each call copies them.
+impl GrantsCopy {
+    /// See [`GrantsCopy::current_access_policy`].
+    pub fn current(&self) -> Result<Policy, UnknownGrants> {
+        self.current_access_policy().map(grants_only)
+    }
+
+    /// See [`GrantsCopy::access_policy`].
+    pub async fn policy(&self) -> Result<Policy, UnknownGrants> {
+        self.access_policy().await.map(grants_only)
+    }
+
+    /// See [`GrantsCopy::restore_record`].
+    pub fn restore(&self, stored: Arc<Grants>) {
+        self.restore_record(AccessRecord::without_policies(Arc::unwrap_or_clone(stored)).into());
+    }
+
+    /// See [`GrantsCopy::record_changed_from`].
+    pub async fn changed_from(&self, known: Option<&Arc<Grants>>) -> Arc<Grants> {
+        let record = self.wait_for(|record| known.is_none_or(|known| **known != record.grants)).await;
+        Arc::new(record.grants.clone())
+    }
+}
+
+fn grants_only(policy: AccessPolicy) -> Policy {
+    Policy { acls: policy.acls, grants: Arc::new(policy.grants.grants.clone()) }
+}
+
 /// Whether a copy stays in force against the master's grants, which is logged.
-fn is_kept(copy: &Grants, of_master: &Grants) -> bool {
+fn is_kept(copy: &AccessRecord, of_master: &AccessRecord) -> bool {
     let is_kept = copy.overrides(of_master);
     if is_kept {
         tracing::error!(
             "the master has lost its grants and workload policies, so this server keeps its copy. {}",
-            Grants::LOSS_REMEDY
+            AccessRecord::LOSS_REMEDY
         );
     }
     is_kept
@@ -205,12 +237,12 @@ fn is_kept(copy: &Grants, of_master: &Grants) -> bool {
 mod tests {
     use super::*;
 
-    fn closed(version: u64) -> Grants {
-        Grants { version, rows: Vec::new(), ..Grants::default() }
+    fn closed(version: u64) -> AccessRecord {
+        AccessRecord::without_policies(Grants { version, rows: Vec::new(), ..Grants::default() })
     }
 
     fn is_open(copy: &GrantsCopy) -> Option<bool> {
-        copy.current().ok().map(|policy| policy.is_open())
+        copy.current_access_policy().ok().map(|policy| policy.is_open())
     }
 
     #[test]
@@ -219,7 +251,7 @@ mod tests {
         assert_eq!(is_open(&copy), None);
         copy.record(RequestResult::Unsupported, None);
         assert_eq!(is_open(&copy), Some(true));
-        copy.restore(closed(3).into());
+        copy.restore_record(closed(3).into());
         copy.record(RequestResult::Unsupported, None);
         assert_eq!(is_open(&copy), Some(false));
     }
@@ -228,7 +260,7 @@ mod tests {
     fn the_grants_of_the_master_replace_stored_ones() {
         let copy = GrantsCopy::default();
         copy.record(RequestResult::Received, Some(closed(3).reopened()));
-        copy.restore(closed(3).into());
+        copy.restore_record(closed(3).into());
         copy.record(RequestResult::Failed(String::new()), None);
         assert_eq!(is_open(&copy), Some(true));
     }
@@ -236,10 +268,10 @@ mod tests {
     #[test]
     fn a_lost_registry_opens_no_copy() {
         let copy = GrantsCopy::default();
-        copy.record(RequestResult::Received, Some(Grants::default()));
-        copy.restore(closed(3).into());
+        copy.record(RequestResult::Received, Some(AccessRecord::default()));
+        copy.restore_record(closed(3).into());
         assert_eq!(is_open(&copy), Some(false));
-        copy.record(RequestResult::Received, Some(Grants::default()));
+        copy.record(RequestResult::Received, Some(AccessRecord::default()));
         assert_eq!(is_open(&copy), Some(false));
         assert_eq!(copy.0.borrow().master_version, 0, "the next request waits for a change");
     }
@@ -247,7 +279,7 @@ mod tests {
     #[test]
     fn a_refusal_holds_until_the_master_sends_grants_again() {
         let copy = GrantsCopy::default();
-        copy.record(RequestResult::Received, Some(Grants::default()));
+        copy.record(RequestResult::Received, Some(AccessRecord::default()));
         copy.record(RequestResult::Refused(String::new()), None);
         copy.record(RequestResult::Failed(String::new()), None);
         assert_eq!(is_open(&copy), None);

@@ -44,7 +44,7 @@ pub struct PullOptions {
     pub force: bool,
     /// Logins for this pull only, in the form of Docker's `config.json` (Mesos: `Image.Docker.config`). They take
     /// precedence over those of the store; credential helpers named in it are not run. An image that a registry gave
-    /// for such a login is served from the store only to pulls with the same credentialss; other pulls must be authorized by
+    /// for such a login is served from the store only to pulls with the same credentials; other pulls must be authorized by
     /// the registry again.
     pub secret: Option<DockerConfig>,
     /// Limits the addresses of registries that the operator hasn't configured, also if the image is in the store.

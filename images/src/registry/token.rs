@@ -47,7 +47,7 @@ pub(crate) enum Access {
 
 type Slot = Arc<tokio::sync::Mutex<Option<CachedToken>>>;
 
-/// Authorizations by registry and repository, shared by all pulls with the same credentialss.
+/// Authorizations by registry and repository, shared by all pulls with the same credentials.
 #[derive(Default)]
 pub(crate) struct TokenCache {
     access: Access,
@@ -220,7 +220,7 @@ pub(super) fn parse_token(body: &[u8]) -> Result<(String, u64), &'static str> {
 }
 
 impl AuthRequest<'_> {
-    /// Requests a token that allows pulling this one repository, whatever scope the registry suggests.
+    /// Requests a token with the cache's access to this one repository, whatever scope the registry suggests.
     async fn token(
         &self,
         cache: &TokenCache,

@@ -21,7 +21,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ("routing", &["wire", "model"]),
     ("serving", &["wire", "model", "security"]),
     ("security", &["wire", "model"]),
-    ("libmesos", &["wire", "model", "serving", "security"]),
+    ("libmesos", &["wire", "serving", "security"]),
     ("sdk", &["wire", "model", "coordination", "security"]),
     ("scheduling", &["wire", "model", "coordination", "sdk", "serving", "security"]),
     ("marathon", &["wire", "model", "routing", "coordination", "sdk", "scheduling", "serving", "security"]),
@@ -326,6 +326,30 @@ fn logic_is_pure() {
         }
     }
     fail_if_any("impure logic", &violations);
+}
+
+#[test]
+fn the_masters_tables_import_no_handler() {
+    const ALLOWED: &[&str] = &["crate::logic::ids::", "crate::logic::identity::", "crate::allocator::"];
+    let mut tables = sources();
+    tables.retain(|(name, _)| name.starts_with("master/src/logic/tables/") && !is_test(name));
+    assert!(tables.len() > 5, "the rule must see the tables");
+    let mut violations = Vec::new();
+    for (name, text) in &tables {
+        let parent = if name.ends_with("/mod.rs") { "super::" } else { "super::super" };
+        for (number, line) in product(text) {
+            let code = line.split("//").next().unwrap_or(line);
+            let mut paths = code.match_indices("crate::").map(|(at, _)| &code[at..]);
+            // `pub(in crate::logic)` is a visibility, not an import.
+            let is_import = |path: &&str| !path.starts_with("crate::logic)");
+            if code.contains(parent)
+                || paths.any(|path| is_import(&path) && !ALLOWED.iter().any(|ok| path.starts_with(ok)))
+            {
+                violations.push(format!("{name}:{number}: {}", code.trim()));
+            }
+        }
+    }
+    fail_if_any("tables that depend on handlers", &violations);
 }
 
 #[test]

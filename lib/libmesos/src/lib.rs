@@ -29,15 +29,8 @@ mod pid;
 pub mod scheduler;
 mod warnings;
 
-use model::flags::{Flag, FlagType};
-
 pub use envelope::{Envelope, Peer};
 pub use link::{Connector, Link, Message};
 pub use logins::{Login, Logins};
 pub use pid::Pid;
 pub use warnings::Warnings;
-
-/// The flag `--libmesos` of master and agent.
-pub const fn flag(help: &'static str) -> Flag {
-    Flag::new("libmesos", FlagType::Bool, Some("true"), help)
-}

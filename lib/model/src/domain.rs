@@ -2,15 +2,7 @@
 
 use wire::v1::DomainInfo;
 
-use crate::flags::{BadFlag, FlagValues, invalid_flag};
-
 const EXPECTED: &str = "expected {\"fault_domain\":{\"region\":{\"name\":\"r\"},\"zone\":{\"name\":\"z\"}}}";
-
-/// Reads `--domain`.
-pub fn from_flags(values: &FlagValues) -> Result<Option<DomainInfo>, BadFlag> {
-    let Some(text) = values.text("domain") else { return Ok(None) };
-    parse(text).map(Some).map_err(|why| invalid_flag("domain", text, &why))
-}
 
 /// Parses a domain in JSON.
 ///

@@ -90,10 +90,24 @@ pub fn format_millis(millis: i64) -> String {
 /// Parses an RFC 3339 time such as `2017-06-23T16:39:35.297Z` or `2017-06-23T17:39:35+01:00` to milliseconds since the
 /// epoch. The offset is required.
 pub fn parse_millis(text: &str) -> Option<i64> {
-    let pieces = Pieces::parse(text).ok()?;
+    let text = zero_padded(text);
+    let pieces = Pieces::parse(&text).ok()?;
     let local = pieces.date().to_datetime(pieces.time()?);
     let utc = local.checked_sub(SignedDuration::from(pieces.to_numeric_offset()?)).ok()?;
     utc.duration_since(EPOCH).as_millis().try_into().ok()
+}
+
+/// Chronos and older versions of Marathon accept single digits in the date and time, as in `2017-6-3T4:05:06Z`.
+fn zero_padded(text: &str) -> String {
+    let mut padded = String::with_capacity(text.len());
+    for (index, field) in text.split_inclusive(|c: char| !c.is_ascii_digit()).enumerate() {
+        // From the month to the seconds, each with the separator after it.
+        if let (1..=5, [b'0'..=b'9', b'-' | b'T' | b':' | b'.' | b'Z' | b'+']) = (index, field.as_bytes()) {
+            padded.push('0');
+        }
+        padded.push_str(field);
+    }
+    padded
 }
 
 /// Parses a duration in the format of Mesos' flags: a number and one of ns, us, ms, secs, mins, hrs, days, weeks, in any case
@@ -189,6 +203,18 @@ mod tests {
         for bad in ["", "latest", "2017-06-23", "2017-06-23T16:39:35", "-1-1-1T0:0:0Z"] {
             assert_eq!(parse_millis(bad), None, "{bad}");
         }
+    }
+
+    #[test]
+    fn fields_need_no_leading_zero() {
+        for (text, padded) in [
+            ("2017-6-3T4:5:6Z", "2017-06-03T04:05:06.000Z"),
+            ("2017-06-3T14:05:6.7Z", "2017-06-03T14:05:06.700Z"),
+            ("2017-6-3T4:5:6+01:00", "2017-06-03T03:05:06.000Z"),
+        ] {
+            assert_eq!(parse_millis(text).map(format_millis).as_deref(), Some(padded), "{text}");
+        }
+        assert_eq!(parse_millis("2017-06-03T::Z"), None);
     }
 
     #[test]

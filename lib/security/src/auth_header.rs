@@ -8,6 +8,7 @@ use model::flags::FlagValues;
 
 use crate::credentials::{Credential, SecretError, read_one};
 use crate::file::{BadFile, read_secret};
+use crate::flags::ConnectionFlags;
 use crate::hot_reload::HotReload;
 
 /// `Authorization` header with a login or token from a file. The file is reloaded when it changes, since tokens are
@@ -41,18 +42,25 @@ impl AuthHeader {
         hot_reload.map(|hot_reload: HotReload<HeaderValue>| AuthHeader(hot_reload.into()))
     }
 
-    /// Reads the login from the flags that commands have for it: `--credential`, `--token_file`, or
-    /// `--mesos_authentication_principal` with a secret or its file.
+    /// Reads the file in `--credential`, or else that in `--token_file`.
+    pub fn of_connection(flags: &ConnectionFlags) -> Result<Option<AuthHeader>, SecretError> {
+        if let Some(path) = flags.credential.path() {
+            return AuthHeader::of_credential(flags.credential.name(), path).map(Some);
+        }
+        let Some(path) = flags.token_file.path() else { return Ok(None) };
+        Ok(Some(AuthHeader::of_token(flags.token_file.name(), path)?))
+    }
+
+    /// Reads `--credential`, `--token_file`, or `--mesos_authentication_principal` with a secret or its file. Programs on
+    /// the `sdk` call this.
     pub fn from_flags(values: &FlagValues) -> Result<Option<AuthHeader>, SecretError> {
         const SECRET: &str = "mesos_authentication_secret";
-        let path = |name: &str| values.non_empty(name).map(PathBuf::from);
-        if let Some(path) = path("credential") {
-            return AuthHeader::of_credential("credential", path).map(Some);
+        if let Some(header) = AuthHeader::of_connection(&ConnectionFlags::from(values))? {
+            return Ok(Some(header));
         }
-        if let Some(path) = path("token_file") {
-            return Ok(Some(AuthHeader::of_token("token_file", path)?));
-        }
-        let Some(principal) = values.non_empty("mesos_authentication_principal") else { return Ok(None) };
+        let text = |name: &str| values.text(name).filter(|text| !text.is_empty());
+        let path = |name: &str| text(name).map(PathBuf::from);
+        let Some(principal) = text("mesos_authentication_principal") else { return Ok(None) };
         if let Some(path) = path("mesos_authentication_secret_file") {
             return Ok(Some(AuthHeader::of_secret(
                 "mesos_authentication_secret_file",
@@ -60,7 +68,7 @@ impl AuthHeader {
                 principal.to_owned(),
             )?));
         }
-        let Some(secret) = values.non_empty(SECRET) else { return Ok(None) };
+        let Some(secret) = text(SECRET) else { return Ok(None) };
         // The value is a secret, so the error doesn't quote it.
         let refused = |why: String| BadFile::content(SECRET, Path::new("…"), why);
         let login = Credential::new(principal, secret).map_err(refused)?;

@@ -38,6 +38,7 @@ pub mod credentials;
 mod csrf;
 mod file;
 pub mod firewall;
+pub mod flags;
 mod hot_reload;
 pub mod jwt;
 mod login_token;
@@ -51,7 +52,7 @@ pub use caller::Caller;
 pub use file::{BadFile, readable_secret};
 pub use hot_reload::{HotReload, await_optional};
 pub use login_token::{TokenKey, TokenLogin};
-pub use request_guard::{AccessError, GuardError, GuardSettings, RequestGuard};
+pub use request_guard::{AccessError, GuardError, GuardFlags, GuardSettings, RequestGuard};
 pub use secrets_key::{Sealed, SecretsKeys};
 
 /// The older name of [`AuthHeader`].

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 
 use http::{HeaderMap, Request};
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting};
 
 use crate::access::Denied;
 use crate::authenticator::{Authenticator, Principal, Unauthorized};
@@ -49,69 +49,78 @@ pub enum GuardError {
     Rules(String),
 }
 
+/// The flags from which [`GuardSettings`] are read. Their names differ between servers.
+pub struct GuardFlags<'a> {
+    /// The address to listen on.
+    pub ip: IpAddr,
+    /// A name by which clients may reach a server that listens on a loopback address.
+    pub hostname: Option<&'a str>,
+    /// The file with the accepted credentials.
+    pub credentials: &'a Setting<Option<PathBuf>>,
+    /// The file with the key of tokens.
+    pub jwt_secret_key: Option<PathBuf>,
+    /// The disabled endpoints, if the server has that flag.
+    pub firewall_rules: Option<&'a Setting<Option<String>>>,
+    /// The flags that turn on authentication, each with its realm.
+    pub realms: &'a [(&'a Setting<bool>, &'static str)],
+}
+
 impl GuardSettings {
-    /// Reads the flags. `credentials` is the name of the flag with the file of logins. `realms` lists the flags that
-    /// turn on authentication, each with its realm. Files are not read yet.
-    pub fn from_flags(
-        values: &FlagValues,
-        credentials: &'static str,
-        realms: &[(&str, &'static str)],
-    ) -> Result<GuardSettings, BadFlag> {
-        let path = |name: &str| values.non_empty(name).map(PathBuf::from);
+    /// Validates the flags. Files are not read yet.
+    pub fn from_flags(flags: GuardFlags<'_>) -> Result<GuardSettings, BadFlag> {
+        let credentials = flags.credentials;
+        let hostname = flags.hostname.map(str::to_owned);
         let mut settings = GuardSettings {
-            credentials: path(credentials).map(|path| (credentials, CredentialSource::File(path))),
-            key: path("jwt_secret_key"),
-            realms: Vec::new(),
-            rules: values.non_empty("firewall_rules").map(str::to_owned),
-            local: None,
+            credentials: credentials.path().map(|path| (credentials.name(), CredentialSource::File(path))),
+            key: flags.jwt_secret_key,
+            local: flags.ip.is_loopback().then_some(LoopbackHostCheck { hostname }),
+            ..GuardSettings::default()
         };
-        let ip = values.text("ip").unwrap_or("127.0.0.1").parse::<IpAddr>();
-        if ip.is_ok_and(|ip| ip.is_loopback()) {
-            settings.local = Some(LoopbackHostCheck { hostname: values.text("hostname").map(str::to_owned) });
-        }
-        for (switch, realm) in realms {
-            if values.bool(switch)? {
-                settings.realms.push(*realm);
-            }
-        }
-        if let Some(rules) = settings.rules.as_deref().filter(|rules| !rules.starts_with('/')) {
-            Firewall::parse(rules).map_err(|why| invalid_flag("firewall_rules", rules, &why))?;
-        }
-        if let Some(switch) =
-            realms.iter().find(|(_, realm)| settings.protects(realm)).map(|(switch, _)| switch)
-            && settings.credentials.is_none()
-            && settings.key.is_none()
+        if let Some(flag) = flags.firewall_rules
+            && let Some(rules) = flag.non_empty()
         {
-            let why = format!(
-                "there are no credentials or tokens to check against; give --{credentials} or --jwt_secret_key"
-            );
-            return Err(invalid_flag(switch, "true", &why));
+            if !rules.starts_with('/') {
+                flag.parse(Firewall::parse)?;
+            }
+            settings.rules = Some(rules.to_owned());
+        }
+        for (switch, realm) in flags.realms {
+            if !switch.get()? {
+                continue;
+            }
+            if settings.credentials.is_none() && settings.key.is_none() {
+                let why = format!(
+                    "there are no credentials or tokens to check against; give --{} or --jwt_secret_key",
+                    credentials.name()
+                );
+                return Err(switch.invalid_value("true", why));
+            }
+            settings.realms.push(realm);
         }
         Ok(settings)
     }
 
-    /// Settings of a server at `ip` with one realm, which requires authentication if there are logins or a key of
-    /// tokens. The flag `credentials` has a login itself, `user:password`, or the absolute path of a file with logins.
+    /// Settings of a server at `ip` with one realm, which requires authentication if there are credentials or a `key` of
+    /// tokens. `credentials` is either `user:password` or the absolute path of a credentials file.
     pub fn of_one_realm(
-        values: &FlagValues,
-        credentials: &'static str,
+        credentials: &Setting<Option<String>>,
+        key: Option<PathBuf>,
         realm: &'static str,
         ip: IpAddr,
+        hostname: Option<String>,
     ) -> Result<GuardSettings, BadFlag> {
-        let source = match values.non_empty(credentials) {
+        let source = match credentials.non_empty() {
             None => None,
             Some(path) if path.starts_with('/') => Some(CredentialSource::File(path.into())),
             Some(login) => {
                 // The value is a secret, so the error doesn't quote it.
-                let refused = |why: String| invalid_flag(credentials, "…", &why);
+                let refused = |why: String| credentials.invalid_value("…", why);
                 Some(CredentialSource::Given(parse_login(login).map_err(refused)?))
             }
         };
-        let hostname = values.text("hostname").map(str::to_owned);
-        let key = values.non_empty("jwt_secret_key").map(PathBuf::from);
         Ok(GuardSettings {
             realms: (source.is_some() || key.is_some()).then_some(realm).into_iter().collect(),
-            credentials: source.map(|source| (credentials, source)),
+            credentials: source.map(|source| (credentials.name(), source)),
             key,
             rules: None,
             local: ip.is_loopback().then_some(LoopbackHostCheck { hostname }),
@@ -275,14 +284,34 @@ impl Principal {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
-    const REALMS: &[(&str, &str)] = &[("authenticate_a", "a"), ("authenticate_b", "b")];
+    model::flags! {
+        struct Flags {
+            ip: IpAddr = "127.0.0.1",
+            credentials: Option<PathBuf>,
+            http_credentials: Option<String>,
+            jwt_secret_key: Option<PathBuf>,
+            firewall_rules: Option<String>,
+            authenticate_a: bool,
+            authenticate_b: bool,
+        }
+    }
 
     fn with(pairs: &[(&str, &str)]) -> Result<GuardSettings, BadFlag> {
         let mut values = FlagValues::default();
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        GuardSettings::from_flags(&values, "credentials", REALMS)
+        let flags = Flags::from(&values);
+        GuardSettings::from_flags(GuardFlags {
+            ip: flags.ip.get()?,
+            hostname: None,
+            credentials: &flags.credentials,
+            jwt_secret_key: flags.jwt_secret_key.path(),
+            firewall_rules: Some(&flags.firewall_rules),
+            realms: &[(&flags.authenticate_a, "a"), (&flags.authenticate_b, "b")],
+        })
     }
 
     #[test]
@@ -308,9 +337,9 @@ mod tests {
     #[test]
     fn a_login_can_be_given_in_the_flag_itself() {
         let with = |login: &str, ip: [u8; 4]| {
-            let mut values = FlagValues::default();
-            values.set("http_credentials", login);
-            GuardSettings::of_one_realm(&values, "http_credentials", "r", ip.into())
+            let mut flags = Flags::default();
+            flags.http_credentials.set(login);
+            GuardSettings::of_one_realm(&flags.http_credentials, None, "r", ip.into(), None)
         };
         let settings = with("me:a:b", [127, 0, 0, 1]).unwrap();
         assert!(settings.protects("r") && !format!("{settings:?}").contains("a:b"));

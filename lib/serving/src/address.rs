@@ -5,41 +5,35 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::path::Path;
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting};
 
 /// Timeout for the DNS lookup that confirms a name.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Reads an IP address; the default is 127.0.0.1.
-pub fn ip_flag(values: &FlagValues, name: &str) -> Result<IpAddr, BadFlag> {
-    let text = values.text(name).unwrap_or("127.0.0.1");
-    text.parse().map_err(|_| invalid_flag(name, text, "expected an IP address such as 127.0.0.1"))
-}
-
-/// Reads `--ip`, the address to listen on. Beyond this host it needs authentication of all clients (`is_guarded`) or
-/// `--insecure`. `risk` completes the error message: what others could do.
+/// Reads `--ip`, the address to listen on. Other hosts may reach it only if all clients must authenticate (`is_guarded`)
+/// or with `--insecure`. `risk` completes the error message: what others could do.
 pub fn listen_ip(
-    values: &FlagValues,
-    is_guarded: impl Fn(&FlagValues) -> Result<bool, BadFlag>,
+    flag: &Setting<IpAddr>,
+    insecure: &Setting<bool>,
+    is_guarded: bool,
     risk: &str,
 ) -> Result<IpAddr, BadFlag> {
-    let ip = ip_flag(values, "ip")?;
-    if ip.is_loopback() || values.bool("insecure")? || is_guarded(values)? {
+    let ip = flag.get()?;
+    if ip.is_loopback() || insecure.get()? || is_guarded {
         return Ok(ip);
     }
-    let why = format!(
+    Err(flag.invalid(format!(
         "whoever reaches this address could {risk}; turn authentication on (docs/security.md says how), listen on \
          127.0.0.1, or give --insecure as well if only trusted hosts reach it"
-    );
-    Err(invalid_flag("ip", values.text("ip").unwrap_or_default(), &why))
+    )))
 }
 
 /// Reads `--hostname`. `example` is for the error message.
-pub fn hostname_flag(values: &FlagValues, example: &str) -> Result<Option<String>, BadFlag> {
-    let Some(name) = values.text("hostname") else { return Ok(None) };
+pub fn hostname_flag(flag: &Setting<Option<String>>, example: &str) -> Result<Option<String>, BadFlag> {
+    let Some(name) = flag.text() else { return Ok(None) };
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '.' | '_' | ':');
     if name.is_empty() || name.len() > 253 || !name.chars().all(fits) {
-        return Err(invalid_flag("hostname", name, &format!("expected a host name such as {example}")));
+        return Err(flag.invalid(format!("expected a host name such as {example}")));
     }
     Ok(Some(name.to_owned()))
 }

@@ -7,19 +7,21 @@ use std::time::{Duration, Instant};
 
 use http::StatusCode;
 use http::header::RETRY_AFTER;
-use model::flags::{BadFlag, Flag, FlagType, FlagValues, invalid_flag, option};
+use model::flags::BadFlag;
 use model::time::format_duration;
 
 use crate::metrics::rate;
 use crate::responses::{ErrorResponse, text};
 
-/// `--http_rate_limit`
-pub const FLAG: Flag = option(
-    "http_rate_limit",
-    FlagType::Text,
-    "Most HTTP requests of each client as N/duration, such as 600/1mins; further ones get 429. A client is a principal, or \
-     without a login an IP address. Default: no limit.",
-);
+model::flags! {
+    /// The rate limit of HTTP clients.
+    pub struct RateLimitFlags {
+        /// Most HTTP requests of each client as N/duration, such as 600/1mins; further ones get 429. A client is a
+        /// principal, or without a login an IP address. Default: no limit.
+        http_rate_limit: Option<String>,
+    }
+}
+
 /// Most clients that are told apart. Further ones share one limit.
 const MAX_CLIENTS: usize = 100_000;
 /// Interval at which clients are forgotten that have their whole limit again.
@@ -30,12 +32,12 @@ const MAX_PERIOD: Duration = Duration::from_secs(86_400);
 /// A number of requests in a time. They may all come at once.
 pub type Rate = (u32, Duration);
 
-/// Reads [`FLAG`].
-pub fn rate_from_flags(values: &FlagValues) -> Result<Option<Rate>, BadFlag> {
-    let Some(text) = values.non_empty(FLAG.name) else { return Ok(None) };
+/// Reads `--http_rate_limit`.
+pub fn rate_from_flags(flags: &RateLimitFlags) -> Result<Option<Rate>, BadFlag> {
+    let Some(text) = flags.http_rate_limit.non_empty() else { return Ok(None) };
     let why = "expected N/duration such as 600/1mins, with at most one day";
     let given = rate(text.trim()).ok().filter(|(_, period)| *period <= MAX_PERIOD);
-    given.map(Some).ok_or_else(|| invalid_flag(FLAG.name, text, why))
+    given.map(Some).ok_or_else(|| flags.http_rate_limit.invalid(why))
 }
 
 /// A token bucket, as the time at which it is full again.
@@ -137,9 +139,9 @@ mod tests {
 
     #[test]
     fn principals_and_addresses_have_their_own_limits() {
-        let mut values = FlagValues::default();
-        values.set("http_rate_limit", "1/1hrs");
-        let limits = ClientLimits::new(rate_from_flags(&values).unwrap());
+        let mut flags = RateLimitFlags::default();
+        flags.http_rate_limit.set("1/1hrs");
+        let limits = ClientLimits::new(rate_from_flags(&flags).unwrap());
         let status = |(principal, last): (Option<&str>, u8)| {
             limits
                 .admit(principal, [10, 0, 0, last].into())
@@ -149,8 +151,8 @@ mod tests {
             [(None, 1), (None, 1), (None, 2), (Some("anna"), 1), (Some("anna"), 3), (Some("ben"), 3)];
         assert_eq!(requests.map(status), [200, 429, 200, 200, 429, 200]);
         for bad in ["100", "0/1secs", "1/0secs", "1/2weeks"] {
-            values.set("http_rate_limit", bad);
-            assert!(rate_from_flags(&values).is_err(), "{bad}");
+            flags.http_rate_limit.set(bad);
+            assert!(rate_from_flags(&flags).is_err(), "{bad}");
         }
     }
 }

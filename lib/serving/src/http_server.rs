@@ -2,6 +2,7 @@
 //! shutdown.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -14,7 +15,8 @@ use http::header::{ALLOW, CONTENT_LENGTH, CONTENT_TYPE, HeaderValue};
 use http::{Method, Request, Response, StatusCode};
 use http_body::{Frame, SizeHint};
 use http_body_util::BodyExt as _;
-use model::flags::{BadFlag, Flag, FlagType, FlagValues, invalid_flag, option, switch};
+use model::flags::BadFlag;
+use security::tls::flags::ServerTlsFlags;
 use security::{
     Caller, GuardError, GuardSettings, RequestGuard, ServerTls, TlsError, TlsSettings, await_optional,
 };
@@ -24,10 +26,9 @@ use tokio::task::JoinSet;
 use tokio::time::Sleep;
 use tower::Service as _;
 
-use crate::address::ip_flag;
 use crate::audit::{self, AuditError, AuditLog, AuditSettings};
 use crate::body::{Body, BodyError, BodyReader};
-use crate::client_limits::{self, ClientLimits, Rate};
+use crate::client_limits::{self, ClientLimits, Rate, RateLimitFlags};
 use crate::gzip;
 use crate::large_body::ResponseBudget;
 use crate::responses::{self, ErrorResponse};
@@ -41,26 +42,32 @@ const BODY_PART_TIMEOUT: Duration = Duration::from_secs(65);
 /// Response bodies of known length are buffered up to this size, and streamed beyond it.
 const MAX_BUFFERED: u64 = 256 << 20;
 
-/// Flags of a server with this default port. It needs those of `security::tls::flags`, too.
-pub const fn http_flags(port: &'static str) -> [Flag; 4] {
-    [
-        Flag::new(
-            "http_address",
-            FlagType::Text,
-            Some("127.0.0.1"),
-            "IP address to listen on. Beyond 127.0.0.1 it needs --http_credentials or --insecure.",
-        ),
-        Flag::new("http_port", FlagType::Number, Some(port), "Port to listen on; 0 takes any free one."),
-        option(
-            "http_credentials",
-            FlagType::Text,
-            "Require a login for HTTP requests: user:password, or the path of a file with logins, which may change.",
-        ),
-        switch(
-            "insecure",
-            "Listen beyond 127.0.0.1 without logins: anyone who can connect can run programs on the agents.",
-        ),
-    ]
+model::flags! {
+    /// The address of an HTTP server.
+    pub struct HttpAddressFlag {
+        /// IP address to listen on. Beyond 127.0.0.1 it needs --http_credentials or --insecure.
+        http_address: IpAddr = "127.0.0.1",
+    }
+
+    /// How an HTTP server is addressed, and which tokens it accepts.
+    pub struct HostFlags {
+        /// Host name to advertise to clients, other processes and the master. Default: the address.
+        hostname: Option<String>,
+        /// Accept the cluster's tokens as logins: the file with their key, as the master has it.
+        jwt_secret_key: Option<PathBuf>,
+    }
+
+    /// Flags of an HTTP server, except for its port, whose default differs between servers.
+    pub struct HttpFlags {
+        address: HttpAddressFlag,
+        /// Require a login for HTTP requests: user:password, or the path of a file with logins, which may change.
+        http_credentials: Option<String>,
+        /// Listen beyond 127.0.0.1 without logins: anyone who can connect can run programs on the agents.
+        insecure: bool,
+        host: HostFlags,
+        rate_limit: RateLimitFlags,
+        tls: ServerTlsFlags,
+    }
 }
 
 /// Address, TLS, authentication and limits of a server.
@@ -88,28 +95,30 @@ pub struct HttpSettings {
 }
 
 impl HttpSettings {
-    /// Reads [`http_flags`] and those about TLS. If there are logins, every path but `public_paths` requires one.
-    pub fn from_flags(values: &FlagValues, realm: &'static str) -> Result<HttpSettings, BadFlag> {
-        let ip = ip_flag(values, "http_address")?;
-        let tls = TlsSettings::from_flags(values)?;
-        let guard = GuardSettings::of_one_realm(values, "http_credentials", realm, ip)?;
+    /// Reads the flags. If there are credentials, every path but `public_paths` requires authentication.
+    pub fn from_flags(flags: &HttpFlags, port: u16, realm: &'static str) -> Result<HttpSettings, BadFlag> {
+        let ip = flags.address.http_address.get()?;
+        let tls = flags.tls.settings()?;
+        let key = flags.host.jwt_secret_key.path();
+        let guard =
+            GuardSettings::of_one_realm(&flags.http_credentials, key, realm, ip, flags.host.hostname.get()?)?;
         let is_guarded =
             guard.protects(realm) || tls.as_ref().is_some_and(TlsSettings::is_client_cert_required);
-        if !ip.is_loopback() && !is_guarded && !values.bool("insecure")? {
+        if !ip.is_loopback() && !is_guarded && !flags.insecure.get()? {
             let why = "anyone who can connect could run programs on the agents; give --http_credentials, listen on \
                        127.0.0.1, or give --insecure as well if only trusted hosts can connect";
-            return Err(invalid_flag("http_address", values.text("http_address").unwrap_or_default(), why));
+            return Err(flags.address.http_address.invalid(why));
         }
         Ok(HttpSettings {
             ip,
-            port: values.number("http_port")?.unwrap_or(0),
+            port,
             tls,
             guard,
             realm,
             public_paths: &[],
             limits: ServerLimits::default(),
             largest_body: DEFAULT_MAX_BODY,
-            rate_limit: client_limits::rate_from_flags(values)?,
+            rate_limit: client_limits::rate_from_flags(&flags.rate_limit)?,
             audit: AuditSettings::default(),
         })
     }

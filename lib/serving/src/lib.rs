@@ -13,10 +13,9 @@
 //! use axum::extract::{Path, State};
 //! use axum::routing::get;
 //! use http::StatusCode;
-//! use model::flags::FlagValues;
 //! use serde_json::{Value, json};
 //! use serving::server::ConnectionHandle;
-//! use serving::{ErrorResponse, EventHub, HttpServer, HttpSettings, Json, http_flags, static_files};
+//! use serving::{ErrorResponse, EventHub, HttpFlags, HttpServer, HttpSettings, Json, static_files};
 //!
 //! async fn app(Path(id): Path<String>) -> Result<Json<Value>, ErrorResponse> {
 //!     match id.as_str() {
@@ -32,9 +31,8 @@
 //!
 //! # #[tokio::main]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let mut flags = FlagValues::defaults(&http_flags("8080"));
-//! flags.set("http_port", "0");
-//! flags.set("http_credentials", "user:password");
+//! let mut flags = HttpFlags::default();
+//! flags.http_credentials.set("user:password");
 //!
 //! let router = Router::new()
 //!     .route("/v2/apps", get(|| async { Json(json!({ "apps": [] })) }).post(create))
@@ -46,7 +44,7 @@
 //!     .merge(static_files(&[("/", b"<!doctype html><title>Apps</title>")]))
 //!     .with_state(EventHub::new(Duration::from_secs(10)));
 //!
-//! let server = HttpServer::start(HttpSettings::from_flags(&flags, "Apps")?, router)?;
+//! let server = HttpServer::start(HttpSettings::from_flags(&flags, 0, "Apps")?, router)?;
 //! println!("listening on {}", server.address());
 //! // A real server waits for a signal here.
 //! server.stop().await;
@@ -89,7 +87,9 @@ pub type Pages = axum::Router;
 
 pub use events::{EventHub, WeakEventHub};
 pub use handlers::Json;
-pub use http_server::{HttpServer, HttpSettings, ServerError, answer_by, http_flags};
+pub use http_server::{
+    HostFlags, HttpAddressFlag, HttpFlags, HttpServer, HttpSettings, ServerError, answer_by,
+};
 pub use responses::ErrorResponse;
 pub use revocation::Revocation;
 /// Client of a request, which [`HttpServer`] adds to the request's extensions.

@@ -1,6 +1,6 @@
 //! Load and memory of the host, for `/system/stats.json` and the gauges `system/*`.
 
-use procfs_core::{FromRead as _, LoadAverage, Meminfo};
+use procfs_core::{FromRead as _, LoadAverage};
 
 use crate::metrics::Snapshot;
 
@@ -9,7 +9,8 @@ use crate::metrics::Snapshot;
 pub struct System {
     load: Option<LoadAverage>,
     cpus: Option<usize>,
-    memory: Option<Meminfo>,
+    /// The text of `/proc/meminfo`. The parser of procfs needs fields that sandboxes and emulated files lack.
+    meminfo: String,
 }
 
 impl System {
@@ -18,13 +19,19 @@ impl System {
         System {
             load: LoadAverage::from_file("/proc/loadavg").ok(),
             cpus: std::thread::available_parallelism().ok().map(usize::from),
-            memory: Meminfo::from_file("/proc/meminfo").ok(),
+            meminfo: std::fs::read_to_string("/proc/meminfo").unwrap_or_default(),
         }
     }
 
     /// Total memory in bytes.
     pub fn total_memory(&self) -> Option<u64> {
-        self.memory.as_ref().map(|memory| memory.mem_total)
+        self.memory("MemTotal:")
+    }
+
+    /// A field of `/proc/meminfo` in bytes.
+    fn memory(&self, label: &str) -> Option<u64> {
+        let value = self.meminfo.lines().find_map(|line| line.strip_prefix(label))?;
+        value.trim().trim_end_matches("kB").trim().parse::<u64>().ok()?.checked_mul(1024)
     }
 
     /// The known values, each with its name in `/system/stats.json` and the key of its gauge.
@@ -32,14 +39,13 @@ impl System {
         // The kernel prints two decimals; widening an f32 would invent more.
         let widen = |average: f32| (f64::from(average) * 100.0).round() / 100.0;
         let load = self.load.as_ref();
-        let memory = self.memory.as_ref();
         let all = [
             ("avg_load_1min", "system/load_1min", load.map(|load| widen(load.one))),
             ("avg_load_5min", "system/load_5min", load.map(|load| widen(load.five))),
             ("avg_load_15min", "system/load_15min", load.map(|load| widen(load.fifteen))),
             ("cpus_total", "system/cpus_total", self.cpus.map(|count| count as f64)),
-            ("mem_total_bytes", "system/mem_total_bytes", memory.map(|memory| memory.mem_total as f64)),
-            ("mem_free_bytes", "system/mem_free_bytes", memory.map(|memory| memory.mem_free as f64)),
+            ("mem_total_bytes", "system/mem_total_bytes", self.total_memory().map(|bytes| bytes as f64)),
+            ("mem_free_bytes", "system/mem_free_bytes", self.memory("MemFree:").map(|bytes| bytes as f64)),
         ];
         all.into_iter().filter_map(|(name, key, value)| Some((name, key, value?)))
     }
@@ -58,6 +64,13 @@ impl System {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_field_of_meminfo_is_read_by_itself() {
+        let with = |text: &str| System { meminfo: text.to_owned(), ..System::default() };
+        assert_eq!(with("MemTotal:       16384 kB\n").total_memory(), Some(16 << 20));
+        assert_eq!(with("MemTotal: much\nMemFree:  1 kB\n").json(), br#"{"mem_free_bytes":1024.0}"#);
+    }
 
     #[test]
     fn what_the_kernel_writes_is_read() {

@@ -18,7 +18,7 @@ use hyper_util::rt::TokioIo;
 use model::flags::FlagValues;
 use serde_json::{Value, json};
 use serving::server::{ConnectionHandle, ServerLimits};
-use serving::{ErrorResponse, EventHub, HttpServer, HttpSettings, Json, http_flags, static_files};
+use serving::{ErrorResponse, EventHub, HttpFlags, HttpServer, HttpSettings, Json, static_files};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
@@ -51,10 +51,12 @@ async fn slow(State(apps): State<Apps>) -> &'static str {
 }
 
 fn settings(flags: &[(&str, &str)]) -> HttpSettings {
-    let mut values = FlagValues::defaults(&http_flags("8080"));
-    values.set("http_port", "0");
+    let mut values = FlagValues::default();
     flags.iter().for_each(|(name, value)| values.set(name, *value));
-    HttpSettings { public_paths: &["/ping"], ..HttpSettings::from_flags(&values, "Apps").unwrap() }
+    HttpSettings {
+        public_paths: &["/ping"],
+        ..HttpSettings::from_flags(&HttpFlags::from(&values), 0, "Apps").unwrap()
+    }
 }
 
 fn start(settings: HttpSettings) -> (HttpServer, Apps) {
@@ -302,9 +304,9 @@ async fn a_refused_request_with_a_slow_body_makes_room() {
 #[test]
 fn an_open_address_needs_logins() {
     let with = |flags: &[(&str, &str)]| {
-        let mut values = FlagValues::defaults(&http_flags("8080"));
+        let mut values = FlagValues::default();
         flags.iter().for_each(|(name, value)| values.set(name, *value));
-        HttpSettings::from_flags(&values, "Apps")
+        HttpSettings::from_flags(&HttpFlags::from(&values), 0, "Apps")
     };
     let open = ("http_address", "0.0.0.0");
     assert_eq!(with(&[open]).unwrap_err().flag, "http_address");

@@ -24,4 +24,4 @@ pub use browser::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 pub use client::{DevicePoll, SignInClient};
 pub use messages::{DeviceCode, SignedIn};
 pub use routes::routes;
-pub use settings::{FLAGS, Settings};
+pub use settings::{Flags, Settings};

@@ -13,7 +13,7 @@ use http::StatusCode;
 use http::header::CACHE_CONTROL;
 use model::error_chain;
 use model::flags::BadFlag;
-use security::access::{Grants, TokenScope, Who};
+use security::access::{AccessRecord, TokenScope, Who};
 use security::jwt::Key;
 use serde::de::DeserializeOwned;
 use serving::responses::bad_request;
@@ -88,7 +88,7 @@ async fn device_code(State(sign_on): State<Arc<SignOn>>) -> Result<Json<DeviceCo
 async fn token(
     State(sign_on): State<Arc<SignOn>>,
     client: ConnectionHandle,
-    Extension(grants): Extension<Arc<Grants>>,
+    Extension(grants): Extension<Arc<AccessRecord>>,
     body: Bytes,
 ) -> Result<Response, ErrorResponse> {
     let (proof, _call) = (read(&body)?, sign_on.begin_call()?);
@@ -172,7 +172,7 @@ impl SignOn {
     }
 
     /// Makes a token of the cluster. The key's file is read each time, as it may be replaced.
-    fn issue(&self, person: Person, grants: &Grants) -> Result<SignedIn, ErrorResponse> {
+    fn issue(&self, person: Person, grants: &AccessRecord) -> Result<SignedIn, ErrorResponse> {
         let key = Key::read("jwt_secret_key", &self.settings.key)
             .map_err(|why| internal_error(&error_chain(&why)))?;
         let Person { name, mut groups, .. } = person;

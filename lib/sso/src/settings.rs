@@ -4,54 +4,39 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::flags::FlagType::{self, Path, Text};
-use model::flags::{BadFlag, Flag, FlagValues, invalid_flag, option};
+use model::flags::{BadFlag, Setting};
 use reqwest::Url;
 
 use crate::identity::{Admission, ClaimNames};
 
-pub const FLAGS: &[Flag] = &[
-    option("oidc_issuer", Text, "Turn on single sign-on with the OpenID Connect provider at this URL."),
-    option("oidc_client_id", Text, "Id of this cluster at the provider."),
-    option(
-        "oidc_client_secret_file",
-        Path,
-        "File with this cluster's secret at the provider, if it has one.",
-    ),
-    option(
-        "oidc_device_client_id",
-        Text,
-        "Id of a separate client for `tepui login`, as Entra ID, Google and Okta need it. Default: --oidc_client_id.",
-    ),
-    option(
-        "oidc_device_client_secret_file",
-        Path,
-        "File with the secret of --oidc_device_client_id, if it has one.",
-    ),
-    option(
-        "oidc_allow",
-        Text,
-        "People who may sign in, separated by commas: names, @domain, group:NAME, or * for all that the provider knows.",
-    ),
-    Flag::new("oidc_name_claim", Text, Some("email"), "Claim that becomes a person's principal."),
-    Flag::new(
-        "oidc_groups_claim",
-        Text,
-        Some("groups"),
-        "Claim with a person's groups, which count as teams.",
-    ),
-    option(
-        "oidc_scopes",
-        Text,
-        "Scopes to request beside openid. Default: those of email, profile and groups that the provider has.",
-    ),
-    option(
-        "oidc_ca_file",
-        Path,
-        "File with the CA of the provider's certificate, if this host doesn't trust it.",
-    ),
-    Flag::new("oidc_token_lifetime", FlagType::Duration, Some("12hrs"), "How long a sign-in is valid."),
-];
+model::flags! {
+    /// Flags of single sign-on (SSO).
+    pub struct Flags {
+        /// Turn on single sign-on with the OpenID Connect provider at this URL.
+        oidc_issuer: Option<String>,
+        /// Id of this cluster at the provider.
+        oidc_client_id: Option<String>,
+        /// File with this cluster's secret at the provider, if it has one.
+        oidc_client_secret_file: Option<PathBuf>,
+        /// Id of a separate client for `tepui login`, as Entra ID, Google and Okta need it. Default: --oidc_client_id.
+        oidc_device_client_id: Option<String>,
+        /// File with the secret of --oidc_device_client_id, if it has one.
+        oidc_device_client_secret_file: Option<PathBuf>,
+        /// People who may sign in, separated by commas: names, @domain, group:NAME, or * for all that the provider
+        /// knows.
+        oidc_allow: Option<String>,
+        /// Claim that becomes a person's principal.
+        oidc_name_claim: String = "email",
+        /// Claim with a person's groups, which count as teams.
+        oidc_groups_claim: String = "groups",
+        /// Scopes to request beside openid. Default: those of email, profile and groups that the provider has.
+        oidc_scopes: Option<String>,
+        /// File with the CA of the provider's certificate, if this host doesn't trust it.
+        oidc_ca_file: Option<PathBuf>,
+        /// How long a sign-in is valid.
+        oidc_token_lifetime: Duration = "12hrs",
+    }
+}
 
 /// Where a provider describes itself, below its issuer.
 pub(crate) const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
@@ -84,58 +69,60 @@ pub(crate) struct OAuthClient {
     pub(crate) secret_flag: &'static str,
 }
 
+impl OAuthClient {
+    fn from_flags(
+        id: &Setting<Option<String>>,
+        secret_file: &Setting<Option<PathBuf>>,
+    ) -> Option<OAuthClient> {
+        Some(OAuthClient {
+            id: id.trimmed()?.to_owned(),
+            secret_file: secret_file.trimmed().map(PathBuf::from),
+            id_flag: id.name(),
+            secret_flag: secret_file.name(),
+        })
+    }
+}
+
 impl Settings {
-    /// Reads [`FLAGS`] and `--jwt_secret_key`; none without `--oidc_issuer`.
-    pub fn from_flags(values: &FlagValues) -> Result<Option<Settings>, BadFlag> {
-        let text = |name: &str| values.text(name).map(str::trim).filter(|text| !text.is_empty());
-        let Some(given) = text("oidc_issuer") else {
-            return match text("oidc_client_id") {
-                Some(id) => Err(invalid_flag("oidc_client_id", id, "this needs --oidc_issuer")),
+    /// Reads the flags; none without `--oidc_issuer`. `key` is the master's `--jwt_secret_key`.
+    pub fn from_flags(flags: &Flags, key: Option<&str>) -> Result<Option<Settings>, BadFlag> {
+        let Some(given) = flags.oidc_issuer.trimmed() else {
+            return match flags.oidc_client_id.trimmed() {
+                Some(_) => Err(flags.oidc_client_id.invalid("this needs --oidc_issuer")),
                 None => Ok(None),
             };
         };
-        let refused = |why: &str| invalid_flag("oidc_issuer", given, why);
         let issuer = given.trim_end_matches('/').trim_end_matches(DISCOVERY_PATH).trim_end_matches('/');
-        protected_url(issuer).map_err(refused)?;
-        let required = |name: &str, what: &str| {
-            text(name).ok_or_else(|| refused(&format!("this needs --{name}, {what}")))
-        };
-        let client_id = required("oidc_client_id", "the id of this cluster at the provider")?;
-        let key = required("jwt_secret_key", "a file with the key of the cluster's tokens")?;
-        let allowed =
-            required("oidc_allow", "the people who may sign in, such as @example.com or group:ops")?;
-        let read_client = |id: &str, id_flag, secret_flag| OAuthClient {
-            id: id.to_owned(),
-            secret_file: text(secret_flag).map(PathBuf::from),
-            id_flag,
-            secret_flag,
-        };
-        let client = read_client(client_id, "oidc_client_id", "oidc_client_secret_file");
-        let device_client = match (text("oidc_device_client_id"), text("oidc_device_client_secret_file")) {
-            (Some(id), _) => read_client(id, "oidc_device_client_id", "oidc_device_client_secret_file"),
-            (None, Some(file)) => {
-                return Err(invalid_flag(
-                    "oidc_device_client_secret_file",
-                    file,
-                    "this needs --oidc_device_client_id",
-                ));
-            }
-            (None, None) => client.clone(),
+        protected_url(issuer).map_err(|why| flags.oidc_issuer.invalid(why))?;
+        let needs = |what: &str| flags.oidc_issuer.invalid(format!("this needs {what}"));
+        let client = OAuthClient::from_flags(&flags.oidc_client_id, &flags.oidc_client_secret_file)
+            .ok_or_else(|| needs("--oidc_client_id, the id of this cluster at the provider"))?;
+        let key =
+            key.ok_or_else(|| needs("--jwt_secret_key, a file with the key of the cluster's tokens"))?;
+        let allowed = flags.oidc_allow.trimmed();
+        let allowed = allowed.ok_or_else(|| {
+            needs("--oidc_allow, the people who may sign in, such as @example.com or group:ops")
+        })?;
+        let device_secret = &flags.oidc_device_client_secret_file;
+        let device_client = match OAuthClient::from_flags(&flags.oidc_device_client_id, device_secret) {
+            Some(client) => client,
+            None if device_secret.trimmed().is_none() => client.clone(),
+            None => return Err(device_secret.invalid("this needs --oidc_device_client_id")),
         };
         let words = |list: &str| list.replace(',', " ").split_whitespace().map(str::to_owned).collect();
         Ok(Some(Settings {
             issuer: issuer.to_owned(),
             client,
             device_client,
-            scopes: text("oidc_scopes").map(words),
-            ca_file: text("oidc_ca_file").map(PathBuf::from),
+            scopes: flags.oidc_scopes.trimmed().map(words),
+            ca_file: flags.oidc_ca_file.trimmed().map(PathBuf::from),
             claims: ClaimNames {
-                name: text("oidc_name_claim").unwrap_or("email").to_owned(),
-                groups: text("oidc_groups_claim").unwrap_or("groups").to_owned(),
+                name: flags.oidc_name_claim.non_empty().trim().to_owned(),
+                groups: flags.oidc_groups_claim.non_empty().trim().to_owned(),
             },
             admission: Admission::new(allowed),
             key: key.into(),
-            lifetime: values.duration_or("oidc_token_lifetime", 12 * 3600)?,
+            lifetime: flags.oidc_token_lifetime.get()?,
         }))
     }
 }
@@ -155,6 +142,8 @@ pub(crate) fn protected_url(text: &str) -> Result<Url, &'static str> {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     const COMPLETE: [(&str, &str); 4] = [
@@ -165,9 +154,12 @@ mod tests {
     ];
 
     fn with(name: &str, value: &str) -> Result<Option<Settings>, BadFlag> {
-        let mut values = FlagValues::defaults(FLAGS);
+        let mut values = FlagValues::default();
         COMPLETE.iter().chain(&[(name, value)]).for_each(|(name, value)| values.set(name, *value));
-        Settings::from_flags(&values)
+        Settings::from_flags(
+            &Flags::from(&values),
+            values.text("jwt_secret_key").filter(|key| !key.is_empty()),
+        )
     }
 
     #[test]
@@ -180,7 +172,7 @@ mod tests {
         for refused in ["http://login.example", "login.example", "http://localhost.example"] {
             assert!(with("oidc_issuer", refused).is_err(), "{refused}");
         }
-        assert!(Settings::from_flags(&FlagValues::defaults(FLAGS)).unwrap().is_none());
+        assert!(Settings::from_flags(&Flags::default(), None).unwrap().is_none());
     }
 
     #[test]

@@ -8,9 +8,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::header::{AUTHORIZATION, HOST};
 use http::{HeaderMap, StatusCode, Uri};
-use model::flags::FlagValues;
 use sdk::http::HttpClient;
-use security::access::{Grant, Grants, Path, Role};
+use security::access::{AccessRecord, Grant, Grants, Path, Role};
 use security::{GuardSettings, RequestGuard};
 use serde_json::{Value, json};
 use serving::Json;
@@ -20,12 +19,15 @@ use wire::query::Query;
 use crate::client::read;
 use crate::identity::Derived;
 use crate::messages::{Proof, TOKEN_PATH};
-use crate::{DevicePoll, FLAGS, Settings, SignInClient, SignedIn, routes};
+use crate::{DevicePoll, Flags, Settings, SignInClient, SignedIn, routes};
 
 fn start(router: Router) -> SocketAddr {
     let listener = listen(Ipv4Addr::LOCALHOST.into(), 0).unwrap();
     let address = listener.local_addr().unwrap();
-    let settings = GuardSettings::from_flags(&FlagValues::default(), "credentials", &[]).unwrap();
+    let flags = serving::HttpFlags::default();
+    let settings =
+        GuardSettings::of_one_realm(&flags.http_credentials, None, "sso", [127, 0, 0, 1].into(), None)
+            .unwrap();
     let guard = Arc::new(RequestGuard::load(&settings).unwrap());
     let handler = move |request, connection: ConnectionHandle| {
         let router = router.clone();
@@ -80,18 +82,19 @@ async fn a_person_with_many_groups_signs_in_at_a_strict_provider() {
     let _ = rustls::crypto::ring::default_provider().install_default();
     let secret = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&secret, "0123456789abcdef".repeat(4)).unwrap();
-    let mut values = FlagValues::defaults(FLAGS);
-    values.set("oidc_issuer", format!("http://{}", start(Router::new().fallback(provider))));
-    values.set("oidc_client_id", "web");
-    values.set("oidc_device_client_id", "cli");
-    values.set("oidc_allow", "group:group-7");
-    for flag in ["oidc_client_secret_file", "jwt_secret_key"] {
-        values.set(flag, secret.path().to_str().unwrap());
-    }
+    let mut flags = Flags::default();
+    flags.oidc_issuer.set(format!("http://{}", start(Router::new().fallback(provider))));
+    flags.oidc_client_id.set("web");
+    flags.oidc_device_client_id.set("cli");
+    flags.oidc_allow.set("group:group-7");
+    flags.oidc_client_secret_file.set(secret.path().display());
     let grant = Grant { who: "team:group-400".parse().unwrap(), role: Role::View, path: Path::of("/") };
-    let grants = Arc::new(Grants { rows: vec![grant], ..Grants::default() });
-    let master =
-        start(routes(Settings::from_flags(&values).unwrap().unwrap()).unwrap().layer(Extension(grants)));
+    let grants = Arc::new(AccessRecord::without_policies(Grants { rows: vec![grant], ..Grants::default() }));
+    let master = start(
+        routes(Settings::from_flags(&flags, secret.path().to_str()).unwrap().unwrap())
+            .unwrap()
+            .layer(Extension(grants)),
+    );
     let client = SignInClient::new(&HttpClient::new(), master.to_string().parse().unwrap());
 
     let proof = Proof::Code { code: "c".to_owned(), verifier: "v".to_owned(), redirect_uri: String::new() };

@@ -71,12 +71,12 @@ impl Allocator {
             return Obstacle::NothingFree;
         };
         let allowance = self.roles.allowance(row.role, &self.agents.available).scalars;
-        let refusal = match self.select((agent, member), &allowance, now) {
+        let refusal = match self.select(agent, member, &allowance, now) {
             Ok(selection) => return Obstacle::None(selection.exclusive.into_owned()),
             Err(refusal) => refusal,
         };
         // Quota is the obstacle if there would be an offer without it.
-        let refusal = match self.select((agent, member), &Quantities::unlimited(), now) {
+        let refusal = match self.select(agent, member, &Quantities::unlimited(), now) {
             Ok(_) => return self.quota_obstacle(agent, member, &allowance),
             Err(Refusal::Declined(_)) if refusal == Refusal::TooLittle => {
                 return self.quota_obstacle(agent, member, &allowance);

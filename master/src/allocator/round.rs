@@ -304,7 +304,7 @@ impl Round<'_> {
         if members.len() > 1 {
             for member in members {
                 let allowance = allowance(self, *member);
-                if self.allocator.select((self.agent, *member), &allowance.scalars, self.now).is_ok() {
+                if self.allocator.select(self.agent, *member, &allowance.scalars, self.now).is_ok() {
                     let path = self.allocator.roles.path_of_member(*member);
                     sorted.push((!self.has_claim(&allowance), path, *member));
                 }
@@ -334,7 +334,7 @@ impl Round<'_> {
 
     /// Grants a member all that it may have of the agent. Returns whether that is anything.
     fn ask(&mut self, member: MemberId, allowance: &Allowance) -> bool {
-        let selected = self.allocator.select((self.agent, member), &allowance.scalars, self.now);
+        let selected = self.allocator.select(self.agent, member, &allowance.scalars, self.now);
         let Ok(Selection { exclusive, shared, scalars }) = selected else { return false };
         let row = &self.allocator.roles.members[member];
         let team = row.requirements.as_ref().and_then(|requirements| requirements.team.clone());

@@ -40,7 +40,8 @@ impl Allocator {
     /// Selects the reservations of a member's role and its parents, and unreserved resources up to `allowance`.
     pub(super) fn select(
         &self,
-        (agent, member): (AgentSlot, MemberId),
+        agent: AgentSlot,
+        member: MemberId,
         allowance: &Quantities,
         now: Timestamp,
     ) -> Result<Selection<'_>, Refusal> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 use http::{Method, Request, Response, StatusCode};
 use security::Caller;
 use security::access::{
-    Action, Change, Decision, Grant, Grants, Object, Path, PathPolicy, Policy, Role, Subject, TokenScope,
-    Who, allows,
+    AccessChange, AccessPolicy, AccessRecord, Action, Decision, Grant, Grants, Object, Path, PathPolicy,
+    Role, Subject, TokenScope, Who, allows,
 };
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -103,12 +103,12 @@ async fn read<T: DeserializeOwned>(
         .map_err(|why| bad_request(format!("Expecting JSON such as {example}: {why}")))
 }
 
-async fn apply(api: &Api, change: Change, force: bool, caller: &Caller) -> Result<(), ErrorResponse> {
+async fn apply(api: &Api, change: AccessChange, force: bool, caller: &Caller) -> Result<(), ErrorResponse> {
     serving::audit::set_target([match &change {
-        Change::Grant(grant) => format!("grant {grant}"),
-        Change::Revoke { who, path } => format!("revoke {who} {path}"),
-        Change::Team { name, add, remove } => format!("team {name}: add {add:?}, remove {remove:?}"),
-        Change::Policy { path, policy } => format!("policy {path}: {}", json!(policy)),
+        AccessChange::Grant(grant) => format!("grant {grant}"),
+        AccessChange::Revoke { who, path } => format!("revoke {who} {path}"),
+        AccessChange::Team { name, add, remove } => format!("team {name}: add {add:?}, remove {remove:?}"),
+        AccessChange::Policy { path, policy } => format!("policy {path}: {}", json!(policy)),
     }]);
     let request = GrantsRequest { change, logins: api.guard.authenticator().principals(), force };
     operator::operate(api, OperatorAction::Grants(request.into()), caller.clone()).await.map(drop)
@@ -128,11 +128,13 @@ async fn wait_for_change(api: &Api, version: &str, connection: &ConnectionHandle
 
 /// All grants, for a server that keeps a copy. While they restrict nothing it needs no login, and gets only that fact
 /// and the workload policies.
-fn copy(api: &Api, caller: &Caller) -> Result<Grants, ErrorResponse> {
+fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
     let policy = api.policy();
     if caller.principal.is_none() && policy.grants.is_open() {
-        let policies = policy.grants.policies.clone();
-        return Ok(Grants { version: policy.grants.version, policies, ..Grants::default() });
+        let grants = Grants { version: policy.grants.version, ..Grants::default() };
+        let mut open = AccessRecord::without_policies(grants);
+        open.policies.clone_from(&policy.grants.policies);
+        return Ok(open);
     }
     let allowed = policy.require(&caller.subject(), Action::ViewGrants, &Object::cluster());
     allowed.map_err(|denied| refusals::refusal(&api.guard, &denied, READONLY))?;
@@ -140,13 +142,14 @@ fn copy(api: &Api, caller: &Caller) -> Result<Grants, ErrorResponse> {
 }
 
 /// The grants at the paths that a client may view, with their teams, and the workload policies that apply there.
-fn visible(policy: &Policy, caller: &Caller) -> Grants {
+fn visible(policy: &AccessPolicy, caller: &Caller) -> AccessRecord {
     let rights = policy.rights(caller.subject());
     let mut grants = (*policy.grants).clone();
     if !rights.may(Action::ViewGrants, &Object::cluster()) {
-        grants.rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
-        let holders: BTreeSet<&Who> = grants.rows.iter().map(|row| &row.who).collect();
-        grants.teams.retain(|name, _| holders.contains(&Who::Team(name.clone())));
+        let Grants { rows, teams, .. } = &mut grants.grants;
+        rows.retain(|row| rights.may(Action::ViewGrants, &Object::at(row.path.clone())));
+        let holders: BTreeSet<&Who> = rows.iter().map(|row| &row.who).collect();
+        teams.retain(|name, _| holders.contains(&Who::Team(name.clone())));
         let own = rights.roles();
         let inherited: BTreeSet<&Path> =
             own.iter().filter_map(|(_, at)| Some(policy.grants.restrictions_at(at)?.path)).collect();
@@ -158,7 +161,7 @@ fn visible(policy: &Policy, caller: &Caller) -> Grants {
 }
 
 /// The name and roles of the client, the workload policy at the path in the query, and the decision about its action.
-fn may(policy: &Policy, caller: &Caller, query: &Query) -> Result<Value, ErrorResponse> {
+fn may(policy: &AccessPolicy, caller: &Caller, query: &Query) -> Result<Value, ErrorResponse> {
     let own = caller.subject();
     let mut answer = json!({ "name": own.name, "roles": policy.rights(own.clone()).roles() });
     let path = Path::parse(query.get("path").unwrap_or("/")).map_err(bad_request)?;
@@ -264,6 +267,6 @@ async fn make_token(
         return Err(ErrorResponse::new(StatusCode::FORBIDDEN, &why));
     }
     let (token, name) = (key.issue(name, &scope, now + valid_seconds), name.clone());
-    apply(api, Change::Grant(Grant { who, role, path }), false, caller).await?;
+    apply(api, AccessChange::Grant(Grant { who, role, path }), false, caller).await?;
     Ok(json!({ "name": name, "token": token, "expires": now + valid_seconds }))
 }

@@ -58,7 +58,8 @@ pub fn may_change(path: &str) -> bool {
 pub async fn handle(
     api: &Api,
     request: Request<RequestBody>,
-    (may_write, caller): (bool, Caller),
+    may_write: bool,
+    caller: Caller,
     connection: &ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
     api.need_leader(request.uri())?;
@@ -80,7 +81,7 @@ pub async fn handle(
     (*request.method_mut(), *request.uri_mut()) = (head.method, uri);
     *request.headers_mut() = filter_headers(REQUEST_HEADERS, &head.headers);
     request.headers_mut().insert(HOST, HeaderValue::from_static(HOST_NAME));
-    let sent = api.tunnels.send(&api.handle, (agent, rights), request, connection).await;
+    let sent = api.tunnels.send(&api.handle, agent, rights, request, connection).await;
     let (head, body) = sent.map_err(|why| tunnel_error(&id, why))?.into_parts();
     let mut response = Response::new(Body::new(body));
     *response.status_mut() = head.status;

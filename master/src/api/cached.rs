@@ -31,7 +31,8 @@ impl Api {
     /// Answers a request from the cache. Otherwise `write` fills an empty buffer, and returns it with its content type.
     pub(super) async fn respond_cached(
         &self,
-        (request, headers): (CachedRequest, &HeaderMap),
+        request: CachedRequest,
+        headers: &HeaderMap,
         caller: Caller,
         write: impl FnOnce(&ServerInfo, &ClientView<'_>, Vec<u8>) -> (&'static str, Vec<u8>) + Send + 'static,
     ) -> Result<Response<Body>, ErrorResponse> {

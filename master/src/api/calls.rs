@@ -6,10 +6,10 @@ use std::time::Duration;
 use model::{AgentId, FrameworkId, OfferId};
 use wire::v1;
 use wire::v1::allocator::inverse_offer_status::Status;
+use wire::v1::scheduler::Call;
 use wire::v1::scheduler::call::{self, Type};
-use wire::v1::scheduler::{Call, OfferConstraints};
 
-use crate::logic::SchedulerAction;
+use crate::logic::{SchedulerAction, Subscription};
 
 /// A call that was validated as far as possible without the state.
 #[derive(Debug)]
@@ -18,15 +18,6 @@ pub enum ParsedCall {
     Subscribe(Box<Subscription>),
     /// Any other call.
     Act { framework: FrameworkId, action: SchedulerAction },
-}
-
-/// Contents of a SUBSCRIBE call.
-#[derive(Debug)]
-pub struct Subscription {
-    pub info: Box<v1::FrameworkInfo>,
-    /// Roles for which the framework wants no offers for now.
-    pub suppressed_roles: Vec<String>,
-    pub constraints: Option<Box<OfferConstraints>>,
 }
 
 /// Parses and validates a call. Errors are texts for status 400.
@@ -50,11 +41,12 @@ fn update_framework(framework: FrameworkId, call: Call) -> Result<ParsedCall, St
         return Err("'framework_id' differs from 'update_framework.framework_info.id'".to_owned());
     }
     let constraints = update.offer_constraints.map(Box::new);
-    let (info, suppressed_roles) = (Box::new(update.framework_info), update.suppressed_roles);
-    Ok(ParsedCall::Act {
-        framework,
-        action: SchedulerAction::UpdateFramework { info, suppressed_roles, constraints },
-    })
+    let request = Subscription {
+        info: update.framework_info.into(),
+        suppressed_roles: update.suppressed_roles,
+        constraints,
+    };
+    Ok(ParsedCall::Act { framework, action: SchedulerAction::UpdateFramework(request) })
 }
 
 fn missing(field: &str) -> String {

@@ -3,7 +3,7 @@
 
 use http::{Method, Uri};
 use security::Caller;
-use security::access::{Action, Check, Policy};
+use security::access::{AccessPolicy, Action, Check};
 use serving::refusals::{self, METRICS_ENDPOINT};
 use wire::v1::master::call::Type;
 use wire::v1::offer::operation;
@@ -65,7 +65,8 @@ impl Route {
             Route::Secrets => {
                 by_method(Check::Filter(&[Action::ListSecrets]), Check::Objects(&[Action::ChangeSecret]))
             }
-            Route::AcmeChallenges => Check::Gate(&[Action::ShareChallenges]),
+            // The action stands for its role: edit for the whole cluster.
+            Route::AcmeChallenges => Check::Gate(&[Action::ChangeNetworks]),
             Route::Ingress => Check::Gate(&[Action::ViewServers]),
             Route::VirtualAddresses => TASKS,
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
@@ -129,7 +130,7 @@ fn call_check(kind: Type) -> Check {
 
 impl Api {
     /// The current policy.
-    pub(super) fn policy(&self) -> Policy {
+    pub(super) fn policy(&self) -> AccessPolicy {
         self.handle.policy().borrow().clone()
     }
 
@@ -137,7 +138,8 @@ impl Api {
     pub(super) async fn check_route(
         &self,
         route: Route,
-        (method, uri): (&Method, &Uri),
+        method: &Method,
+        uri: &Uri,
         caller: &Caller,
     ) -> Result<(), ErrorResponse> {
         let check = route.check(method, uri);

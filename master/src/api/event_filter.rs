@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{FrameworkId, TaskId};
+use model::FrameworkId;
 use security::access::Rights;
 use wire::v1::master::Event;
 use wire::v1::master::response::get_frameworks;
 
 use super::events::message;
-use crate::logic::{Framework, OperatorEvent};
+use crate::logic::{Framework, OperatorEvent, TaskKey};
 use crate::view::{View, Visibility};
 
 /// What one subscriber has been shown so far.
@@ -20,7 +20,7 @@ pub struct EventFilter {
     frameworks: BTreeMap<FrameworkId, Arc<Framework>>,
     shown_frameworks: BTreeSet<FrameworkId>,
     /// Shown tasks that have not ended.
-    shown_tasks: BTreeSet<(FrameworkId, TaskId)>,
+    shown_tasks: BTreeSet<TaskKey>,
 }
 
 impl EventFilter {
@@ -48,11 +48,14 @@ impl EventFilter {
             OperatorEvent::AgentAdded(agent) | OperatorEvent::AgentChanged(agent) => {
                 vec![message(&OperatorEvent::AgentAdded(visible.agent_row(agent)), None)]
             }
-            OperatorEvent::EndpointRemoved(framework, task) => {
-                self.shown_tasks.remove(&(framework.clone(), task.clone())).then(whole).into_iter().collect()
-            }
+            OperatorEvent::EndpointRemoved(framework, task) => self
+                .shown_tasks
+                .remove(&TaskKey::new(framework, task.clone()))
+                .then(whole)
+                .into_iter()
+                .collect(),
             OperatorEvent::TaskAdded(task) | OperatorEvent::EndpointChanged(task, ..) => {
-                let key = (task.framework.clone(), task.id.clone());
+                let key = task.key();
                 let Some(row) = self.frameworks.get(&task.framework).filter(|row| visible.task(row, task))
                 else {
                     self.shown_tasks.remove(&key);
@@ -65,8 +68,8 @@ impl EventFilter {
                 first.into_iter().chain([whole()]).collect()
             }
             OperatorEvent::TaskUpdated { framework, state, status } => {
-                let (key, shown) =
-                    ((framework.clone(), TaskId::from(&status.task_id)), &mut self.shown_tasks);
+                let key = TaskKey::new(framework, &status.task_id);
+                let shown = &mut self.shown_tasks;
                 let is_shown = if state.is_terminal() { shown.remove(&key) } else { shown.contains(&key) };
                 is_shown.then(whole).into_iter().collect()
             }
@@ -88,7 +91,7 @@ impl EventFilter {
             }
             OperatorEvent::FrameworkRemoved(row) => {
                 self.frameworks.remove(&row.id);
-                self.shown_tasks.retain(|(framework, _)| *framework != row.id);
+                self.shown_tasks.retain(|key| key.framework != row.id);
                 let removed =
                     || message(&OperatorEvent::FrameworkRemoved(visible.framework_row(row).into()), None);
                 self.shown_frameworks.remove(&row.id).then(removed).into_iter().collect()

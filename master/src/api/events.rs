@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use bytes::Bytes;
 use futures_util::Stream;
 use security::Caller;
-use security::access::{Policy, Rights};
+use security::access::{AccessPolicy, Rights};
 use serving::large_body::{BudgetPermit, LargeBody, ResponseBudget};
 use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
@@ -43,7 +43,7 @@ pub struct OperatorEventStream {
     caller: Caller,
     connection: ConnectionHandle,
     first: InitialState,
-    policy: watch::Receiver<Policy>,
+    policy: watch::Receiver<AccessPolicy>,
     /// The client's rights when it subscribed.
     rights: Arc<Rights>,
     /// None if the client sees everything.
@@ -101,7 +101,8 @@ impl OperatorEventStream {
         api: &Api,
         items: StreamReceiver<OperatorStreamItem>,
         media: ContentType,
-        (caller, connection): (Caller, ConnectionHandle),
+        caller: Caller,
+        connection: ConnectionHandle,
     ) -> OperatorEventStream {
         let (about, encoders, states) = (api.about.clone(), api.encoders.clone(), api.states.clone());
         let (first, mut policy) = (InitialState::Idle, api.handle.policy().subscribe());

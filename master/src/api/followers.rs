@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use security::Caller;
-use security::access::Policy;
+use security::access::AccessPolicy;
 use serde_json::{Value, json};
 
 /// Maximum number of principals that are recorded.
@@ -21,7 +21,7 @@ pub struct Followers {
 
 impl Followers {
     /// Records a follower. One without credentials counts as long as the result is kept.
-    pub fn record(&self, policy: &Policy, caller: &Caller) -> Option<Arc<()>> {
+    pub fn record(&self, policy: &AccessPolicy, caller: &Caller) -> Option<Arc<()>> {
         let Some(name) = &caller.principal else { return Some(self.anonymous.clone()) };
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         // A client with a limited token must not gain a role.

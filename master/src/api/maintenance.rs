@@ -150,7 +150,7 @@ pub fn schedule(view: &ClientView<'_>) -> v1::maintenance::Schedule {
     if !view.may(Action::GetMaintenanceSchedule) {
         return v1::maintenance::Schedule::default();
     }
-    view.maintenance.schedule.to_wire()
+    view.schedule.to_wire()
 }
 
 /// The scheduled machines, with the last answer of each framework to an inverse offer for one of their agents.
@@ -158,10 +158,10 @@ pub fn status(view: &ClientView<'_>) -> ClusterStatus {
     if !view.may(Action::GetMaintenanceStatus) {
         return ClusterStatus::default();
     }
-    let schedule = &view.maintenance.schedule;
+    let schedule = &view.schedule;
     let name = |id: &v1::MachineId| (id.hostname.clone(), id.ip.clone());
     let mut answers: BTreeMap<_, BTreeMap<&FrameworkId, (Status, Timestamp)>> = BTreeMap::new();
-    for ((framework, agent), row) in view.maintenance.inverse_offers.iter() {
+    for ((framework, agent), row) in view.inverse_offers.iter() {
         let machine = view.agents.get(agent).and_then(|agent| schedule.machine_of(&agent.facts));
         if let Some((machine, answer)) =
             machine.zip(row.answer).filter(|_| view.frameworks.contains(framework))
@@ -196,7 +196,7 @@ pub fn inverse_offer(offer: &InverseOffer) -> v1::InverseOffer {
 
 /// The outstanding inverse offers of a framework.
 pub fn inverse_offers_of(framework: &Framework, view: &View) -> Vec<v1::InverseOffer> {
-    let all = view.maintenance.inverse_offers.range((framework.id.clone(), AgentId::from(""))..);
+    let all = view.inverse_offers.range((framework.id.clone(), AgentId::from(""))..);
     let own = all.take_while(|(key, _)| key.0 == framework.id);
     own.filter_map(|(_, row)| row.held_by(framework)).map(inverse_offer).collect()
 }

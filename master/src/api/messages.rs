@@ -110,7 +110,7 @@ pub fn agent(agent: &Agent) -> get_agents::Agent {
     let drain = agent.drain();
     get_agents::Agent {
         agent_info: facts.info.clone(),
-        active: agent.active,
+        active: agent.is_active(),
         deactivated: Some(agent.deactivation.is_some()),
         drain_info: drain.map(|drain| drain.to_wire()),
         estimated_drain_start_time: drain.map(|drain| time_info(drain.since)),
@@ -132,8 +132,7 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
     let offers = index.offers(&framework.id).iter().filter_map(|out| {
         let agent = view.agents.get(&out.agent)?;
         let executors = executor_ids(&view.executors, &out.framework, &out.agent);
-        let unavailability =
-            view.maintenance.schedule.machine_of(&agent.facts).map(|machine| machine.unavailability);
+        let unavailability = view.schedule.machine_of(&agent.facts).map(|machine| machine.unavailability);
         Some(v1::Offer { unavailability, ..offer(out, &agent.facts, &executors, shape) })
     });
     let mut framework_info = (*framework.info).clone();
@@ -160,11 +159,11 @@ pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_f
 }
 
 /// Builds an executor of GET_EXECUTORS.
-pub fn executor((_, agent, _): &ExecutorKey, executor: &Executor) -> get_executors::Executor {
+pub fn executor(key: &ExecutorKey, executor: &Executor) -> get_executors::Executor {
     let resources = executor.resources.to_wire();
     get_executors::Executor {
         executor_info: v1::ExecutorInfo { resources, ..(*executor.info).clone() },
-        agent_id: agent.into(),
+        agent_id: (&key.agent).into(),
     }
 }
 

@@ -199,7 +199,7 @@ impl Api {
         connection: ConnectionHandle,
     ) -> Result<Response<Body>, ErrorResponse> {
         if let Ok(route) = found {
-            self.check_route(route, (request.method(), request.uri()), &caller).await?;
+            self.check_route(route, request.method(), request.uri(), &caller).await?;
         }
         match found {
             Ok(Route::Access(page)) => {
@@ -212,10 +212,10 @@ impl Api {
             Ok(Route::Agent { may_write }) => {
                 // The agent records the request, since it knows whether the call changes something.
                 serving::audit::set_is_change(false);
-                Box::pin(agent_proxy::handle(self, request, (may_write, caller), &connection)).await
+                Box::pin(agent_proxy::handle(self, request, may_write, caller, &connection)).await
             }
             Ok(Route::Legacy(page)) => {
-                legacy::page(self, page, (request.uri(), request.headers()), caller).await
+                legacy::page(self, page, request.uri(), request.headers(), caller).await
             }
             Ok(Route::Maintenance(page)) => maintenance::handle(self, page, request, caller).await,
             Ok(Route::Audit) => self.audit.page(&query_of(request.uri())).await,

@@ -56,13 +56,13 @@ pub async fn handle(
         Type::UpdateQuota | Type::SetQuota | Type::RemoveQuota | Type::UpdateWeights => {
             operate(api, super::quota::action(kind, call), caller).await
         }
-        Type::Subscribe => subscribe(api, (media, &query), caller, connection).await,
+        Type::Subscribe => subscribe(api, media, &query, caller, connection).await,
         Type::Unknown => Err(not_implemented()),
         Type::GetState | Type::GetAgents | Type::GetFrameworks | Type::GetTasks | Type::GetRoles => {
             let work = move |about: &ServerInfo, view: &ClientView<'_>, out| {
-                (media.content_type(), large_response((kind, media), about, view, out))
+                (media.content_type(), large_response(kind, media, about, view, out))
             };
-            api.respond_cached((CachedRequest::Call(kind, media), &headers), caller, work).await
+            api.respond_cached(CachedRequest::Call(kind, media), &headers, caller, work).await
         }
         kind => {
             let work = move |about: &ServerInfo, view: &ClientView<'_>| match response_to(kind, about, view) {
@@ -77,14 +77,15 @@ pub async fn handle(
 /// Handles SUBSCRIBE. Mesos: the stream has the Content-Type of its records, and no stream id.
 async fn subscribe(
     api: &Api,
-    (media, query): (ContentType, &Query),
+    media: ContentType,
+    query: &Query,
     caller: Caller,
     connection: ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
     let items = api.handle.watch(connection.clone(), caller.clone()).await.map_err(stopped)?;
     let is_set = |name: &str| query.get(name) == Some("true");
     let follower = is_set("endpoints").then(|| api.followers.record(&api.policy(), &caller)).flatten();
-    let mut stream = OperatorEventStream::new(api, items, media, (caller, connection));
+    let mut stream = OperatorEventStream::new(api, items, media, caller, connection);
     stream.follower = follower;
     stream.extensions =
         StreamExtensions { lost_agents: is_set("lost_agents"), endpoints: is_set("endpoints") };
@@ -156,7 +157,8 @@ pub async fn operate(
 
 /// Encodes the response of a call that lists a table. `out` is an empty buffer.
 fn large_response(
-    (kind, media): (Type, ContentType),
+    kind: Type,
+    media: ContentType,
     about: &ServerInfo,
     view: &ClientView<'_>,
     mut out: Vec<u8>,

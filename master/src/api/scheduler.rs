@@ -13,11 +13,11 @@ use wire::v1::scheduler::Call;
 use wire::v1::scheduler::call::Type;
 
 use super::audit::{SubscriptionAudit, begin_scheduler_call};
-use super::calls::{self, ParsedCall, Subscription};
+use super::calls::{self, ParsedCall};
 use super::stream::SchedulerEventStream;
 use super::{Api, Body, ErrorResponse, bad_request, call_error, empty, need_post, stopped};
 use crate::leader_readiness;
-use crate::logic::{CallError, Event, SchedulerAction, SchedulerEvent};
+use crate::logic::{CallError, Event, SchedulerAction, SchedulerEvent, Subscription};
 use crate::service::{StreamReceiver, uuid};
 
 /// Header with the id of the subscription that a call belongs to.
@@ -40,10 +40,10 @@ pub async fn handle(
     match calls::parse_call(call).map_err(|why| invalid(&why))? {
         ParsedCall::Subscribe(mut subscription) => {
             check_principal(caller.principal.clone(), &mut subscription.info)?;
-            subscribe(api, &headers, (caller, connection), *subscription, revocation).await
+            subscribe(api, &headers, caller, connection, *subscription, revocation).await
         }
         ParsedCall::Act { framework, mut action } => {
-            if let SchedulerAction::UpdateFramework { info, .. } = &mut action {
+            if let SchedulerAction::UpdateFramework(Subscription { info, .. }) = &mut action {
                 check_principal(caller.principal.clone(), info)?;
             }
             // Mesos validates Accept for SUBSCRIBE and for this call, although the response has no body.
@@ -89,15 +89,14 @@ pub(super) async fn act(
 /// Passes a subscription to the logic, and returns its stream id and events. Those from libmesos take this way, too.
 pub(super) async fn open_stream(
     api: &Api,
-    (caller, connection): (Caller, ConnectionHandle),
+    caller: Caller,
+    connection: ConnectionHandle,
     subscription: Subscription,
 ) -> Result<(String, StreamReceiver<SchedulerEvent>), ErrorResponse> {
     let token =
         uuid().map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why.to_string()))?;
-    let Subscription { info, suppressed_roles, constraints } = subscription;
     let stream_token = token.as_str().into();
-    let subscribe =
-        |stream| Event::Subscribe { stream, stream_token, caller, info, suppressed_roles, constraints };
+    let subscribe = |stream| Event::Subscribe { stream, stream_token, caller, subscription };
     Ok((token, api.handle.stream(connection, subscribe).await.map_err(stopped)?))
 }
 
@@ -138,7 +137,8 @@ fn stream_id(headers: &HeaderMap) -> Option<String> {
 async fn subscribe(
     api: &Api,
     headers: &HeaderMap,
-    (caller, connection): (Caller, ConnectionHandle),
+    caller: Caller,
+    connection: ConnectionHandle,
     subscription: Subscription,
     revocation: Revocation,
 ) -> Result<Response<Body>, ErrorResponse> {
@@ -148,7 +148,7 @@ async fn subscribe(
         return Err(bad_request("Subscribe calls should not include the 'Mesos-Stream-Id' header"));
     }
     let audit = SubscriptionAudit::new(&api.audit, &caller, &subscription.info);
-    let (token, mut events) = open_stream(api, (caller, connection), subscription).await?;
+    let (token, mut events) = open_stream(api, caller, connection, subscription).await?;
     events.revocation = revocation;
     let header = HeaderValue::try_from(token).expect("a UUID is a header value");
     let stream = SchedulerEventStream::new(events, media, api.about.clone(), audit);

@@ -207,9 +207,9 @@ mod tests {
         let rows = [bare, row(10), row(20_000), row(3_000_000)];
         let mut view = View::default();
         for row in &rows {
-            view.tasks.insert((row.framework.clone(), row.id.clone()), row.clone());
+            view.tasks.insert(row.key(), row.clone());
         }
-        view.unreachable_tasks.insert(("f".into(), "lost".into()), row(2));
+        view.unreachable_tasks.insert(crate::logic::TaskKey::new(&"f".into(), "lost"), row(2));
         let listed = response::GetTasks {
             tasks: rows.iter().map(messages::task).collect(),
             unreachable_tasks: vec![messages::task(&row(2))],

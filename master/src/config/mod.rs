@@ -4,22 +4,26 @@ mod sharing;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use coordination::{BadUrl, ZooKeeperUrl};
 use model::MasterId;
-use model::flags::{BadFlag, FlagValues, invalid_flag, refuse_all, unsupported};
+use model::flags::{
+    BadFlag, FlagGroup as _, FlagValue, FlagValues, Setting, invalid_flag, refuse_all, unsupported,
+};
 use model::networks::Subnet;
 use security::access::Acls;
-use security::{GuardSettings, TlsSettings};
+use security::{GuardFlags, GuardSettings, TlsSettings};
 use serving::Pages;
-use serving::address::{hostname_flag, ip_flag, listen_ip};
+use serving::address::{hostname_flag, listen_ip};
 use serving::audit::AuditSettings;
 use serving::client_limits::{Rate, rate_from_flags};
 use serving::server::ServerLimits;
 
+use crate::flags::{Flags, UnsupportedFlags, UnsupportedSwitches};
 use crate::logic::{Settings, check_subnet};
 use crate::rate_limits::RateLimits;
 use crate::service::{LINK_LIMITS, Limits, STREAM_LIMITS, WATCH_LIMITS, server_limits};
@@ -30,16 +34,6 @@ pub const READONLY: &str = "mesos-master-readonly";
 pub const READWRITE: &str = "mesos-master-readwrite";
 /// Mesos' realm of schedulers.
 pub const SCHEDULER: &str = "mesos-master-scheduler";
-
-const REALMS: &[(&str, &str)] = &[
-    ("authenticate_http_readonly", READONLY),
-    ("authenticate_http_readwrite", READWRITE),
-    ("authenticate_http_frameworks", SCHEDULER),
-];
-
-/// Flags that protect or change a Mesos cluster and are refused with any value.
-const REFUSED_SETTINGS: &[&str] =
-    &["whitelist", "modules", "modules_dir", "hooks", "master_contender", "master_detector"];
 
 /// Storage of the registry.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -129,42 +123,54 @@ pub struct Config {
 }
 
 impl Config {
-    /// Parses and validates the flags of [`crate::flags::FLAGS`]. An error names the invalid flag and a valid value.
+    /// Parses and validates the flags of [`Flags`]. An error names the invalid flag and a valid value.
     pub fn from_flags(values: &FlagValues) -> Result<Config, BadFlag> {
         let refuse =
             |name: &str, value: &str| invalid_flag(name, value, "not supported yet; leave the flag out");
-        refuse_all(unsupported(values, &["registry_strict"], REFUSED_SETTINGS, refuse)?)?;
-        warn_of_gaps(values)?;
-        let zk = zookeeper_url(values)?;
+        refuse_all(unsupported(
+            values,
+            &[UnsupportedSwitches::table(), UnsupportedFlags::table()].concat(),
+            refuse,
+        )?)?;
+        let flags = &Flags::from(values);
+        warn_of_gaps(flags)?;
+        let tls = flags.tls.settings()?;
+        let guard = guard(flags)?;
+        let authenticate_agents = authenticate_agents(flags, &guard)?;
+        let is_guarded = is_guarded(tls.as_ref(), &guard, authenticate_agents);
+        let ip = listen_ip(&flags.ip, &flags.insecure, is_guarded, "run programs on every agent")?;
+        let advertise_ip = flags.advertise_ip.get()?;
+        let zk = zookeeper_url(flags, advertise_ip.unwrap_or(ip))?;
+        let work_dir = flags.work_dir.path();
         Ok(Config {
             raise_loop_priority: None,
             console: None,
-            ip: address(values)?,
-            port: number(values, "port", 5050)?,
-            advertise_ip: advertise_ip(values)?,
-            advertise_port: values.number("advertise_port")?,
-            hostname: hostname_flag(values, "m1.example.com")?,
-            hostname_lookup: values.bool("hostname_lookup")?,
-            tls: TlsSettings::from_flags(values)?,
-            guard: guard(values)?,
-            audit: AuditSettings::from_flags(values, "master")?,
-            http_rate_limit: rate_from_flags(values)?,
-            rate_limits: RateLimits::from_flags(values)?,
-            acls: Acls::from_flags(values)?,
-            libmesos: libmesos(values)?,
-            authenticate_agents: authenticate_agents(values)?,
-            agent_credentials: values.non_empty("agent_credentials").map(PathBuf::from),
-            registry: registry(values, zk.is_some())?,
-            secrets_key_file: secrets_key_file(values),
-            names_secrets_key: values.non_empty("secrets_key_file").is_some(),
+            ip,
+            port: flags.port.get()?,
+            advertise_ip,
+            advertise_port: flags.advertise_port.get()?,
+            hostname: hostname_flag(&flags.hostname, "m1.example.com")?,
+            hostname_lookup: flags.hostname_lookup.get()?,
+            tls,
+            guard,
+            audit: AuditSettings::from_flags(&flags.audit, work_dir.as_deref(), "master")?,
+            http_rate_limit: rate_from_flags(&flags.rate_limit)?,
+            rate_limits: RateLimits::from_flags(flags)?,
+            acls: Acls::load(flags.acls.non_empty())?,
+            libmesos: libmesos(flags)?,
+            authenticate_agents,
+            agent_credentials: flags.agent_credentials.path(),
+            registry: registry(flags, zk.is_some())?,
+            secrets_key_file: flags.secrets_key_file.path().or_else(|| Some(work_dir?.join("secrets.key"))),
+            names_secrets_key: flags.secrets_key_file.non_empty().is_some(),
             zk: zk.clone(),
-            zk_session_timeout: between(values, "zk_session_timeout", 10, 1, 3600)?,
-            registry_fetch_timeout: values.duration_or("registry_fetch_timeout", 60)?,
-            registry_store_timeout: values.duration_or("registry_store_timeout", 20)?,
-            cluster: values.text("cluster").map(str::to_owned),
-            settings: settings(values)?,
-            publish_per_framework_metrics: values.bool("publish_per_framework_metrics")?,
-            external_log_file: values.path("external_log_file"),
+            zk_session_timeout: between(&flags.zk_session_timeout, 1..=3600)?,
+            registry_fetch_timeout: flags.registry_fetch_timeout.get()?,
+            registry_store_timeout: flags.registry_store_timeout.get()?,
+            cluster: flags.cluster.get()?,
+            settings: settings(flags)?,
+            publish_per_framework_metrics: flags.publish_per_framework_metrics.get()?,
+            external_log_file: flags.external_log_file.get()?,
             watch_limits: WATCH_LIMITS,
             stream_limits: STREAM_LIMITS,
             link_limits: LINK_LIMITS,
@@ -174,41 +180,41 @@ impl Config {
     }
 }
 
-fn settings(values: &FlagValues) -> Result<Settings, BadFlag> {
+fn settings(flags: &Flags) -> Result<Settings, BadFlag> {
     Ok(Settings {
         master: MasterId::from(""),
         epoch: 0,
-        agent_ping_timeout: between(values, "agent_ping_timeout", 15, 1, 15 * 60)?,
-        max_agent_ping_timeouts: at_least_one(values, "max_agent_ping_timeouts", 5)?,
-        agent_reregister_timeout: between(values, "agent_reregister_timeout", 600, 600, u64::MAX)?,
-        allocation_interval: allocation_interval(values)?,
+        agent_ping_timeout: between(&flags.agent_ping_timeout, 1..=15 * 60)?,
+        max_agent_ping_timeouts: at_least_one(&flags.max_agent_ping_timeouts)?,
+        agent_reregister_timeout: between(&flags.agent_reregister_timeout, 600..=u64::MAX)?,
+        allocation_interval: allocation_interval(flags)?,
         heartbeat_interval: Duration::from_secs(15),
-        offer_timeout: offer_timeout(values)?,
-        sharing: sharing::from_flags(values)?.into(),
-        max_completed_frameworks: number(values, "max_completed_frameworks", 50)?,
-        max_completed_tasks: number(values, "max_completed_tasks_per_framework", 1000)?,
-        max_unreachable_tasks: number(values, "max_unreachable_tasks_per_framework", 1000)?,
-        root_submissions: values.bool("root_submissions")?,
-        domain: model::domain::from_flags(values)?,
-        require_agent_domain: values.bool("require_agent_domain")?,
-        agent_removal_interval: removal_interval(values)?,
-        recovery_agent_removal_limit: percentage(values, "recovery_agent_removal_limit", 1.0)?,
-        max_operator_subscribers: at_least_one(values, "max_operator_event_stream_subscribers", 1000)?,
-        registry_gc_interval: between(values, "registry_gc_interval", 15 * 60, 1, u64::MAX)?,
-        registry_max_agent_age: values.duration_or("registry_max_agent_age", 14 * 24 * 3600)?,
-        registry_max_agent_count: number(values, "registry_max_agent_count", 102_400)?,
-        virtual_addresses: virtual_addresses(values)?,
+        offer_timeout: offer_timeout(flags)?,
+        sharing: sharing::from_flags(flags)?.into(),
+        max_completed_frameworks: flags.max_completed_frameworks.get()?,
+        max_completed_tasks: flags.max_completed_tasks_per_framework.get()?,
+        max_unreachable_tasks: flags.max_unreachable_tasks_per_framework.get()?,
+        root_submissions: flags.root_submissions.get()?,
+        domain: flags.domain.parse(model::domain::parse)?,
+        require_agent_domain: flags.require_agent_domain.get()?,
+        agent_removal_interval: flags.agent_removal_rate_limit.parse(removal_interval)?,
+        recovery_agent_removal_limit: flags.recovery_agent_removal_limit.parse(percentage)?,
+        max_operator_subscribers: at_least_one(&flags.max_operator_event_stream_subscribers)?,
+        registry_gc_interval: between(&flags.registry_gc_interval, 1..=u64::MAX)?,
+        registry_max_agent_age: flags.registry_max_agent_age.get()?,
+        registry_max_agent_count: flags.registry_max_agent_count.get()?,
+        virtual_addresses: virtual_addresses(flags)?,
     })
 }
 
 /// Parses the range of virtual addresses; none if they are off.
-fn virtual_addresses(values: &FlagValues) -> Result<Option<Subnet>, BadFlag> {
-    let text = values.non_empty("virtual_addresses").unwrap_or("11.0.0.0/8");
+fn virtual_addresses(flags: &Flags) -> Result<Option<Subnet>, BadFlag> {
+    let text = flags.virtual_addresses.non_empty();
     if text == "none" {
         return Ok(None);
     }
     let subnet = text.parse::<Subnet>().and_then(|subnet| check_subnet(subnet).map(|()| subnet));
-    subnet.map(Some).map_err(|why| invalid_flag("virtual_addresses", text, &why))
+    subnet.map(Some).map_err(|why| flags.virtual_addresses.invalid(why))
 }
 
 /// The flags for display: with the actual registry backend, and without the password of `--zk`.
@@ -222,18 +228,13 @@ fn displayed_flags(values: &FlagValues, zk: Option<&ZooKeeperUrl>) -> Vec<(Strin
     all.into_iter().collect()
 }
 
-fn secrets_key_file(values: &FlagValues) -> Option<PathBuf> {
-    let path = |name| values.non_empty(name).map(PathBuf::from);
-    path("secrets_key_file").or_else(|| Some(path("work_dir")?.join("secrets.key")))
-}
-
 fn default_registry(ensemble: bool) -> &'static str {
     if ensemble { "zookeeper" } else { "file" }
 }
 
 /// Warns of flags that have less effect than an operator may expect.
-fn warn_of_gaps(values: &FlagValues) -> Result<(), BadFlag> {
-    if values.bool("authenticate_frameworks")? && !values.bool("authenticate_http_frameworks")? {
+fn warn_of_gaps(flags: &Flags) -> Result<(), BadFlag> {
+    if flags.authenticate_frameworks.get()? && !flags.authenticate_http_frameworks.get()? {
         tracing::warn!(
             "--authenticate_frameworks is only for schedulers on libmesos. Those on the HTTP API need no login until \
              --authenticate_http_frameworks is given"
@@ -243,45 +244,41 @@ fn warn_of_gaps(values: &FlagValues) -> Result<(), BadFlag> {
 }
 
 /// Parses the ZooKeeper URL. Refuses a loopback address of this master if other hosts would get it from there.
-fn zookeeper_url(values: &FlagValues) -> Result<Option<ZooKeeperUrl>, BadFlag> {
-    let Some(text) = values.non_empty("zk") else { return Ok(None) };
+fn zookeeper_url(flags: &Flags, published: IpAddr) -> Result<Option<ZooKeeperUrl>, BadFlag> {
+    let Some(text) = flags.zk.non_empty() else { return Ok(None) };
     // The text may contain a password, so errors don't show it.
-    let url: ZooKeeperUrl =
-        text.parse().map_err(|why: BadUrl| invalid_flag("zk", "zk://…", &why.to_string()))?;
-    let published = match advertise_ip(values)? {
-        Some(ip) => ip,
-        None => address(values)?,
-    };
+    let url: ZooKeeperUrl = text.parse().map_err(|why: BadUrl| flags.zk.invalid_value("zk://…", why))?;
     let checked = url.check_published(published, "master", "--ip or --advertise_ip");
-    checked.map_err(|why| invalid_flag("zk", &url.to_string(), &why))?;
+    checked.map_err(|why| flags.zk.invalid_value(&url.to_string(), why))?;
     Ok(Some(url))
 }
 
-fn address(values: &FlagValues) -> Result<IpAddr, BadFlag> {
-    listen_ip(values, is_guarded, "run programs on every agent")
-}
-
-fn advertise_ip(values: &FlagValues) -> Result<Option<IpAddr>, BadFlag> {
-    values.text("advertise_ip").map(|_| ip_flag(values, "advertise_ip")).transpose()
-}
-
 /// Whether agents, schedulers and operators must all authenticate.
-fn is_guarded(values: &FlagValues) -> Result<bool, BadFlag> {
-    let (tls, guard) = (TlsSettings::from_flags(values)?, guard(values)?);
-    if tls.as_ref().is_some_and(TlsSettings::is_client_cert_required) {
-        return Ok(true);
-    }
-    let agents = authenticate_agents(values)? || tls.is_some_and(|tls| tls.require_agent_cert);
-    Ok(agents && guard.protects(READWRITE) && guard.protects(SCHEDULER))
+fn is_guarded(tls: Option<&TlsSettings>, guard: &GuardSettings, authenticate_agents: bool) -> bool {
+    let agents = authenticate_agents || tls.is_some_and(|tls| tls.require_agent_cert);
+    tls.is_some_and(TlsSettings::is_client_cert_required)
+        || agents && guard.protects(READWRITE) && guard.protects(SCHEDULER)
 }
 
-fn guard(values: &FlagValues) -> Result<GuardSettings, BadFlag> {
-    GuardSettings::from_flags(values, "credentials", REALMS)
+fn guard(flags: &Flags) -> Result<GuardSettings, BadFlag> {
+    GuardSettings::from_flags(GuardFlags {
+        ip: flags.ip.get()?,
+        hostname: flags.hostname.text(),
+        credentials: &flags.credentials,
+        jwt_secret_key: flags.jwt_secret_key.path(),
+        firewall_rules: Some(&flags.firewall_rules),
+        realms: &[
+            (&flags.authenticate_http_readonly, READONLY),
+            (&flags.authenticate_http_readwrite, READWRITE),
+            (&flags.authenticate_http_frameworks, SCHEDULER),
+        ],
+    })
 }
 
-fn libmesos(values: &FlagValues) -> Result<Libmesos, BadFlag> {
-    let (is_enabled, needs_login) = (values.bool("libmesos")?, values.bool("authenticate_frameworks")?);
-    let credentials = values.non_empty("credentials").map(PathBuf::from);
+fn libmesos(flags: &Flags) -> Result<Libmesos, BadFlag> {
+    let is_enabled = flags.libmesos.get()?;
+    let needs_login = flags.authenticate_frameworks.get()?;
+    let credentials = flags.credentials.path();
     if is_enabled && needs_login && credentials.is_none() {
         tracing::warn!(
             "--authenticate_frameworks without --credentials: no scheduler on libmesos can log in"
@@ -290,12 +287,11 @@ fn libmesos(values: &FlagValues) -> Result<Libmesos, BadFlag> {
     Ok(Libmesos { is_enabled, needs_login, credentials })
 }
 
-fn authenticate_agents(values: &FlagValues) -> Result<bool, BadFlag> {
-    let is_required = values.bool("authenticate_agents")?;
-    let has_own = values.non_empty("agent_credentials").is_some();
-    if is_required && !has_own && !guard(values)?.has_logins() {
-        return Err(invalid_flag(
-            "authenticate_agents",
+fn authenticate_agents(flags: &Flags, guard: &GuardSettings) -> Result<bool, BadFlag> {
+    let is_required = flags.authenticate_agents.get()?;
+    let has_own = flags.agent_credentials.non_empty().is_some();
+    if is_required && !has_own && !guard.has_logins() {
+        return Err(flags.authenticate_agents.invalid_value(
             "true",
             "no agent could authenticate; give --agent_credentials or --credentials, too",
         ));
@@ -303,123 +299,80 @@ fn authenticate_agents(values: &FlagValues) -> Result<bool, BadFlag> {
     Ok(is_required)
 }
 
-fn registry(values: &FlagValues, ensemble: bool) -> Result<RegistryBackend, BadFlag> {
+fn registry(flags: &Flags, ensemble: bool) -> Result<RegistryBackend, BadFlag> {
     let default = default_registry(ensemble);
-    match values.non_empty("registry").unwrap_or(default) {
+    match flags.registry.non_empty().unwrap_or(default) {
         "in_memory" => Ok(RegistryBackend::InMemory),
         "zookeeper" if ensemble => Ok(RegistryBackend::Ensemble),
-        "zookeeper" => Err(invalid_flag(
-            "registry",
-            "zookeeper",
-            "the ensemble must be given, as --zk=zk://host:2181/path",
-        )),
+        "zookeeper" => Err(flags.registry.invalid("the ensemble must be given, as --zk=zk://host:2181/path")),
         // Mesos: the replicated log is shared by all masters.
         "replicated_log" if ensemble => Ok(RegistryBackend::Ensemble),
-        "file" if ensemble => Err(invalid_flag(
-            "registry",
-            "file",
-            "with --zk another master may lead next, which would not see this file; leave the flag out to keep the \
-             registry in ZooKeeper",
-        )),
-        "file" | "replicated_log" => match values.non_empty("work_dir") {
+        "file" if ensemble => Err(flags.registry.invalid("with --zk another master may lead next, which would not see this file; leave the flag out to keep the \
+             registry in ZooKeeper")),
+        "file" | "replicated_log" => match flags.work_dir.non_empty() {
             Some(dir) => Ok(RegistryBackend::File(dir.into())),
-            None => Err(invalid_flag(
-                "work_dir",
-                "",
-                "a directory for the registry must be given, or --registry=in_memory",
-            )),
+            None => Err(flags.work_dir.invalid("a directory for the registry must be given, or --registry=in_memory")),
         },
-        other => {
-            Err(invalid_flag("registry", other, "expected file, in_memory, zookeeper or replicated_log"))
+        _ => {
+            Err(flags.registry.invalid("expected file, in_memory, zookeeper or replicated_log"))
         }
     }
 }
 
-fn number<T: std::str::FromStr>(values: &FlagValues, name: &str, default: T) -> Result<T, BadFlag> {
-    Ok(values.number(name)?.unwrap_or(default))
-}
-
-fn between(
-    values: &FlagValues,
-    name: &str,
-    default: u64,
-    least: u64,
-    most: u64,
-) -> Result<Duration, BadFlag> {
-    let value = values.duration_or(name, default)?;
+/// Reads a duration that must be in a range of seconds.
+fn between(flag: &Setting<Duration>, seconds: RangeInclusive<u64>) -> Result<Duration, BadFlag> {
+    let value = flag.get()?;
+    let (least, most) = seconds.into_inner();
     if value < Duration::from_secs(least) || value > Duration::from_secs(most) {
         let most = if most == u64::MAX { String::new() } else { format!(" and at most {most}secs") };
-        return Err(invalid_flag(
-            name,
-            values.text(name).unwrap_or_default(),
-            &format!("expected at least {least}secs{most}"),
-        ));
+        return Err(flag.invalid(format!("expected at least {least}secs{most}")));
     }
     Ok(value)
 }
 
 /// Mesos: zero is refused. Each offer would be rescinded before it could be used.
-fn offer_timeout(values: &FlagValues) -> Result<Option<Duration>, BadFlag> {
-    match values.duration("offer_timeout")? {
+fn offer_timeout(flags: &Flags) -> Result<Option<Duration>, BadFlag> {
+    match flags.offer_timeout.get()? {
         Some(timeout) if timeout.is_zero() => {
-            let text = values.text("offer_timeout").unwrap_or_default();
-            Err(invalid_flag(
-                "offer_timeout",
-                text,
-                "expected more than 0; without the flag offers never expire",
-            ))
+            Err(flags.offer_timeout.invalid("expected more than 0; without the flag offers never expire"))
         }
         timeout => Ok(timeout),
     }
 }
 
 /// Refuses zero, which would run the allocator without a pause.
-fn allocation_interval(values: &FlagValues) -> Result<Duration, BadFlag> {
-    let value = values.duration_or("allocation_interval", 1)?;
+fn allocation_interval(flags: &Flags) -> Result<Duration, BadFlag> {
+    let value = flags.allocation_interval.get()?;
     if value < Duration::from_millis(10) {
-        let text = values.text("allocation_interval").unwrap_or_default();
-        return Err(invalid_flag("allocation_interval", text, "expected at least 10ms"));
+        return Err(flags.allocation_interval.invalid("expected at least 10ms"));
     }
     Ok(value)
 }
 
 /// Parses `N/duration`: N agents in that time, evenly distributed.
-fn removal_interval(values: &FlagValues) -> Result<Option<Duration>, BadFlag> {
-    let Some(text) = values.text("agent_removal_rate_limit") else { return Ok(None) };
-    let (count, per) =
-        serving::metrics::rate(text).map_err(|why| invalid_flag("agent_removal_rate_limit", text, &why))?;
-    Ok(Some(per / count))
+fn removal_interval(text: &str) -> Result<Duration, String> {
+    serving::metrics::rate(text).map(|(count, per)| per / count)
 }
 
 /// Parses a percentage such as `50%` into a fraction of one.
-fn percentage(values: &FlagValues, name: &str, default: f64) -> Result<f64, BadFlag> {
-    let Some(text) = values.text(name) else { return Ok(default) };
+fn percentage(text: &str) -> Result<f64, &'static str> {
     let percent = text.strip_suffix('%').and_then(|number| number.trim().parse::<f64>().ok());
-    match percent.filter(|percent| (0.0..=100.0).contains(percent)) {
-        Some(percent) => Ok(percent / 100.0),
-        None => Err(invalid_flag(name, text, "expected a percentage from 0% to 100%")),
-    }
+    let percent = percent.filter(|percent| (0.0..=100.0).contains(percent));
+    Ok(percent.ok_or("expected a percentage from 0% to 100%")? / 100.0)
 }
 
-fn at_least_one<T: std::str::FromStr + PartialEq + From<u8>>(
-    values: &FlagValues,
-    name: &str,
-    default: T,
-) -> Result<T, BadFlag> {
-    let value = number(values, name, default)?;
-    if value == T::from(0) {
-        return Err(invalid_flag(name, "0", "expected at least 1"));
-    }
-    Ok(value)
+fn at_least_one<T: FlagValue<Value = T> + PartialEq + From<u8>>(flag: &Setting<T>) -> Result<T, BadFlag> {
+    let value = flag.get()?;
+    if value == T::from(0) { Err(flag.invalid("expected at least 1")) } else { Ok(value) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::flags::{FLAGS, IGNORED};
+    use crate::flags::IGNORED;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Config, BadFlag> {
-        let mut values = FlagValues::defaults(FLAGS);
+        let mut values = Flags::defaults();
         values.set("work_dir", "/var/lib/tepui");
         for (name, value) in pairs {
             values.set(name, *value);
@@ -566,7 +519,8 @@ mod tests {
 
     #[test]
     fn flag_names_are_unique() {
-        let names = FLAGS.iter().flat_map(|f| std::iter::once(f.name).chain(f.aliases.iter().copied()));
+        let names =
+            Flags::table().iter().flat_map(|f| std::iter::once(f.name).chain(f.aliases.iter().copied()));
         let mut all: Vec<&str> = names.chain(IGNORED.iter().copied()).collect();
         all.sort_unstable();
         let count = all.len();

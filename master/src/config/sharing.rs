@@ -2,43 +2,30 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::BadFlag;
 use model::{Milli, Role};
 
+use crate::Flags;
 use crate::allocator::{AllocatorSettings, Minimum};
 use crate::logic::SharingSettings;
 
-pub(super) fn from_flags(values: &FlagValues) -> Result<SharingSettings, BadFlag> {
-    let defaults = SharingSettings::default();
-    let excluded = values.text("fair_sharing_excluded_resource_names").unwrap_or_default();
+pub(super) fn from_flags(flags: &Flags) -> Result<SharingSettings, BadFlag> {
+    let excluded = flags.fair_sharing_excluded_resource_names.text().unwrap_or_default();
     let settings = SharingSettings {
-        roles: parse(values, "roles", roles)?.filter(|roles| !roles.is_empty()),
-        weights: parse(values, "weights", weights)?.unwrap_or_default(),
-        quota_for_subroles: values.bool("quota_for_subroles")?,
-        max_regex_size: values
-            .number("offer_constraints_re2_max_program_size")?
-            .unwrap_or(defaults.max_regex_size),
+        roles: flags.roles.parse(roles)?.filter(|roles| !roles.is_empty()),
+        weights: flags.weights.parse(weights)?.unwrap_or_default(),
+        quota_for_subroles: flags.quota_for_subroles.get()?,
+        max_regex_size: flags.offer_constraints_re2_max_program_size.get()?,
         allocator: AllocatorSettings {
-            minimum: parse(values, "min_allocatable_resources", minimum)?
-                .unwrap_or(defaults.allocator.minimum),
+            minimum: flags.min_allocatable_resources.parse(minimum)?,
             excluded_from_shares: items(excluded, ',').map(str::to_owned).collect(),
-            filter_gpus: values.text("filter_gpu_resources").is_none()
-                || values.bool("filter_gpu_resources")?,
+            filter_gpus: flags.filter_gpu_resources.get()?,
         },
     };
     if let Some(role) = settings.weights.keys().find(|role| !settings.allows(role.as_str())) {
-        let text = values.text("weights").unwrap_or_default();
-        return Err(invalid_flag("weights", text, &format!("the role '{role}' is not in --roles")));
+        return Err(flags.weights.invalid(format!("the role '{role}' is not in --roles")));
     }
     Ok(settings)
-}
-
-fn parse<T>(
-    values: &FlagValues,
-    name: &str,
-    parse: fn(&str) -> Result<T, String>,
-) -> Result<Option<T>, BadFlag> {
-    values.text(name).map(|text| parse(text).map_err(|why| invalid_flag(name, text, &why))).transpose()
 }
 
 fn items(text: &str, separator: char) -> impl Iterator<Item = &str> {
@@ -76,12 +63,14 @@ fn minimum(text: &str) -> Result<Minimum, String> {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     fn with(flags: &[(&str, &str)]) -> Result<SharingSettings, BadFlag> {
-        let mut values = FlagValues::defaults(crate::FLAGS);
+        let mut values = FlagValues::default();
         flags.iter().for_each(|(name, value)| values.set(name, *value));
-        from_flags(&values)
+        from_flags(&Flags::from(&values))
     }
 
     #[test]

@@ -3,25 +3,26 @@
 use std::collections::BTreeSet;
 
 use model::{AgentId, FrameworkId, OfferId, Resources, Role, TaskId, TaskState};
-use security::Caller;
 use wire::v1;
 use wire::v1::offer::Operation;
 use wire::v1::offer::operation::Type;
 use wire::v1::task_status::Reason;
 
-use super::event::Offer;
+use super::calls::SchedulerCall;
 use super::state::State;
 use super::status::{StatusUpdate, master_status};
+use super::tables::Offer;
 use super::{launch, offers, operations};
 
 /// Executes an ACCEPT call.
 pub(super) fn accept(
     state: &mut State,
-    (framework, caller): (&FrameworkId, &Caller),
+    call: SchedulerCall<'_>,
     ids: &[OfferId],
     operations: Vec<Operation>,
     refuse_seconds: Option<f64>,
 ) {
+    let framework = call.framework;
     let common = common_agent_and_role(state, framework, ids);
     let taken: Vec<Offer> = ids.iter().filter_map(|id| offers::take(state, framework, id)).collect();
     let used = u64::try_from(taken.len()).unwrap_or(u64::MAX);
@@ -38,7 +39,7 @@ pub(super) fn accept(
     let mut rest =
         Offer { id: OfferId::from(""), framework: framework.clone(), agent, role, resources, lease: None };
     for operation in operations {
-        execute(state, (framework, caller), &mut rest, operation);
+        execute(state, call, &mut rest, operation);
     }
     // Mesos: the filter is not for the results of operations.
     let mut results = rest.resources.clone();
@@ -89,7 +90,12 @@ fn common_agent_and_role(
 fn drop_all(state: &mut State, framework: &FrameworkId, operations: &[Operation], why: &str) {
     for operation in operations {
         let message = format!("Task launched with invalid offers: {why}");
-        fail_tasks(state, framework, operation, &(TaskState::Dropped, Reason::InvalidOffers, message));
+        fail_tasks(
+            state,
+            framework,
+            operation,
+            &StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message),
+        );
         if !matches!(operation.r#type(), Type::Launch | Type::LaunchGroup) {
             let message = format!("Operation attempted with invalid offers: {why}");
             operations::refuse(state, framework, operation, message);
@@ -97,12 +103,8 @@ fn drop_all(state: &mut State, framework: &FrameworkId, operations: &[Operation]
     }
 }
 
-fn execute(
-    state: &mut State,
-    (framework, caller): (&FrameworkId, &Caller),
-    offer: &mut Offer,
-    operation: Operation,
-) {
+fn execute(state: &mut State, call: SchedulerCall<'_>, offer: &mut Offer, operation: Operation) {
+    let framework = call.framework;
     let kind = operation.r#type();
     state.counters.framework(framework, |counters| *counters.operations.entry(kind).or_default() += 1);
     match kind {
@@ -111,7 +113,7 @@ fn execute(
             let kind = kind.as_str_name();
             let message =
                 format!("Operation 'id' must not be set for {kind}: task statuses are its feedback");
-            fail_tasks(state, framework, &operation, &(TaskState::Error, reason, message));
+            fail_tasks(state, framework, &operation, &StatusUpdate::new(TaskState::Error, reason, message));
         }
         Type::Launch => {
             for info in operation.launch.into_iter().flat_map(|launch| launch.task_infos) {
@@ -129,7 +131,7 @@ fn execute(
         | Type::Destroy
         | Type::GrowVolume
         | Type::ShrinkVolume => {
-            operations::of_framework(state, (framework, caller), offer, operation);
+            operations::of_framework(state, call, offer, operation);
         }
         Type::CreateDisk | Type::DestroyDisk | Type::Unknown => {
             let why = format!("{} is not supported by this version", kind.as_str_name());
@@ -154,8 +156,8 @@ pub(super) fn fail_task(
     update: StatusUpdate,
 ) {
     let Some(row) = state.frameworks.get(framework) else { return };
-    let (task, agent) = (TaskId::from(&info.task_id), AgentId::from(&info.agent_id));
-    let status = master_status(state.now, row, &task, Some(&agent), update);
+    let agent = AgentId::from(&info.agent_id);
+    let status = master_status(state.now, row, &TaskId::from(&info.task_id), Some(&agent), update);
     state.send_status(framework, status.clone());
     state.counters.status(framework, &status);
 }

@@ -1,37 +1,20 @@
-//! Bookkeeping of agents, tasks and offers: changes their rows together with the indexes, the used and offered
-//! resources and the allocator's shares.
-//!
-//! No other file inserts or removes rows of agents, tasks and offers.
+//! Bookkeeping across tables: adds and removes tasks, executors and offers together with the used resources of their
+//! agents, the allocator's shares, claims and endpoints.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use model::cow_map::VacantEntry;
-use model::{AgentId, CowMap, FrameworkId, OfferId, Resources, Role, TaskId, Timestamp, domain};
+use model::{AgentId, FrameworkId, OfferId, Resources, TaskState, domain};
 
-use super::event::Offer;
-use super::launch_id::{LaunchId, LaunchKey};
-use super::state::{Agent, AgentFacts, State, Task, TaskKey};
+use super::state::State;
+use super::tables::{Agent, AgentFacts, Executor, ExecutorKey, LaunchKey, Offer, Task, TaskKey};
 use crate::allocator::{AgentState, Described};
 
-/// Added tasks of one agent whose indexes and resources are not updated yet; see [`State::index_tasks`].
+/// Resources of one agent's new tasks, by framework. After a failover, counting them once per agent instead of once per
+/// task saves much of the allocator's work.
 #[derive(Default)]
-pub(super) struct UnindexedTasks {
-    tasks: Vec<TaskKey>,
-    used: BTreeMap<FrameworkId, Resources>,
-}
-
-impl UnindexedTasks {
-    fn add(&mut self, task: &Task) -> TaskKey {
-        let key = (task.framework.clone(), task.id.clone());
-        if !task.latest_state.is_terminal() {
-            self.used.entry(task.framework.clone()).or_default().add(&task.resources);
-        }
-        self.tasks.push(key.clone());
-        key
-    }
-}
+pub(super) struct UncountedResources(BTreeMap<FrameworkId, Resources>);
 
 impl Described for AgentFacts {
     fn info(&self) -> &wire::v1::AgentInfo {
@@ -40,41 +23,15 @@ impl Described for AgentFacts {
 }
 
 impl State {
-    /// Adds a registered agent without tasks and offers.
-    pub(super) fn add_agent(&mut self, agent: Agent) {
-        let id = agent.facts.id.clone();
-        self.addresses.insert(agent.facts.address.clone(), id.clone());
-        if let Some(link) = agent.link {
-            self.links.insert(link, id.clone());
-        }
-        self.changed_agents.insert(id.clone());
-        self.agents.insert(id, agent);
-    }
-
-    /// Removes an agent whose tasks, executors, offers and stale tasks were removed before.
-    pub(super) fn drop_agent(&mut self, id: &AgentId) -> Option<Arc<Agent>> {
-        let agent = self.agents.remove(id)?;
-        self.allocator.remove_agent(id);
-        if self.addresses.get(&agent.facts.address) == Some(id) {
-            self.addresses.remove(&agent.facts.address);
-        }
-        if let Some(link) = agent.link {
-            self.links.remove(&link);
-        }
-        self.pings.remove(id);
-        self.history_requests.forget(id);
-        Some(agent)
-    }
-
     /// Returns the resources of an agent that are neither used nor offered, without shared volumes. The error says why
     /// the agent may not be offered now.
     pub(super) fn available_on(&self, id: &AgentId) -> Result<Resources, Cow<'static, str>> {
         let agent = self.agents.get(id).ok_or("the agent is not registered")?;
-        if !agent.active {
+        if !agent.is_active() {
             return Err(self.maintenance_obstacle(id).unwrap_or("the agent is not connected").into());
         } else if let Some(problem) = &agent.reported_problem {
             return Err(format!("the agent can't run new tasks: {}", problem.text).into());
-        } else if self.transitions.contains_key(id) {
+        } else if self.writes.is_changing(id) {
             return Err("a change of the agent is being written to the registry".into());
         }
         let is_exclusive = |resource: &model::Resource| !resource.kind.shared;
@@ -94,11 +51,12 @@ impl State {
     /// Updates the allocator's accounts of the agents that have changed.
     pub(super) fn update_accounts(&mut self) {
         for id in std::mem::take(&mut self.changed_agents) {
-            if !self.recovered.contains(&id) {
+            if !self.agents.recovered().contains(&id) {
                 self.allocator.remove_missing_agent(&id);
             }
             let Some(agent) = self.agents.get(&id) else { continue };
-            let (free, is_remote) = (self.available_on(&id).ok(), self.is_remote(agent));
+            let free = self.available_on(&id).ok();
+            let is_remote = self.is_remote(agent);
             self.allocator.set_agent(AgentState {
                 id: &id,
                 info: agent.facts.clone(),
@@ -116,130 +74,114 @@ impl State {
         its.is_some() && its != own
     }
 
-    /// Adds a task; its resources count as used unless it has ended.
+    /// Adds a task with an unused key. Its resources count as used unless it is terminal.
     pub(super) fn add_task(&mut self, task: Task) {
-        let (agent, mut unindexed) = (task.agent.clone(), UnindexedTasks::default());
-        self.claim_names(&task);
-        self.watch_virtual_ports(&task);
-        self.touch_endpoint(&(task.framework.clone(), task.id.clone()));
-        self.tasks.insert(unindexed.add(&task), task);
-        self.index_tasks(&agent, &mut unindexed);
+        let Err(vacant) = self.tasks.look_up(&task.key()) else { return };
+        let agent = task.agent.clone();
+        let mut uncounted = UncountedResources::default();
+        self.add_task_at(vacant, task, &mut uncounted);
+        self.count_resources(&agent, &mut uncounted);
     }
 
-    /// Adds a task at a free position of the table. Call [`State::index_tasks`] afterwards.
-    pub(super) fn add_task_at(&mut self, vacant: VacantEntry, task: Task, unindexed: &mut UnindexedTasks) {
+    /// Adds a task at a free position of the table. Call [`State::count_resources`] afterwards.
+    pub(super) fn add_task_at(
+        &mut self,
+        vacant: VacantEntry,
+        task: Task,
+        uncounted: &mut UncountedResources,
+    ) {
         self.claim_names(&task);
         self.watch_virtual_ports(&task);
-        self.touch_endpoint(&(task.framework.clone(), task.id.clone()));
-        self.tasks.fill(vacant, unindexed.add(&task), task);
-    }
-
-    /// Updates the index and the used resources for tasks of one agent that were added.
-    pub(super) fn index_tasks(&mut self, agent: &AgentId, unindexed: &mut UnindexedTasks) {
-        if !unindexed.tasks.is_empty() {
-            let tasks = std::mem::take(&mut unindexed.tasks);
-            self.tasks_of_agent.entry(agent.clone()).or_default().extend(tasks);
+        self.touch_endpoint(&task.key());
+        if !task.latest_state.is_terminal() {
+            uncounted.0.entry(task.framework.clone()).or_default().add(&task.resources);
         }
-        for (framework, resources) in std::mem::take(&mut unindexed.used) {
+        self.tasks.insert_at(vacant, task);
+    }
+
+    pub(super) fn count_resources(&mut self, agent: &AgentId, uncounted: &mut UncountedResources) {
+        for (framework, resources) in std::mem::take(&mut uncounted.0) {
             self.use_resources(agent, &framework, &resources);
         }
     }
 
-    /// Frees the resources of a task that has ended. Its row may stay until the end is acknowledged.
-    pub(super) fn free_task(&mut self, key: &TaskKey, latest_state: model::TaskState) {
-        let Some(task) = self.tasks.get_mut(key) else { return };
-        let was_live = !task.latest_state.is_terminal();
-        task.latest_state = latest_state;
-        if was_live && latest_state.is_terminal() {
-            let (agent, resources) = (task.agent.clone(), task.resources.clone());
-            self.give_back(&agent, &key.0, &resources);
+    /// Stores the newest state of a task. A terminal state frees the task's resources, and never changes.
+    pub(super) fn set_latest_state(&mut self, key: &TaskKey, latest_state: TaskState) {
+        let Some(task) = self.tasks.get(key) else { return };
+        if task.latest_state == latest_state || task.latest_state.is_terminal() {
+            return;
         }
+        if latest_state.is_terminal() {
+            let task = task.clone();
+            self.free_resources(&task.agent, &task.framework, &task.resources);
+        }
+        self.tasks.update(key, |task| task.latest_state = latest_state);
         self.touch_endpoint(key);
     }
 
     /// Removes a task and frees what it still used.
     pub(super) fn drop_task(&mut self, key: &TaskKey) -> Option<Task> {
         let task = self.tasks.remove(key)?;
-        remove_from(&mut self.tasks_of_agent, &task.agent, key);
-        self.maintenance_queue.on_task_removed(&task.agent);
+        self.maintenance.on_task_removed(&task.agent);
         self.touch_endpoint(key);
         if !task.latest_state.is_terminal() {
-            self.give_back(&task.agent, &key.0, &task.resources);
+            self.free_resources(&task.agent, &task.framework, &task.resources);
         }
-        Some(Arc::unwrap_or_clone(task))
+        Some(task)
     }
 
     /// Adds a task of an unreachable agent. Beyond the limit per framework, the oldest one is dropped.
-    pub(super) fn add_unreachable_task(&mut self, task: Task, since: Timestamp) {
-        let key = (task.framework.clone(), task.id.clone());
-        self.unreachable_of_agent.entry(task.agent.clone()).or_default().insert(key.clone());
-        let order = self.unreachable_order.entry(task.framework.clone()).or_default();
-        order.push_back((task.id.clone(), since));
-        let oldest = if order.len() > self.settings.max_unreachable_tasks { order.pop_front() } else { None };
-        self.unreachable_tasks.insert(key.clone(), task);
-        if let Some((id, since)) = oldest {
-            let key = (key.0, id);
-            if self.unreachable_tasks.get(&key).is_some_and(|task| task.unreachable_since == Some(since)) {
-                self.drop_unreachable_task(&key);
-            }
+    pub(super) fn add_unreachable_task(&mut self, task: Task) {
+        if let Some(oldest) = self.tasks.insert_unreachable(task, self.settings.max_unreachable_tasks) {
+            self.touch_endpoint(&oldest);
         }
     }
 
-    /// Removes an unreachable task.
     pub(super) fn drop_unreachable_task(&mut self, key: &TaskKey) -> Option<Task> {
-        let task = self.unreachable_tasks.remove(key)?;
-        remove_from(&mut self.unreachable_of_agent, &task.agent, key);
-        self.touch_endpoint(key);
-        if let Some(order) = self.unreachable_order.get_mut(&key.0) {
-            order.retain(|(id, _)| *id != key.1);
-            if order.is_empty() {
-                self.unreachable_order.remove(&key.0);
-            }
-        }
-        Some(Arc::unwrap_or_clone(task))
+        self.tasks.remove_unreachable(key).inspect(|_| self.touch_endpoint(key))
     }
 
-    /// Adds an ended task to the completed tasks of its framework.
+    /// Adds a terminal task to the completed tasks of its framework.
     pub(super) fn complete(&mut self, task: Task) {
-        let most = self.settings.max_completed_tasks;
-        let Some(framework) = self.frameworks.get_mut(&task.framework) else { return };
-        framework.completed.push_back(Arc::new(task));
-        while framework.completed.len() > most {
-            framework.completed.pop_front();
+        self.frameworks.complete_task(task, self.settings.max_completed_tasks);
+    }
+
+    /// Adds or replaces a stale task. Its resources count as used.
+    pub(super) fn add_stale_task(&mut self, agent: &AgentId, launch: LaunchKey, resources: Resources) {
+        self.drop_stale_task(agent, &launch);
+        self.use_resources(agent, &launch.task.framework, &resources);
+        self.tasks.insert_stale(agent, launch, resources);
+    }
+
+    pub(super) fn drop_stale_task(&mut self, agent: &AgentId, launch: &LaunchKey) {
+        if let Some(resources) = self.tasks.remove_stale(agent, launch) {
+            self.free_resources(agent, &launch.task.framework, &resources);
         }
     }
 
-    /// Removes the last launch of a task on an agent from its framework's completed tasks: it has not ended yet.
-    pub(super) fn take_completed(&mut self, agent: &AgentId, key: &TaskKey, launch: Option<LaunchId>) {
-        let Some(framework) = self.frameworks.get_mut(&key.0) else { return };
-        let same = |task: &Arc<Task>| task.id == key.1 && task.agent == *agent && task.is_launch(launch);
-        if let Some(at) = framework.completed.iter().rposition(same) {
-            framework.completed.remove(at);
-        }
+    pub(super) fn drop_stale_tasks(&mut self, agent: &AgentId) {
+        let stale: Vec<LaunchKey> = self.tasks.stale_on(agent).map(|(launch, _)| launch.clone()).collect();
+        stale.iter().for_each(|launch| self.drop_stale_task(agent, launch));
     }
 
-    /// Keys of all tasks of an agent.
-    pub(super) fn tasks_on(&self, agent: &AgentId) -> Vec<TaskKey> {
-        self.tasks_of_agent.get(agent).into_iter().flatten().cloned().collect()
+    /// Adds an executor, whose resources count as used.
+    pub(super) fn add_executor(&mut self, key: ExecutorKey, executor: Executor) {
+        self.use_resources(&key.agent, &key.framework, &executor.resources);
+        self.update_virtual_ports_on(&key.agent);
+        self.executors.insert(key, executor);
     }
 
-    /// Adds an offer. The allocator has counted it already, for the framework and the agent.
-    pub(super) fn add_offer(&mut self, offer: Offer) {
-        if let Some(agent) = self.agents.get_mut(&offer.agent) {
-            agent.offers.insert(offer.id.clone(), offer.resources.clone());
-        }
-        let of_framework = self.offers_of_framework.entry(offer.framework.clone()).or_default();
-        of_framework.insert(offer.id.clone());
-        self.offers.insert(offer.id.clone(), offer);
+    /// Removes an executor and frees its resources. Returns whether it existed.
+    pub(super) fn drop_executor(&mut self, key: &ExecutorKey) -> bool {
+        let Some(executor) = self.executors.remove(key) else { return false };
+        self.update_virtual_ports_on(&key.agent);
+        self.free_resources(&key.agent, &key.framework, &executor.resources);
+        true
     }
 
     /// Removes an offer and frees its resources.
     pub(super) fn drop_offer(&mut self, id: &OfferId) -> Option<Offer> {
-        let offer = Arc::unwrap_or_clone(self.offers.remove(id)?);
-        if let Some(agent) = self.agents.get_mut(&offer.agent) {
-            agent.offers.remove(id);
-        }
-        remove_from(&mut self.offers_of_framework, &offer.framework, id);
+        let offer = self.offers.remove(id, &mut self.agents)?;
         self.allocator.release(&offer.framework, &offer.resources);
         if let Some(lease) = offer.lease {
             self.allocator.count_held_offer(&offer.agent, &offer.role, lease.start, self.now);
@@ -248,94 +190,23 @@ impl State {
         Some(offer)
     }
 
-    /// Adds a stale task: one that was declared ended but still runs on an agent. Its resources count as used.
-    pub(super) fn add_stale_task(&mut self, agent: &AgentId, key: LaunchKey, resources: Resources) {
-        self.drop_stale_task(agent, &key);
-        self.use_resources(agent, &key.0.0, &resources);
-        self.stale_tasks.entry(agent.clone()).or_default().insert(key, resources);
-    }
-
-    /// Removes a stale task that has ended.
-    pub(super) fn drop_stale_task(&mut self, agent: &AgentId, key: &LaunchKey) {
-        let Some(stale_tasks) = self.stale_tasks.get_mut(agent) else { return };
-        let Some(resources) = stale_tasks.remove(key) else { return };
-        if stale_tasks.is_empty() {
-            self.stale_tasks.remove(agent);
-        }
-        self.give_back(agent, &key.0.0, &resources);
-    }
-
-    /// Removes all stale tasks of an agent.
-    pub(super) fn drop_stale_tasks(&mut self, agent: &AgentId) {
-        let keys: Vec<LaunchKey> =
-            self.stale_tasks.get(agent).into_iter().flat_map(|tasks| tasks.keys()).cloned().collect();
-        for key in keys {
-            self.drop_stale_task(agent, &key);
-        }
-    }
-
-    /// Removes all stale tasks of a framework.
-    pub(super) fn drop_stale_tasks_of(&mut self, framework: &FrameworkId) {
-        let all = self.stale_tasks.iter().flat_map(|(agent, stale_tasks)| {
-            stale_tasks.keys().filter(|key| key.0.0 == *framework).map(|key| (agent.clone(), key.clone()))
-        });
-        for (agent, key) in all.collect::<Vec<_>>() {
-            self.drop_stale_task(&agent, &key);
-        }
-    }
-
-    /// Whether this is a stale task of the agent.
-    pub(super) fn is_stale_task(&self, agent: &AgentId, key: &LaunchKey) -> bool {
-        self.stale_tasks.get(agent).is_some_and(|stale_tasks| stale_tasks.contains_key(key))
-    }
-
     pub(super) fn use_resources(&mut self, agent: &AgentId, framework: &FrameworkId, resources: &Resources) {
-        let Some(row) = self.agents.get_mut(agent).filter(|_| !resources.is_empty()) else { return };
-        row.used.entry(framework.clone()).or_default().add(resources);
-        self.allocator.hold(framework, resources);
-        self.changed_agents.insert(agent.clone());
+        if !resources.is_empty() && self.agents.add_used(agent, framework, resources) {
+            self.allocator.hold(framework, resources);
+            self.changed_agents.insert(agent.clone());
+        }
     }
 
-    pub(super) fn give_back(&mut self, agent: &AgentId, framework: &FrameworkId, resources: &Resources) {
-        let Some(row) = self.agents.get_mut(agent) else { return };
-        if let Some(used) = row.used.get_mut(framework) {
-            used.subtract_up_to(resources);
-            if used.is_empty() {
-                row.used.remove(framework);
-            }
+    pub(super) fn free_resources(&mut self, agent: &AgentId, framework: &FrameworkId, resources: &Resources) {
+        if self.agents.subtract_used(agent, framework, resources) {
+            self.allocator.release(framework, resources);
+            self.allocator.plan_early_round(agent, self.now);
+            self.changed_agents.insert(agent.clone());
         }
-        self.allocator.release(framework, resources);
-        self.allocator.plan_early_round(agent, self.now);
-        self.changed_agents.insert(agent.clone());
     }
 
     pub(super) fn next_offer_id(&mut self) -> OfferId {
-        self.id_counters.offer += 1;
-        OfferId::new(format!("{}-O{}", self.settings.master, self.id_counters.offer))
-    }
-
-    /// The role `name` if it is one of the framework's.
-    pub(super) fn role_of(&self, framework: &FrameworkId, name: &str) -> Option<Role> {
-        self.frameworks.get(framework)?.roles.iter().find(|role| role.as_str() == name).cloned()
-    }
-}
-
-/// The tasks of a framework in a table.
-pub fn tasks_of<'a>(
-    table: &'a CowMap<TaskKey, Task>,
-    framework: &'a FrameworkId,
-) -> impl Iterator<Item = &'a Arc<Task>> {
-    // The empty id sorts before all others.
-    let from = (framework.clone(), TaskId::from(""));
-    table.range(from..).take_while(move |(key, _)| key.0 == *framework).map(|(_, task)| task)
-}
-
-/// Removes a row from an index, and its owner if that has no more rows.
-pub(super) fn remove_from<O: Ord, K: Ord>(index: &mut BTreeMap<O, BTreeSet<K>>, owner: &O, key: &K) {
-    if let Some(keys) = index.get_mut(owner) {
-        keys.remove(key);
-        if keys.is_empty() {
-            index.remove(owner);
-        }
+        self.generators.last_offer += 1;
+        OfferId::new(format!("{}-O{}", self.settings.master, self.generators.last_offer))
     }
 }

@@ -4,21 +4,21 @@
 use std::sync::Arc;
 
 use model::{AgentId, TaskState, Timestamp};
-use security::Caller;
 use wire::link;
 use wire::v1::task_status::Reason;
 
 use super::call_error::CallError;
+use super::calls::OperatorCall;
 use super::counters::CounterName;
 use super::effect::{Effect, SchedulerEvent};
-use super::event::{CallId, LinkId};
-use super::pending_writes::{PendingWrite, RemovalReason};
+use super::ids::{CallId, LinkId};
+use super::pending_writes::{AgentChange, AgentWrite, RemovalReason};
 use super::registry::RegistryOperation;
-use super::report::AgentRegistration;
-use super::state::{LostAgent, State, Task};
+use super::state::State;
 use super::status::StatusUpdate;
+use super::tables::{LostAgent, Task};
 use super::watch::OperatorEvent;
-use super::{agents, executors, maintenance, networks, offers, operations};
+use super::{agents, maintenance, networks, offers, operations};
 
 /// Message for the tasks of an agent that was marked gone. Mesos: this text.
 const MARKED_GONE: &str = "Agent has been marked gone";
@@ -36,75 +36,74 @@ enum AgentRemoval {
 
 /// Has the registry mark an agent unreachable, unless another change of the agent is being written.
 pub(super) fn mark_unreachable(state: &mut State, agent: &AgentId) {
-    if state.transitions.contains_key(agent) {
+    if state.writes.is_changing(agent) {
         return;
     }
     let facts = state.agents.get(agent).map(|row| &row.facts);
-    let info = facts.map(|facts| &facts.info).or_else(|| state.recovered.get(agent).map(|info| &**info));
+    let info =
+        facts.map(|facts| &facts.info).or_else(|| state.agents.recovered().get(agent).map(|info| &**info));
     let lost = Arc::new(LostAgent::new(state.now, info, facts.map(|facts| &*facts.address)));
     tracing::warn!(
         agent_id = %agent, address = %lost.address, hostname = %lost.hostname,
         "agent does not answer; marking it unreachable"
     );
     offers::rescind_of_agent(state, agent);
-    let pending = PendingWrite::Unreachable { agent: agent.clone(), lost: lost.clone() };
-    state.persist(agent, RegistryOperation::MarkUnreachable(agent.clone(), lost), pending);
+    let write = AgentWrite::new(agent, AgentChange::Unreachable(lost.clone()));
+    state.persist_agent(RegistryOperation::MarkUnreachable(agent.clone(), lost), write);
 }
 
 /// Handles the message of an agent that ended its tasks and leaves for good.
 pub(super) fn unregister(state: &mut State, link: LinkId) {
     state.counters.increment(CounterName::UnregisterAgent);
-    let registering = || state.pending_writes.get(state.registering_links.get(&link)?)?.agent();
-    let Some(agent) = state.links.get(&link).or_else(registering).cloned() else { return };
-    if state.transitions.contains_key(&agent) {
-        // Another change of the agent is being written. The removal follows after it.
-        state.leaving.insert(agent);
-    } else {
+    let Some(agent) = state.agents.on_link(link).or_else(|| state.writes.on_link(link)).cloned() else {
+        return;
+    };
+    if !state.writes.mark_leaving(&agent) {
         persist_removal(state, &agent, RemovalReason::Unregistered);
     }
 }
 
 /// Removes an agent that unregistered while another change of it was being written.
 pub(super) fn resume_unregistration(state: &mut State, agent: &AgentId) {
-    let member = state.agents.contains(agent) || state.unreachable.contains(agent);
-    if member && !state.transitions.contains_key(agent) {
+    let member = state.agents.contains(agent) || state.agents.unreachable().contains(agent);
+    if member && !state.writes.is_changing(agent) {
         persist_removal(state, agent, RemovalReason::Unregistered);
     }
 }
 
 /// Removes an agent whose machine is down, unless another change of it is being written.
 pub(super) fn remove_from_down_machine(state: &mut State, agent: &AgentId) {
-    if state.is_member(agent) && !state.transitions.contains_key(agent) {
+    if state.agents.is_member(agent) && !state.writes.is_changing(agent) {
         persist_removal(state, agent, RemovalReason::MachineDown);
     }
 }
 
 fn persist_removal(state: &mut State, agent: &AgentId, cause: RemovalReason) {
     offers::rescind_of_agent(state, agent);
-    let pending = PendingWrite::Remove { agent: agent.clone(), cause, then: None };
-    state.persist(agent, RegistryOperation::Remove(agent.clone()), pending);
+    let write = AgentWrite::new(agent, AgentChange::Remove { cause, successor: None });
+    state.persist_agent(RegistryOperation::Remove(agent.clone()), write);
 }
 
 /// Executes MARK_AGENT_GONE.
-pub(super) fn mark_gone(state: &mut State, (call, caller): (CallId, &Caller), agent: AgentId) {
-    let outcome = if state.gone.contains_key(&agent) {
+pub(super) fn mark_gone(state: &mut State, call: OperatorCall<'_>, agent: AgentId) {
+    let outcome = if state.agents.gone().contains_key(&agent) {
         Ok(())
-    } else if state.transitions.contains_key(&agent) {
+    } else if state.writes.is_changing(&agent) {
         Err(CallError::InTransition(agent))
-    } else if !state.is_member(&agent) {
+    } else if !state.agents.is_member(&agent) {
         Err(CallError::UnknownAgent(agent))
     } else {
-        tracing::warn!(agent_id = %agent, "agent marked gone by {}", caller.name);
-        return persist_gone(state, &agent, Some(call));
+        tracing::warn!(agent_id = %agent, "agent marked gone by {}", call.caller.name);
+        return persist_gone(state, &agent, Some(call.id));
     };
-    state.effects.push(Effect::Answer { call, outcome });
+    state.answer(call.id, outcome);
 }
 
 /// Has the registry mark an agent gone. No other change of the agent may be under way.
 pub(super) fn persist_gone(state: &mut State, agent: &AgentId, call: Option<CallId>) {
     offers::rescind_of_agent(state, agent);
-    let pending = PendingWrite::Gone { agent: agent.clone(), at: state.now, call };
-    state.persist(agent, RegistryOperation::MarkGone(agent.clone(), state.now), pending);
+    let write = AgentWrite::new(agent, AgentChange::Gone { at: state.now, call });
+    state.persist_agent(RegistryOperation::MarkGone(agent.clone(), state.now), write);
 }
 
 /// Continues when the registry has stored that an agent is unreachable.
@@ -113,23 +112,17 @@ pub(super) fn finish_unreachable(state: &mut State, agent: &AgentId, lost: Arc<L
     if state.agents.contains(agent) {
         state.counters.increment(CounterName::Removals);
         state.counters.increment(CounterName::RemovalsUnhealthy);
-    } else if state.recovered.contains(agent) {
+    } else if state.agents.recovered().contains(agent) {
         state.counters.increment(CounterName::RecoveryRemovals);
     }
     let since = lost.since;
-    state.unreachable.insert_arc(agent.clone(), lost);
+    state.agents.mark_unreachable(agent, lost);
     remove_agent(state, agent, AgentRemoval::Unreachable(since));
     networks::on_agent_lost(state, agent);
 }
 
-/// Continues when the registry has stored that an agent was removed. `then` is the registration of a new agent at the
-/// same address, which waited for that.
-pub(super) fn finish_removal(
-    state: &mut State,
-    agent: &AgentId,
-    cause: RemovalReason,
-    then: Option<(LinkId, AgentRegistration)>,
-) {
+/// Continues when the registry has stored that an agent was removed.
+pub(super) fn finish_removal(state: &mut State, agent: &AgentId, cause: RemovalReason) {
     if let Some(row) = state.agents.get(agent) {
         tracing::info!(agent_id = %agent, address = %row.facts.address, "agent removed: {}", cause.text());
         state.counters.increment(CounterName::Removals);
@@ -142,33 +135,26 @@ pub(super) fn finish_removal(
             }
         }
     }
-    if state.unreachable.remove(agent).is_some() {
-        let end = (TaskState::Gone, Reason::AgentRemoved, format!("Agent removed: {}", cause.text()));
-        end_unreachable_tasks(state, agent, end);
+    if state.agents.forget(agent) {
+        let message = format!("Agent removed: {}", cause.text());
+        complete_unreachable_tasks(
+            state,
+            agent,
+            &StatusUpdate::new(TaskState::Gone, Reason::AgentRemoved, message),
+        );
     }
-    state.owners.remove(agent);
-    let address = state.agents.get(agent).map(|row| row.facts.address.clone());
     remove_agent(state, agent, AgentRemoval::Removed(cause));
     networks::on_agents_removed(state, std::slice::from_ref(agent));
-    if let Some(address) = address {
-        state.registering_addresses.remove(&address);
-    }
-    if let Some((link, registration)) = then {
-        state.registering_links.remove(&link);
-        agents::register(state, link, registration);
-    }
 }
 
 /// Continues when the registry has stored that an agent was marked gone.
-pub(super) fn finish_gone(state: &mut State, agent: &AgentId, (at, call): (Timestamp, Option<CallId>)) {
-    state.gone.insert(agent.clone(), at);
-    state.unreachable.remove(agent);
-    state.owners.remove(agent);
+pub(super) fn finish_gone(state: &mut State, agent: &AgentId, at: Timestamp, call: Option<CallId>) {
+    state.agents.mark_gone(agent, at);
     state.effects.extend(call.map(|call| Effect::Answer { call, outcome: Ok(()) }));
     let message = format!("Agent '{agent}' was marked gone by an operator: {}", agents::GONE_HINT);
     state.send_to_agent(agent, link::Shutdown { message, keeps_id: true });
-    let end = (TaskState::GoneByOperator, Reason::AgentRemovedByOperator, MARKED_GONE.to_owned());
-    end_unreachable_tasks(state, agent, end);
+    let update = StatusUpdate::new(TaskState::GoneByOperator, Reason::AgentRemovedByOperator, MARKED_GONE);
+    complete_unreachable_tasks(state, agent, &update);
     if state.agents.contains(agent) {
         state.counters.increment(CounterName::Removals);
     }
@@ -177,24 +163,29 @@ pub(super) fn finish_gone(state: &mut State, agent: &AgentId, (at, call): (Times
 }
 
 fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
-    state.unreachable_queue.remove(agent);
-    let was_member = state.recovered.remove(agent).is_some() | state.agents.contains(agent);
+    state.liveness.unreachable_queue.remove(agent);
+    let was_member = state.agents.recovered().contains(agent) || state.agents.contains(agent);
     offers::rescind_of_agent(state, agent);
     state.drop_stale_tasks(agent);
     if let AgentRemoval::Unreachable(_) = removal {
-        executors::keep_shutdowns(state, agent);
+        state.executors.suspend_shutdowns(agent, |other| state.agents.unreachable().contains(other));
     }
-    state.drop_executors_on(agent);
+    for key in state.executors.keys_on(agent) {
+        state.drop_executor(&key);
+    }
     operations::on_agent_removed(state, agent);
     let hostname = state.agents.get(agent).map(|row| row.facts.info.hostname.clone()).unwrap_or_default();
-    for key in state.tasks_on(agent) {
+    for key in state.tasks.keys_on(agent) {
         if let Some(task) = state.drop_task(&key) {
             update_lost_task(state, task, removal, &hostname);
         }
     }
-    state.network_needs.remove(agent);
+    state.networks.needs.remove(agent);
     maintenance::on_agent_removed(state, agent);
-    if let Some(row) = state.drop_agent(agent) {
+    if let Some(row) = state.agents.remove(agent) {
+        state.allocator.remove_agent(agent);
+        state.liveness.forget(agent);
+        state.history_requests.forget(agent);
         let has_left = matches!(removal, AgentRemoval::Removed(_));
         let event = if has_left { OperatorEvent::AgentRemoved } else { OperatorEvent::AgentLost };
         state.publish(|_| Some(event(agent.clone())));
@@ -207,47 +198,43 @@ fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
 
 /// Gives a task of a removed agent its new state, and sends that to its framework.
 fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, hostname: &str) {
-    if task.latest_state.is_terminal() && task.sent_state.is_terminal() {
+    if task.is_end_sent() {
         // The framework has received the end; only its acknowledgement is missing.
         return state.complete(task);
     }
     let ended = task.latest_state.is_terminal().then_some(task.latest_state);
     let removed = Reason::AgentRemoved;
-    let (end, since) = match removal {
+    let update = match removal {
         AgentRemoval::Unreachable(since) => {
             let message = format!("Agent {hostname} is unreachable: health check timed out");
-            ((TaskState::Unreachable, removed, message), Some(since))
+            task.unreachable_since = Some(since);
+            StatusUpdate::new(TaskState::Unreachable, removed, message)
         }
         AgentRemoval::Removed(cause) => {
             let message = format!("Agent {hostname} removed: {}", cause.text());
             // Mesos: LOST when a machine goes down, also for frameworks with PARTITION_AWARE.
             let lost = if cause == RemovalReason::MachineDown { TaskState::Lost } else { TaskState::Gone };
-            ((ended.unwrap_or(lost), removed, message), None)
+            StatusUpdate::new(ended.unwrap_or(lost), removed, message)
         }
         AgentRemoval::Gone => {
             // Mesos: this reason only for frameworks with PARTITION_AWARE.
             let is_aware = state.frameworks.get(&task.framework).is_some_and(|row| row.partition_aware());
             let reason = if is_aware { Reason::AgentRemovedByOperator } else { removed };
-            ((ended.unwrap_or(TaskState::GoneByOperator), reason, MARKED_GONE.to_owned()), None)
+            StatusUpdate::new(ended.unwrap_or(TaskState::GoneByOperator), reason, MARKED_GONE)
         }
     };
-    task.unreachable_since = since;
     task.withhold_unless_running();
-    state.update_task_state(&mut task, end);
-    match since {
-        Some(since) => state.add_unreachable_task(task, since),
-        None => state.complete(task),
-    }
+    state.update_task_state(&mut task, update);
+    if task.unreachable_since.is_some() { state.add_unreachable_task(task) } else { state.complete(task) }
 }
 
-fn end_unreachable_tasks(state: &mut State, agent: &AgentId, end: StatusUpdate) {
-    let keys = state.unreachable_of_agent.get(agent).cloned().unwrap_or_default();
-    for key in keys {
+fn complete_unreachable_tasks(state: &mut State, agent: &AgentId, update: &StatusUpdate) {
+    for key in state.tasks.unreachable_keys_on(agent) {
         let Some(mut task) = state.drop_unreachable_task(&key) else { continue };
         // Frameworks without PARTITION_AWARE have received LOST already.
         if !task.sent_state.is_terminal() {
             task.unreachable_since = None;
-            state.update_task_state(&mut task, end.clone());
+            state.update_task_state(&mut task, update.clone());
         }
         state.complete(task);
     }
@@ -255,7 +242,7 @@ fn end_unreachable_tasks(state: &mut State, agent: &AgentId, end: StatusUpdate) 
 
 /// Mesos: every framework gets a FAILURE event for a lost agent.
 fn announce_failure(state: &mut State, agent: &AgentId) {
-    for stream in state.streams.keys() {
+    for stream in state.frameworks.by_stream().keys() {
         let event = SchedulerEvent::Failure { agent: agent.clone(), executor: None };
         state.effects.push(Effect::ToFramework { stream: *stream, event });
     }

@@ -1,7 +1,7 @@
 //! The right to register an agent. An agent receives the tasks of all teams with their secrets, so in a closed cluster
 //! valid credentials are not enough.
 
-use security::access::{Action, Object, Policy, Subject, Who};
+use security::access::{AccessPolicy, Action, Object, Subject, Who};
 
 use super::identity::{Identity, PeerAuthentication};
 
@@ -12,7 +12,7 @@ impl PeerAuthentication {
     /// Requires that this peer may be an agent. `is_registered` tells whether an agent in the registry has its identity.
     pub fn require_agent_right(
         &self,
-        policy: &Policy,
+        policy: &AccessPolicy,
         is_registered: impl FnOnce() -> bool,
     ) -> Result<(), String> {
         let grants = &policy.grants;
@@ -54,15 +54,15 @@ impl PeerAuthentication {
 
 #[cfg(test)]
 mod tests {
-    use security::access::Grants;
+    use security::access::AccessRecord;
 
     use super::*;
 
-    fn closed() -> Policy {
+    fn closed() -> AccessPolicy {
         let json = br#"{"version": 3, "teams": {"shop": ["anna"]}, "grants": [
             {"who": "ops", "role": "admin", "path": "/"}, {"who": "prom", "role": "view", "path": "/"},
             {"who": "everyone", "role": "view", "path": "/demo"}, {"who": "team:shop", "role": "edit", "path": "/shop"}]}"#;
-        Policy { acls: None, grants: Grants::from_json(json).unwrap().into() }
+        AccessPolicy { acls: None, grants: AccessRecord::from_json(json).unwrap().into() }
     }
 
     fn peer(principal: Option<&str>, certificate: Option<&str>) -> PeerAuthentication {
@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn people_cannot_register_agents_in_a_closed_cluster() {
         let anna = peer(Some("anna"), None);
-        assert!(anna.require_agent_right(&Policy::default(), || false).is_ok());
+        assert!(anna.require_agent_right(&AccessPolicy::default(), || false).is_ok());
         assert!(!may(&anna, false) && !may(&anna, true));
         assert!(!may(&PeerAuthentication { has_host_certificate: true, ..anna }, true));
         for stranger in [peer(Some("prom"), None), peer(Some("former"), None), peer(None, Some("anna"))] {

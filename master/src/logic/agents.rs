@@ -1,18 +1,19 @@
 //! Registration of agents: first checks, conflicts with known agents, and the registry write that must come first.
 
-use model::{AgentId, Resources};
+use model::AgentId;
 use wire::link;
 use wire::link::from_master::Body;
 use wire::v1;
 
 use super::counters::CounterName;
 use super::effect::Effect;
-use super::event::{LinkId, WriteId};
 use super::identity::{Identity, PeerAuthentication};
-use super::pending_writes::{PendingWrite, RemovalReason};
+use super::ids::LinkId;
+use super::pending_writes::{AgentChange, AgentWrite, RemovalReason};
 use super::registry::RegistryOperation;
 use super::report::{AgentRegistration, AgentReport};
-use super::state::{Agent, AgentFacts, Settings, State};
+use super::state::{Settings, State};
+use super::tables::{Agent, AgentFacts};
 use super::watch::OperatorEvent;
 use super::{agent_removal, maintenance, offers, pings, problems, reregistration, virtual_addresses};
 
@@ -39,41 +40,38 @@ pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegis
     if state.is_machine_down(&registration.info.hostname, &registration.address) {
         return shut_down(state, link, link::Shutdown { message: MACHINE_DOWN.to_owned(), keeps_id: true });
     }
-    if let Some(write_id) = state.registering_addresses.get(&registration.address).copied() {
-        return join_registration(state, write_id, link, registration);
+    if let Some(changing) = state.writes.at_address(&registration.address).cloned() {
+        return join_registration(state, &changing, link, registration);
     }
-    let Some(known) = state.addresses.get(&registration.address).cloned() else {
+    let Some(known) = state.agents.at_address(&registration.address).cloned() else {
         return admit(state, link, registration);
     };
     if let Some(why) = address_conflict(state, None, &registration) {
         return refuse(state, link, why);
     }
     let same = state.agents.get(&known).is_some_and(|agent| agent.incarnation == registration.incarnation);
-    if state.transitions.contains_key(&known) {
+    if state.writes.is_changing(&known) {
         refuse(state, link, format!("agent '{known}' at this address is being changed; try again"));
     } else if same {
         // This process is registered already, but the response was lost.
         reregistration::reconnect_agent(state, &known, link, AgentReport::new(registration));
     } else {
         // Mesos: the agent that was at this address is removed, then the new one is admitted.
-        let address = registration.address.clone();
-        let then = Some(Box::new((link, registration)));
-        let pending = PendingWrite::Remove { agent: known.clone(), cause: RemovalReason::Replaced, then };
-        let write_id = state.persist(&known, RegistryOperation::Remove(known.clone()), pending);
-        state.registering_addresses.insert(address, write_id);
-        state.registering_links.insert(link, write_id);
+        let address = Some(registration.address.clone());
+        let change =
+            AgentChange::Remove { cause: RemovalReason::Replaced, successor: Some(registration.into()) };
+        let write = AgentWrite { link: Some(link), address, ..AgentWrite::new(&known, change) };
+        state.persist_agent(RegistryOperation::Remove(known), write);
     }
 }
 
 /// Whether this link belongs to another agent already.
 fn link_conflict(state: &State, link: LinkId, registration: &AgentRegistration) -> bool {
-    let registering = state.registering_addresses.get(&registration.address);
-    let changes =
-        registering.and_then(|write_id| state.pending_writes.get(write_id)).and_then(PendingWrite::agent);
-    state.registering_links.get(&link).is_some_and(|write_id| registering != Some(write_id))
-        || state.links.get(&link).is_some_and(|owner| {
-            state.addresses.get(&registration.address) != Some(owner)
-                || changes.is_some_and(|agent| agent != owner)
+    let changing = state.writes.at_address(&registration.address);
+    state.writes.on_link(link).is_some_and(|owner| changing != Some(owner))
+        || state.agents.on_link(link).is_some_and(|owner| {
+            state.agents.at_address(&registration.address) != Some(owner)
+                || changing.is_some_and(|agent| agent != owner)
         })
 }
 
@@ -88,10 +86,11 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     {
         return refuse(state, link, why);
     }
-    let writes_other = |write_id| state.transitions.get(&agent) != Some(write_id);
-    let taken = state.links.get(&link).is_some_and(|owner| *owner != agent)
-        || state.registering_links.get(&link).is_some_and(writes_other);
-    if taken {
+    if [state.agents.on_link(link), state.writes.on_link(link)]
+        .into_iter()
+        .flatten()
+        .any(|owner| *owner != agent)
+    {
         return refuse(state, link, LINK_TAKEN);
     }
     if let Some(why) = identity_conflict(state, &agent, &report.registration) {
@@ -104,7 +103,7 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     if let Some(why) = address_conflict(state, Some(&agent), &report.registration) {
         return refuse(state, link, why);
     }
-    if state.gone.contains_key(&agent) {
+    if state.agents.gone().contains_key(&agent) {
         let message = format!("Agent '{agent}' was marked gone: {GONE_HINT}");
         return shut_down(state, link, link::Shutdown { message, keeps_id: true });
     }
@@ -113,8 +112,8 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
         agent_removal::remove_from_down_machine(state, &agent);
         return shut_down(state, link, link::Shutdown { message: MACHINE_DOWN.to_owned(), keeps_id: true });
     }
-    if let Some(write_id) = state.transitions.get(&agent).copied() {
-        return join_reregistration(state, write_id, link, report);
+    if state.writes.is_changing(&agent) {
+        return join_reregistration(state, &agent, link, report);
     }
     let info = registered_info(&report.registration, &agent);
     let written = match state.agents.get(&agent) {
@@ -127,16 +126,18 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
             return refuse(state, link, why);
         }
         Some(known) => known.facts.info == info,
-        None => state.recovered.get(&agent).is_some_and(|recovered| **recovered == info),
+        None => state.agents.recovered().get(&agent).is_some_and(|recovered| **recovered == info),
     };
-    let owner = report.registration.proof.changed_identity(state.owners.get(&agent).map(|owner| &**owner));
+    let owner =
+        report.registration.proof.changed_identity(state.agents.owners().get(&agent).map(|owner| &**owner));
     if written && owner.is_none() {
         reregistration::readmit(state, &agent, Some(link), report);
     } else {
-        let pending =
-            PendingWrite::Reregister { agent: agent.clone(), link: Some(link), report: report.into() };
-        let write_id = state.persist(&agent, admission(&agent, info, owner), pending);
-        state.registering_links.insert(link, write_id);
+        let write = AgentWrite {
+            link: Some(link),
+            ..AgentWrite::new(&agent, AgentChange::Reregister(report.into()))
+        };
+        state.persist_agent(admission(&agent, info, owner), write);
     }
 }
 
@@ -148,14 +149,17 @@ fn check_right(
 ) -> Result<(), String> {
     let proof = &registration.proof;
     // The agent's own record comes first, so that a failover doesn't search all records for each agent.
-    let mut owners = agent.and_then(|agent| state.owners.get(agent)).into_iter().chain(state.owners.values());
+    let mut owners = agent
+        .and_then(|agent| state.agents.owners().get(agent))
+        .into_iter()
+        .chain(state.agents.owners().values());
     let is_returning = agent.is_some() && super::lost_grants::is_recovering(state);
     proof.require_agent_right(&state.policy, || is_returning || owners.any(|owner| proof.is_owner(owner)))
 }
 
 /// Explains why an agent id belongs to another login or certificate; none if it doesn't.
 fn identity_conflict(state: &State, agent: &AgentId, registration: &AgentRegistration) -> Option<String> {
-    registration.proof.contradicts(state.owners.get(agent)?)
+    registration.proof.contradicts(state.agents.owners().get(agent)?)
 }
 
 /// Explains why an agent can't have its address: another agent is known there, and the two are not the same host.
@@ -164,7 +168,7 @@ fn address_conflict(
     agent: Option<&AgentId>,
     registration: &AgentRegistration,
 ) -> Option<String> {
-    let other = state.addresses.get(&registration.address).filter(|other| agent != Some(*other))?;
+    let other = state.agents.at_address(&registration.address).filter(|other| agent != Some(*other))?;
     let why = identity_conflict(state, other, registration)?;
     Some(format!(
         "this address belongs to agent '{other}': {why}. Use the old login or certificate of this host, or another \
@@ -178,9 +182,8 @@ fn admission(agent: &AgentId, info: v1::AgentInfo, owner: Option<Identity>) -> R
 
 /// Copies the owner of an agent that the registry has stored.
 pub(super) fn record_owner(state: &mut State, agent: &AgentId, proof: &PeerAuthentication) {
-    let owners = &mut state.owners;
-    if let Some(owner) = proof.changed_identity(owners.get(agent).map(|owner| &**owner)) {
-        owners.insert(agent.clone(), owner.into());
+    if let Some(owner) = proof.changed_identity(state.agents.owners().get(agent).map(|owner| &**owner)) {
+        state.agents.set_owner(agent, owner);
     }
 }
 
@@ -188,68 +191,51 @@ fn admit(state: &mut State, link: LinkId, registration: AgentRegistration) {
     let agent = state.next_agent_id();
     let change =
         admission(&agent, registered_info(&registration, &agent), registration.proof.changed_identity(None));
-    let address = registration.address.clone();
-    let pending =
-        PendingWrite::Register { agent: agent.clone(), link: Some(link), registration: registration.into() };
-    let write_id = state.persist(&agent, change, pending);
-    state.registering_addresses.insert(address, write_id);
-    state.registering_links.insert(link, write_id);
+    let address = Some(registration.address.clone());
+    let write = AgentWrite::new(&agent, AgentChange::Register(registration.into()));
+    state.persist_agent(change, AgentWrite { link: Some(link), address, ..write });
 }
 
-/// Handles a registration from an address while another registration from there is being written.
-fn join_registration(state: &mut State, write_id: WriteId, link: LinkId, registration: AgentRegistration) {
-    let before = match state.pending_writes.get_mut(&write_id) {
-        Some(PendingWrite::Register { link: waits, registration: first, .. })
-            if first.incarnation == registration.incarnation && first.proof == registration.proof =>
-        {
-            waits.replace(link)
-        }
-        Some(PendingWrite::Remove { then, .. }) => {
-            then.replace(Box::new((link, registration))).map(|replaced| replaced.0)
-        }
-        _ => {
-            return refuse(state, link, "another agent at this address is being registered; try again");
-        }
-    };
-    replace_link(state, write_id, before, link);
+/// Handles a registration from an address while a write for `agent` is pending there.
+fn join_registration(state: &mut State, agent: &AgentId, link: LinkId, registration: AgentRegistration) {
+    match state.writes.change_mut(agent) {
+        Some(AgentChange::Register(first))
+            if first.incarnation == registration.incarnation && first.proof == registration.proof => {}
+        Some(AgentChange::Remove { successor, .. }) => *successor = Some(registration.into()),
+        _ => return refuse(state, link, "another agent at this address is being registered; try again"),
+    }
+    replace_link(state, agent, link);
 }
 
 /// Handles a re-registration while a change of the same agent is being written.
-fn join_reregistration(state: &mut State, write_id: WriteId, link: LinkId, new: AgentReport) {
-    match state.pending_writes.get_mut(&write_id) {
-        Some(PendingWrite::Reregister { link: waits, report, .. })
+fn join_reregistration(state: &mut State, agent: &AgentId, link: LinkId, new: AgentReport) {
+    match state.writes.change_mut(agent) {
+        Some(AgentChange::Reregister(report))
             if report.registration.incarnation == new.registration.incarnation
                 && report.registration.info == new.registration.info
                 && report.registration.proof == new.registration.proof =>
         {
             **report = new;
-            let before = waits.replace(link);
-            replace_link(state, write_id, before, link);
+            replace_link(state, agent, link);
         }
         _ => refuse(state, link, "another change of this agent is being written; try again"),
     }
 }
 
-fn replace_link(state: &mut State, write_id: WriteId, before: Option<LinkId>, link: LinkId) {
-    // The link is the same when the agent only repeated its registration.
-    if let Some(before) = before.filter(|before| *before != link) {
-        state.registering_links.remove(&before);
-        state.effects.push(Effect::CloseLink { link: before });
-    }
-    state.registering_links.insert(link, write_id);
+fn replace_link(state: &mut State, agent: &AgentId, link: LinkId) {
+    state.effects.extend(state.writes.attach(agent, link).map(|link| Effect::CloseLink { link }));
 }
 
 /// Continues when the registry has stored a new agent.
 pub(super) fn finish_registration(
     state: &mut State,
-    agent: AgentId,
+    agent: &AgentId,
     link: Option<LinkId>,
-    registration: AgentRegistration,
+    registration: &AgentRegistration,
 ) {
-    state.registering_addresses.remove(&registration.address);
     tracing::info!(agent_id = %agent, address = %registration.address, total = %registration.total, "agent registered");
     state.counters.increment(CounterName::Registrations);
-    add_registered_agent(state, &agent, link, &registration);
+    add_registered_agent(state, agent, link, registration);
 }
 
 /// Adds the row of a registered agent, and sends the response to its registration.
@@ -259,19 +245,17 @@ pub(super) fn add_registered_agent(
     link: Option<LinkId>,
     registration: &AgentRegistration,
 ) {
-    let deactivation = state.maintenance.deactivated.get(agent).cloned();
-    state.add_agent(Agent {
+    state.changed_agents.insert(agent.clone());
+    state.agents.insert(Agent {
         facts: facts(registration, agent).into(),
         total: registration.total.clone(),
         used: Default::default(),
         offers: Default::default(),
         link,
-        active: link.is_some() && deactivation.is_none(),
-        deactivation,
+        deactivation: state.maintenance.deactivated.get(agent).cloned(),
         registered: state.now,
         reregistered: None,
         disconnected: None,
-        pings_missed: 0,
         silent_since: None,
         is_cut_off: false,
         reported_problem: None,
@@ -290,22 +274,13 @@ pub(super) fn add_registered_agent(
 
 /// Updates an agent's description. If its total changed, its offers are rescinded.
 pub(super) fn refresh(state: &mut State, agent: &AgentId, registration: &AgentRegistration) {
-    let facts = facts(registration, agent);
     let Some(row) = state.agents.get(agent) else { return };
-    let (total, address) = (row.total.clone(), row.facts.address.clone());
-    if total != registration.total {
+    if row.total != registration.total {
         offers::rescind_of_agent(state, agent);
         state.changed_agents.insert(agent.clone());
     }
-    if address != facts.address && state.addresses.get(&address) == Some(agent) {
-        state.addresses.remove(&address);
-    }
-    state.addresses.insert(facts.address.clone(), agent.clone());
-    let Some(row) = state.agents.get_mut(agent) else { return };
-    row.total = registration.total.clone();
-    row.incarnation.clone_from(&registration.incarnation);
-    if *row.facts != facts {
-        row.facts = facts.into();
+    state.agents.set_total(agent, registration.total.clone());
+    if state.agents.describe(facts(registration, agent), &registration.incarnation) {
         state.touch_endpoints_on(agent);
         state.publish(|state| state.agents.get(agent).cloned().map(OperatorEvent::AgentChanged));
     }
@@ -382,7 +357,9 @@ fn has_moved(known: &Agent, registration: &AgentRegistration) -> bool {
     let ip = |address: &str| {
         address.rsplit_once(':').map_or(address, |(ip, _)| ip).trim_matches(['[', ']']).to_owned()
     };
-    let (was, is, name) = (ip(&known.facts.address), ip(&registration.address), &known.facts.info.hostname);
+    let was = ip(&known.facts.address);
+    let is = ip(&registration.address);
+    let name = &known.facts.info.hostname;
     let nowhere = was == "::1" || was.starts_with("127.");
     !nowhere && !registration.is_located && (was != is || *name != registration.info.hostname && *name != was)
 }
@@ -406,52 +383,30 @@ fn facts(registration: &AgentRegistration, agent: &AgentId) -> AgentFacts {
 fn refuse(state: &mut State, link: LinkId, message: impl Into<String>) {
     let message = message.into();
     tracing::warn!(link = link.0, "registration refused: {message}");
-    end_link(state, link, link::Refused { message }.into());
+    close_link(state, link, link::Refused { message }.into());
 }
 
 fn shut_down(state: &mut State, link: LinkId, shutdown: link::Shutdown) {
     tracing::warn!(link = link.0, "agent must shut down: {}", shutdown.message);
-    end_link(state, link, shutdown.into());
+    close_link(state, link, shutdown.into());
 }
 
 /// Sends the last message over a link and closes it.
-fn end_link(state: &mut State, link: LinkId, message: Body) {
+fn close_link(state: &mut State, link: LinkId, message: Body) {
     state.effects.push(Effect::ToAgent { link, message: Box::new(message) });
     state.effects.push(Effect::CloseLink { link });
 }
 
 impl State {
-    /// Requests a registry write for an agent. Until it is done, no other change of that agent is written.
-    pub(super) fn persist(
-        &mut self,
-        agent: &AgentId,
-        change: RegistryOperation,
-        pending: PendingWrite,
-    ) -> WriteId {
-        let write_id = self.next_write_id();
-        self.transitions.insert(agent.clone(), write_id);
-        self.pending_writes.insert(write_id, pending);
-        self.changed_agents.insert(agent.clone());
-        self.effects.push(Effect::Persist { write_id, change });
-        write_id
-    }
-
-    pub(super) fn next_write_id(&mut self) -> WriteId {
-        self.id_counters.write_id += 1;
-        WriteId(self.id_counters.write_id)
-    }
-
     fn next_agent_id(&mut self) -> AgentId {
         loop {
-            let id = AgentId::new(format!("{}-S{}", self.settings.master, self.id_counters.agent));
-            self.id_counters.agent += 1;
+            let id = AgentId::new(format!("{}-S{}", self.settings.master, self.generators.next_agent));
+            self.generators.next_agent += 1;
             // Agents that come back keep the id that they report, so any id may be taken.
-            let known = self.agents.contains(&id)
-                || self.recovered.contains(&id)
-                || self.transitions.contains_key(&id)
-                || self.unreachable.contains(&id)
-                || self.gone.contains_key(&id);
-            if !known {
+            if !(self.agents.is_member(&id)
+                || self.writes.is_changing(&id)
+                || self.agents.gone().contains_key(&id))
+            {
                 return id;
             }
         }
@@ -459,23 +414,9 @@ impl State {
 
     /// Sends a message to an agent if it is connected.
     pub(super) fn send_to_agent(&mut self, agent: &AgentId, message: impl Into<Body>) {
-        if let Some(link) = self.agents.get(agent).and_then(|row| row.link) {
+        if let Some(link) = self.agents.link_of(agent) {
             self.effects.push(Effect::ToAgent { link, message: Box::new(message.into()) });
         }
-    }
-
-    /// Whether the total of an agent covers its used and offered resources. Only the agent's own report can make it use
-    /// more.
-    pub fn fits(&self, agent: &AgentId) -> bool {
-        self.agents.get(agent).is_none_or(|row| {
-            let mut taken = Resources::none();
-            // A task whose launch was lost may name a shared volume that was never created. It takes nothing.
-            for used in row.used.values() {
-                taken.add(&used.filter(|resource| !resource.kind.shared).allocated_to(None));
-            }
-            row.offers.values().for_each(|offered| taken.add(&offered.allocated_to(None)));
-            row.total.contains(&taken.without_copies())
-        })
     }
 }
 

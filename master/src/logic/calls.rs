@@ -10,39 +10,55 @@ use super::accept::accept;
 use super::call_error::CallError;
 use super::counters::CounterName;
 use super::effect::Effect;
-use super::event::{CallId, OperatorAction, SchedulerAction};
+use super::event::{OperatorAction, SchedulerAction};
+use super::ids::CallId;
 use super::state::State;
+use super::tables::{ExecutorKey, TaskKey};
 use super::update_framework_info::update_framework_info;
 use super::{
     agent_removal, executors, frameworks, maintenance, networks, offers, operations, reconcile, tasks,
 };
 
+/// A scheduler's call that is being handled.
+#[derive(Clone, Copy)]
+pub(super) struct SchedulerCall<'a> {
+    pub(super) id: CallId,
+    pub(super) framework: &'a FrameworkId,
+    pub(super) caller: &'a Caller,
+}
+
+/// An operator's call that is being handled.
+#[derive(Clone, Copy)]
+pub(super) struct OperatorCall<'a> {
+    pub(super) id: CallId,
+    pub(super) caller: &'a Caller,
+}
+
+impl State {
+    pub(super) fn answer(&mut self, call: CallId, outcome: Result<(), CallError>) {
+        self.effects.push(Effect::Answer { call, outcome });
+    }
+}
+
 /// Handles a call of a scheduler other than SUBSCRIBE.
 pub(super) fn scheduler(
     state: &mut State,
-    (call, caller): (CallId, Caller),
-    framework: &FrameworkId,
+    call: SchedulerCall<'_>,
     stream_token: Option<String>,
     action: SchedulerAction,
 ) {
-    let mut outcome = may_call(state, framework, &caller, stream_token);
-    if outcome.is_ok() {
-        count(state, framework, &action);
+    if let Err(error) = may_call(state, call, stream_token) {
+        return state.answer(call.id, Err(error));
     }
+    count(state, call.framework, &action);
     // Mesos: UPDATE_FRAMEWORK is answered when it was executed. Every other call is answered after its checks, before
     // it is executed.
-    let action = match action {
-        SchedulerAction::UpdateFramework { info, suppressed_roles, constraints } => {
-            if outcome.is_ok() {
-                outcome = update_framework_info(state, framework, *info, (&suppressed_roles, constraints));
-            }
-            None
-        }
-        action => Some(action).filter(|_| outcome.is_ok()),
-    };
-    state.effects.push(Effect::Answer { call, outcome });
-    if let Some(action) = action {
-        execute(state, (framework, &caller), action);
+    if let SchedulerAction::UpdateFramework(request) = action {
+        let outcome = update_framework_info(state, call.framework, request);
+        state.answer(call.id, outcome);
+    } else {
+        state.answer(call.id, Ok(()));
+        execute(state, call, action);
     }
 }
 
@@ -77,15 +93,9 @@ fn count(state: &mut State, framework: &FrameworkId, action: &SchedulerAction) {
 
 /// Checks whether the caller may make this call. Mesos checks in this order: the framework is known, it belongs to the
 /// caller, it is connected, the header is there, it names the current stream.
-fn may_call(
-    state: &State,
-    framework: &FrameworkId,
-    caller: &Caller,
-    stream_token: Option<String>,
-) -> Result<(), CallError> {
-    let row = state.frameworks.get(framework);
-    let row = row.ok_or(CallError::UnknownFramework)?;
-    if let Some(principal) = caller.principal.clone()
+fn may_call(state: &State, call: SchedulerCall<'_>, stream_token: Option<String>) -> Result<(), CallError> {
+    let row = state.frameworks.get(call.framework).ok_or(CallError::UnknownFramework)?;
+    if let Some(principal) = call.caller.principal.clone()
         && row.info.principal.as_ref() != Some(&principal)
     {
         let owner = row.info.principal.clone().unwrap_or_default();
@@ -97,12 +107,13 @@ fn may_call(
     };
     match stream_token {
         None => Err(CallError::NoStreamId),
-        Some(other) if *other != **current => Err(CallError::OtherStreamId(other, framework.clone())),
+        Some(other) if *other != **current => Err(CallError::OtherStreamId(other, row.id.clone())),
         Some(_) => Ok(()),
     }
 }
 
-fn execute(state: &mut State, (framework, caller): (&FrameworkId, &Caller), action: SchedulerAction) {
+fn execute(state: &mut State, call: SchedulerCall<'_>, action: SchedulerAction) {
+    let framework = call.framework;
     match action {
         SchedulerAction::Teardown => {
             let scheduler = state.frameworks.get(framework).map(|row| scheduler_name(&row.info));
@@ -110,14 +121,14 @@ fn execute(state: &mut State, (framework, caller): (&FrameworkId, &Caller), acti
             frameworks::remove(state, framework, &why);
         }
         SchedulerAction::Accept { offers, operations, refuse_seconds } => {
-            accept(state, (framework, caller), &offers, operations, refuse_seconds);
+            accept(state, call, &offers, operations, refuse_seconds);
         }
         SchedulerAction::Decline { offers, refuse_seconds } => {
             offers::decline(state, framework, &offers, refuse_seconds);
         }
         SchedulerAction::Deactivate => frameworks::deactivate(state, framework),
         SchedulerAction::AnswerInverseOffers { offers, answer, refuse_seconds } => {
-            maintenance::answer_inverse_offers(state, framework, (&offers, answer), refuse_seconds);
+            maintenance::answer_inverse_offers(state, framework, &offers, answer, refuse_seconds);
         }
         SchedulerAction::Revive { roles } => {
             maintenance::revive_inverse_offers(state, framework);
@@ -125,10 +136,10 @@ fn execute(state: &mut State, (framework, caller): (&FrameworkId, &Caller), acti
         }
         SchedulerAction::Suppress { roles } => offers::suppress(state, framework, &roles),
         SchedulerAction::Kill { task, agent, grace } => {
-            tasks::kill(state, framework, (task, agent), grace);
+            tasks::kill(state, TaskKey::new(framework, task), agent, grace);
         }
         SchedulerAction::Acknowledge { agent, task, uuid } => {
-            tasks::acknowledge(state, framework, &agent, task, uuid);
+            tasks::acknowledge(state, TaskKey::new(framework, task), &agent, uuid);
         }
         SchedulerAction::Reconcile { tasks } if tasks.is_empty() => {
             reconcile::implicit(state, framework);
@@ -138,13 +149,13 @@ fn execute(state: &mut State, (framework, caller): (&FrameworkId, &Caller), acti
             super::endpoints::on_readiness_report(state, framework, &data);
         }
         SchedulerAction::Message { agent, executor, data } => {
-            executors::message(state, framework, (&agent, &executor), data);
+            executors::message(state, &ExecutorKey::new(framework, &agent, executor), data);
         }
         SchedulerAction::Shutdown { agent, executor } => {
-            executors::shut_down(state, framework, &agent, &executor);
+            executors::shut_down(state, &ExecutorKey::new(framework, &agent, executor));
         }
         SchedulerAction::AcknowledgeOperation { agent, id, uuid } => {
-            operations::acknowledge(state, framework, &agent, (&id, &uuid));
+            operations::acknowledge(state, framework, &agent, &id, &uuid);
         }
         SchedulerAction::ReconcileOperations { operations } => {
             operations::reconcile(state, framework, operations);
@@ -155,30 +166,30 @@ fn execute(state: &mut State, (framework, caller): (&FrameworkId, &Caller), acti
 }
 
 /// Handles a call of an operator that changes something.
-pub(super) fn operator(state: &mut State, (call, caller): (CallId, &Caller), action: OperatorAction) {
-    if let Err(denied) = super::permissions::check_operator(state, caller, &action) {
-        return state.effects.push(Effect::Answer { call, outcome: Err(denied.into()) });
+pub(super) fn operator(state: &mut State, call: OperatorCall<'_>, action: OperatorAction) {
+    if let Err(denied) = super::permissions::check_operator(state, call.caller, &action) {
+        return state.answer(call.id, Err(denied.into()));
     }
     match action {
         OperatorAction::Teardown { framework } => {
             let known = state.frameworks.contains(&framework);
             let outcome = if known { Ok(()) } else { Err(CallError::NothingToTearDown) };
-            state.effects.push(Effect::Answer { call, outcome });
+            state.answer(call.id, outcome);
             if known {
-                frameworks::remove(state, &framework, &format!("torn down by {}", caller.name));
+                frameworks::remove(state, &framework, &format!("torn down by {}", call.caller.name));
             }
         }
         OperatorAction::Operation { agent, operation } => {
-            operations::of_operator(state, (call, caller), &agent, *operation);
+            operations::of_operator(state, call, &agent, *operation);
         }
-        OperatorAction::Roles(action) => super::roles::on_call(state, (call, caller), action),
+        OperatorAction::Roles(action) => super::roles::on_call(state, call, action),
         OperatorAction::MarkAgentGone { agent } => {
-            agent_removal::mark_gone(state, (call, caller), agent);
+            agent_removal::mark_gone(state, call, agent);
         }
-        OperatorAction::Grants(request) => super::grants::on_call(state, (call, caller), &request),
-        OperatorAction::Maintenance(action) => maintenance::on_call(state, (call, caller), action),
-        OperatorAction::Claims(action) => super::claims::on_call(state, call, caller, *action),
-        OperatorAction::Secret(change) => super::secrets::on_call(state, (call, caller), change),
-        OperatorAction::Network(action) => networks::on_call(state, (call, caller), action),
+        OperatorAction::Grants(request) => super::grants::on_call(state, call, &request),
+        OperatorAction::Maintenance(action) => maintenance::on_call(state, call, action),
+        OperatorAction::Claims(action) => super::claims::on_call(state, call, *action),
+        OperatorAction::Secret(change) => super::secrets::on_call(state, call, change),
+        OperatorAction::Network(action) => networks::on_call(state, call, action),
     }
 }

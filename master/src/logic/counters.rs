@@ -85,9 +85,6 @@ counts! {
 /// State, source and reason of an ended task. Mesos has a counter for each combination that occurred.
 pub type TransitionKey = (TaskState, Source, Reason);
 
-/// State of any status, with its source and reason if it has them.
-type StatusKey = (TaskState, Option<Source>, Option<Reason>);
-
 /// Metric counters of the master.
 #[derive(Clone, Debug)]
 pub struct MasterCounters {
@@ -149,10 +146,7 @@ impl MasterCounters {
     pub(super) fn status(&mut self, framework: &FrameworkId, status: &v1::TaskStatus) {
         let source = status.source.and_then(|number| Source::try_from(number).ok());
         let reason = status.reason.and_then(|number| Reason::try_from(number).ok());
-        self.task(framework, (status.state().into(), source, reason));
-    }
-
-    fn task(&mut self, framework: &FrameworkId, (state, source, reason): StatusKey) {
+        let state = TaskState::from(status.state());
         let count = match state {
             TaskState::Finished => CounterName::TasksFinished,
             TaskState::Failed => CounterName::TasksFailed,

@@ -8,9 +8,10 @@ use wire::v1::scheduler::event::Type;
 use wire::{link, v1};
 
 use super::call_error::CallError;
-use super::event::{CallId, LinkId, Offer, StreamId, WriteId};
+use super::ids::{CallId, LinkId, StreamId, WriteId};
 use super::maintenance::InverseOffer;
 use super::registry::RegistryOperation;
+use super::tables::{AgentFacts, Offer};
 use super::watch::OperatorEvent;
 
 /// An action for the service.
@@ -103,7 +104,7 @@ impl SchedulerEvent {
 pub struct OfferOut {
     pub offer: Offer,
     /// Description of the agent from its registration.
-    pub agent: Arc<super::state::AgentFacts>,
+    pub agent: Arc<AgentFacts>,
     /// The scheduled maintenance of the agent's machine.
     pub unavailability: Option<v1::Unavailability>,
     /// Executors of the framework on that agent.

@@ -11,7 +11,8 @@ use model::{AgentId, CowMap, FrameworkId, TaskState, Timestamp};
 use wire::v1;
 
 use super::networks::isolation::Source;
-use super::state::{Agent, LostAgent, State, Task, TaskKey};
+use super::state::State;
+use super::tables::{Agent, LostAgent, Task, TaskKey};
 use super::watch::OperatorEvent;
 
 /// How long the tasks of a disconnected agent stay in rotation. They keep running while it restarts.
@@ -74,24 +75,22 @@ impl State {
     /// Has a task's endpoint evaluated again at the end of this step.
     pub(super) fn touch_endpoint(&mut self, key: &TaskKey) {
         self.update_virtual_ports(key);
-        self.isolation.touch(|| Source::Task(key.clone()));
-        if !self.operator_subscribers.is_empty() {
-            self.touched_endpoints.insert(key.clone());
+        self.networks.isolation.touch(|| Source::Task(key.clone()));
+        if !self.subscribers.streams.is_empty() {
+            self.subscribers.touched_endpoints.insert(key.clone());
         }
     }
 
     /// The same for all tasks of an agent.
     pub(super) fn touch_endpoints_on(&mut self, agent: &AgentId) {
-        self.tasks_on(agent).iter().for_each(|key| self.touch_endpoint(key));
+        self.tasks.keys_on(agent).iter().for_each(|key| self.touch_endpoint(key));
     }
 }
 
 /// Takes an agent's tasks out of rotation, or puts them back.
 pub(super) fn set_cut_off(state: &mut State, agent: &AgentId, is_cut_off: bool) {
-    if state.agents.get(agent).is_some_and(|row| row.is_cut_off != is_cut_off)
-        && let Some(row) = state.agents.get_mut(agent)
-    {
-        row.is_cut_off = is_cut_off;
+    if state.agents.get(agent).is_some_and(|row| row.is_cut_off != is_cut_off) {
+        state.agents.set_cut_off(agent, is_cut_off);
         state.touch_endpoints_on(agent);
     }
 }
@@ -111,39 +110,39 @@ pub(super) fn on_readiness_report(state: &mut State, framework: &FrameworkId, da
             "MESSAGE for {READINESS_GATE} dropped: expected a JSON object with task_id and ready"
         );
     };
-    let key = (framework.clone(), report.task_id);
+    let key = TaskKey::new(framework, report.task_id);
     if state
         .tasks
         .get(&key)
         .is_some_and(|task| task.is_withheld == report.ready && has_readiness_gate(&task.info))
-        && let Some(task) = state.tasks.get_mut(&key)
     {
-        task.is_withheld = !report.ready;
+        state.tasks.update(&key, |task| task.is_withheld = !report.ready);
         state.touch_endpoint(&key);
     }
 }
 
 /// Handles a KILL of an unreachable task. It can't be delivered, but the task is no fallback any more.
 pub(super) fn withhold_unreachable(state: &mut State, key: &TaskKey) {
-    if state.unreachable_tasks.get(key).is_some_and(|task| !task.is_withheld)
-        && let Some(task) = state.unreachable_tasks.get_mut(key)
-    {
-        task.is_withheld = true;
+    if state.tasks.unreachable().get(key).is_some_and(|task| !task.is_withheld) {
+        state.tasks.withhold_unreachable(key);
         state.touch_endpoint(key);
     }
 }
 
 /// Sends subscribers the tasks that this step has touched.
 pub(super) fn finish_step(state: &mut State) {
-    for key in take(&mut state.touched_endpoints) {
+    for key in take(&mut state.subscribers.touched_endpoints) {
         state.publish(|state| {
-            Some(match state.tasks.get(&key).or_else(|| state.unreachable_tasks.get(&key)) {
+            Some(match state.tasks.find(&key) {
                 Some(task) => OperatorEvent::EndpointChanged(
                     task.clone(),
-                    task.endpoint(&state.agents, &state.unreachable),
-                    state.frameworks.get(&key.0).and_then(|row| state.claims.standing_of(row, task)),
+                    task.endpoint(&state.agents, state.agents.unreachable()),
+                    state
+                        .frameworks
+                        .get(&key.framework)
+                        .and_then(|row| state.claims.table.standing_of(row, task)),
                 ),
-                None => OperatorEvent::EndpointRemoved(key.0.clone(), key.1.clone()),
+                None => OperatorEvent::EndpointRemoved(key.framework.clone(), key.id.clone()),
             })
         });
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use model::{AgentId, ExecutorId, FrameworkId, OfferId, Resources, Role, TaskId, TaskState, Timestamp};
+use model::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId, TaskState, Timestamp};
 use security::Caller;
 use wire::link::NetworkNeeds;
 use wire::v1;
@@ -15,7 +15,7 @@ use wire::v1::allocator::inverse_offer_status::Status as InverseOfferAnswer;
 use wire::v1::scheduler::call;
 
 use super::grants::GrantsRequest;
-use super::launch_id::LaunchId;
+use super::ids::{CallId, LaunchId, LinkId, StreamId, WriteId};
 use super::maintenance::MaintenanceAction;
 use super::networks::NetworkAction;
 use super::networks::isolation::ClusterServers;
@@ -23,22 +23,6 @@ use super::registry::RegistryState;
 use super::report::{AgentRegistration, AgentReport, ReportedTask};
 use super::roles::RoleAction;
 use super::secrets::SecretChange;
-
-/// One agent link, numbered by the service; a number is never used again.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct LinkId(pub u64);
-
-/// One subscription of a scheduler or an operator, numbered by the service; a number is never used again.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct StreamId(pub u64);
-
-/// A call that waits for its [`Answer`](super::Effect::Answer).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct CallId(pub u64);
-
-/// Id of a pending registry write; see [`Persist`](super::Effect::Persist).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
-pub struct WriteId(pub u64);
 
 /// An event that the state handles.
 #[derive(Clone, Debug)]
@@ -86,7 +70,7 @@ pub enum Event {
     /// An agent states everything that it needs in named networks.
     NetworkNeeds { link: LinkId, needs: Box<NetworkNeeds> },
     /// An agent has newer grants than this master has sent.
-    GrantsCopy { link: LinkId, copy: Box<security::access::Grants> },
+    GrantsCopy { link: LinkId, copy: Box<security::access::AccessRecord> },
     /// The masters, ZooKeeper servers or gateways have changed.
     ClusterServers(Box<ClusterServers>),
     /// An agent answered a ping, or reports a changed problem.
@@ -109,12 +93,7 @@ pub enum Event {
         /// The stream's `Mesos-Stream-Id`, which later calls must contain.
         stream_token: Arc<str>,
         caller: Caller,
-        /// Description of the framework, with its `id` if it subscribes again.
-        info: Box<v1::FrameworkInfo>,
-        /// Roles for which the framework wants no offers for now.
-        suppressed_roles: Vec<String>,
-        /// The agents that the framework wants offers of.
-        constraints: Option<Box<v1::scheduler::OfferConstraints>>,
+        subscription: Subscription,
     },
     /// Any other call of a scheduler.
     Scheduler {
@@ -142,6 +121,17 @@ pub enum Event {
     },
     /// Time has passed: due timers fire. See [`State::next_wakeup`](super::State::next_wakeup).
     Tick,
+}
+
+/// What a scheduler sends with SUBSCRIBE and UPDATE_FRAMEWORK.
+#[derive(Clone, Debug)]
+pub struct Subscription {
+    /// Description of the framework, with its `id` unless it is new.
+    pub info: Box<v1::FrameworkInfo>,
+    /// Roles for which the framework wants no offers for now.
+    pub suppressed_roles: Vec<String>,
+    /// The agents that the framework wants offers of.
+    pub constraints: Option<Box<v1::scheduler::OfferConstraints>>,
 }
 
 /// Calls of a scheduler other than SUBSCRIBE.
@@ -195,14 +185,7 @@ pub enum SchedulerAction {
     /// Stop offers until the next subscription. Only libmesos sends this, when its driver is aborted.
     Deactivate,
     /// Replace the description of the framework.
-    UpdateFramework {
-        /// The complete new description.
-        info: Box<v1::FrameworkInfo>,
-        /// Roles for which the framework wants no offers from now on.
-        suppressed_roles: Vec<String>,
-        /// The agents that the framework wants offers of from now on.
-        constraints: Option<Box<v1::scheduler::OfferConstraints>>,
-    },
+    UpdateFramework(Subscription),
     /// Send data to an executor.
     Message { agent: AgentId, executor: ExecutorId, data: Vec<u8> },
     /// Shut down an executor.
@@ -267,18 +250,4 @@ pub enum OperatorAction {
     Claims(Box<super::ClaimAction>),
     /// Change the grants.
     Grants(Box<GrantsRequest>),
-}
-
-/// An outstanding offer.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Offer {
-    pub id: OfferId,
-    pub framework: FrameworkId,
-    pub agent: AgentId,
-    /// The role of the framework that the offer is for.
-    pub role: Role,
-    /// Offered resources, allocated to that role.
-    pub resources: Resources,
-    /// Set if the offer is for a team's own framework.
-    pub lease: Option<super::team_limits::OfferLease>,
 }

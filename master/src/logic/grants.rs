@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::FrameworkId;
-use security::Caller;
-use security::access::{Action, Change, Grants, Object, Policy, Subject};
+use security::access::{AccessChange, AccessPolicy, AccessRecord, Action, Object, Subject};
 
 use super::call_error::CallError;
+use super::calls::OperatorCall;
 use super::effect::Effect;
-use super::event::CallId;
+use super::ids::CallId;
 use super::pending_writes::PendingWrite;
 use super::permissions::require_control;
 use super::registry::RegistryOperation;
 use super::state::State;
+use super::tables::Framework;
 use super::team_limits::is_member;
 
 /// Maximum number of principals that a refusal names.
@@ -22,7 +23,7 @@ const MAX_NAMED: usize = 10;
 /// An operator's change of the grants.
 #[derive(Clone, Debug)]
 pub struct GrantsRequest {
-    pub change: Change,
+    pub change: AccessChange,
     /// Principals that can log in at this master.
     pub logins: Vec<String>,
     /// Whether to make the change even if subscribed frameworks lose their rights.
@@ -33,28 +34,29 @@ pub struct GrantsRequest {
 #[derive(Clone, Debug, Default)]
 pub(super) struct AccessState {
     /// The grants with all changes that are being written, if there are any.
-    pub(super) unwritten: Option<Arc<Grants>>,
+    pub(super) unwritten: Option<Arc<AccessRecord>>,
     pub(super) adopted: Option<super::lost_grants::AdoptedCopy>,
     /// The client of each framework's last subscription. Some of the frameworks may be gone.
     pub(super) subscribers: BTreeMap<FrameworkId, Subject>,
 }
 
 /// Handles an operator's call.
-pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), request: &GrantsRequest) {
-    let grants = match changed(state, &caller.subject(), request) {
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: &GrantsRequest) {
+    let grants = match changed(state, &call.caller.subject(), request) {
         Ok(grants) => grants,
-        Err(error) => return state.effects.push(Effect::Answer { call, outcome: Err(error) }),
+        Err(error) => return state.answer(call.id, Err(error)),
     };
     let change = serde_json::to_string(&request.change).unwrap_or_default();
-    tracing::info!("{} changes permissions: {change}", caller.name);
+    tracing::info!("{} changes permissions: {change}", call.caller.name);
     state.access.unwritten = Some(grants.clone());
-    let write_id = state.next_write_id();
-    state.pending_writes.insert(write_id, PendingWrite::Grants { grants: grants.clone(), call: Some(call) });
-    state.effects.push(Effect::Persist { write_id, change: RegistryOperation::SetGrants(grants) });
+    state.persist(
+        RegistryOperation::SetGrants(grants.clone()),
+        PendingWrite::Grants { grants, call: Some(call.id) },
+    );
 }
 
 /// Continues when the registry has stored the grants.
-pub(super) fn on_written(state: &mut State, grants: Arc<Grants>, call: Option<CallId>) {
+pub(super) fn on_written(state: &mut State, grants: Arc<AccessRecord>, call: Option<CallId>) {
     state.access.unwritten.take_if(|newest| newest.version == grants.version);
     // An agent's copy may have overtaken the write.
     if grants.version > state.policy.grants.version {
@@ -64,14 +66,15 @@ pub(super) fn on_written(state: &mut State, grants: Arc<Grants>, call: Option<Ca
 }
 
 /// Puts grants in force, and ends the streams of clients that lose their rights.
-pub(super) fn enforce(state: &mut State, grants: Arc<Grants>) {
-    let before = Policy { acls: None, grants: std::mem::replace(&mut state.policy.grants, grants.clone()) };
-    let after = Policy { acls: None, grants };
+pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
+    let before =
+        AccessPolicy { acls: None, grants: std::mem::replace(&mut state.policy.grants, grants.clone()) };
+    let after = AccessPolicy { acls: None, grants };
     let losers = state.frameworks.values().filter(|row| loses_rights(state, row, &before, &after));
     for framework in losers.map(|row| row.id.clone()).collect::<Vec<_>>() {
         super::frameworks::revoke_subscription(state, &framework);
     }
-    let has_changed = |row: &&Arc<super::state::Framework>| {
+    let has_changed = |row: &&Arc<Framework>| {
         let subject = state.subject_of(row);
         is_member(&before, &subject) != is_member(&after, &subject)
     };
@@ -85,31 +88,31 @@ pub(super) fn enforce(state: &mut State, grants: Arc<Grants>) {
 }
 
 /// Whether a subscribed framework loses its rights by a change.
-fn loses_rights(state: &State, framework: &super::state::Framework, before: &Policy, after: &Policy) -> bool {
+fn loses_rights(state: &State, framework: &Framework, before: &AccessPolicy, after: &AccessPolicy) -> bool {
     let subject = state.subject_of(framework);
     let has_rights =
-        |policy: &Policy| require_control(state, &policy.rights(subject.clone()), framework).is_ok();
+        |policy: &AccessPolicy| require_control(state, &policy.rights(subject.clone()), framework).is_ok();
     framework.stream.is_some() && !has_rights(after) && has_rights(before)
 }
 
 /// The grants after a change, which builds on those that are being written.
-fn changed(state: &State, author: &Subject, request: &GrantsRequest) -> Result<Arc<Grants>, CallError> {
+fn changed(state: &State, author: &Subject, request: &GrantsRequest) -> Result<Arc<AccessRecord>, CallError> {
     let grants = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants).clone();
-    let before = Policy { acls: None, grants };
+    let before = AccessPolicy { acls: None, grants };
     before.require(author, Action::ChangeGrants, &Object::at(request.change.path()))?;
     let grants =
         before.grants.change(&request.change, author, &request.logins).map_err(CallError::Invalid)?;
     // Marathon and Chronos would add the role to their subscriptions, which the master would refuse as a whole.
-    if let Change::Policy { policy: Some(policy), .. } = &request.change
+    if let AccessChange::Policy { policy: Some(policy), .. } = &request.change
         && let Some(role) = policy.role.as_ref().filter(|role| !state.settings.sharing.allows(role))
     {
         return Err(CallError::Invalid(format!(
             "The role {role} is not in the master's --roles; add it there"
         )));
     }
-    let after = Policy { acls: None, grants: grants.into() };
-    let is_loss =
-        !matches!(request.change, Change::Grant(_)) || before.grants.rows.len() == after.grants.rows.len();
+    let after = AccessPolicy { acls: None, grants: grants.into() };
+    let is_loss = !matches!(request.change, AccessChange::Grant(_))
+        || before.grants.rows.len() == after.grants.rows.len();
     if is_loss && !request.force {
         check_frameworks(state, &before, &after)?;
     }
@@ -117,7 +120,7 @@ fn changed(state: &State, author: &Subject, request: &GrantsRequest) -> Result<A
 }
 
 /// Refuses a change by which subscribed frameworks lose their rights.
-fn check_frameworks(state: &State, before: &Policy, after: &Policy) -> Result<(), CallError> {
+fn check_frameworks(state: &State, before: &AccessPolicy, after: &AccessPolicy) -> Result<(), CallError> {
     let mut losers = BTreeSet::new();
     for row in state.frameworks.values().filter(|row| loses_rights(state, row, before, after)) {
         losers.insert(state.subject_of(row).name.map_or_else(

@@ -14,27 +14,18 @@ use wire::link::TellHistory;
 use wire::v1;
 use wire::v1::task_status::Reason;
 
-use super::event::LinkId;
-use super::launch_id::LaunchId;
+use super::ids::{LaunchId, LinkId};
 use super::report::ReportedTask;
 use super::reregistration::reported_task;
-use super::state::{State, Task, TaskKey};
+use super::state::State;
 use super::status::StatusUpdate;
+use super::tables::{Task, TaskKey};
 use super::timers::Timer;
 
 /// Number of agents that get a request at the same time.
 const MAX_REQUESTS: usize = 10;
 /// Pause between two groups of requests.
 const REQUEST_PAUSE: Duration = Duration::from_millis(200);
-/// Maximum number of ended tasks kept for unknown frameworks. Mesos forgets these.
-const MAX_ORPHANS: usize = 10_000;
-
-/// Ended tasks of frameworks that this leader doesn't know yet.
-#[derive(Clone, Debug, Default)]
-pub(super) struct OrphanTasks {
-    tasks: BTreeMap<FrameworkId, VecDeque<Arc<Task>>>,
-    count: usize,
-}
 
 /// Agents whose history this leader doesn't have yet.
 #[derive(Clone, Debug, Default)]
@@ -83,7 +74,7 @@ pub(super) fn send_requests(state: &mut State) {
 
 /// Handles the response to a history request. A second response is ignored.
 pub(super) fn on_history(state: &mut State, link: LinkId, agent: &AgentId, ended: Vec<ReportedTask>) {
-    if state.links.get(&link) == Some(agent) && state.history_requests.requested.remove(agent) {
+    if state.agents.on_link(link) == Some(agent) && state.history_requests.requested.remove(agent) {
         merge_history(state, agent, ended, true);
     }
 }
@@ -100,61 +91,23 @@ pub(super) fn merge_history(state: &mut State, agent: &AgentId, mut ended: Vec<R
             !is_launch_listed && !uuids(&task.statuses).any(|uuid| known.contains(uuid))
         });
     }
-    let most = state.settings.max_completed_tasks;
     for report in ended {
-        let framework = report.key.0.clone();
-        if !report.latest_state.is_terminal() || state.is_completed(&framework) {
-            continue;
-        }
-        let task = Task { is_end_acknowledged: true, ..reported_task(agent, report, None) };
-        let task = Arc::new(task);
-        if let Some(row) = state.frameworks.get_mut(&framework) {
-            insert(&mut row.completed, task, most);
-        } else if state.orphan_tasks.count < MAX_ORPHANS {
-            let orphan_tasks = &mut state.orphan_tasks;
-            let list = orphan_tasks.tasks.entry(framework).or_default();
-            orphan_tasks.count -= list.len();
-            insert(list, task, most);
-            orphan_tasks.count += list.len();
+        if report.latest_state.is_terminal() && !state.frameworks.is_completed(&report.key.framework) {
+            let task = Task { is_end_acknowledged: true, ..reported_task(agent, report, None) };
+            state.frameworks.restore_completed_task(task, state.settings.max_completed_tasks);
         }
     }
 }
 
 /// Returns this agent's tasks that are in the lists of completed tasks already, of the same frameworks as `ended`.
 fn listed_tasks(state: &State, agent: &AgentId, ended: &[ReportedTask]) -> Vec<Arc<Task>> {
-    let frameworks: BTreeSet<&FrameworkId> = ended.iter().map(|task| &task.key.0).collect();
-    let listed = frameworks.into_iter().flat_map(|framework| {
-        let completed = state.frameworks.get(framework).map(|row| &row.completed);
-        completed.or_else(|| state.orphan_tasks.tasks.get(framework)).into_iter().flatten()
-    });
+    let frameworks: BTreeSet<&FrameworkId> = ended.iter().map(|task| &task.key.framework).collect();
+    let listed = frameworks.into_iter().filter_map(|id| state.frameworks.completed_tasks(id)).flatten();
     listed.filter(|task| task.agent == *agent).cloned().collect()
 }
 
 fn uuids(statuses: &[Arc<v1::TaskStatus>]) -> impl Iterator<Item = &Bytes> {
     statuses.iter().filter_map(|status| status.uuid.as_ref())
-}
-
-/// Moves ended tasks to their framework, which has become known.
-pub(super) fn claim_orphans(state: &mut State, framework: &FrameworkId) {
-    let Some(tasks) = state.orphan_tasks.tasks.remove(framework) else { return };
-    state.orphan_tasks.count -= tasks.len();
-    if let Some(row) = state.frameworks.get_mut(framework) {
-        row.completed = tasks;
-    }
-}
-
-/// Inserts a task in the order of end times. Beyond `most`, the oldest ones are dropped.
-fn insert(list: &mut VecDeque<Arc<Task>>, task: Arc<Task>, most: usize) {
-    let at = list.partition_point(|other| end_time(other) <= end_time(&task));
-    list.insert(at, task);
-    while list.len() > most {
-        list.pop_front();
-    }
-}
-
-/// End time of a task in seconds; zero if unknown.
-fn end_time(task: &Task) -> f64 {
-    task.statuses.last().and_then(|status| status.timestamp).unwrap_or(0.0)
 }
 
 /// Ended tasks that an agent reports. Their end may have been acknowledged through a former leader, so that this one
@@ -183,6 +136,6 @@ impl<'a> ReportedEnds<'a> {
         let message = ended.statuses.last().and_then(|status| status.message.clone());
         let message =
             message.unwrap_or_else(|| "The task ended while its agent followed another master".to_owned());
-        Some((ended.latest_state, Reason::Reconciliation, message))
+        Some(StatusUpdate::new(ended.latest_state, Reason::Reconciliation, message))
     }
 }

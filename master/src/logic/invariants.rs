@@ -1,15 +1,14 @@
 //! Checks the invariants of the state: indexes, sums and shares agree with the rows. For tests only, because it reads
 //! the whole state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{AgentId, CowMap, FrameworkId, OfferId, Resources, Role};
 
-use super::event::Offer;
-use super::executors::{Executor, ExecutorKey};
 use super::networks::NetworkTable;
-use super::state::{Agent, Framework, State, Task, TaskKey};
+use super::state::State;
+use super::tables::{Agent, Executor, ExecutorKey, Framework, Offer, Task, TaskKey};
 use crate::allocator::Quantities;
 
 /// Tables that were already checked.
@@ -35,7 +34,7 @@ impl State {
         let agents = !self.agents.is_same(&checked.agents);
         let frameworks = !self.frameworks.is_same(&checked.frameworks);
         let tasks = !self.tasks.is_same(&checked.tasks);
-        let lost = !self.unreachable_tasks.is_same(&checked.unreachable_tasks);
+        let lost = !self.tasks.unreachable().is_same(&checked.unreachable_tasks);
         let executors = !self.executors.is_same(&checked.executors);
         let offers = !self.offers.is_same(&checked.offers);
         for (id, agent) in self.agents.iter().filter(|_| agents || tasks || executors) {
@@ -46,7 +45,7 @@ impl State {
             sum.and_then(|()| used()).map_err(|why| format!("agent {id}: {why}"))?;
         }
         if tasks || lost {
-            self.check_task_indexes()?;
+            self.tasks.check()?;
         }
         if agents || frameworks || tasks || lost {
             self.check_task_owners()?;
@@ -58,35 +57,31 @@ impl State {
             self.check_offers()?;
         }
         if agents || frameworks {
-            self.check_links()?;
+            self.agents.check()?;
+            self.frameworks.check()?;
         }
-        let stray =
-            self.registering_links.iter().find(|(_, write_id)| !self.pending_writes.contains_key(write_id));
-        // After a failed write the state ignores all events, so leftovers are allowed.
-        if let Some((link, write_id)) = stray.filter(|_| !self.stepped_down) {
-            return Err(format!("{link:?} waits for {write_id:?}, which is not being written"));
-        }
-        if !self.stepped_down {
+        self.writes.check()?;
+        if !self.has_stepped_down() {
             self.check_maintenance(agents)?;
         }
         if agents || offers {
             self.check_allocations()?;
             self.check_accounts()?;
         }
-        if agents || !Arc::ptr_eq(&self.networks, &checked.networks) {
+        if agents || !Arc::ptr_eq(&self.networks.table, &checked.networks) {
             self.check_networks()?;
         }
-        if (tasks || agents || frameworks || executors) && !self.stepped_down {
+        if (tasks || agents || frameworks || executors) && !self.has_stepped_down() {
             self.check_virtual_ports()?;
         }
         *checked = CheckedTables {
             agents: self.agents.clone(),
             frameworks: self.frameworks.clone(),
             tasks: self.tasks.clone(),
-            unreachable_tasks: self.unreachable_tasks.clone(),
+            unreachable_tasks: self.tasks.unreachable().clone(),
             executors: self.executors.clone(),
             offers: self.offers.clone(),
-            networks: self.networks.clone(),
+            networks: self.networks.table.clone(),
         };
         Ok(())
     }
@@ -94,7 +89,7 @@ impl State {
     /// Checks that offered, used and free resources add up to the total. An agent that uses more than its total must
     /// have no offers.
     fn check_resource_sum(&self, id: &AgentId, agent: &Agent) -> Result<(), String> {
-        if !self.fits(id) && !agent.offers.is_empty() {
+        if agent.is_overcommitted() && !agent.offers.is_empty() {
             return Err(format!(
                 "{:?} are used and {:?} offered of {}",
                 agent.used, agent.offers, agent.total
@@ -118,20 +113,14 @@ impl State {
     /// Checks that the used resources of an agent are those of its tasks, stale tasks and executors.
     fn check_used_resources(&self, id: &AgentId, agent: &Agent) -> Result<(), String> {
         let mut used: BTreeMap<FrameworkId, Resources> = BTreeMap::new();
-        for key in self.tasks_on(id) {
-            let task =
-                self.tasks.get(&key).ok_or_else(|| format!("task {key:?} is indexed but not there"))?;
-            if task.agent != *id {
-                return Err(format!("task {key:?} is indexed here and on {}", task.agent));
-            }
-            if !task.latest_state.is_terminal() {
-                used.entry(key.0).or_default().add(&task.resources);
-            }
+        for task in self.tasks.on(id).filter(|task| !task.latest_state.is_terminal()) {
+            used.entry(task.framework.clone()).or_default().add(&task.resources);
         }
-        let stale_tasks = self.stale_tasks.get(id).into_iter().flatten();
-        let stale_tasks = stale_tasks.map(|((key, _), resources)| (&key.0, resources));
-        let keys = self.executors_of_agent.get(id).into_iter().flatten();
-        let executors = keys.filter_map(|key| Some((&key.0, &self.executors.get(key)?.resources)));
+        let stale_tasks =
+            self.tasks.stale_on(id).map(|(launch, resources)| (&launch.task.framework, resources));
+        let keys = self.executors.keys_on(id);
+        let executors =
+            keys.iter().filter_map(|key| Some((&key.framework, &self.executors.get(key)?.resources)));
         for (_, row) in super::operations_on(&self.operations, id).filter(|(_, row)| !row.held.is_empty()) {
             row.framework()
                 .into_iter()
@@ -149,48 +138,27 @@ impl State {
         if same { Ok(()) } else { Err(format!("uses {:?}, its tasks and executors {used:?}", agent.used)) }
     }
 
-    /// Checks the indexes of tasks by agent.
-    fn check_task_indexes(&self) -> Result<(), String> {
-        if !is_index(&self.tasks_of_agent, &self.tasks, |task| &task.agent) {
-            return Err("the index of tasks by agent disagrees".to_owned());
-        }
-        if !is_index(&self.unreachable_of_agent, &self.unreachable_tasks, |task| &task.agent) {
-            return Err("the index of unreachable tasks by agent disagrees".to_owned());
-        }
-        if let Some(key) = self.unreachable_tasks.keys().find(|key| self.tasks.contains(*key)) {
-            return Err(format!("task {key:?} is both reachable and not"));
-        }
-        Ok(())
-    }
-
     /// Checks that the framework and the agent of each task exist.
     fn check_task_owners(&self) -> Result<(), String> {
-        if let Some(agent) = self.tasks_of_agent.keys().find(|agent| !self.agents.contains(*agent)) {
+        if let Some(agent) = self.tasks.agents().find(|agent| !self.agents.contains(*agent)) {
             return Err(format!("tasks are on {agent}, which is not registered"));
         }
-        for tasks in [&self.tasks, &self.unreachable_tasks] {
-            // Keys begin with the framework id, so tasks of one framework follow each other.
-            let mut last = None;
-            for (key, _) in tasks.iter() {
-                if last != Some(&key.0) && !self.frameworks.contains(&key.0) {
-                    return Err(format!("task {key:?} has no framework"));
-                }
-                last = Some(&key.0);
+        // Keys begin with the framework id, so tasks of one framework follow each other.
+        let mut last = None;
+        for key in self.tasks.keys().chain(self.tasks.unreachable().keys()) {
+            if last != Some(&key.framework) && !self.frameworks.contains(&key.framework) {
+                return Err(format!("task {key:?} has no framework"));
             }
+            last = Some(&key.framework);
         }
         Ok(())
     }
 
-    /// Checks the index of executors by agent, and that the agent and the framework of each executor exist.
+    /// Checks the table of executors, and that the agent and the framework of each exist.
     fn check_executors(&self) -> Result<(), String> {
-        let indexed: usize = self.executors_of_agent.values().map(BTreeSet::len).sum();
-        let right = |(agent, keys): (&AgentId, &BTreeSet<ExecutorKey>)| {
-            !keys.is_empty() && keys.iter().all(|key| key.1 == *agent && self.executors.contains(key))
-        };
-        if indexed != self.executors.len() || !self.executors_of_agent.iter().all(right) {
-            return Err("the index of executors by agent disagrees".to_owned());
-        }
-        let has_owners = |key: &ExecutorKey| self.frameworks.contains(&key.0) && self.agents.contains(&key.1);
+        self.executors.check()?;
+        let has_owners =
+            |key: &ExecutorKey| self.frameworks.contains(&key.framework) && self.agents.contains(&key.agent);
         match self.executors.keys().find(|key| !has_owners(key)) {
             Some(key) => Err(format!("executor {key:?} has no framework or no agent")),
             None => Ok(()),
@@ -200,57 +168,25 @@ impl State {
     fn check_offers(&self) -> Result<(), String> {
         for (id, offer) in self.offers.iter() {
             let agent = self.agents.get(&offer.agent).ok_or_else(|| format!("offer {id} has no agent"))?;
-            if agent.offers.get(id) != Some(&offer.resources) || !agent.active {
+            if agent.offers.get(id) != Some(&offer.resources) || !agent.is_active() {
                 return Err(format!("offer {id} disagrees with agent {}", offer.agent));
             }
             if self.frameworks.get(&offer.framework).is_none_or(|row| row.stream.is_none()) {
                 return Err(format!("offer {id} is held by a framework without a stream"));
             }
         }
-        let of_agents: usize = self.agents.values().map(|agent| agent.offers.len()).sum();
-        let right = is_index(&self.offers_of_framework, &self.offers, |offer| &offer.framework);
-        if !right || of_agents != self.offers.len() {
-            return Err("the indexes of offers disagree".to_owned());
-        }
-        Ok(())
-    }
-
-    fn check_links(&self) -> Result<(), String> {
-        let linked = self.agents.values().filter(|agent| agent.link.is_some()).count();
-        let links = &self.links;
-        let right = |link, id| self.agents.get(id).is_some_and(|agent| agent.link == Some(link));
-        if linked != links.len() || !links.iter().all(|(link, id)| right(*link, id)) {
-            return Err(format!("the index of links disagrees: {links:?}, {linked} agents have one"));
-        }
-        let streams = &self.streams;
-        let streaming = self.frameworks.values().filter(|row| row.stream.is_some()).count();
-        let right = |stream, id| self.frameworks.get(id).is_some_and(|row| row.stream == Some(stream));
-        if streaming != streams.len() || !streams.iter().all(|(stream, id)| right(*stream, id)) {
-            return Err("the index of streams disagrees".to_owned());
-        }
-        for agent in self.agents.keys() {
-            if self.recovered.contains(agent)
-                || self.unreachable.contains(agent)
-                || self.gone.contains_key(agent)
-            {
-                return Err(format!("agent {agent} is registered and not"));
-            }
-        }
-        Ok(())
+        self.offers.check(&self.agents)
     }
 
     /// Checks that no address of a named network belongs to two agents, or to one outside of the cluster.
     fn check_networks(&self) -> Result<(), String> {
-        let is_known = |agent: &AgentId| {
-            self.agents.contains(agent) || self.recovered.contains(agent) || self.unreachable.contains(agent)
-        };
-        for (name, network) in self.networks.iter() {
+        for (name, network) in self.networks.table.iter() {
             network.check().map_err(|why| format!("network '{name}': {why}"))?;
-            if let Some(agent) = network.agents.keys().find(|agent| !is_known(agent)) {
+            if let Some(agent) = network.agents.keys().find(|agent| !self.agents.is_member(agent)) {
                 return Err(format!("network '{name}' has agent {agent}, which is removed"));
             }
         }
-        match self.network_needs.keys().find(|agent| !self.agents.contains(*agent)) {
+        match self.networks.needs.keys().find(|agent| !self.agents.contains(*agent)) {
             Some(agent) => Err(format!("agent {agent} has needs in networks and isn't registered")),
             None => Ok(()),
         }
@@ -258,7 +194,7 @@ impl State {
 
     /// Checks that the allocator has the free resources of each agent, and the consumption of each role with quota.
     fn check_accounts(&self) -> Result<(), String> {
-        if self.stepped_down {
+        if self.has_stepped_down() {
             return Ok(());
         }
         for id in self.agents.keys() {
@@ -267,7 +203,7 @@ impl State {
                 return Err(format!("agent {id}: {free} is free, the allocator has {believed:?}"));
             }
         }
-        for role in self.roles.keys() {
+        for role in self.roles.stored.keys() {
             let (consumed, believed) = (self.consumed_by(role), self.allocator.consumed(role));
             if consumed != believed {
                 return Err(format!("role {role} consumes {consumed}, the allocator has {believed}"));
@@ -318,16 +254,4 @@ impl State {
             Err(format!("{held:?} is held, the allocator has {believed:?}"))
         }
     }
-}
-
-/// Whether an index has exactly the rows of a table, each under its owner, and no owner without rows.
-fn is_index<O: Ord, K: Ord + Clone, V>(
-    index: &BTreeMap<O, BTreeSet<K>>,
-    table: &CowMap<K, V>,
-    owner: impl Fn(&V) -> &O,
-) -> bool {
-    let indexed: usize = index.values().map(BTreeSet::len).sum();
-    let under = |owned: &O, key: &K| table.get(key).is_some_and(|row| owner(row) == owned);
-    indexed == table.len()
-        && index.iter().all(|(owned, keys)| !keys.is_empty() && keys.iter().all(|key| under(owned, key)))
 }

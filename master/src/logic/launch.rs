@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use model::{AgentId, ExecutorId, FrameworkId, Resources, TaskId, TaskState};
+use model::{AgentId, FrameworkId, Resources, TaskState};
 use security::access::Path;
 use wire::link;
 use wire::link::from_master::Body;
@@ -12,14 +12,13 @@ use wire::v1::task_status::Reason;
 
 use super::accept::fail_task;
 use super::claims;
-use super::event::Offer;
-use super::executors::Executor;
-use super::launch_id::{LaunchId, launch_field};
+use super::ids::{LaunchId, launch_field};
 use super::permissions::check_launch;
 use super::policies::{self, Workload};
 use super::secrets::Resolver;
-use super::state::{State, Task};
+use super::state::State;
 use super::status::StatusUpdate;
+use super::tables::{Executor, ExecutorKey, Framework, LaunchKey, Offer, Task, TaskKey};
 use super::validate::{self, LaunchExecutor};
 use super::watch::OperatorEvent;
 
@@ -50,35 +49,45 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         .and_then(|()| claims::check_launch(state, row, offer, &info))
     {
         tracing::info!(framework_id = %framework, "task refused: {}", why.escape_debug());
-        return fail_task(state, framework, &info, (TaskState::Error, Reason::TaskUnauthorized, why));
+        return fail_task(
+            state,
+            framework,
+            &info,
+            StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why),
+        );
     }
     let (resources, executor) = match validate::task(state, row, &agent.facts, offer, &info) {
         Ok(valid) => valid,
         Err(why) => {
             tracing::info!(framework_id = %framework, task = %info.task_id.value.escape_default(), "task refused: {why}");
-            return fail_task(state, framework, &info, (TaskState::Error, Reason::TaskInvalid, why));
+            return fail_task(
+                state,
+                framework,
+                &info,
+                StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why),
+            );
         }
     };
-    let (id, framework_info) = (row.id.clone(), row.info.clone());
-    if let Err(update) = resolve_secrets(state, &framework_info, offer, std::slice::from_mut(&mut info)) {
+    let row = row.clone();
+    if let Err(update) = resolve_secrets(state, &row.info, offer, std::slice::from_mut(&mut info)) {
         return fail_task(state, framework, &info, update);
     }
     if let (Some(executor), Some(executor_info)) = (executor, info.executor.clone()) {
         let tasks = vec![(info, resources)];
         let launch = ExecutorLaunch { info: executor_info, executor, tasks, group: false };
-        return into_executor(state, (id, &framework_info), offer, launch);
+        return into_executor(state, &row, offer, launch);
     }
     // An older agent chooses the id itself.
-    let launch = agent.facts.runs_executors.then(|| LaunchId::random(&mut state.launch_id_random));
+    let launch = agent.facts.runs_executors.then(|| LaunchId::random(&mut state.generators.uuids));
     take(offer, &resources);
     complete(&mut info, &resources);
-    let task = new_task((id, &framework_info), &info, launch, resources);
+    let task = new_task(&row, &info, launch, resources);
     let message = link::RunTask {
-        framework: Some((*framework_info).clone()),
+        framework: Some((*row.info).clone()),
         task: Some(info),
         launch_id: launch_field(launch),
     };
-    state.send_to_agent(&task.0.agent, message);
+    state.send_to_agent(&task.row.agent, message);
     add(state, task);
 }
 
@@ -109,12 +118,12 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
         Ok(valid) => valid,
         Err((reason, why)) => {
             tracing::info!(framework_id = %framework, "task group refused: {why}");
-            let update = (TaskState::Error, reason, why);
+            let update = StatusUpdate::new(TaskState::Error, reason, why);
             return tasks.iter().for_each(|info| fail_task(state, framework, info, update.clone()));
         }
     };
-    let (id, framework_info) = (row.id.clone(), row.info.clone());
-    if let Err(update) = resolve_secrets(state, &framework_info, offer, &mut launch.task_group.tasks) {
+    let row = row.clone();
+    if let Err(update) = resolve_secrets(state, &row.info, offer, &mut launch.task_group.tasks) {
         return launch
             .task_group
             .tasks
@@ -123,7 +132,7 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
     }
     let tasks = launch.task_group.tasks.into_iter().zip(resources).collect();
     let launch = ExecutorLaunch { info: launch.executor, executor, tasks, group: true };
-    into_executor(state, (id, &framework_info), offer, launch);
+    into_executor(state, &row, offer, launch);
 }
 
 /// Gives the secrets of tasks and of their executor their values. The error is the status of all of them.
@@ -138,38 +147,33 @@ fn resolve_secrets(
         Path::of_task(labels, offer.role.as_str(), framework.principal.as_deref())
     };
     let resolved = tasks.iter_mut().try_for_each(|task| resolver.resolve(task, path(task.labels.as_ref())));
-    resolved.inspect_err(|(_, _, why)| tracing::info!("task refused: {why}"))
+    resolved.inspect_err(|update| tracing::info!("task refused: {}", update.message))
 }
 
 /// Sends tasks to an executor, which the agent starts first if it doesn't run yet.
-fn into_executor(
-    state: &mut State,
-    (framework, framework_info): (FrameworkId, &v1::FrameworkInfo),
-    offer: &mut Offer,
-    launch: ExecutorLaunch,
-) {
+fn into_executor(state: &mut State, framework: &Framework, offer: &mut Offer, launch: ExecutorLaunch) {
     let ExecutorLaunch { mut info, executor: LaunchExecutor { resources, is_new }, tasks, group } = launch;
     info.resources = resources.to_wire();
     if is_new {
         take(offer, &resources);
-        let key = (framework.clone(), offer.agent.clone(), ExecutorId::from(&info.executor_id));
-        let launched_over = state.agents.get(&offer.agent).and_then(|row| row.link);
+        let key = ExecutorKey::new(&framework.id, &offer.agent, &info.executor_id);
+        let launched_over = state.agents.link_of(&offer.agent);
         let labels = tasks.first().and_then(|(task, _)| task.labels.as_ref());
-        let path = Some(Path::of_task(labels, offer.role.as_str(), framework_info.principal.as_deref()));
+        let path = Some(Path::of_task(labels, offer.role.as_str(), framework.info.principal.as_deref()));
         state.add_executor(key, Executor { launched_over, path, ..Executor::new(info.clone(), resources) });
     }
     let (mut rows, mut infos, mut launch_ids) = (Vec::new(), Vec::new(), Vec::new());
     for (mut task, resources) in tasks {
-        let launch = LaunchId::random(&mut state.launch_id_random);
+        let launch = LaunchId::random(&mut state.generators.uuids);
         take(offer, &resources);
         complete(&mut task, &resources);
         task.executor = Some(info.clone());
-        rows.push(new_task((framework.clone(), framework_info), &task, Some(launch), resources));
+        rows.push(new_task(framework, &task, Some(launch), resources));
         launch_ids.push(launch.to_string());
         infos.push(task);
     }
     let message = link::RunTasks {
-        framework: Some(framework_info.clone()),
+        framework: Some((*framework.info).clone()),
         executor: Some(info),
         new_executor: is_new,
         tasks: infos,
@@ -197,12 +201,12 @@ fn complete(info: &mut v1::TaskInfo, resources: &Resources) {
     }
 }
 
-fn add(state: &mut State, (task, names_user): (Task, bool)) {
-    let key = (task.framework.clone(), task.id.clone());
-    state.add_task(task);
+fn add(state: &mut State, task: NewTask) {
+    let key = task.row.key();
+    state.add_task(task.row);
     state.publish(|state| {
         let mut row = state.tasks.get(&key)?.clone();
-        if !names_user {
+        if !task.names_user {
             // Mesos: the event has no user that the task only has from its framework.
             Arc::make_mut(&mut Arc::make_mut(&mut row).info).user = None;
         }
@@ -210,13 +214,18 @@ fn add(state: &mut State, (task, names_user): (Task, bool)) {
     });
 }
 
-/// Builds the row of a task. The second value is whether its command or executor names a user.
+struct NewTask {
+    row: Task,
+    /// Whether its command or executor names a user.
+    names_user: bool,
+}
+
 fn new_task(
-    (framework, framework_info): (FrameworkId, &v1::FrameworkInfo),
+    framework: &Framework,
     info: &v1::TaskInfo,
     launch: Option<LaunchId>,
     resources: Resources,
-) -> (Task, bool) {
+) -> NewTask {
     let executor = info.executor.as_ref();
     let commands = [info.command.as_ref(), executor.and_then(|executor| executor.command.as_ref())];
     let user = commands.into_iter().flatten().find_map(|command| command.user.as_deref());
@@ -228,30 +237,14 @@ fn new_task(
         container: info.container.clone().map(Box::new),
         health_check: info.health_check.clone().map(Box::new),
         kill_policy: info.kill_policy,
-        user: Some(model::user::of_task(user, &framework_info.user).to_owned()),
+        user: Some(model::user::of_task(user, &framework.info.user).to_owned()),
         limits: info.limits.clone(),
         ..Default::default()
     };
     // Only the master's copy, for display: the agent gets the original task with its secrets.
     model::secrets::redact_task(&mut message);
     let is_withheld = super::endpoints::has_readiness_gate(&message);
-    let row = Task {
-        id: TaskId::from(&info.task_id),
-        framework,
-        agent: AgentId::from(&info.agent_id),
-        launch,
-        info: message.into(),
-        resources,
-        latest_state: TaskState::Staging,
-        sent_state: TaskState::Staging,
-        unacknowledged: None,
-        statuses: Vec::new(),
-        unreachable_since: None,
-        kill: None,
-        is_reported: false,
-        is_end_acknowledged: false,
-        is_end_logged: false,
-        is_withheld,
-    };
-    (row, user.is_some())
+    let launch = LaunchKey { task: TaskKey::new(&framework.id, &info.task_id), id: launch };
+    let row = Task::new(launch, AgentId::from(&info.agent_id), message.into(), resources);
+    NewTask { row: Task { is_withheld, ..row }, names_user: user.is_some() }
 }

@@ -4,10 +4,9 @@
 use std::sync::Arc;
 
 use model::Timestamp;
-use security::access::Grants;
+use security::access::AccessRecord;
 
-use super::effect::Effect;
-use super::event::LinkId;
+use super::ids::LinkId;
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
 use super::state::State;
@@ -26,8 +25,8 @@ pub(super) fn is_recovering(state: &State) -> bool {
 }
 
 /// Adopts an agent's copy of the grants if the master has lost its own.
-pub(super) fn on_copy(state: &mut State, link: LinkId, copy: Grants) {
-    let Some(agent) = state.links.get(&link) else { return };
+pub(super) fn on_copy(state: &mut State, link: LinkId, copy: AccessRecord) {
+    let Some(agent) = state.agents.on_link(link) else { return };
     let own = state.access.unwritten.as_ref().unwrap_or(&state.policy.grants);
     let adopted = state.access.adopted.filter(|adopted| adopted.version == own.version);
     let is_replaceable = adopted.is_some_and(|adopted| state.now < adopted.replaceable_until);
@@ -48,7 +47,7 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: Grants) {
         agent_id = %agent,
         "the registry has lost the grants and workload policies, so this master has restored them from an agent's copy. \
          Quotas, networks and secrets may be lost, too. {}",
-        Grants::LOSS_REMEDY
+        AccessRecord::LOSS_REMEDY
     );
     let replaceable_until = state.now + timeout;
     state.access.adopted = Some(AdoptedCopy { version: copy.version, replaceable_until });
@@ -56,9 +55,7 @@ pub(super) fn on_copy(state: &mut State, link: LinkId, copy: Grants) {
     state.access.unwritten = Some(grants.clone());
     // The cluster closes before the write: the copy is on the agent's disk.
     super::grants::enforce(state, grants.clone());
-    let write_id = state.next_write_id();
-    state.pending_writes.insert(write_id, PendingWrite::Grants { grants: grants.clone(), call: None });
-    state.effects.push(Effect::Persist { write_id, change: RegistryOperation::SetGrants(grants) });
+    state.persist(RegistryOperation::SetGrants(grants.clone()), PendingWrite::Grants { grants, call: None });
 }
 
 #[cfg(test)]
@@ -66,7 +63,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::logic::{AgentReport, Event, Settings, fixture};
+    use crate::logic::{AgentReport, Effect, Event, Settings, fixture};
 
     fn step(state: &mut State, seconds: u64, event: Event) {
         let mut effects = Vec::new();
@@ -86,12 +83,12 @@ mod tests {
         let agent = model::AgentId::new(format!("old-S{number}"));
         let report = AgentReport::new(registration).into();
         step(state, seconds, Event::AgentReregisters { link, agent, report });
-        state.links.contains_key(&link)
+        state.agents.on_link(link).is_some()
     }
 
     fn send_copy(state: &mut State, seconds: u64, number: u64) {
         let json = br#"{"version": 3, "grants": [{"who": "anna", "role": "edit", "path": "/shop"}]}"#;
-        let copy = Grants::from_json(json).unwrap().into();
+        let copy = AccessRecord::from_json(json).unwrap().into();
         step(state, seconds, Event::GrantsCopy { link: LinkId(number), copy });
     }
 

@@ -26,9 +26,9 @@ mod frameworks;
 mod grants;
 mod history;
 mod identity;
+mod ids;
 mod invariants;
 mod launch;
-mod launch_id;
 mod lost_grants;
 mod maintenance;
 mod networks;
@@ -49,6 +49,7 @@ mod secrets;
 mod state;
 mod status;
 mod subscription;
+mod tables;
 mod task_log;
 mod tasks;
 mod team_limits;
@@ -59,26 +60,20 @@ mod validate;
 mod virtual_addresses;
 mod watch;
 
-use std::sync::Arc;
+use model::Timestamp;
 
-use model::random::SeededRng;
-use model::{TaskId, Timestamp};
-
-use crate::allocator::Allocator;
-pub(crate) use accounting::tasks_of;
 pub use call_error::CallError;
 pub use claims::{ClaimAction, ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
 pub use counters::{CounterName, FrameworkCounters, MasterCounters};
 pub use effect::{Effect, OfferOut, SchedulerEvent};
-pub use event::{CallId, Event, LinkId, Offer, OperatorAction, SchedulerAction, StreamId, WriteId};
-pub use executors::{Executor, ExecutorKey, executor_ids, executors_of};
+pub use event::{Event, OperatorAction, SchedulerAction, Subscription};
 pub use grants::GrantsRequest;
 pub use identity::{Identity, PeerAuthentication};
+pub use ids::{CallId, LaunchId, LinkId, StreamId, WriteId};
 pub use invariants::CheckedTables;
-pub use launch_id::LaunchId;
 pub use maintenance::{
-    Deactivation, Drain, DrainPhase, InverseOffer, InverseOfferState, MOVES_TASKS_LABEL, Machine,
-    MaintenanceAction, MaintenanceChange, MaintenanceRecords, MaintenanceTables, Schedule,
+    InverseOffer, InverseOfferState, MOVES_TASKS_LABEL, Machine, MaintenanceAction, MaintenanceChange,
+    MaintenanceRecords, Schedule,
 };
 pub use model::CowMap;
 pub use networks::isolation::{ClusterServers, GatewayPorts};
@@ -87,8 +82,6 @@ pub use networks::{
 };
 pub(crate) use networks::{MAX_NETWORKS, check_subnet};
 pub(crate) use operations::valid_resource;
-pub use operations::{Operation, OperationKey, operations_on};
-pub use problems::AgentProblem;
 pub use registry::{RegistryOperation, RegistryState};
 pub use report::{AgentRegistration, AgentReport, ReportedExecutor, ReportedTask};
 pub use roles::{
@@ -98,91 +91,25 @@ pub use roles::{
 pub(crate) use roles::{RoleUsage, check_stored, role_usage};
 pub use secrets::{MasterKeys, SecretChange, SecretTable, Secrets, StoredSecret};
 pub use security::Caller;
-pub use state::{Agent, AgentFacts, Framework, KillRequest, LostAgent, Settings, State, Task};
+pub use state::{Settings, State};
 pub(crate) use status::time_info;
-pub use subscription::FrameworkConstraints;
+pub use tables::{
+    Agent, AgentFacts, AgentProblem, Deactivation, Drain, DrainPhase, Executor, ExecutorKey, Framework,
+    FrameworkSpec, LaunchKey, LostAgent, Offer, Operation, OperationKey, Task, TaskKey, executors_of,
+};
+pub(crate) use tables::{executor_ids, operations_on, tasks_of};
 pub(crate) use virtual_addresses::address_in;
 pub use virtual_addresses::{
     AddressOwner, KeptAddress, PortInstances, VirtualAddressChange, VirtualAddressTable,
 };
 pub use watch::OperatorEvent;
 
+use calls::{OperatorCall, SchedulerCall};
+use state::Phase;
+use tasks::AgentUpdate;
 use timers::{MAX_TIMERS_PER_STEP, Timer};
 
 impl State {
-    /// Creates the state of a master that was just elected, before [`Event::Elected`]. `seed` determines every random
-    /// choice.
-    pub fn new(settings: Settings, seed: u64, now: Timestamp) -> State {
-        let allocator = Allocator::new(now, settings.allocation_interval, settings.sharing.allocator.clone());
-        State {
-            settings: Arc::new(settings),
-            agents: CowMap::new(),
-            recovered: Default::default(),
-            unreachable: CowMap::new(),
-            gone: Default::default(),
-            frameworks: CowMap::new(),
-            completed_frameworks: Default::default(),
-            tasks: CowMap::new(),
-            unreachable_tasks: CowMap::new(),
-            executors: CowMap::new(),
-            offers: CowMap::new(),
-            operations: CowMap::new(),
-            roles: CowMap::new(),
-            planned_roles: CowMap::new(),
-            networks: Default::default(),
-            network_needs: CowMap::new(),
-            maintenance: Default::default(),
-            virtual_addresses: Default::default(),
-            secrets: Default::default(),
-            claims: Default::default(),
-            claim_state: Default::default(),
-            virtual_ports: CowMap::new(),
-            policy: Default::default(),
-            access: Default::default(),
-            random: SeededRng::new(seed),
-            launch_id_random: SeededRng::new(!seed),
-            elected: now,
-            counters: MasterCounters::default(),
-            now,
-            effects: Vec::new(),
-            is_elected: false,
-            stepped_down: false,
-            id_counters: Default::default(),
-            timers: Default::default(),
-            pending_writes: Default::default(),
-            transitions: Default::default(),
-            registering_links: Default::default(),
-            registering_addresses: Default::default(),
-            links: Default::default(),
-            addresses: Default::default(),
-            owners: Default::default(),
-            pings: Default::default(),
-            operator_subscribers: Default::default(),
-            unreachable_queue: Default::default(),
-            leaving: Default::default(),
-            recovered_at_first: 0,
-            streams: Default::default(),
-            failovers: Default::default(),
-            tasks_of_agent: Default::default(),
-            unreachable_of_agent: Default::default(),
-            unreachable_order: Default::default(),
-            executors_of_agent: Default::default(),
-            unreachable_shutdowns: Default::default(),
-            offers_of_framework: Default::default(),
-            stale_tasks: Default::default(),
-            orphan_tasks: Default::default(),
-            history_requests: Default::default(),
-            network_queue: Default::default(),
-            isolation: Default::default(),
-            maintenance_queue: Default::default(),
-            virtual_queue: Default::default(),
-            changed_agents: Default::default(),
-            touched_endpoints: Default::default(),
-            task_log: Default::default(),
-            allocator,
-        }
-    }
-
     /// Applies one event: changes the state and appends effects to `out`, which must be executed in order.
     pub fn step(&mut self, now: Timestamp, event: Event, out: &mut Vec<Effect>) {
         if self.begin_step(now, event) {
@@ -194,7 +121,7 @@ impl State {
     /// First half of a step: applies the event. Returns whether the second half, [`State::finish_step`], must follow.
     pub(crate) fn begin_step(&mut self, now: Timestamp, event: Event) -> bool {
         // Events are ignored before the election and after a registry failure.
-        if self.stepped_down || !(self.is_elected || matches!(event, Event::Elected(_))) {
+        if self.has_stepped_down() || self.phase == Phase::Starting && !matches!(event, Event::Elected(_)) {
             return false;
         }
         self.now = now;
@@ -205,7 +132,7 @@ impl State {
 
     /// Time of the next [`Event::Tick`]; earlier ticks do no harm.
     pub fn next_wakeup(&self) -> Option<Timestamp> {
-        if self.stepped_down {
+        if self.has_stepped_down() {
             return None;
         }
         [self.timers.next(), self.allocator.next_batch(), self.allocator.next_early_round()]
@@ -225,14 +152,19 @@ impl State {
             }
             Event::AgentUnregisters { link } => agent_removal::unregister(self, link),
             Event::TaskUpdate { link, framework, launch, status, latest_state, end_reason } => {
-                let key = ((framework, TaskId::from(&status.task_id)), launch);
-                tasks::on_status_update(self, link, &key, *status, (latest_state, end_reason.as_deref()));
+                let task = TaskKey { framework, id: (&status.task_id).into() };
+                let launch = LaunchKey { task, id: launch };
+                tasks::on_status_update(
+                    self,
+                    link,
+                    AgentUpdate { launch, status: *status, latest_state, end_reason },
+                );
             }
             Event::ExecutorEnded { link, framework, executor, status } => {
-                executors::on_ended(self, link, (framework, executor), status);
+                executors::on_ended(self, link, &framework, executor, status);
             }
             Event::ExecutorMessage { link, framework, executor, data } => {
-                executors::on_message(self, link, (&framework, &executor), data);
+                executors::on_message(self, link, &framework, &executor, data);
             }
             Event::OperationDone { link, uuid, status } => operations::on_done(self, link, uuid, *status),
             Event::AgentHistory { link, agent, completed } => {
@@ -244,25 +176,22 @@ impl State {
             Event::Pong { link, problem } => pings::on_pong(self, link, problem),
             Event::LinkSilence { link, since } => problems::on_link_silence(self, link, since),
             Event::LinkLost { link } => pings::on_link_lost(self, link),
-            Event::Subscribe { stream, stream_token, caller, info, suppressed_roles, constraints } => {
-                frameworks::subscribe(
-                    self,
-                    (stream, stream_token),
-                    &caller,
-                    *info,
-                    (&suppressed_roles, constraints),
-                );
+            Event::Subscribe { stream, stream_token, caller, subscription } => {
+                frameworks::subscribe(self, stream, stream_token, &caller, subscription);
             }
             Event::Scheduler { call, framework, caller, stream_token, action } => {
-                calls::scheduler(self, (call, *caller), &framework, stream_token, action);
+                let call = SchedulerCall { id: call, framework: &framework, caller: &caller };
+                calls::scheduler(self, call, stream_token, action);
             }
             Event::StreamLost { stream } => {
-                self.operator_subscribers.remove(&stream);
+                self.subscribers.streams.remove(&stream);
                 frameworks::on_stream_lost(self, stream);
             }
             Event::StreamRevoked { stream } => frameworks::on_stream_revoked(self, stream),
             Event::Watch { stream, caller } => watch::subscribe(self, stream, &caller),
-            Event::Operator { call, caller, action } => calls::operator(self, (call, &caller), action),
+            Event::Operator { call, caller, action } => {
+                calls::operator(self, OperatorCall { id: call, caller: &caller }, action);
+            }
             Event::Persisted { write_id, done } => recovery::on_written(self, write_id, done),
             Event::Tick => self.fire_timers(),
         }
@@ -324,7 +253,7 @@ impl State {
     fn count_events(&mut self, first: usize) {
         for effect in &self.effects[first..] {
             if let Effect::ToFramework { stream, event } = effect
-                && let Some(framework) = self.streams.get(stream)
+                && let Some(framework) = self.frameworks.by_stream().get(stream)
             {
                 self.counters
                     .framework(framework, |counters| *counters.events.entry(event.kind()).or_default() += 1);

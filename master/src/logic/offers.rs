@@ -8,9 +8,8 @@ use wire::v1::framework_info::capability::Type as Capability;
 
 use super::counters::CounterName;
 use super::effect::{OfferOut, SchedulerEvent};
-use super::event::Offer;
-use super::executors::executor_ids;
 use super::state::State;
+use super::tables::{Offer, executor_ids};
 use super::timers::Timer;
 use super::{roles, subscription, team_limits};
 use crate::allocator::Grant;
@@ -25,13 +24,13 @@ const MAX_OFFERS_PER_EVENT: usize = 1000;
 /// Runs a round of the allocator and sends its offers.
 pub(super) fn run_round(state: &mut State) {
     roles::rescind_excess_offers(state);
-    let grants = state.allocator.round(state.now, &mut state.random);
+    let grants = state.allocator.round(state.now, &mut state.generators.allocation);
     send_offers(state, grants);
 }
 
 /// Offers the agents on which tasks have just ended.
 pub(super) fn run_early_round(state: &mut State) {
-    let grants = state.allocator.early_round(state.now, &mut state.random);
+    let grants = state.allocator.early_round(state.now, &mut state.generators.allocation);
     send_offers(state, grants);
 }
 
@@ -67,7 +66,8 @@ fn offer(state: &mut State, grant: Grant) -> Option<OfferOut> {
     if let Some(due) = timeout.into_iter().chain(lease.map(|lease| lease.deadline)).min() {
         state.timers.set(due, Timer::OfferExpires(offer.id.clone()));
     }
-    state.add_offer(offer.clone());
+    // The allocator has counted the offer already.
+    state.offers.insert(offer.clone(), &mut state.agents);
     let executors = executor_ids(&state.executors, &offer.framework, &offer.agent);
     let unavailability = state.unavailability_of(&agent);
     Some(OfferOut { offer, agent, unavailability, executors, multi_role, refinement })
@@ -122,8 +122,8 @@ pub(super) fn refusal(seconds: Option<f64>) -> Option<Duration> {
 /// names a role that the framework doesn't have is ignored.
 pub(super) fn revive(state: &mut State, framework: &FrameworkId, names: &[String]) {
     let Some(roles) = named_roles(state, framework, names) else { return };
-    if let Some(row) = state.frameworks.get_mut(framework) {
-        row.suppressed.retain(|role| !roles.contains(role));
+    if let Some(suppressed) = state.frameworks.suppressed_mut(framework) {
+        suppressed.retain(|role| !roles.contains(role));
     }
     for role in &roles {
         state.allocator.revive_role(framework, role);
@@ -136,18 +136,19 @@ pub(super) fn suppress(state: &mut State, framework: &FrameworkId, names: &[Stri
     for role in &roles {
         state.allocator.suppress_role(framework, role);
     }
-    if let Some(row) = state.frameworks.get_mut(framework) {
-        row.suppressed.extend(roles);
-        row.suppressed.sort();
-        row.suppressed.dedup();
+    if let Some(suppressed) = state.frameworks.suppressed_mut(framework) {
+        suppressed.extend(roles);
+        suppressed.sort();
+        suppressed.dedup();
     }
 }
 
 fn named_roles(state: &State, framework: &FrameworkId, names: &[String]) -> Option<Vec<Role>> {
+    let own = &state.frameworks.get(framework)?.roles;
     if names.is_empty() {
-        return Some(state.frameworks.get(framework)?.roles.clone());
+        return Some(own.clone());
     }
-    names.iter().map(|name| state.role_of(framework, name)).collect()
+    names.iter().map(|name| own.iter().find(|role| role.as_str() == name).cloned()).collect()
 }
 
 /// Starts offers to a subscribed framework, except for the roles that it suppresses, or applies its new description.
@@ -164,7 +165,7 @@ pub(super) fn stop_offers(state: &mut State, id: &FrameworkId) {
 
 /// Removes all offers of a framework without a RESCIND event.
 pub(super) fn drop_of_framework(state: &mut State, id: &FrameworkId) {
-    for offer in state.offers_of_framework.get(id).cloned().unwrap_or_default() {
+    for offer in state.offers.ids_of(id) {
         state.drop_offer(&offer);
     }
 }

@@ -5,11 +5,10 @@ use security::Caller;
 use security::access::{Action, Denied, Object, Path, Rights, Subject};
 use wire::v1;
 
-use super::accounting::tasks_of;
-use super::event::{Offer, OperatorAction};
+use super::event::OperatorAction;
 use super::maintenance::MaintenanceAction;
-use super::state::{Framework, State, Task};
-use super::subscription::ValidSubscription;
+use super::state::State;
+use super::tables::{Framework, FrameworkSpec, Offer, Task};
 
 impl Task {
     /// The task as an object of permissions. `framework` is the description of its framework.
@@ -56,8 +55,7 @@ pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framew
     if rights.may(Action::EditApp, &Object::cluster()) {
         return Ok(());
     }
-    let tasks =
-        tasks_of(&state.tasks, &framework.id).chain(tasks_of(&state.unreachable_tasks, &framework.id));
+    let tasks = state.tasks.all_of(&framework.id);
     let mut paths = framework.paths().chain(tasks.map(|task| task.object(&framework.info).path));
     paths
         .try_for_each(|path| rights.require(Action::EditApp, &Object::at(path)))
@@ -68,10 +66,10 @@ pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framew
 pub(super) fn check_subscription(
     state: &State,
     caller: &Caller,
-    valid: ValidSubscription,
-) -> Result<ValidSubscription, String> {
+    valid: FrameworkSpec,
+) -> Result<FrameworkSpec, String> {
     let subject = scheduler_subject(caller, &valid.info);
-    let known = valid.info.id.as_ref().and_then(|id| state.frameworks.get(&FrameworkId::from(id)));
+    let known = state.frameworks.named_in(&valid.info);
     let checked = require_roles(state, &subject, &valid).and_then(|()| {
         known.map_or(Ok(()), |known| require_control(state, &state.policy.rights(subject.clone()), known))
     });
@@ -85,11 +83,7 @@ pub(super) fn check_subscription(
 }
 
 /// Requires that a framework may have its roles. Mesos: each one is decided by itself.
-pub(super) fn require_roles(
-    state: &State,
-    subject: &Subject,
-    valid: &ValidSubscription,
-) -> Result<(), Denied> {
+pub(super) fn require_roles(state: &State, subject: &Subject, valid: &FrameworkSpec) -> Result<(), Denied> {
     if valid.roles.is_empty() {
         return state.policy.require(subject, Action::ViewCluster, &Object::cluster());
     }

@@ -1,47 +1,74 @@
 //! Liveness of agents: pings, lost links, and the time that a disconnected agent has to come back.
 
+use std::collections::BTreeMap;
+
 use model::{AgentId, TaskState, Timestamp};
 use wire::link;
 use wire::v1::task_status::Reason;
 
-use super::event::LinkId;
-use super::pending_writes::PendingWrite;
-use super::state::{Pings, State, Task};
+use super::ids::LinkId;
+use super::state::State;
+use super::status::StatusUpdate;
 use super::timers::Timer;
+use super::unreachable_queue::UnreachableQueue;
 use super::{endpoints, offers, problems, unreachable_queue};
+
+/// Failure detection of agents.
+#[derive(Debug, Default)]
+pub(super) struct Liveness {
+    pings: BTreeMap<AgentId, Pings>,
+    last_generation: u64,
+    pub(super) unreachable_queue: UnreachableQueue,
+    /// Number of agents in the registry when this master became leader.
+    pub(super) recovered_at_election: usize,
+}
+
+impl Liveness {
+    pub(super) fn forget(&mut self, agent: &AgentId) {
+        self.pings.remove(agent);
+    }
+}
+
+/// Pings of one registered agent.
+#[derive(Debug, Default)]
+struct Pings {
+    /// Distinguishes the timers of this registration from those of older ones.
+    generation: u64,
+    /// Number of the last ping.
+    sequence: u64,
+    /// Whether the last ping is still unanswered.
+    unanswered: bool,
+    /// Number of successive pings without a response.
+    missed: u32,
+}
 
 /// Starts pinging an agent. Mesos: the first ping goes out at once.
 pub(super) fn start_pings(state: &mut State, agent: &AgentId) {
-    state.id_counters.pings += 1;
-    let generation = state.id_counters.pings;
-    state.pings.insert(agent.clone(), Pings { generation, ..Pings::default() });
+    state.liveness.last_generation += 1;
+    let generation = state.liveness.last_generation;
+    state.liveness.pings.insert(agent.clone(), Pings { generation, ..Pings::default() });
     send_ping(state, agent);
 }
 
 fn send_ping(state: &mut State, agent: &AgentId) {
-    let Some(pings) = state.pings.get_mut(agent) else { return };
+    let Some(pings) = state.liveness.pings.get_mut(agent) else { return };
     pings.sequence += 1;
     pings.unanswered = true;
-    let (sequence, generation) = (pings.sequence, pings.generation);
+    let sequence = pings.sequence;
     let due = state.now + state.settings.agent_ping_timeout;
-    state.timers.set(due, Timer::Ping(agent.clone(), generation));
+    state.timers.set(due, Timer::Ping(agent.clone(), pings.generation));
     state.send_to_agent(agent, link::Ping { sequence, connected: true });
 }
 
 /// Handles the end of a ping's timeout: sends the next ping, or starts to mark the agent unreachable.
 pub(super) fn on_ping_timeout(state: &mut State, agent: &AgentId, generation: u64) {
-    let Some(pings) = state.pings.get(agent).filter(|pings| pings.generation == generation) else {
+    let Some(pings) = state.liveness.pings.get_mut(agent).filter(|pings| pings.generation == generation)
+    else {
         return;
     };
-    let missed = pings.unanswered;
-    let Some(row) = state.agents.get(agent) else { return };
-    let count = if missed { row.pings_missed + 1 } else { 0 };
-    if row.pings_missed != count
-        && let Some(row) = state.agents.get_mut(agent)
-    {
-        row.pings_missed = count;
-    }
-    if missed && state.agents.get(agent).is_some_and(|row| row.link.is_some()) {
+    pings.missed = if pings.unanswered { pings.missed + 1 } else { 0 };
+    let count = pings.missed;
+    if count > 0 && state.agents.is_connected(agent) {
         // Agents of earlier versions send no heartbeats, so a missed ping is the first sign of a problem.
         problems::set_silent_since(state, agent, Some(state.now - state.settings.agent_ping_timeout * count));
     }
@@ -55,7 +82,7 @@ pub(super) fn on_ping_timeout(state: &mut State, agent: &AgentId, generation: u6
 
 /// Handles the response to a ping, which may report a changed problem of the agent.
 pub(super) fn on_pong(state: &mut State, link: LinkId, problem: Option<String>) {
-    let Some(agent) = state.links.get(&link).cloned() else { return };
+    let Some(agent) = state.agents.on_link(link).cloned() else { return };
     mark_responding(state, &agent);
     problems::report(state, &agent, problem);
 }
@@ -63,46 +90,28 @@ pub(super) fn on_pong(state: &mut State, link: LinkId, problem: Option<String>) 
 /// Marks an agent as responding: clears its missed pings and removes it from the queue of unreachable agents.
 pub(super) fn mark_responding(state: &mut State, agent: &AgentId) {
     unreachable_queue::cancel(state, agent);
-    if let Some(pings) = state.pings.get_mut(agent) {
+    if let Some(pings) = state.liveness.pings.get_mut(agent) {
         pings.unanswered = false;
-    }
-    if state.agents.get(agent).is_some_and(|row| row.pings_missed > 0)
-        && let Some(row) = state.agents.get_mut(agent)
-    {
-        row.pings_missed = 0;
+        pings.missed = 0;
     }
     problems::set_silent_since(state, agent, None);
 }
 
 /// Handles the end of a link.
 pub(super) fn on_link_lost(state: &mut State, link: LinkId) {
-    if let Some(write_id) = state.registering_links.remove(&link) {
-        match state.pending_writes.get_mut(&write_id) {
-            Some(
-                PendingWrite::Register { link: waits, .. } | PendingWrite::Reregister { link: waits, .. },
-            ) => {
-                *waits = None;
-            }
-            Some(PendingWrite::Remove { then, .. }) => *then = None,
-            _ => {}
-        }
-    }
-    let Some(agent) = state.links.remove(&link) else { return };
+    state.writes.detach(link);
+    let Some(agent) = state.agents.on_link(link).cloned() else { return };
     let address = state.agents.get(&agent).map_or("", |row| &row.facts.address);
     tracing::info!(agent_id = %agent, %address, "agent disconnected");
     mark_disconnected(state, &agent);
     offers::rescind_of_agent(state, &agent);
-    end_unrecoverable_tasks(state, &agent);
+    complete_unrecoverable_tasks(state, &agent);
 }
 
 /// Marks an agent as disconnected.
 pub(super) fn mark_disconnected(state: &mut State, agent: &AgentId) {
     let due = state.now + state.settings.agent_reregister_timeout;
-    let Some(row) = state.agents.get_mut(agent) else { return };
-    row.link = None;
-    row.active = false;
-    row.silent_since = None;
-    row.disconnected = Some(state.now);
+    state.agents.disconnect(agent, state.now);
     state.timers.set(due, Timer::Reregister(agent.clone(), state.now));
     state
         .timers
@@ -119,19 +128,19 @@ pub(super) fn on_reregister_timeout(state: &mut State, agent: &AgentId, lost: Ti
 
 /// Ends the tasks of frameworks without checkpointing when the link is lost. Mesos: they are LOST, also to frameworks
 /// with PARTITION_AWARE.
-fn end_unrecoverable_tasks(state: &mut State, agent: &AgentId) {
+fn complete_unrecoverable_tasks(state: &mut State, agent: &AgentId) {
     let Some(hostname) = state.agents.get(agent).map(|row| row.facts.info.hostname.clone()) else { return };
-    for key in state.tasks_on(agent) {
-        let checkpoints = state.frameworks.get(&key.0).is_some_and(|framework| framework.info.checkpoint());
+    for key in state.tasks.keys_on(agent) {
+        let checkpoints =
+            state.frameworks.get(&key.framework).is_some_and(|framework| framework.info.checkpoint());
         // The framework has received the end already, and the agent resends it until it is acknowledged.
-        let sent = |task: &Task| task.latest_state.is_terminal() && task.sent_state.is_terminal();
-        if checkpoints || state.tasks.get(&key).is_some_and(|task| sent(task)) {
+        if checkpoints || state.tasks.get(&key).is_some_and(|task| task.is_end_sent()) {
             continue;
         }
         let Some(mut task) = state.drop_task(&key) else { continue };
         let end = if task.latest_state.is_terminal() { task.latest_state } else { TaskState::Lost };
         let message = format!("Agent {hostname} disconnected");
-        state.update_task_state(&mut task, (end, Reason::AgentDisconnected, message));
+        state.update_task_state(&mut task, StatusUpdate::new(end, Reason::AgentDisconnected, message));
         state.complete(task);
     }
 }

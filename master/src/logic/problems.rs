@@ -1,61 +1,17 @@
 //! Problems of agents, for operators: agents that can't run new tasks, don't respond or are lost.
 
 use model::{AgentId, Timestamp};
-use wire::v1;
 
-use super::event::LinkId;
-use super::state::{Agent, LostAgent, State};
+use super::ids::LinkId;
+use super::state::State;
+use super::tables::AgentProblem;
 use super::{endpoints, offers};
-
-/// Problem of an agent.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct AgentProblem {
-    pub since: Timestamp,
-    /// One sentence for operators, the same on all pages and in logs.
-    pub text: String,
-}
-
-impl AgentProblem {
-    /// The problem of an agent without a connection.
-    pub fn disconnected(since: Timestamp) -> AgentProblem {
-        AgentProblem { since, text: format!("no connection since {since}") }
-    }
-
-    fn silent(since: Timestamp) -> AgentProblem {
-        AgentProblem { since, text: format!("no answer since {since}") }
-    }
-
-    /// The problem of an agent that was marked unreachable.
-    pub fn lost(since: Timestamp) -> AgentProblem {
-        AgentProblem { since, text: format!("lost since {since}") }
-    }
-}
-
-impl Agent {
-    /// The agent's current problem, if any.
-    pub fn problem(&self) -> Option<AgentProblem> {
-        if self.link.is_none() {
-            return self.disconnected.map(AgentProblem::disconnected);
-        }
-        self.silent_since.map(AgentProblem::silent).or_else(|| self.reported_problem.clone())
-    }
-}
-
-impl LostAgent {
-    /// Describes an agent that was lost at `since`. `address` is missing if the agent never registered with this
-    /// leader.
-    pub(super) fn new(since: Timestamp, info: Option<&v1::AgentInfo>, address: Option<&str>) -> LostAgent {
-        let hostname = info.map(|info| info.hostname.clone()).unwrap_or_default();
-        let named = || info.map(|info| format!("{hostname}:{}", info.port()));
-        let address = address.map(str::to_owned).or_else(named).unwrap_or_default();
-        LostAgent { since, hostname, address }
-    }
-}
 
 /// Stores the reported reason why an agent can't run new tasks. Meanwhile its resources are not offered.
 pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<String>) {
     let Some(row) = state.agents.get(agent) else { return };
-    let (before, address) = (row.reported_problem.as_ref(), &row.facts.address);
+    let before = row.reported_problem.as_ref();
+    let address = &row.facts.address;
     if before.map(|before| &before.text) == problem.as_ref() {
         return;
     }
@@ -67,16 +23,14 @@ pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<String>
     if problem.is_some() {
         offers::rescind_of_agent(state, agent);
     }
-    if let Some(row) = state.agents.get_mut(agent) {
-        row.reported_problem = problem.map(|text| AgentProblem { since, text });
-    }
+    state.agents.set_reported_problem(agent, problem.map(|text| AgentProblem { since, text }));
     state.changed_agents.insert(agent.clone());
     state.allocator.request_round();
 }
 
 /// Marks the agent of a link as silent since a time, or as responding again.
 pub(super) fn on_link_silence(state: &mut State, link: LinkId, since: Option<Timestamp>) {
-    if let Some(agent) = state.links.get(&link).cloned() {
+    if let Some(agent) = state.agents.on_link(link).cloned() {
         set_silent_since(state, &agent, since);
     }
 }
@@ -94,17 +48,17 @@ pub(super) fn set_silent_since(state: &mut State, agent: &AgentId, since: Option
         Some(since) => tracing::warn!(agent_id = %agent, %address, "{}", AgentProblem::silent(since).text),
         None => tracing::info!(agent_id = %agent, %address, "agent answers again"),
     }
-    if let Some(row) = state.agents.get_mut(agent) {
-        row.silent_since = since;
-    }
+    state.agents.set_silent_since(agent, since);
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
+    use wire::v1;
+
     use super::*;
-    use crate::logic::{AgentRegistration, Effect, Event, SchedulerEvent, StreamId, fixture};
+    use crate::logic::{AgentRegistration, Effect, Event, SchedulerEvent, StreamId, Subscription, fixture};
 
     const SECOND: Duration = Duration::from_secs(1);
 
@@ -121,12 +75,14 @@ mod tests {
             cluster.give(Event::Elected(Box::default()));
             let info = v1::FrameworkInfo { user: "u".to_owned(), name: "f".to_owned(), ..Default::default() };
             let subscribe = Event::Subscribe {
-                constraints: None,
                 stream: StreamId(1),
                 stream_token: "t".into(),
                 caller: Default::default(),
-                info: Box::new(info),
-                suppressed_roles: Vec::new(),
+                subscription: Subscription {
+                    constraints: None,
+                    info: Box::new(info),
+                    suppressed_roles: Vec::new(),
+                },
             };
             cluster.give(subscribe);
             let total = model::resources::parse("cpus:1;mem:64", &model::Role::star()).unwrap();
@@ -222,10 +178,10 @@ mod tests {
     fn a_lost_agent_keeps_its_address() {
         let mut cluster = Cluster::new(None);
         cluster.give(Event::LinkLost { link: LinkId(1) });
-        while cluster.state.unreachable.is_empty() {
+        while cluster.state.agents.unreachable().is_empty() {
             cluster.tick();
         }
-        let lost = cluster.state.unreachable.values().next().unwrap();
+        let lost = cluster.state.agents.unreachable().values().next().unwrap();
         assert_eq!((&*lost.hostname, &*lost.address, lost.since), ("a1", "10.0.0.1:5051", cluster.now));
     }
 }

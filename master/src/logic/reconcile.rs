@@ -4,9 +4,9 @@ use model::{AgentId, FrameworkId, TaskId, TaskState, Timestamp};
 use wire::v1;
 use wire::v1::task_status::Reason;
 
-use super::accounting::tasks_of;
-use super::state::{Framework, State, Task};
-use super::status::{master_status, task_status, time_info};
+use super::state::State;
+use super::status::{StatusUpdate, master_status, task_status, time_info};
+use super::tables::{Framework, Task, TaskKey, tasks_of};
 
 const LATEST: &str = "Reconciliation: Latest task state";
 
@@ -35,34 +35,35 @@ fn current_status(
     agent: Option<&AgentId>,
 ) -> Option<v1::TaskStatus> {
     let framework = state.frameworks.get(framework)?;
-    let key = (framework.id.clone(), task.clone());
+    let key = TaskKey::new(&framework.id, task.clone());
     if let Some(task) = state.tasks.get(&key) {
         return Some(known_status(state.now, framework, task));
     }
-    let lost = state.unreachable_tasks.get(&key);
+    let lost = state.tasks.unreachable().get(&key);
     // The request may name the wrong agent; the row of the task has the right one.
     let agent = lost.map(|task| &task.agent).or(agent);
     let in_transition = match agent {
-        Some(agent) => state.recovered.contains(agent) || state.transitions.contains_key(agent),
-        None => !state.recovered.is_empty(),
+        Some(agent) => state.agents.recovered().contains(agent) || state.writes.is_changing(agent),
+        None => !state.agents.recovered().is_empty(),
     };
     if in_transition {
         return None;
     }
-    let since =
-        lost.and_then(|task| task.unreachable_since).or_else(|| Some(state.unreachable.get(agent?)?.since));
+    let since = lost
+        .and_then(|task| task.unreachable_since)
+        .or_else(|| Some(state.agents.unreachable().get(agent?)?.since));
     let (found, message) = match agent {
         Some(agent) if state.agents.contains(agent) => match declared_end(framework, task, agent) {
             Some(end) => (end, LATEST),
             None => (TaskState::Gone, "Reconciliation: Task is gone: its agent does not know it"),
         },
-        Some(agent) if state.gone.contains_key(agent) => {
+        Some(agent) if state.agents.gone().contains_key(agent) => {
             (TaskState::GoneByOperator, "Reconciliation: Task is gone with its agent, by an operator")
         }
         _ if since.is_some() => (TaskState::Unreachable, "Reconciliation: Task is unreachable"),
         _ => (TaskState::Unknown, "Reconciliation: Task is unknown"),
     };
-    let update = (found, Reason::Reconciliation, message.to_owned());
+    let update = StatusUpdate::new(found, Reason::Reconciliation, message);
     let mut status = master_status(state.now, framework, task, agent, update);
     status.unreachable_time = since.filter(|_| found == TaskState::Unreachable).map(time_info);
     Some(status)
@@ -78,7 +79,7 @@ fn declared_end(framework: &Framework, task: &TaskId, agent: &AgentId) -> Option
 
 /// Builds a status with the last sent state, and the last known health, check results and container.
 fn known_status(now: Timestamp, framework: &Framework, task: &Task) -> v1::TaskStatus {
-    let update = (task.sent_state, Reason::Reconciliation, LATEST.to_owned());
+    let update = StatusUpdate::new(task.sent_state, Reason::Reconciliation, LATEST);
     let mut status = task_status(now, framework, task, update);
     // A task that has returned with its agent still has the master's status about its absence, which has none of these.
     let is_absence = |status: &v1::TaskStatus| {

@@ -7,10 +7,11 @@ use std::time::Duration;
 use model::{AgentId, Timestamp};
 
 use super::effect::Effect;
-use super::event::{LinkId, WriteId};
-use super::pending_writes::PendingWrite;
+use super::ids::WriteId;
+use super::pending_writes::{AgentChange, AgentWrite, PendingWrite};
 use super::registry::{RegistryOperation, RegistryState};
-use super::state::State;
+use super::state::{Phase, State};
+use super::tables::Agents;
 use super::timers::{MAX_TIMERS_PER_STEP, Timer};
 use super::{
     agent_removal, agents, maintenance, networks, reregistration, unreachable_queue, virtual_addresses,
@@ -24,26 +25,23 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
         gone = contents.gone.len(),
         "elected"
     );
-    state.is_elected = true;
+    state.phase = Phase::Leading;
     state.elected = state.now;
-    state.recovered = contents.admitted.into_iter().collect();
-    state.unreachable = contents.unreachable.into_iter().collect();
-    state.gone = contents.gone;
-    state.owners = contents.owners;
+    state.agents = Agents::load(contents.admitted, contents.unreachable, contents.gone, contents.owners);
     state.policy.grants = contents.grants;
     super::roles::on_elected(state, contents.roles);
     state.secrets.table = contents.secrets.into();
     if let Some(problem) = state.secrets.first_problem() {
         tracing::error!("{problem}");
     }
-    state.networks = contents.networks.into();
-    state.virtual_addresses = contents.virtual_addresses.into();
+    state.networks.table = contents.networks.into();
+    state.vips.addresses = contents.virtual_addresses.into();
     super::claims::on_elected(state, contents.claims);
     maintenance::on_elected(state, contents.maintenance);
-    state.recovered_at_first = state.recovered.len();
+    state.liveness.recovered_at_election = state.agents.recovered().len();
     let timers = &mut state.timers;
     timers.set(state.now + state.settings.registry_gc_interval, Timer::Prune);
-    if !state.recovered.is_empty() {
+    if !state.agents.recovered().is_empty() {
         timers.set(state.now + state.settings.agent_reregister_timeout, Timer::RecoveryOver);
     }
 }
@@ -51,14 +49,15 @@ pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
 /// Marks agents unreachable that are in the registry but did not come back. Mesos: when their share exceeds
 /// `--recovery_agent_removal_limit`, the cause is probably not those agents, and the master exits.
 pub(super) fn on_recovery_timeout(state: &mut State) {
-    let (lost, all) = (state.recovered.len(), state.recovered_at_first);
+    let lost = state.agents.recovered().len();
+    let all = state.liveness.recovered_at_election;
     let limit = state.settings.recovery_agent_removal_limit;
     if share(lost, all) > limit {
         let percent = limit * 100.0;
         let why = format!(
             "{lost} of {all} agents did not come back, more than the {percent}% of --recovery_agent_removal_limit"
         );
-        state.stepped_down = true;
+        state.phase = Phase::SteppedDown;
         return state.effects.push(Effect::StepDown { why });
     }
     mark_missing(state, None);
@@ -67,8 +66,13 @@ pub(super) fn on_recovery_timeout(state: &mut State) {
 /// Marks the next agents that did not come back as unreachable, ordered by id. A timer continues with the rest.
 pub(super) fn mark_missing(state: &mut State, after: Option<AgentId>) {
     let beyond = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-    let some: Vec<AgentId> =
-        state.recovered.range(beyond).take(MAX_TIMERS_PER_STEP).map(|(agent, _)| agent.clone()).collect();
+    let some: Vec<AgentId> = state
+        .agents
+        .recovered()
+        .range(beyond)
+        .take(MAX_TIMERS_PER_STEP)
+        .map(|(agent, _)| agent.clone())
+        .collect();
     for agent in &some {
         unreachable_queue::schedule(state, agent);
     }
@@ -85,51 +89,17 @@ fn share(part: usize, all: usize) -> f64 {
 
 /// Handles the result of a registry write.
 pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
-    let Some(pending) = state.pending_writes.remove(&write_id) else { return };
+    let Some(pending) = state.writes.remove(write_id) else { return };
     if !done {
         // Mesos: a failed write ends the leading master.
-        state.stepped_down = true;
+        state.phase = Phase::SteppedDown;
         let why = format!("the registry could not write {}", pending.description());
         state.effects.push(Effect::StepDown { why });
         return;
     }
-    if let Some(agent) = pending.agent() {
-        state.transitions.remove(agent);
-        state.changed_agents.insert(agent.clone());
-    }
-    if let Some(link) = pending.link() {
-        state.registering_links.remove(&link);
-    }
-    let changed = pending.agent().cloned();
     match pending {
-        PendingWrite::Register { agent, link, registration } => {
-            agents::record_owner(state, &agent, &registration.proof);
-            agents::finish_registration(state, agent, link, *registration);
-        }
-        PendingWrite::Reregister { agent, link, report } => {
-            agents::record_owner(state, &agent, &report.registration.proof);
-            reregistration::readmit(state, &agent, link, *report);
-        }
-        PendingWrite::Remove { agent, cause, then } => {
-            agent_removal::finish_removal(state, &agent, cause, then.map(|then| *then));
-        }
-        PendingWrite::Unreachable { agent, lost } => {
-            agent_removal::finish_unreachable(state, &agent, lost);
-        }
-        PendingWrite::Gone { agent, at, call } => agent_removal::finish_gone(state, &agent, (at, call)),
-        PendingWrite::Prune { unreachable, gone } => {
-            unreachable.iter().for_each(|agent| drop(state.unreachable.remove(agent)));
-            unreachable.iter().for_each(|agent| maintenance::on_agent_pruned(state, agent));
-            // Mesos: tasks of forgotten agents become unknown.
-            let of_agent = &state.unreachable_of_agent;
-            let tasks = unreachable.iter().filter_map(|agent| of_agent.get(agent)).flatten();
-            for task in tasks.cloned().collect::<Vec<_>>() {
-                state.drop_unreachable_task(&task);
-            }
-            state.owners.retain(|agent, _| !unreachable.contains(agent));
-            state.gone.retain(|agent, _| !gone.contains(agent));
-            networks::on_agents_removed(state, &unreachable);
-        }
+        PendingWrite::Agent(write) => on_agent_written(state, write),
+        PendingWrite::Prune { unreachable, gone } => on_pruned(state, &unreachable, &gone),
         PendingWrite::Grants { grants, call } => super::grants::on_written(state, grants, call),
         PendingWrite::Maintenance { change, call } => maintenance::on_written(state, change, call),
         PendingWrite::Roles(write) => super::roles::on_written(state, write),
@@ -138,98 +108,82 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Networks(round) => networks::on_written(state, *round),
         PendingWrite::VirtualAddresses(changes) => virtual_addresses::on_written(state, &changes),
     }
-    if let Some(agent) = changed.filter(|agent| state.leaving.remove(agent)) {
+}
+
+fn on_agent_written(state: &mut State, write: AgentWrite) {
+    let AgentWrite { agent, change, link, is_leaving, .. } = write;
+    state.changed_agents.insert(agent.clone());
+    match change {
+        AgentChange::Register(registration) => {
+            agents::record_owner(state, &agent, &registration.proof);
+            agents::finish_registration(state, &agent, link, &registration);
+        }
+        AgentChange::Reregister(report) => {
+            agents::record_owner(state, &agent, &report.registration.proof);
+            reregistration::readmit(state, &agent, link, *report);
+        }
+        AgentChange::Remove { cause, successor } => {
+            agent_removal::finish_removal(state, &agent, cause);
+            if let Some((link, registration)) = link.zip(successor) {
+                agents::register(state, link, *registration);
+            }
+        }
+        AgentChange::Unreachable(lost) => agent_removal::finish_unreachable(state, &agent, lost),
+        AgentChange::Gone { at, call } => agent_removal::finish_gone(state, &agent, at, call),
+    }
+    if is_leaving {
         agent_removal::resume_unregistration(state, &agent);
     }
+}
+
+fn on_pruned(state: &mut State, unreachable: &[AgentId], gone: &[AgentId]) {
+    for agent in unreachable {
+        state.agents.forget(agent);
+        maintenance::on_agent_pruned(state, agent);
+        // Mesos: tasks of forgotten agents become unknown.
+        for key in state.tasks.unreachable_keys_on(agent) {
+            state.drop_unreachable_task(&key);
+        }
+    }
+    gone.iter().for_each(|agent| state.agents.forget_gone(agent));
+    networks::on_agents_removed(state, unreachable);
 }
 
 /// Removes old entries from the registry.
 pub(super) fn prune(state: &mut State) {
     let settings = state.settings.clone();
-    let limits = (settings.registry_max_agent_age, settings.registry_max_agent_count);
+    let limits = Retention { age: settings.registry_max_agent_age, count: settings.registry_max_agent_count };
     state.timers.set(state.now + settings.registry_gc_interval, Timer::Prune);
-    let in_transition = |agent: &AgentId| state.transitions.contains_key(agent);
-    let lost = state.unreachable.iter().map(|(agent, lost)| (lost.since, agent));
+    let in_transition = |agent: &AgentId| state.writes.is_changing(agent);
+    let lost = state.agents.unreachable().iter().map(|(agent, lost)| (lost.since, agent));
     let unreachable: Vec<AgentId> =
         outdated(lost, state.now, limits).into_iter().filter(|agent| !in_transition(agent)).collect();
-    let gone = outdated(state.gone.iter().map(|(agent, at)| (*at, agent)), state.now, limits);
+    let gone = outdated(state.agents.gone().iter().map(|(agent, at)| (*at, agent)), state.now, limits);
     if unreachable.is_empty() && gone.is_empty() {
         return;
     }
-    let write_id = state.next_write_id();
     let change = RegistryOperation::Prune { unreachable: unreachable.clone(), gone: gone.clone() };
-    state.pending_writes.insert(write_id, PendingWrite::Prune { unreachable, gone });
-    state.effects.push(Effect::Persist { write_id, change });
+    state.persist(change, PendingWrite::Prune { unreachable, gone });
+}
+
+/// The maximum age and number of entries that are kept.
+#[derive(Clone, Copy)]
+pub(super) struct Retention {
+    pub(super) age: Duration,
+    pub(super) count: usize,
 }
 
 /// Selects the entries that exceed the maximum age or number, oldest first.
 pub(super) fn outdated<'a, T: Ord + Clone + 'a>(
     entries: impl Iterator<Item = (Timestamp, &'a T)>,
     now: Timestamp,
-    (age, count): (Duration, usize),
+    limits: Retention,
 ) -> Vec<T> {
     let mut by_age: Vec<(Timestamp, &T)> = entries.collect();
     by_age.sort_unstable();
-    let beyond = by_age.len().saturating_sub(count);
-    let too_old = by_age.partition_point(|(since, _)| now.since(*since) > age);
+    let beyond = by_age.len().saturating_sub(limits.count);
+    let too_old = by_age.partition_point(|(since, _)| now.since(*since) > limits.age);
     by_age[..beyond.max(too_old)].iter().map(|(_, entry)| (*entry).clone()).collect()
-}
-
-impl PendingWrite {
-    /// The agent that this write changes.
-    pub(super) fn agent(&self) -> Option<&AgentId> {
-        match self {
-            PendingWrite::Register { agent, .. }
-            | PendingWrite::Reregister { agent, .. }
-            | PendingWrite::Remove { agent, .. }
-            | PendingWrite::Unreachable { agent, .. }
-            | PendingWrite::Gone { agent, .. } => Some(agent),
-            PendingWrite::Prune { .. }
-            | PendingWrite::Grants { .. }
-            | PendingWrite::Maintenance { .. }
-            | PendingWrite::Roles(_)
-            | PendingWrite::Secret { .. }
-            | PendingWrite::Claims(_)
-            | PendingWrite::Networks(_)
-            | PendingWrite::VirtualAddresses(_) => None,
-        }
-    }
-
-    /// The link of the agent that waits for this write.
-    fn link(&self) -> Option<LinkId> {
-        match self {
-            PendingWrite::Register { link, .. } | PendingWrite::Reregister { link, .. } => *link,
-            PendingWrite::Remove { then, .. } => then.as_ref().map(|then| then.0),
-            PendingWrite::Unreachable { .. }
-            | PendingWrite::Gone { .. }
-            | PendingWrite::Roles(_)
-            | PendingWrite::Prune { .. }
-            | PendingWrite::Grants { .. }
-            | PendingWrite::Maintenance { .. }
-            | PendingWrite::Secret { .. }
-            | PendingWrite::Claims(_)
-            | PendingWrite::Networks(_)
-            | PendingWrite::VirtualAddresses(_) => None,
-        }
-    }
-
-    fn description(&self) -> String {
-        match self {
-            PendingWrite::Register { agent, .. } => format!("the new agent {agent}"),
-            PendingWrite::Reregister { agent, .. } => format!("the returning agent {agent}"),
-            PendingWrite::Remove { agent, .. } => format!("the removal of agent {agent}"),
-            PendingWrite::Unreachable { agent, .. } => format!("that agent {agent} is unreachable"),
-            PendingWrite::Gone { agent, .. } => format!("that agent {agent} is gone"),
-            PendingWrite::Roles(_) => "a change of quota or weights".to_owned(),
-            PendingWrite::Prune { .. } => "the removal of old entries".to_owned(),
-            PendingWrite::Grants { .. } => "a change of permissions".to_owned(),
-            PendingWrite::Maintenance { .. } => "a change of maintenance".to_owned(),
-            PendingWrite::Secret { change, .. } => format!("a change of the secret {}", change.path),
-            PendingWrite::Claims(_) => "a change of claims".to_owned(),
-            PendingWrite::Networks(_) => "a change of named networks".to_owned(),
-            PendingWrite::VirtualAddresses(_) => "a change of virtual addresses".to_owned(),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -265,7 +219,7 @@ mod tests {
             }
         }
         assert_eq!(marked, agents);
-        assert!(state.recovered.is_empty() && state.unreachable.len() == agents.len());
+        assert!(state.agents.recovered().is_empty() && state.agents.unreachable().len() == agents.len());
     }
 
     #[test]
@@ -294,8 +248,11 @@ mod tests {
             outdated(entries.iter().map(|(agent, since)| (*since, agent)), now, limits)
         };
         let few = vec![entry(1, 15), entry(2, 14), entry(3, 1)];
-        assert_eq!(old(few, (14 * DAY, 100)), [AgentId::from("a000001")]);
+        assert_eq!(old(few, Retention { age: 14 * DAY, count: 100 }), [AgentId::from("a000001")]);
         let many = (0..102).map(|n| entry(n, u32::from(n != 7) + 1)).collect();
-        assert_eq!(old(many, (14 * DAY, 100)), [AgentId::from("a000000"), AgentId::from("a000001")]);
+        assert_eq!(
+            old(many, Retention { age: 14 * DAY, count: 100 }),
+            [AgentId::from("a000000"), AgentId::from("a000001")]
+        );
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::{AgentId, Timestamp};
-use security::access::Grants;
+use security::access::AccessRecord;
 use wire::v1;
 
 use super::claims::{ClaimChanges, ClaimRecords};
@@ -13,7 +13,7 @@ use super::maintenance::{MaintenanceChange, MaintenanceRecords};
 use super::networks::{NetworkChange, NetworkTable, remove_agents};
 use super::roles::{RoleChange, RoleTable, apply_role_changes};
 use super::secrets::{SecretChange, SecretTable};
-use super::state::LostAgent;
+use super::tables::LostAgent;
 use super::virtual_addresses::{VirtualAddressChange, VirtualAddressTable};
 
 /// Everything that the registry stores.
@@ -36,7 +36,7 @@ pub struct RegistryState {
     /// Named networks, with the addresses of admitted and unreachable agents.
     pub networks: NetworkTable,
     /// Grants and teams.
-    pub grants: Arc<Grants>,
+    pub grants: Arc<AccessRecord>,
     /// Virtual addresses of tasks.
     pub virtual_addresses: VirtualAddressTable,
     /// Secrets, encrypted.
@@ -64,7 +64,7 @@ pub enum RegistryOperation {
         gone: Vec<AgentId>,
     },
     /// Replaces the grants.
-    SetGrants(Arc<Grants>),
+    SetGrants(Arc<AccessRecord>),
     /// Changes the maintenance schedule, or the deactivation of an agent.
     ChangeMaintenance(MaintenanceChange),
     /// Changes quota and weights.

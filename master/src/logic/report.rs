@@ -7,7 +7,8 @@ use model::{ExecutorId, FrameworkId, Resources, TaskId, TaskState};
 use wire::v1;
 
 use super::identity::PeerAuthentication;
-use super::launch_id::LaunchId;
+use super::ids::LaunchId;
+use super::tables::{LaunchKey, TaskKey};
 
 /// Description that an agent sends when it registers.
 #[derive(Clone, Debug)]
@@ -70,7 +71,7 @@ impl AgentReport {
 /// no field is stored twice.
 #[derive(Clone, Debug)]
 pub struct ReportedTask {
-    pub key: (FrameworkId, TaskId),
+    pub key: TaskKey,
     /// Id of the task's launch; none if the agent's version doesn't support launch ids.
     pub launch: Option<LaunchId>,
     /// Name, labels, container and so on: everything that has no field of its own here.
@@ -95,10 +96,10 @@ impl ReportedTask {
         resources: Resources,
         unacknowledged: Option<TaskState>,
     ) -> ReportedTask {
-        let key = (
-            FrameworkId::new(take(&mut task.framework_id.value)),
-            TaskId::new(take(&mut task.task_id.value)),
-        );
+        let key = TaskKey {
+            framework: FrameworkId::new(take(&mut task.framework_id.value)),
+            id: TaskId::new(take(&mut task.task_id.value)),
+        };
         let latest_state = TaskState::from(task.state());
         let statuses = fitted(take(&mut task.statuses).into_iter().map(Arc::new));
         let uuid =
@@ -109,6 +110,10 @@ impl ReportedTask {
         }
         let info = Arc::new(task);
         ReportedTask { key, launch, info, latest_state, resources, statuses, unacknowledged, uuid }
+    }
+
+    pub(super) fn launch_key(&self) -> LaunchKey {
+        LaunchKey { task: self.key.clone(), id: self.launch }
     }
 
     /// Time of the first status in seconds; infinite if there is none yet.

@@ -8,16 +8,16 @@ use wire::link;
 use wire::v1;
 use wire::v1::task_status::Reason;
 
-use super::accounting::UnindexedTasks;
+use super::accounting::UncountedResources;
 use super::counters::CounterName;
 use super::effect::Effect;
 use super::endpoints::has_readiness_gate;
-use super::event::LinkId;
 use super::history::ReportedEnds;
-use super::launch_id::{LaunchId, LaunchKey, launch_field};
+use super::ids::{LaunchId, LinkId, launch_field};
 use super::report::{AgentReport, ReportedTask};
-use super::state::{State, Task, TaskKey};
+use super::state::State;
 use super::status::{StatusUpdate, task_status};
+use super::tables::{LaunchKey, Task, TaskKey};
 use super::{agents, executors, frameworks, history, offers, operations, pings, tasks, unreachable_queue};
 
 /// Continues when the registry has stored a re-registration. `link` is none if it was lost during the write.
@@ -47,32 +47,25 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
         report.registration.total = row.total.clone();
     }
     agents::refresh(state, agent, &report.registration);
-    let Some(row) = state.agents.get_mut(agent) else { return };
-    let is_new_link = row.link != Some(link);
-    let before = row.link.replace(link).filter(|before| *before != link);
-    row.active = row.deactivation.is_none();
-    row.reregistered = Some(state.now);
-    row.disconnected = None;
-    if let Some(before) = before {
-        state.links.remove(&before);
-        state.effects.push(Effect::CloseLink { link: before });
-    }
-    state.links.insert(link, agent.clone());
+    let is_new_link = state.agents.link_of(agent) != Some(link);
+    state.effects.extend(state.agents.connect(agent, link).map(|link| Effect::CloseLink { link }));
+    state.agents.set_reregistered(agent, state.now);
     agents::send_registered(state, agent);
     pings::mark_responding(state, agent);
     state.drop_stale_tasks(agent);
-    let named = report.tasks.iter().map(|task| (task.key.clone(), task.launch)).collect();
-    add_reported_tasks(state, agent, (&report.frameworks, report.tasks), Absence::Disconnected);
+    let named = report.tasks.iter().map(ReportedTask::launch_key).collect();
+    add_reported_tasks(state, agent, &report.frameworks, report.tasks, Absence::Disconnected);
     executors::update_reported(state, agent, report.executors);
     if !is_repeated {
         operations::on_report(state, agent, report.operations);
     }
-    if !state.fits(agent) {
+    let is_overcommitted = |state: &State| state.agents.get(agent).is_some_and(|row| row.is_overcommitted());
+    if is_overcommitted(state) {
         offers::rescind_of_agent(state, agent);
     }
     // A launch that was lost with the old link may use the result of an operation that was lost, too.
-    let drops_missing = is_new_link && !state.fits(agent);
-    end_missing_tasks(state, agent, (&named, drops_missing), &ReportedEnds::of(&report.completed));
+    let drops_missing = is_new_link && is_overcommitted(state);
+    complete_missing_tasks(state, agent, &named, drops_missing, &ReportedEnds::of(&report.completed));
     tasks::repeat_kills(state, agent);
     executors::repeat_shutdowns(state, agent);
     history::request_history_again(state, agent);
@@ -85,32 +78,31 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     tracing::info!(agent_id = %agent, tasks = report.tasks.len(), "agent came back");
     state.counters.increment(CounterName::Reregistrations);
     unreachable_queue::cancel(state, agent);
-    let met = state.recovered.remove(agent).is_none();
-    let was_unreachable = state.unreachable.remove(agent).is_some();
+    let met = !state.agents.recovered().contains(agent);
+    let was_unreachable = state.agents.unreachable().contains(agent);
     agents::add_registered_agent(state, agent, link, &report.registration);
-    if let Some(row) = state.agents.get_mut(agent) {
-        row.reregistered = Some(state.now);
-    }
+    state.agents.set_reregistered(agent, state.now);
     let absence = match (was_unreachable, met) {
         (true, _) => Absence::Disconnected,
         (false, true) => Absence::Unknown,
         (false, false) => Absence::Failover,
     };
-    add_reported_tasks(state, agent, (&report.frameworks, report.tasks), absence);
+    add_reported_tasks(state, agent, &report.frameworks, report.tasks, absence);
     executors::update_reported(state, agent, report.executors);
     operations::on_report(state, agent, report.operations);
     let ends = ReportedEnds::of(&report.completed);
-    for key in state.unreachable_of_agent.get(agent).cloned().unwrap_or_default() {
+    for key in state.tasks.unreachable_keys_on(agent) {
         let Some(task) = state.drop_unreachable_task(&key) else { continue };
         let end = ends.of_launch(&key, &task).unwrap_or_else(|| {
             // The agent has lost the task without reporting its end.
-            (TaskState::Gone, Reason::Reconciliation, "The agent came back without the task".to_owned())
+            StatusUpdate::new(TaskState::Gone, Reason::Reconciliation, "The agent came back without the task")
         });
-        end_task(state, task, end);
+        complete_task(state, task, end);
     }
     if was_unreachable {
         tasks::repeat_kills(state, agent);
-        executors::resume_shutdowns(state, agent);
+        state.executors.resume_shutdowns(agent);
+        executors::repeat_shutdowns(state, agent);
     }
     history::merge_history(state, agent, report.completed, met);
     history::request_history(state, agent);
@@ -131,26 +123,27 @@ enum Absence {
 fn add_reported_tasks(
     state: &mut State,
     agent: &AgentId,
-    (frameworks, mut tasks): (&[Arc<v1::FrameworkInfo>], Vec<ReportedTask>),
+    frameworks: &[Arc<v1::FrameworkInfo>],
+    mut tasks: Vec<ReportedTask>,
     absence: Absence,
 ) {
     for info in frameworks {
         frameworks::recover_framework(state, agent, info);
     }
-    let mut unindexed = UnindexedTasks::default();
+    let mut uncounted = UncountedResources::default();
     put_newest_first(&mut tasks);
     for mut task in tasks {
-        if let Some(framework) = state.frameworks.get(&task.key.0) {
+        if let Some(framework) = state.frameworks.get(&task.key.framework) {
             // All tasks of a framework share one id string.
-            task.key.0 = framework.id.clone();
+            task.key.framework = framework.id.clone();
         }
-        if let Some((key, was_unreachable)) = add_reported_task(state, (agent, absence), task, &mut unindexed)
+        if let Some((key, was_unreachable)) = add_reported_task(state, agent, absence, task, &mut uncounted)
             && (absence == Absence::Disconnected || was_unreachable)
         {
             announce(state, &key);
         }
     }
-    state.index_tasks(agent, &mut unindexed);
+    state.count_resources(agent, &mut uncounted);
 }
 
 /// Sorts the tasks so that of several launches of a task id the newest comes first. The task id belongs to that one: of
@@ -168,31 +161,34 @@ fn put_newest_first(tasks: &mut [ReportedTask]) {
 /// Adds or updates one reported task. Returns its key if it is new to the table, and whether it was unreachable before.
 fn add_reported_task(
     state: &mut State,
-    (agent, absence): (&AgentId, Absence),
+    agent: &AgentId,
+    absence: Absence,
     report: ReportedTask,
-    unindexed: &mut UnindexedTasks,
+    uncounted: &mut UncountedResources,
 ) -> Option<(TaskKey, bool)> {
-    let (key, latest_state) = (&report.key, report.latest_state);
-    if state.is_completed(&key.0) {
+    let key = &report.key;
+    let latest_state = report.latest_state;
+    if state.frameworks.is_completed(&key.framework) {
         // The framework was removed, and the agent has got a request to shut it down.
         return None;
     }
     let vacant = match state.tasks.look_up(key) {
         Err(vacant) => vacant,
-        Ok(row) if row.agent == *agent && row.is_launch(report.launch) => {
-            let (before, is_new_id) = (row.latest_state, row.launch.is_none() && report.launch.is_some());
+        Ok(row) if row.is_launch(agent, report.launch) => {
+            let before = row.latest_state;
+            let is_new_id = row.launch.is_none() && report.launch.is_some();
             // The same report may contain the task twice, the second time with its end.
-            state.index_tasks(agent, unindexed);
-            if is_new_id && let Some(row) = state.tasks.get_mut(key) {
+            state.count_resources(agent, uncounted);
+            if is_new_id {
                 // The agent was upgraded, and has given the task an id.
-                row.launch = report.launch;
+                state.tasks.update(key, |row| row.launch = report.launch);
             }
-            tasks::update_latest_state(state, key, latest_state);
+            state.set_latest_state(key, latest_state);
             publish(state, key, before);
             return None;
         }
         Ok(row) if is_later_launch(row, &report) => {
-            state.index_tasks(agent, unindexed);
+            state.count_resources(agent, uncounted);
             retire_launch(state, key);
             state.tasks.look_up(key).err()?
         }
@@ -201,9 +197,9 @@ fn add_reported_task(
             return None;
         }
     };
-    let is_other = |row: &Arc<Task>| row.agent != *agent || !row.is_launch(report.launch);
-    let elsewhere = state.unreachable_tasks.get(key).is_some_and(is_other);
-    if elsewhere || !state.frameworks.contains(&key.0) {
+    let is_other = |row: &Arc<Task>| !row.is_launch(agent, report.launch);
+    let elsewhere = state.tasks.unreachable().get(key).is_some_and(is_other);
+    if elsewhere || !state.frameworks.contains(&key.framework) {
         kill_stale_task(state, agent, report);
         return None;
     }
@@ -211,18 +207,18 @@ fn add_reported_task(
     // Before an agent's first report, none of its tasks is among the completed ones. Searching these takes long.
     if lost.is_none()
         && absence != Absence::Failover
-        && let Some(ended) = ended_here(state, agent, (key, report.launch))
+        && let Some(ended) = ended_here(state, agent, &report.launch_key())
     {
         let end = ended.latest_state;
         if is_end_known(ended, report.launch) {
             // The agent has not received the acknowledgement.
-            state.add_stale_task(agent, (key.clone(), report.launch), Resources::none());
+            state.add_stale_task(agent, report.launch_key(), Resources::none());
         } else if end == latest_state && report.unacknowledged == Some(end) {
             // The end was sent, but maybe not received: the agent sends it again, and until then the task counts as
             // ended but unacknowledged.
-            state.take_completed(agent, key, report.launch);
+            state.frameworks.reopen_task(agent, &report.launch_key());
             let key = key.clone();
-            state.add_task_at(vacant, reported_task(agent, report, None), unindexed);
+            state.add_task_at(vacant, reported_task(agent, report, None), uncounted);
             // The task may come from an agent's history, about which operators get no events.
             state.publish_added_task(&key);
         } else {
@@ -233,7 +229,7 @@ fn add_reported_task(
     }
     let was_unreachable = lost.as_ref().is_some_and(|task| task.unreachable_since.is_some());
     let key = key.clone();
-    state.add_task_at(vacant, reported_task(agent, report, lost), unindexed);
+    state.add_task_at(vacant, reported_task(agent, report, lost), uncounted);
     if was_unreachable {
         publish(state, &key, TaskState::Unreachable);
     } else {
@@ -255,7 +251,7 @@ fn is_later_launch(row: &Task, report: &ReportedTask) -> bool {
 /// Removes an ended launch whose task id belongs to a later one. This master acknowledges its end.
 fn retire_launch(state: &mut State, key: &TaskKey) {
     let Some(task) = state.drop_task(key) else { return };
-    state.add_stale_task(&task.agent, (key.clone(), task.launch), Resources::none());
+    state.add_stale_task(&task.agent, task.launch_key(), Resources::none());
     state.complete(Task { is_end_acknowledged: true, ..task });
 }
 
@@ -263,26 +259,22 @@ fn retire_launch(state: &mut State, key: &TaskKey) {
 fn publish(state: &mut State, key: &TaskKey, before: TaskState) {
     let Some(now) = state.tasks.get(key).map(|task| task.latest_state) else { return };
     if let Some(status) = returned_status(state, key, now) {
-        state.publish_task(&key.0, (before, now), &status);
+        state.publish_task(&key.framework, before, now, &status);
     }
 }
 
 /// Builds the status of a task that came back. Mesos: with reason AGENT_REREGISTERED.
 fn returned_status(state: &State, key: &TaskKey, shown: TaskState) -> Option<v1::TaskStatus> {
-    let (task, framework) = (state.tasks.get(key)?, state.frameworks.get(&key.0)?);
-    let update = (shown, Reason::AgentReregistered, "The agent of the task came back".to_owned());
+    let task = state.tasks.get(key)?;
+    let framework = state.frameworks.get(&key.framework)?;
+    let update = StatusUpdate::new(shown, Reason::AgentReregistered, "The agent of the task came back");
     Some(task_status(state.now, framework, task, update))
 }
 
 /// The last launch of a task that ended on this agent, if it is still among the completed tasks of its framework.
-fn ended_here<'a>(
-    state: &'a State,
-    agent: &AgentId,
-    (key, launch): (&TaskKey, Option<LaunchId>),
-) -> Option<&'a Arc<Task>> {
-    let completed = &state.frameworks.get(&key.0)?.completed;
-    let same = |task: &&Arc<Task>| task.id == key.1 && task.agent == *agent && task.is_launch(launch);
-    completed.iter().rev().find(same)
+fn ended_here<'a>(state: &'a State, agent: &AgentId, launch: &LaunchKey) -> Option<&'a Arc<Task>> {
+    let framework = state.frameworks.get(&launch.task.framework)?;
+    framework.completed.get(framework.find_completed(agent, launch)?)
 }
 
 /// Whether the framework has acknowledged the end of exactly this launch.
@@ -293,41 +285,24 @@ fn is_end_known(ended: &Task, launch: Option<LaunchId>) -> bool {
 /// Whether an update comes from a launch that is over for its framework: it has acknowledged the end, or received
 /// another one.
 pub(super) fn is_over(state: &State, agent: &AgentId, launch: &LaunchKey, reported: TaskState) -> bool {
-    ended_here(state, agent, (&launch.0, launch.1))
-        .is_some_and(|ended| ended.latest_state != reported || is_end_known(ended, launch.1))
+    ended_here(state, agent, launch)
+        .is_some_and(|ended| ended.latest_state != reported || is_end_known(ended, launch.id))
 }
 
 pub(super) fn reported_task(agent: &AgentId, report: ReportedTask, lost: Option<Task>) -> Task {
-    let ReportedTask {
-        key: (framework, id),
-        launch,
-        info,
-        latest_state,
-        resources,
-        statuses,
-        unacknowledged,
-        uuid,
-    } = report;
     // A new leader doesn't know what the scheduler has reported. It fails open until the report is repeated.
-    let is_withheld = lost.as_ref().is_some_and(|task| task.is_withheld) && has_readiness_gate(&info);
-    let (statuses, kill) = lost.map_or((statuses, None), |task| (task.statuses, task.kill));
+    let is_withheld = lost.as_ref().is_some_and(|task| task.is_withheld) && has_readiness_gate(&report.info);
+    let (statuses, kill) = lost.map_or((report.statuses, None), |task| (task.statuses, task.kill));
+    let launch = LaunchKey { task: report.key, id: report.launch };
     Task {
-        id,
-        framework,
-        agent: agent.clone(),
-        launch,
-        info,
-        resources,
-        latest_state,
-        sent_state: unacknowledged.unwrap_or(latest_state),
-        unacknowledged: uuid,
+        latest_state: report.latest_state,
+        sent_state: report.unacknowledged.unwrap_or(report.latest_state),
+        unacknowledged: report.uuid,
         statuses,
-        unreachable_since: None,
         kill,
         is_reported: true,
-        is_end_acknowledged: false,
-        is_end_logged: false,
         is_withheld,
+        ..Task::new(launch, agent.clone(), report.info, report.resources)
     }
 }
 
@@ -335,52 +310,57 @@ pub(super) fn reported_task(agent: &AgentId, report: ReportedTask, lost: Option<
 fn announce(state: &mut State, key: &TaskKey) {
     let Some(sent) = state.tasks.get(key).map(|task| task.sent_state) else { return };
     if let Some(status) = returned_status(state, key, sent) {
-        state.send_status(&key.0, status);
+        state.send_status(&key.framework, status);
     }
 }
 
 /// Kills a task that was declared ended: its framework must not get updates of it any more.
 fn kill_stale_task(state: &mut State, agent: &AgentId, report: ReportedTask) {
-    let ReportedTask { key, launch, resources, latest_state, .. } = report;
+    let launch = report.launch_key();
+    let ReportedTask { key, resources, latest_state, .. } = report;
     let live = !latest_state.is_terminal();
     let resources = if live { resources } else { Resources::none() };
-    tracing::warn!(agent_id = %agent, framework_id = %key.0, task_id = %key.1, live, "agent reports a task that the master has already given up; it is killed if it still runs");
-    state.add_stale_task(agent, (key.clone(), launch), resources);
+    tracing::warn!(agent_id = %agent, framework_id = %key.framework, task_id = %key.id, live, "agent reports a task that the master has already given up; it is killed if it still runs");
+    state.add_stale_task(agent, launch.clone(), resources);
     if live {
-        tasks::send_kill(state, agent, (&key, launch), None);
+        tasks::send_kill(state, agent, &launch, None);
     }
 }
 
 /// Ends tasks that their agent didn't report. If it is unknown whether a task has ended, the agent gets a request to
 /// reconcile it, or with `drops_missing` it is dropped at once.
-fn end_missing_tasks(
+fn complete_missing_tasks(
     state: &mut State,
     agent: &AgentId,
-    (named, drops_missing): (&BTreeSet<LaunchKey>, bool),
+    named: &BTreeSet<LaunchKey>,
+    drops_missing: bool,
     ends: &ReportedEnds<'_>,
 ) {
     let mut missing: BTreeMap<FrameworkId, (Vec<String>, Vec<String>)> = BTreeMap::new();
-    for key in state.tasks_on(agent) {
+    for key in state.tasks.keys_on(agent) {
         let Some(task) = state.tasks.get(&key) else { continue };
         // Older agents report no launch ids.
-        if [task.launch, None].into_iter().any(|launch| named.contains(&(key.clone(), launch))) {
+        if [task.launch, None].into_iter().any(|id| named.contains(&LaunchKey { task: key.clone(), id })) {
             continue;
         }
         let end = ends.of_launch(&key, task).or_else(|| {
-            let message = "The agent forgot the task after its end".to_owned();
-            task.latest_state.is_terminal().then_some((task.latest_state, Reason::Reconciliation, message))
+            let message = "The agent forgot the task after its end";
+            task.latest_state
+                .is_terminal()
+                .then(|| StatusUpdate::new(task.latest_state, Reason::Reconciliation, message))
         });
-        let dropped =
-            || (TaskState::Dropped, Reason::Reconciliation, "The agent does not know the task".to_owned());
+        let dropped = || {
+            StatusUpdate::new(TaskState::Dropped, Reason::Reconciliation, "The agent does not know the task")
+        };
         match end.or_else(|| drops_missing.then(dropped)) {
             Some(end) => {
                 let Some(task) = state.drop_task(&key) else { continue };
-                end_task(state, task, end);
+                complete_task(state, task, end);
             }
             None => {
                 let launch_id = launch_field(task.launch);
-                let (task_ids, launch_ids) = missing.entry(key.0).or_default();
-                task_ids.push(key.1.to_string());
+                let (task_ids, launch_ids) = missing.entry(key.framework).or_default();
+                task_ids.push(key.id.to_string());
                 launch_ids.push(launch_id);
             }
         }
@@ -392,7 +372,7 @@ fn end_missing_tasks(
 }
 
 /// Ends a task, already removed from the tables, for which no more updates will come from its agent.
-fn end_task(state: &mut State, mut task: Task, end: StatusUpdate) {
+fn complete_task(state: &mut State, mut task: Task, end: StatusUpdate) {
     if !task.sent_state.is_terminal() {
         state.update_task_state(&mut task, end);
     }
@@ -400,11 +380,6 @@ fn end_task(state: &mut State, mut task: Task, end: StatusUpdate) {
 }
 
 impl State {
-    /// Whether a framework with this id is among the removed frameworks.
-    pub(super) fn is_completed(&self, framework: &FrameworkId) -> bool {
-        self.completed_frameworks.iter().any(|old| old.id == *framework)
-    }
-
     /// Sends the current description of a framework to an agent.
     pub(super) fn update_framework_on(&mut self, agent: &AgentId, info: &v1::FrameworkInfo) {
         self.send_to_agent(agent, link::UpdateFramework { framework: Some(info.clone()) });

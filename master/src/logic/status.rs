@@ -6,13 +6,25 @@ use wire::v1;
 use wire::v1::task_status::{Reason, Source};
 
 use super::effect::{Effect, SchedulerEvent};
-use super::state::{Framework, State, Task};
+use super::state::State;
+use super::tables::{Framework, Task};
 
 /// Maximum number of statuses per task. Only a task that keeps alternating between two states has so many.
 const MAX_STATUSES: usize = 64;
 
-/// State, reason and message of a status.
-pub(super) type StatusUpdate = (TaskState, Reason, String);
+/// The content of a status that the master creates.
+#[derive(Clone, Debug)]
+pub(super) struct StatusUpdate {
+    pub(super) state: TaskState,
+    pub(super) reason: Reason,
+    pub(super) message: String,
+}
+
+impl StatusUpdate {
+    pub(super) fn new(state: TaskState, reason: Reason, message: impl Into<String>) -> StatusUpdate {
+        StatusUpdate { state, reason, message: message.into() }
+    }
+}
 
 /// Builds a status, with a state that the framework knows.
 pub(super) fn master_status(
@@ -20,18 +32,18 @@ pub(super) fn master_status(
     framework: &Framework,
     task: &TaskId,
     agent: Option<&AgentId>,
-    (state, reason, message): StatusUpdate,
+    update: StatusUpdate,
 ) -> v1::TaskStatus {
     let mut status = v1::TaskStatus {
         task_id: task.into(),
         agent_id: agent.map(Into::into),
-        message: Some(message),
+        message: Some(update.message),
         timestamp: Some(now.as_secs_f64()),
         ..Default::default()
     };
-    status.set_state(state.seen_by(framework.partition_aware()).into());
+    status.set_state(update.state.seen_by(framework.partition_aware()).into());
     status.set_source(Source::Master);
-    status.set_reason(reason);
+    status.set_reason(update.reason);
     status
 }
 
@@ -66,7 +78,7 @@ pub(super) fn record_status(task: &mut Task, status: &v1::TaskStatus) {
 impl State {
     /// Sends an event to a framework, if it is connected.
     pub(super) fn send_to_framework(&mut self, framework: &FrameworkId, event: SchedulerEvent) {
-        if let Some(stream) = self.frameworks.get(framework).and_then(|row| row.stream) {
+        if let Some(stream) = self.frameworks.stream_of(framework) {
             self.effects.push(Effect::ToFramework { stream, event });
         }
     }
@@ -79,22 +91,22 @@ impl State {
     /// Gives a task, already removed from the tables, a new state: stores it in the task and sends it to the framework.
     pub(super) fn update_task_state(&mut self, task: &mut Task, update: StatusUpdate) {
         let Some(framework) = self.frameworks.get(&task.framework) else { return };
-        let state = update.0;
+        let state = update.state;
         let mut status = task_status(self.now, framework, task, update);
         status.unreachable_time =
             task.unreachable_since.filter(|_| state == TaskState::Unreachable).map(time_info);
-        let (before, known) = (task.latest_state, task.sent_state.is_terminal());
+        let before = task.latest_state;
+        let known = task.sent_state.is_terminal();
         task.latest_state = state.seen_by(framework.partition_aware());
         task.sent_state = task.latest_state;
         task.unacknowledged = None;
         record_status(task, &status);
-        self.publish_task(&task.framework, (before, task.latest_state), &status);
+        self.publish_task(&task.framework, before, task.latest_state, &status);
         self.send_status(&task.framework, status.clone());
         if !known {
             self.counters.status(&task.framework, &status);
             if !task.is_end_logged {
-                let key = (task.framework.clone(), task.id.clone());
-                self.log_end(&key, &task.agent, (state, status.message()));
+                self.log_end(&task.key(), &task.agent, state, status.message());
             }
         }
     }

@@ -10,47 +10,28 @@ use wire::v1::FrameworkInfo;
 use wire::v1::framework_info::capability::Type as Capability;
 use wire::v1::scheduler::OfferConstraints;
 
-use super::state::{Framework, State};
-use crate::allocator::{Capabilities, Minimum, OfferRequirements, RoleConstraints, parse_constraints};
+use super::state::State;
+use super::tables::{Framework, FrameworkConstraints, FrameworkSpec};
+use crate::allocator::{Capabilities, Minimum, OfferRequirements, parse_constraints};
 
 /// Largest number of whole seconds in an i64 of nanoseconds.
 const MAX_TIMEOUT_SECS: f64 = 9_223_372_036.0;
 
-/// A valid FrameworkInfo with its roles.
-#[derive(Debug)]
-pub(super) struct ValidSubscription {
-    pub(super) info: FrameworkInfo,
-    pub(super) roles: Vec<Role>,
-    pub(super) suppressed: Vec<Role>,
-    pub(super) constraints: Option<Arc<FrameworkConstraints>>,
-}
-
-/// Offer constraints of a framework.
-#[derive(Debug)]
-pub struct FrameworkConstraints {
-    /// As the framework sent them.
-    pub message: OfferConstraints,
-    by_role: BTreeMap<Role, Arc<RoleConstraints>>,
-}
-
-impl ValidSubscription {
-    /// Validates and adds the framework's offer constraints.
-    pub(super) fn with_constraints(
-        self,
-        state: &State,
-        constraints: Option<Box<OfferConstraints>>,
-    ) -> Result<ValidSubscription, String> {
-        let Some(message) = constraints.map(|message| *message) else { return Ok(self) };
-        let known = self.info.id.as_ref().and_then(|id| state.frameworks.get(&FrameworkId::from(id)));
-        let constraints = match known.and_then(|row| row.constraints.as_ref()) {
-            Some(known) if known.message == message => known.clone(),
-            _ => {
-                let by_role = parse_constraints(&message, state.settings.sharing.max_regex_size)?;
-                Arc::new(FrameworkConstraints { message, by_role })
-            }
-        };
-        Ok(ValidSubscription { constraints: Some(constraints), ..self })
-    }
+/// Validates the offer constraints of a subscription, and adds them.
+pub(super) fn with_constraints(
+    state: &State,
+    spec: FrameworkSpec,
+    constraints: Option<Box<OfferConstraints>>,
+) -> Result<FrameworkSpec, String> {
+    let Some(message) = constraints.map(|message| *message) else { return Ok(spec) };
+    let constraints = match state.frameworks.named_in(&spec.info).and_then(|row| row.constraints.as_ref()) {
+        Some(known) if known.message == message => known.clone(),
+        _ => {
+            let by_role = parse_constraints(&message, state.settings.sharing.max_regex_size)?;
+            Arc::new(FrameworkConstraints { message, by_role })
+        }
+    };
+    Ok(FrameworkSpec { constraints: Some(constraints), ..spec })
 }
 
 /// Validates a subscription. The error is the text of the ERROR event.
@@ -58,7 +39,7 @@ pub(super) fn check(
     state: &State,
     info: FrameworkInfo,
     suppressed: &[String],
-) -> Result<ValidSubscription, String> {
+) -> Result<FrameworkSpec, String> {
     let roles = roles(&info)?;
     let unlisted: Vec<&str> =
         roles.iter().map(Role::as_str).filter(|role| !state.settings.sharing.allows(role)).collect();
@@ -74,7 +55,7 @@ pub(super) fn check(
     }
     if let Some(id) = info.id.as_ref().map(FrameworkId::from) {
         id.check().map_err(|bad| format!("Invalid framework ID: {bad}"))?;
-        if state.is_completed(&id) {
+        if state.frameworks.is_completed(&id) {
             return Err("Framework has been removed".to_owned());
         }
         if let Some(known) = state.frameworks.get(&id)
@@ -84,7 +65,7 @@ pub(super) fn check(
         }
     }
     minimums(&info)?;
-    Ok(ValidSubscription { info, roles, suppressed, constraints: None })
+    Ok(FrameworkSpec { info, roles, suppressed, constraints: None })
 }
 
 fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use model::{AgentId, TaskState, Timestamp, scheduler_name};
 
-use super::executors::ExecutorKey;
-use super::state::{State, TaskKey};
+use super::state::State;
+use super::tables::{ExecutorKey, TaskKey};
 use super::timers::Timer;
 
 /// Maximum number of lines per window.
@@ -54,34 +54,32 @@ impl State {
     }
 
     /// Logs the end of a task, or the loss of its agent.
-    pub(super) fn log_end(&mut self, key: &TaskKey, agent: &AgentId, (state, reason): (TaskState, &str)) {
-        if let Some(task) = self.tasks.get_mut(key) {
-            task.is_end_logged = state.is_terminal();
-        }
+    pub(super) fn log_end(&mut self, key: &TaskKey, agent: &AgentId, state: TaskState, reason: &str) {
+        self.tasks.update(key, |task| task.is_end_logged = state.is_terminal());
         if !self.admit_line(state.name()) {
             return;
         }
         let event = if state.is_terminal() { "ended" } else { "lost" };
         tracing::info!(
-            task_id = %key.1, framework_id = %key.0, agent_id = %agent, state = state.name(),
+            task_id = %key.id, framework_id = %key.framework, agent_id = %agent, state = state.name(),
             "task {event}: {reason}"
         );
     }
 
     /// Logs a kill that a scheduler requested.
-    pub(super) fn log_kill(&mut self, (framework, task): &TaskKey, agent: &AgentId) {
+    pub(super) fn log_kill(&mut self, key: &TaskKey, agent: &AgentId) {
         if !self.admit_line(KILLS) {
             return;
         }
-        let by = self.frameworks.get(framework).map(|row| scheduler_name(&row.info)).unwrap_or_default();
+        let by = self.frameworks.get(&key.framework).map(|row| scheduler_name(&row.info)).unwrap_or_default();
         let by = if self.is_draining(agent) { "the drain of its agent".to_owned() } else { by };
-        tracing::info!(task_id = %task, framework_id = %framework, agent_id = %agent, "{by} kills a task");
+        tracing::info!(task_id = %key.id, framework_id = %key.framework, agent_id = %agent, "{by} kills a task");
     }
 
     /// Logs the end of an executor, with its status as from wait(2) if it ran.
-    pub(super) fn log_executor_end(&mut self, (framework, agent, id): &ExecutorKey, status: Option<i32>) {
+    pub(super) fn log_executor_end(&mut self, key: &ExecutorKey, status: Option<i32>) {
         if self.admit_line(EXECUTORS) {
-            tracing::info!(executor_id = %id, framework_id = %framework, agent_id = %agent, status, "executor ended");
+            tracing::info!(executor_id = %key.id, framework_id = %key.framework, agent_id = %key.agent, status, "executor ended");
         }
     }
 }

@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::resources::{Conversion, Ranges};
-use model::{AgentId, FrameworkId, Resource, Resources, Role, Timestamp};
+use model::{AgentId, Resource, Resources, Role};
 use prost::Message as _;
-use security::access::{Action, Object, Path, Policy, Restrictions, Rule, Subject, Violation};
+use security::access::{AccessPolicy, Action, Object, Path, Restrictions, Rule, Subject, Violation};
 
 use super::offers;
 use super::roles::role_usage;
-use super::state::{Agent, Framework, State};
-use super::subscription::ValidSubscription;
+use super::state::State;
+use super::tables::{Agent, Framework, FrameworkSpec, OfferLease};
 use crate::allocator::{Quantities, team_of};
 
 /// How long a team's frameworks may hold offers of an agent.
@@ -29,8 +29,8 @@ const MAX_RESERVATION_BYTES: usize = 400 << 10;
 const MIN_PORT_SHARE: u64 = 100;
 
 /// Whether the limits of teams apply to a client.
-pub(super) fn is_member(policy: &Policy, subject: &Subject) -> bool {
-    let grants = Policy { acls: None, grants: policy.grants.clone() };
+pub(super) fn is_member(policy: &AccessPolicy, subject: &Subject) -> bool {
+    let grants = AccessPolicy { acls: None, grants: policy.grants.clone() };
     !grants.may(subject, Action::EditApp, &Object::cluster())
 }
 
@@ -41,19 +41,12 @@ impl State {
     }
 }
 
-/// The time for which a team's framework may hold an offer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OfferLease {
-    pub(super) start: Timestamp,
-    pub(super) deadline: Timestamp,
-}
-
 /// The lease of a new offer to a team's framework. A team's offers of one agent expire together, so that it can't keep
 /// part of the agent at all times by overlapping them.
 pub(super) fn offer_lease(state: &State, agent: &AgentId, role: &Role) -> OfferLease {
     let team = team_of(role);
-    let ids = state.agents.get(agent).into_iter().flat_map(|row| row.offers.keys());
-    let held = ids.filter_map(|id| state.offers.get(id)).filter(|offer| offer.role.is_within(&team));
+    let offers = state.agents.get(agent).into_iter().flat_map(|row| state.offers.on(row));
+    let held = offers.filter(|offer| offer.role.is_within(&team));
     let earliest = held.filter_map(|offer| Some(offer.lease?.deadline)).min();
     OfferLease { start: state.now, deadline: earliest.unwrap_or(state.now + OFFER_TIMEOUT) }
 }
@@ -62,7 +55,7 @@ pub(super) fn offer_lease(state: &State, agent: &AgentId, role: &Role) -> OfferL
 pub(super) fn check_frameworks(
     state: &State,
     subject: &Subject,
-    valid: &ValidSubscription,
+    valid: &FrameworkSpec,
 ) -> Result<(), String> {
     if !is_member(&state.policy, subject) {
         return Ok(());
@@ -72,10 +65,9 @@ pub(super) fn check_frameworks(
     for role in roles {
         *added.entry(Path::of_role(role, valid.info.principal.as_deref()).top_level()).or_default() += 1;
     }
-    let id = valid.info.id.as_ref().map(FrameworkId::from);
     for (team, wanted) in added {
         let count = |row: &Framework| row.paths().filter(|path| path.top_level() == team).count();
-        let own = id.as_ref().and_then(|id| state.frameworks.get(id)).map_or(0, |row| count(row));
+        let own = state.frameworks.named_in(&valid.info).map_or(0, |row| count(row));
         let rows = state.frameworks.values().filter(|row| count(row) > 0 && state.is_team_framework(row));
         if wanted > own && rows.map(|row| count(row)).sum::<usize>() + wanted > MAX_FRAMEWORKS + own {
             return Err(format!(
@@ -156,7 +148,9 @@ pub(super) fn check_reservation_quota(state: &State, steps: &[Conversion]) -> Re
     roles.dedup();
     let mut limited = Vec::new();
     for role in roles {
-        let Some(quota) = state.roles.get(&role).and_then(|config| config.quota.as_ref()) else { continue };
+        let Some(quota) = state.roles.stored.get(&role).and_then(|config| config.quota.as_ref()) else {
+            continue;
+        };
         let is_own = |resource: &&Resource| resource.reserved_for().is_within(&role);
         let given = Quantities::of(steps.iter().flat_map(|step| &step.given).filter(is_own));
         let added = given.minus(&Quantities::of(steps.iter().flat_map(|step| &step.taken).filter(is_own)));

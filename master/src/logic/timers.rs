@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{AgentId, FrameworkId, OfferId, Timestamp};
 
-use super::event::StreamId;
+use super::ids::StreamId;
 
 /// Maximum number of timers that fire in one step; the rest fires in the next. After the process was stopped for a
 /// while, the pings of all agents are due at once.
@@ -52,28 +52,36 @@ pub enum Timer {
     OperatorHeartbeat(StreamId),
 }
 
-/// Key of a timer, to cancel it.
+/// The time of a timer, and its sequence number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub struct TimerKey(Timestamp, u64);
+struct TimerKey(Timestamp, u64);
 
 /// Queue of timers in the order of their time. Timers with the same time keep the order in which they were set.
 #[derive(Clone, Debug, Default)]
 pub struct Timers {
     queue: BTreeMap<TimerKey, Timer>,
     set: u64,
+    /// Failover timers may be years away, so they are cancelled when no longer needed.
+    failovers: BTreeMap<FrameworkId, TimerKey>,
 }
 
 impl Timers {
-    /// Sets a timer. Returns the key to cancel it.
-    pub fn set(&mut self, due: Timestamp, timer: Timer) -> TimerKey {
+    pub fn set(&mut self, due: Timestamp, timer: Timer) {
         self.set += 1;
-        let key = TimerKey(due, self.set);
-        self.queue.insert(key, timer);
-        key
+        self.queue.insert(TimerKey(due, self.set), timer);
     }
 
-    pub fn cancel(&mut self, key: TimerKey) {
-        self.queue.remove(&key);
+    /// Sets or replaces the failover timer of a framework.
+    pub fn set_failover(&mut self, due: Timestamp, framework: FrameworkId) {
+        self.cancel_failover(&framework);
+        self.set(due, Timer::Failover(framework.clone()));
+        self.failovers.insert(framework, TimerKey(due, self.set));
+    }
+
+    pub fn cancel_failover(&mut self, framework: &FrameworkId) {
+        if let Some(key) = self.failovers.remove(framework) {
+            self.queue.remove(&key);
+        }
     }
 
     /// Time of the next timer.
@@ -100,8 +108,8 @@ mod tests {
         timers.set(at(3), Timer::RecoveryOver);
         timers.set(at(3), Timer::Heartbeat(StreamId(1)));
         assert_eq!(timers.next(), Some(at(3)));
-        let taken_back = timers.set(at(3), Timer::Failover(FrameworkId::from("f")));
-        timers.cancel(taken_back);
+        timers.set_failover(at(3), "f".into());
+        timers.cancel_failover(&"f".into());
         assert_eq!(timers.pop_due(at(2)), None);
         assert_eq!(timers.pop_due(at(4)), Some(Timer::RecoveryOver));
         assert_eq!(timers.pop_due(at(4)), Some(Timer::Heartbeat(StreamId(1))));

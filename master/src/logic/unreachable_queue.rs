@@ -41,34 +41,34 @@ impl UnreachableQueue {
 
 /// Queues an agent that doesn't respond. Without a rate limit it is marked unreachable at once.
 pub(super) fn schedule(state: &mut State, agent: &AgentId) {
-    if state.transitions.contains_key(agent) || state.unreachable_queue.is_scheduled(agent) {
+    if state.writes.is_changing(agent) || state.liveness.unreachable_queue.is_scheduled(agent) {
         return;
     }
     state.counters.increment(CounterName::UnreachableScheduled);
     let Some(interval) = state.settings.agent_removal_interval else {
         return agent_removal::mark_unreachable(state, agent);
     };
-    state.unreachable_queue.push(agent);
+    state.liveness.unreachable_queue.push(agent);
     mark_next(state, interval);
 }
 
 /// Marks the next agent of the queue unreachable.
 pub(super) fn on_timer(state: &mut State) {
-    state.unreachable_queue.timer = false;
+    state.liveness.unreachable_queue.timer = false;
     if let Some(interval) = state.settings.agent_removal_interval {
         mark_next(state, interval);
     }
 }
 
 fn mark_next(state: &mut State, interval: Duration) {
-    if state.unreachable_queue.next.is_none_or(|next| next <= state.now)
-        && let Some((_, agent)) = state.unreachable_queue.queue.pop_first()
+    if state.liveness.unreachable_queue.next.is_none_or(|next| next <= state.now)
+        && let Some((_, agent)) = state.liveness.unreachable_queue.queue.pop_first()
     {
-        state.unreachable_queue.scheduled.remove(&agent);
-        state.unreachable_queue.next = Some(state.now + interval);
+        state.liveness.unreachable_queue.scheduled.remove(&agent);
+        state.liveness.unreachable_queue.next = Some(state.now + interval);
         agent_removal::mark_unreachable(state, &agent);
     }
-    let unreachable_queue = &mut state.unreachable_queue;
+    let unreachable_queue = &mut state.liveness.unreachable_queue;
     if let Some(next) = unreachable_queue.next
         && !unreachable_queue.queue.is_empty()
         && !unreachable_queue.timer
@@ -80,7 +80,7 @@ fn mark_next(state: &mut State, interval: Duration) {
 
 /// Removes an agent from the queue that responds again. Mesos: it is not marked unreachable then.
 pub(super) fn cancel(state: &mut State, agent: &AgentId) {
-    if state.unreachable_queue.remove(agent) {
+    if state.liveness.unreachable_queue.remove(agent) {
         tracing::info!(agent_id = %agent, "agent answers again; it is not marked unreachable");
         state.counters.increment(CounterName::UnreachableCanceled);
     }

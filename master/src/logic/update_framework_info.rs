@@ -1,34 +1,33 @@
 //! UPDATE_FRAMEWORK: replaces the description of a framework without a new subscription.
 
-use std::sync::Arc;
-
 use model::{FrameworkId, OfferId, Role};
 use wire::v1;
 
 use super::call_error::CallError;
+use super::event::Subscription;
 use super::offers;
-use super::state::{Framework, State};
-use super::subscription::{self, ValidSubscription};
+use super::state::State;
+use super::subscription;
+use super::tables::{Framework, FrameworkSpec};
 use super::watch::OperatorEvent;
 
 /// Replaces a framework's description. Mesos: everything except principal, user and checkpoint, which must not change.
 pub(super) fn update_framework_info(
     state: &mut State,
     framework: &FrameworkId,
-    info: v1::FrameworkInfo,
-    (suppressed, constraints): (&[String], Option<Box<v1::scheduler::OfferConstraints>>),
+    request: Subscription,
 ) -> Result<(), CallError> {
     let Some(row) = state.frameworks.get(framework).cloned() else {
         return Err(CallError::UnknownFramework);
     };
     let invalid = |what: &str, why: String| CallError::Invalid(format!("{what} is not valid: {why}"));
-    unchanged(&row.info, &info).map_err(|why| invalid("FrameworkInfo update", why))?;
-    let valid = subscription::check(state, info, suppressed);
+    unchanged(&row.info, &request.info).map_err(|why| invalid("FrameworkInfo update", why))?;
+    let valid = subscription::check(state, *request.info, &request.suppressed_roles);
     let valid = valid.map_err(|why| invalid("Supplied FrameworkInfo", why))?;
     let subject = state.subject_of(&row);
     super::permissions::require_roles(state, &subject, &valid)?;
     super::team_limits::check_frameworks(state, &subject, &valid).map_err(CallError::Invalid)?;
-    let valid = valid.with_constraints(state, constraints).map_err(|why| {
+    let valid = subscription::with_constraints(state, valid, request.constraints).map_err(|why| {
         CallError::Invalid(format!("'UpdateFramework.offer_constraints' are not valid: {why}"))
     })?;
     apply(state, framework, &row, valid);
@@ -52,18 +51,14 @@ fn unchanged(before: &v1::FrameworkInfo, after: &v1::FrameworkInfo) -> Result<()
     ))
 }
 
-fn apply(state: &mut State, id: &FrameworkId, before: &Framework, valid: ValidSubscription) {
-    let info = Arc::new(v1::FrameworkInfo { id: Some(id.into()), ..valid.info });
-    let Some(row) = state.frameworks.get_mut(id) else { return };
-    row.info = info.clone();
-    row.roles = valid.roles;
-    row.suppressed = valid.suppressed;
-    row.constraints = valid.constraints;
-    let removed: Vec<Role> = before.roles.iter().filter(|role| !row.roles.contains(role)).cloned().collect();
+fn apply(state: &mut State, id: &FrameworkId, before: &Framework, valid: FrameworkSpec) {
+    let removed: Vec<Role> =
+        before.roles.iter().filter(|role| !valid.roles.contains(role)).cloned().collect();
+    let changed = state.frameworks.describe(id, valid);
     rescind_of_roles(state, id, &removed);
     offers::start_offers(state, id);
     // Mesos: agents and operators get the new description only if it really changed.
-    if before.info != info {
+    if let Some(info) = changed {
         super::claims::on_framework(state, id);
         state.update_virtual_ports_of(id);
         for agent in state.agents_of(id) {
@@ -75,7 +70,7 @@ fn apply(state: &mut State, id: &FrameworkId, before: &Framework, valid: ValidSu
 
 /// Rescinds offers for roles that the framework no longer has, as Mesos does.
 fn rescind_of_roles(state: &mut State, id: &FrameworkId, roles: &[Role]) {
-    let all = state.offers_of_framework.get(id).cloned().unwrap_or_default();
+    let all = state.offers.ids_of(id);
     let of_role = |offer: &OfferId| state.offers.get(offer).is_some_and(|row| roles.contains(&row.role));
     let gone: Vec<OfferId> = all.into_iter().filter(of_role).collect();
     gone.iter().for_each(|offer| offers::rescind(state, offer));

@@ -3,6 +3,7 @@
 //! An event is sent in the same step that changes the state. So a subscriber gets the state at the beginning of its
 //! subscription, and then every later change exactly once.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use model::endpoints::Endpoint;
@@ -13,8 +14,9 @@ use wire::v1;
 use wire::v1::task_status::Reason;
 
 use super::effect::Effect;
-use super::event::StreamId;
-use super::state::{Agent, Framework, State, Task, TaskKey};
+use super::ids::StreamId;
+use super::state::State;
+use super::tables::{Agent, Framework, Task, TaskKey};
 use super::timers::Timer;
 
 /// Event for operators, with the rows as they were at that moment.
@@ -65,12 +67,21 @@ impl OperatorEvent {
     }
 }
 
+/// Subscribers of the operator event stream.
+#[derive(Debug, Default)]
+pub(super) struct Subscribers {
+    /// Oldest first.
+    pub(super) streams: BTreeSet<StreamId>,
+    /// Tasks whose endpoints may have changed in this step.
+    pub(super) touched_endpoints: BTreeSet<TaskKey>,
+}
+
 /// Adds a subscriber. Mesos: beyond the limit the oldest stream is closed.
 pub(super) fn subscribe(state: &mut State, stream: StreamId, caller: &Caller) {
     tracing::debug!(stream = stream.0, "{} subscribes to the operator event stream", caller.name);
-    state.operator_subscribers.insert(stream);
-    while state.operator_subscribers.len() > state.settings.max_operator_subscribers.max(1) {
-        let Some(oldest) = state.operator_subscribers.pop_first() else { break };
+    state.subscribers.streams.insert(stream);
+    while state.subscribers.streams.len() > state.settings.max_operator_subscribers.max(1) {
+        let Some(oldest) = state.subscribers.streams.pop_first() else { break };
         state.effects.push(Effect::CloseStream { stream: oldest });
     }
     state.effects.push(Effect::ToOperator { stream, event: OperatorEvent::Subscribed });
@@ -79,7 +90,7 @@ pub(super) fn subscribe(state: &mut State, stream: StreamId, caller: &Caller) {
 
 /// Sends a heartbeat, unless the stream has ended.
 pub(super) fn heartbeat(state: &mut State, stream: StreamId) {
-    if state.operator_subscribers.contains(&stream) {
+    if state.subscribers.streams.contains(&stream) {
         state.effects.push(Effect::ToOperator { stream, event: OperatorEvent::Heartbeat });
         state.timers.set(state.now + state.settings.heartbeat_interval, Timer::OperatorHeartbeat(stream));
     }
@@ -94,12 +105,12 @@ fn is_check(status: &v1::TaskStatus) -> bool {
 impl State {
     /// Number of subscribers of the operator event stream.
     pub fn operator_subscribers(&self) -> usize {
-        self.operator_subscribers.len()
+        self.subscribers.streams.len()
     }
 
     /// Sends an event to all subscribers, if there are any.
     pub(super) fn publish(&mut self, event: impl FnOnce(&State) -> Option<OperatorEvent>) {
-        if !self.operator_subscribers.is_empty()
+        if !self.subscribers.streams.is_empty()
             && let Some(event) = event(self)
         {
             self.effects.push(Effect::ToOperators(event));
@@ -115,13 +126,14 @@ impl State {
     pub(super) fn publish_task(
         &mut self,
         framework: &FrameworkId,
-        (before, now): (TaskState, TaskState),
+        before: TaskState,
+        now: TaskState,
         status: &v1::TaskStatus,
     ) {
         if before != now || is_check(status) {
             self.publish(|_| {
-                let (framework, status) = (framework.clone(), Arc::new(status.clone()));
-                Some(OperatorEvent::TaskUpdated { framework, state: now, status })
+                let status = Arc::new(status.clone());
+                Some(OperatorEvent::TaskUpdated { framework: framework.clone(), state: now, status })
             });
         }
     }
@@ -131,15 +143,16 @@ impl State {
     pub(super) fn publish_early_end(
         &mut self,
         framework: &FrameworkId,
-        (before, end): (TaskState, TaskState),
+        before: TaskState,
+        end: TaskState,
         earlier: &v1::TaskStatus,
         end_reason: Option<&str>,
     ) {
-        if self.operator_subscribers.is_empty() {
+        if self.subscribers.streams.is_empty() {
             return;
         }
         if matches!(before, TaskState::Staging | TaskState::Starting) {
-            self.publish_task(framework, (before, earlier.state().into()), earlier);
+            self.publish_task(framework, before, earlier.state().into(), earlier);
         }
         let mut status = v1::TaskStatus {
             task_id: earlier.task_id.clone(),
@@ -152,7 +165,7 @@ impl State {
         };
         status.set_state(end.into());
         status.set_source(v1::task_status::Source::Master);
-        self.publish_task(framework, (before, end), &status);
+        self.publish_task(framework, before, end, &status);
     }
 
     /// Sends operators an event with the current row of a framework.

@@ -97,15 +97,15 @@ impl<'a> One<'a> {
 
     /// Adds a metric. `member` is the label that distinguishes the metrics of a family, if it has several.
     #[allow(clippy::cast_precision_loss)]
-    fn put(&mut self, key: &str, what: (MetricKind, u64), family: &str, member: Option<(&str, &str)>) {
+    fn put(&mut self, key: &str, kind: MetricKind, value: u64, family: &str, member: Option<(&str, &str)>) {
         let mut labels = vec![("framework_name", self.name), ("framework_id", self.id)];
         labels.extend(member);
         let key = format!("{}{key}", self.prefix);
-        self.snapshot.labelled(key, (what.0, what.1 as f64), &format!("master/framework/{family}"), &labels);
+        self.snapshot.labelled(key, (kind, value as f64), &format!("master/framework/{family}"), &labels);
     }
 
     fn counter(&mut self, key: &str, count: u64) {
-        self.put(key, (MetricKind::Counter, count), &key.replace('/', "_"), None);
+        self.put(key, MetricKind::Counter, count, &key.replace('/', "_"), None);
     }
 
     fn members<K: Ord>(
@@ -119,7 +119,7 @@ impl<'a> One<'a> {
         for (member, name) in members {
             let name = name.to_ascii_lowercase();
             let count = counts.get(&member).copied().unwrap_or(0);
-            self.put(&format!("{directory}/{name}"), (kind, count), family, Some(("type", &name)));
+            self.put(&format!("{directory}/{name}"), kind, count, family, Some(("type", &name)));
         }
     }
 
@@ -130,7 +130,7 @@ impl<'a> One<'a> {
         framework: &Framework,
     ) {
         let subscribed = u64::from(framework.stream.is_some());
-        self.put("subscribed", (MetricKind::Gauge, subscribed), "subscribed", None);
+        self.put("subscribed", MetricKind::Gauge, subscribed, "subscribed", None);
         self.counter("calls", counters.calls.values().sum());
         self.counter("events", counters.events.values().sum());
         self.counter("operations", counters.operations.values().sum());
@@ -158,7 +158,7 @@ impl<'a> One<'a> {
         for role in &framework.roles {
             let suppressed = u64::from(framework.suppressed.contains(role));
             let key = format!("roles/{role}/suppressed");
-            self.put(&key, (MetricKind::Gauge, suppressed), "role_suppressed", Some(("role", role.as_str())));
+            self.put(&key, MetricKind::Gauge, suppressed, "role_suppressed", Some(("role", role.as_str())));
         }
     }
 }

@@ -85,7 +85,7 @@ fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
 fn agents(snapshot: &mut Snapshot, view: &View) {
     let all = view.agents.len();
     let connected = view.agents.values().filter(|agent| agent.link.is_some()).count();
-    let active = view.agents.values().filter(|agent| agent.active).count();
+    let active = view.agents.values().filter(|agent| agent.is_active()).count();
     snapshot.gauge_count("master/slaves_connected", connected);
     snapshot.gauge_count("master/slaves_disconnected", all - connected);
     snapshot.gauge_count("master/slaves_active", active);

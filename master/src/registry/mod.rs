@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use coordination::{Session, ZooKeeperUrl};
 use model::{AgentId, Timestamp};
-use security::access::Grants;
+use security::access::AccessRecord;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 use wire::v1;
@@ -240,7 +240,8 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     }
     // Exports of earlier versions have no grants.
     if let Some(grants) = all.get("access") {
-        contents.grants = Arc::new(Grants::deserialize(grants).map_err(|why| format!("its grants: {why}"))?);
+        contents.grants =
+            Arc::new(AccessRecord::deserialize(grants).map_err(|why| format!("its grants: {why}"))?);
     }
     // Exports of earlier versions have no claims.
     if let Some(claims) = all.get("claims") {
@@ -265,6 +266,7 @@ fn checked(id: &str) -> Result<AgentId, String> {
 #[cfg(test)]
 mod tests {
     use coordination::FencedStoreError;
+    use security::access::Grants;
 
     use super::*;
     use crate::logic::{AddressOwner, KeptAddress, Network, NetworkMember, VirtualAddressTable};
@@ -317,7 +319,7 @@ mod tests {
         };
         RegistryState {
             epoch: 17,
-            grants: Grants { version: 3, ..Grants::default() }.into(),
+            grants: AccessRecord::without_policies(Grants { version: 3, ..Grants::default() }).into(),
             admitted: [("a".into(), info("a")), ("b".into(), info("b"))].into(),
             unreachable: [("c".into(), Arc::new(lost))].into(),
             gone: [("d".into(), Timestamp::from_micros(-6))].into(),

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use model::networks::MAX_HOST_ADDRESSES;
 use model::{AgentId, ExecutorId, FrameworkId, TaskState};
-use security::access::Grants;
+use security::access::AccessRecord;
 use wire::link;
 use wire::link::from_agent::Body;
 
@@ -48,8 +48,8 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> 
             Event::OperationDone { link, uuid, status: Box::new(status) }
         }
         Some(Body::Grants(copy)) => {
-            let copy =
-                Grants::from_json(&copy.json).map_err(|why| format!("its copy of the grants: {why}"))?;
+            let copy = AccessRecord::from_json(&copy.json)
+                .map_err(|why| format!("its copy of the grants: {why}"))?;
             Event::GrantsCopy { link, copy: copy.into() }
         }
         Some(Body::Register(_) | Body::Reregister(_) | Body::Heartbeat(_)) => return Ok(None),

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use coordination::{LeaderTerm, Leadership};
 use model::{AgentId, Timestamp};
-use security::access::{Action, Grants, Object, Subject, TokenScope};
+use security::access::{AccessRecord, Action, Object, Subject, TokenScope};
 use serving::audit::AuditLog;
 use serving::clock::thread_cpu_time;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -65,7 +65,7 @@ pub struct EventLoop {
     /// Registry writes that the current iteration has requested.
     writes: Vec<(WriteId, RegistryOperation)>,
     /// The grants as they were last published, with their message for agents.
-    grants: Option<(Arc<Grants>, link::Grants)>,
+    grants: Option<(Arc<AccessRecord>, link::Grants)>,
     /// The last view, until a table changes.
     view: Option<Arc<SharedView>>,
     /// Whether there was a step since then, which may have changed its counters.
@@ -336,16 +336,18 @@ impl EventLoop {
         let state = &self.state;
         let link = match state.agents.get(agent) {
             Some(agent) => agent.link.ok_or(TunnelError::Away)?,
-            None if state.recovered.contains(agent) || state.unreachable.contains(agent) => {
+            None if state.agents.recovered().contains(agent)
+                || state.agents.unreachable().contains(agent) =>
+            {
                 return Err(TunnelError::Away);
             }
             None => return Err(TunnelError::Unknown),
         };
         let connection = self.links.get(&link).ok_or(TunnelError::Away)?;
-        if !connection.has_tunnels {
+        if !connection.features.has_tunnels {
             return Err(TunnelError::Older);
         }
-        if !connection.has_grants {
+        if !connection.features.has_grants {
             let name = Some(request.principal.clone()).filter(|name| !name.is_empty());
             let subject = Subject { name, claimed: None, scope: TokenScope::decode(&request.token_scope) };
             if !state.policy.may(&subject, Action::ManageServers, &Object::cluster()) {
@@ -412,7 +414,7 @@ impl EventLoop {
     }
 
     fn send_grants(&mut self, link: LinkId) {
-        let is_wanted = self.links.get(&link).is_some_and(|agent| agent.has_grants);
+        let is_wanted = self.links.get(&link).is_some_and(|agent| agent.features.has_grants);
         if let Some((_, message)) = self.grants.as_ref().filter(|_| is_wanted) {
             self.send_to_agent(link, from_master::Body::Grants(message.clone()));
         }

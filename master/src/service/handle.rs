@@ -7,7 +7,7 @@ use std::time::Duration;
 use model::AgentId;
 use prost::Message as _;
 use security::Caller;
-use security::access::Policy;
+use security::access::AccessPolicy;
 use serving::Revocation;
 use serving::clock::Clock;
 use serving::server::ConnectionHandle;
@@ -79,6 +79,12 @@ pub struct PeerConnection<T> {
 #[derive(Debug)]
 pub struct AgentConnection {
     pub peer: PeerConnection<Box<FromMaster>>,
+    pub features: LinkFeatures,
+}
+
+/// What an agent announces when it opens its link.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkFeatures {
     /// Whether the agent supports tunnels.
     pub has_tunnels: bool,
     /// Whether the agent checks permissions.
@@ -166,7 +172,7 @@ pub struct Handle {
     lost_streams: mpsc::UnboundedSender<LostStream>,
     numbers: Arc<AtomicU64>,
     epoch: Arc<AtomicU64>,
-    policy: watch::Sender<Policy>,
+    policy: watch::Sender<AccessPolicy>,
     link_budget: Budget,
     stream_budget: Budget,
     watch_budget: Budget,
@@ -224,7 +230,7 @@ impl Handle {
     }
 
     /// The policy of the leading master, which the event loop publishes.
-    pub fn policy(&self) -> &watch::Sender<Policy> {
+    pub fn policy(&self) -> &watch::Sender<AccessPolicy> {
         &self.policy
     }
 
@@ -278,14 +284,13 @@ impl Handle {
     pub async fn link(
         &self,
         connection: ConnectionHandle,
-        (has_tunnels, has_grants): (bool, bool),
+        features: LinkFeatures,
         first: impl FnOnce(LinkId) -> Event,
     ) -> Result<(LinkId, OutboxReceiver<Box<FromMaster>>), Stopped> {
         let link = LinkId(self.number());
         let (outbox, receiver) = outbox(&self.link_budget);
         let peer = PeerConnection { outbox: Some(outbox), connection };
-        self.send_input(Input::Link(link, AgentConnection { peer, has_tunnels, has_grants }, first(link)))
-            .await?;
+        self.send_input(Input::Link(link, AgentConnection { peer, features }, first(link))).await?;
         Ok((link, receiver))
     }
 

@@ -61,7 +61,7 @@ pub async fn lead(
         let Some(term) = elected(&mut leadership, &mut sources, &mut stop).await? else { break Ok(()) };
         let id = if std::mem::replace(&mut led, true) { Some(MasterId::new(uuid()?)) } else { None };
         let (end, returned) =
-            Box::pin(run_term(&mut context, (&term, id), &mut leadership, sources, &mut stop)).await;
+            Box::pin(run_term(&mut context, &term, id, &mut leadership, sources, &mut stop)).await;
         sources = returned;
         let why = match end {
             TermEnd::Stopped => break Ok(()),
@@ -110,7 +110,8 @@ async fn elected(
 /// A master that leads again has forgotten which ones it created, so later terms get a new `id`.
 async fn run_term(
     context: &mut LeaderContext,
-    (term, id): (&LeaderTerm, Option<MasterId>),
+    term: &LeaderTerm,
+    id: Option<MasterId>,
     leadership: &mut watch::Receiver<Leadership>,
     sources: EventSources,
     stop: &mut oneshot::Receiver<()>,

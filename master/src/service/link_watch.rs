@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use security::ServerTls;
-use security::access::Policy;
+use security::access::AccessPolicy;
 use security::authenticator::Authenticator;
 use serving::server::ConnectionHandle;
 use tokio::sync::watch;
@@ -45,7 +45,7 @@ impl LinkWatch {
         self,
         authenticator: Authenticator,
         tls: Option<ServerTls>,
-        policy: watch::Receiver<Policy>,
+        policy: watch::Receiver<AccessPolicy>,
     ) {
         let mut links: Vec<OpenLink> = Vec::new();
         let mut checked = [0; 3];
@@ -78,7 +78,7 @@ impl OpenLink {
         &self,
         authenticator: &Authenticator,
         tls: Option<&ServerTls>,
-        policy: &Policy,
+        policy: &AccessPolicy,
     ) -> Result<(), String> {
         if self.credentials.as_ref().is_some_and(|header| authenticator.login(header).is_none()) {
             return Err("its credentials were removed".to_owned());

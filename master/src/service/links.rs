@@ -11,7 +11,7 @@ use std::time::Duration;
 use coordination::Leader;
 use futures_util::Stream;
 use model::Resources;
-use security::access::{Action, Denied, Object, Policy, Subject};
+use security::access::{AccessPolicy, Action, Denied, Object, Subject};
 use security::authenticator::Authenticator;
 use security::{Certificate, GuardError, RequestGuard, ServerTls, TlsPeer, TlsSettings, await_optional};
 use serving::server::ConnectionHandle;
@@ -22,7 +22,7 @@ use wire::link::agent_link_server::{AgentLink, AgentLinkServer};
 use wire::link::{self, FromAgent, FromMaster, from_agent};
 
 use super::agent_messages;
-use super::handle::Handle;
+use super::handle::{Handle, LinkFeatures};
 use super::link_watch::{LinkWatch, OpenLink};
 use super::outbox::OutboxReceiver;
 use super::registration::{self, RegistrationMessage};
@@ -213,8 +213,10 @@ impl AgentLink for AgentLinkService {
         leader_readiness::wait(&self.about, &self.leading, &self.leader).await;
         let epoch = self.handle.epoch().ok_or_else(|| self.not_leading())?;
         let throttle = request.extensions().get::<RegistrationThrottle>().cloned();
-        let has_tunnels = request.metadata().contains_key(link::TUNNELS);
-        let has_grants = request.metadata().contains_key(link::GRANTS);
+        let features = LinkFeatures {
+            has_tunnels: request.metadata().contains_key(link::TUNNELS),
+            has_grants: request.metadata().contains_key(link::GRANTS),
+        };
         let has_heartbeats = request.metadata().contains_key(link::HEARTBEATS);
         let credentials =
             request.metadata().get("authorization").filter(|_| proof.identity.principal.is_some());
@@ -276,7 +278,7 @@ impl AgentLink for AgentLinkService {
         }
         let (link, mut drain) = self
             .handle
-            .link(connection, (has_tunnels, has_grants), |link| first_event(link, message))
+            .link(connection, features, |link| first_event(link, message))
             .await
             .map_err(|_| self.not_leading())?;
         let (_open, closed) = oneshot::channel();
@@ -309,7 +311,7 @@ async fn is_for_host(certificate: &Certificate, registration: &AgentRegistration
 /// Checks a registration by the ACL file. Mesos: an agent's static reservations need `reserve_resources`.
 fn check_acls(config: &Config, registration: &AgentRegistration) -> Result<(), Denied> {
     let Some(acls) = config.acls.clone() else { return Ok(()) };
-    let policy = Policy { acls: Some(acls), ..Policy::default() };
+    let policy = AccessPolicy { acls: Some(acls), ..AccessPolicy::default() };
     let subject = Subject { name: registration.proof.identity.principal.clone(), ..Subject::default() };
     policy.require(&subject, Action::RegisterAgent, &Object::cluster())?;
     let resources = Resources::from_wire(&registration.info.resources).unwrap_or_default();

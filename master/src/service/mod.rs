@@ -58,7 +58,7 @@ use crate::server_info::ServerInfo;
 use crate::{Coordination, MasterError, RunningMaster};
 use handle::EventSources;
 use leader_election::LeaderContext;
-use links::{AgentAuthenticator, LinkServer};
+use links::AgentAuthenticator;
 use server::Server;
 use throttle::RegistrationPermits;
 
@@ -119,7 +119,9 @@ pub async fn start(
     };
     let task = tokio::spawn(async move {
         let _files = files;
-        Box::pin(supervise(context, sources, (listener, tls), (api, drivers, links), stopped)).await
+        let tunnels = api.tunnel_server();
+        let serving = Server { api, drivers, links, tunnels, permits: RegistrationPermits::default() };
+        Box::pin(supervise(context, sources, listener, tls, serving, stopped)).await
     });
     let advertised = about.address.clone();
     Ok(RunningMaster {
@@ -136,13 +138,12 @@ pub async fn start(
 async fn supervise(
     context: LeaderContext,
     sources: EventSources,
-    (listener, tls): (tokio::net::TcpListener, Option<ServerTls>),
-    (api, drivers, links): (Arc<Api>, Arc<Drivers>, LinkServer),
+    listener: tokio::net::TcpListener,
+    tls: Option<ServerTls>,
+    serving: Server,
     stop: oneshot::Receiver<()>,
 ) -> Result<(), MasterError> {
     let (end_server, server_ends) = watch::channel(false);
-    let tunnels = api.tunnel_server();
-    let serving = Server { api, drivers, links, tunnels, permits: RegistrationPermits::default() };
     // If this task is aborted, the set is dropped and aborts the server.
     let mut server = JoinSet::new();
     server.spawn(server::serve(listener, serving, tls, context.about.config.server_limits, server_ends));

@@ -3,7 +3,7 @@
 
 use coordination::{RecordChange, Session, ZooKeeperStore};
 use prost::Message as _;
-use security::access::Grants;
+use security::access::AccessRecord;
 
 use super::registry_store::{NODE, RegistryError};
 
@@ -17,21 +17,21 @@ struct GrantsRecord {
 }
 
 /// Writes the grants. Those that a cluster begins with have no record.
-pub(super) fn change(grants: &Grants) -> RecordChange {
+pub(super) fn change(grants: &AccessRecord) -> RecordChange {
     let key = KEY.to_owned();
-    if *grants == Grants::default() {
+    if *grants == AccessRecord::default() {
         return RecordChange::Remove { key };
     }
     RecordChange::Put { key, value: GrantsRecord { json: grants.to_json() }.encode_to_vec() }
 }
 
-pub(super) fn decode(value: &[u8]) -> Result<Grants, RegistryError> {
+pub(super) fn decode(value: &[u8]) -> Result<AccessRecord, RegistryError> {
     let record = GrantsRecord::decode(value).map_err(|why| RegistryError::DamagedGrants(why.to_string()))?;
-    Grants::from_json(&record.json).map_err(|why| RegistryError::DamagedGrants(why.to_string()))
+    AccessRecord::from_json(&record.json).map_err(|why| RegistryError::DamagedGrants(why.to_string()))
 }
 
 /// Reads the grants of a registry in ZooKeeper, without its other records.
-pub(super) async fn read(session: Session) -> Result<Grants, RegistryError> {
+pub(super) async fn read(session: Session) -> Result<AccessRecord, RegistryError> {
     let value = ZooKeeperStore::new(session, NODE).read_record(KEY).await?;
-    value.map_or_else(|| Ok(Grants::default()), |value| decode(&value))
+    value.map_or_else(|| Ok(AccessRecord::default()), |value| decode(&value))
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use coordination::{Session, ZooKeeperUrl};
 use security::RequestGuard;
-use security::access::{Grant, Grants, Path, Policy, Role, Who};
+use security::access::{AccessPolicy, AccessRecord, Grant, Grants, Path, Role, Who};
 use tokio::sync::Mutex;
 
 use super::registry_grants;
@@ -19,15 +19,15 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The last grants that were read, with the time of the last attempt.
 #[derive(Debug, Default)]
-pub struct StandbyGrants(Mutex<(Option<Instant>, Option<Arc<Grants>>)>);
+pub struct StandbyGrants(Mutex<(Option<Instant>, Option<Arc<AccessRecord>>)>);
 
 impl StandbyGrants {
     /// The policy of this master while it doesn't lead. Until the grants are known, clients may only view.
-    pub async fn policy(&self, config: &Config, guard: &RequestGuard) -> Policy {
+    pub async fn policy(&self, config: &Config, guard: &RequestGuard) -> AccessPolicy {
         let acls = config.acls.clone();
         // Without logins and tokens `everyone admin /` can't be revoked.
         if guard.authenticator().has_no_credentials() {
-            return Policy { acls, ..Policy::default() };
+            return AccessPolicy { acls, ..AccessPolicy::default() };
         }
         let (tried, known) = &mut *self.0.lock().await;
         if let Some(url) = config.zk.as_ref().filter(|_| config.registry == RegistryBackend::Ensemble)
@@ -40,13 +40,13 @@ impl StandbyGrants {
         }
         let viewers = || {
             let rows = vec![Grant { who: Who::Everyone, role: Role::View, path: Path::root() }];
-            Arc::new(Grants { rows, ..Grants::default() })
+            Arc::new(AccessRecord::without_policies(Grants { rows, ..Grants::default() }))
         };
-        Policy { acls, grants: known.clone().unwrap_or_else(viewers) }
+        AccessPolicy { acls, grants: known.clone().unwrap_or_else(viewers) }
     }
 }
 
-async fn read(url: &ZooKeeperUrl) -> Option<Grants> {
+async fn read(url: &ZooKeeperUrl) -> Option<AccessRecord> {
     let session = Session::open(url, MAX_AGE).await.ok()?;
     let read = registry_grants::read(session).await;
     read.inspect_err(|error| tracing::warn!("can't read the grants: {}", model::error_chain(error))).ok()

@@ -110,7 +110,8 @@ impl Tunnels {
     pub async fn send(
         &self,
         handle: &Handle,
-        (agent, rights): (AgentId, ClientRights),
+        agent: AgentId,
+        rights: ClientRights,
         mut request: http::Request<RequestBody>,
         connection: &ConnectionHandle,
     ) -> Result<http::Response<Incoming>, TunnelError> {

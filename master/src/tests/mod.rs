@@ -97,10 +97,10 @@ mod watching;
 
 use std::time::Duration;
 
-use model::flags::FlagValues;
+use model::flags::FlagGroup as _;
 
 use crate::config::{Config, RegistryBackend};
-use crate::flags::FLAGS;
+use crate::flags::Flags;
 use crate::logic::Settings;
 use crate::{Master, RunningMaster};
 
@@ -116,7 +116,7 @@ async fn with_timeout<T>(what: impl Future<Output = T>) -> T {
 
 /// A configuration with a free port, the registry in memory, and short intervals.
 fn config() -> Config {
-    let mut values = FlagValues::defaults(FLAGS);
+    let mut values = Flags::defaults();
     for (name, value) in
         [("port", "0"), ("registry", "in_memory"), ("cluster", "test"), ("hostname", "master.test")]
     {

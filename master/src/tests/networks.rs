@@ -3,7 +3,6 @@
 use std::net::Ipv4Addr;
 
 use http::{Method, StatusCode};
-use model::flags::FlagValues;
 use security::GuardSettings;
 use serde_json::json;
 use wire::link;
@@ -14,7 +13,6 @@ use super::agent::{self, Agent};
 use super::client::{get, post_json, send};
 use super::{config, start, with_file};
 use crate::config::{Config, READWRITE};
-use crate::flags::FLAGS;
 
 async fn needs(
     agent: &mut Agent,
@@ -111,10 +109,10 @@ async fn requests_about_networks_have_fitting_codes() {
 /// Networks need the same login as other changes. Reading them doesn't.
 #[tokio::test]
 async fn changes_of_networks_need_a_login() {
-    let mut values = FlagValues::defaults(FLAGS);
-    values.set("credentials", "ops:hush");
+    let mut flags = serving::HttpFlags::default();
+    flags.http_credentials.set("ops:hush");
     let local = Ipv4Addr::LOCALHOST.into();
-    let guard = GuardSettings::of_one_realm(&values, "credentials", READWRITE, local).unwrap();
+    let guard = GuardSettings::of_one_realm(&flags.http_credentials, None, READWRITE, local, None).unwrap();
     let master = start(Config { guard, ..config() }).await;
     let to = master.address();
     let body = r#"{"name": "a", "subnet": "10.0.0.0/24"}"#;

@@ -9,7 +9,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use model::virtual_addresses::VirtualPort;
-use model::{AgentId, CowMap, FrameworkId, OfferId, Role, TaskId, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, OfferId, Role, Timestamp};
 use security::Caller;
 use security::access::{Action, Object, Rights};
 use wire::v1;
@@ -17,9 +17,9 @@ use wire::v1;
 pub use visible::Visibility;
 
 use crate::logic::{
-    Agent, AgentNeeds, ClaimTable, Executor, ExecutorKey, Framework, LostAgent, MaintenanceTables,
-    MasterCounters, NetworkTable, Offer, PortInstances, RoleConfig, Secrets, SharingSettings, State, Task,
-    VirtualAddressTable,
+    Agent, AgentNeeds, ClaimTable, Deactivation, Executor, ExecutorKey, Framework, InverseOfferState,
+    LostAgent, MasterCounters, NetworkTable, Offer, PortInstances, RoleConfig, Schedule, Secrets,
+    SharingSettings, State, Task, TaskKey, VirtualAddressTable,
 };
 
 /// Snapshot of a leading master's tables, which [`State`] describes. Rows are shared with the state and other views.
@@ -31,12 +31,14 @@ pub struct View {
     pub unreachable: CowMap<AgentId, LostAgent>,
     pub frameworks: CowMap<FrameworkId, Framework>,
     pub completed_frameworks: VecDeque<Arc<Framework>>,
-    pub tasks: CowMap<(FrameworkId, TaskId), Task>,
-    pub unreachable_tasks: CowMap<(FrameworkId, TaskId), Task>,
+    pub tasks: CowMap<TaskKey, Task>,
+    pub unreachable_tasks: CowMap<TaskKey, Task>,
     pub executors: CowMap<ExecutorKey, Executor>,
     pub offers: CowMap<OfferId, Offer>,
     pub operations: CowMap<crate::logic::OperationKey, crate::logic::Operation>,
-    pub maintenance: MaintenanceTables,
+    pub schedule: Arc<Schedule>,
+    pub deactivated: CowMap<AgentId, Deactivation>,
+    pub inverse_offers: CowMap<(FrameworkId, AgentId), InverseOfferState>,
     pub roles: CowMap<Role, RoleConfig>,
     pub sharing: Arc<SharingSettings>,
     pub networks: Arc<NetworkTable>,
@@ -60,28 +62,30 @@ impl View {
         View {
             elected: state.elected,
             agents: state.agents.clone(),
-            recovered: state.recovered.clone(),
-            unreachable: state.unreachable.clone(),
+            recovered: state.agents.recovered().clone(),
+            unreachable: state.agents.unreachable().clone(),
             frameworks: state.frameworks.clone(),
-            completed_frameworks: state.completed_frameworks.clone(),
+            completed_frameworks: state.frameworks.completed().clone(),
             tasks: state.tasks.clone(),
-            unreachable_tasks: state.unreachable_tasks.clone(),
+            unreachable_tasks: state.tasks.unreachable().clone(),
             executors: state.executors.clone(),
             offers: state.offers.clone(),
             operations: state.operations.clone(),
-            maintenance: state.maintenance.clone(),
-            roles: state.roles.clone(),
+            schedule: state.maintenance.schedule.clone(),
+            deactivated: state.maintenance.deactivated.clone(),
+            inverse_offers: state.maintenance.inverse_offers.clone(),
+            roles: state.roles.stored.clone(),
             sharing: state.settings.sharing.clone(),
-            networks: state.networks.clone(),
-            network_needs: state.network_needs.clone(),
-            virtual_addresses: state.virtual_addresses.clone(),
+            networks: state.networks.table.clone(),
+            network_needs: state.networks.needs.clone(),
+            virtual_addresses: state.vips.addresses.clone(),
             secrets: state.secrets.clone(),
-            claims: state.claims.clone(),
-            virtual_ports: state.virtual_ports.clone(),
+            claims: state.claims.table.clone(),
+            virtual_ports: state.vips.ports.clone(),
             counters: state.counters.clone(),
             refusals: state.allocator.filters_by_role(),
             operator_subscribers: state.operator_subscribers(),
-            queued_writes: state.pending_writes.len(),
+            queued_writes: state.writes.iter().len(),
         }
     }
 
@@ -100,7 +104,9 @@ impl View {
             executors,
             offers,
             operations,
-            maintenance: MaintenanceTables { schedule, deactivated, inverse_offers },
+            schedule,
+            deactivated,
+            inverse_offers,
             roles,
             sharing,
             networks,
@@ -117,25 +123,25 @@ impl View {
         let completed = completed_frameworks.iter().map(Arc::as_ptr);
         agents.is_same(&state.agents)
             && tasks.is_same(&state.tasks)
-            && recovered.is_same(&state.recovered)
-            && unreachable.is_same(&state.unreachable)
+            && recovered.is_same(state.agents.recovered())
+            && unreachable.is_same(state.agents.unreachable())
             && frameworks.is_same(&state.frameworks)
-            && completed.eq(state.completed_frameworks.iter().map(Arc::as_ptr))
-            && unreachable_tasks.is_same(&state.unreachable_tasks)
+            && completed.eq(state.frameworks.completed().iter().map(Arc::as_ptr))
+            && unreachable_tasks.is_same(state.tasks.unreachable())
             && executors.is_same(&state.executors)
             && offers.is_same(&state.offers)
             && operations.is_same(&state.operations)
             && Arc::ptr_eq(schedule, &state.maintenance.schedule)
             && deactivated.is_same(&state.maintenance.deactivated)
             && inverse_offers.is_same(&state.maintenance.inverse_offers)
-            && roles.is_same(&state.roles)
+            && roles.is_same(&state.roles.stored)
             && Arc::ptr_eq(sharing, &state.settings.sharing)
-            && Arc::ptr_eq(networks, &state.networks)
-            && network_needs.is_same(&state.network_needs)
-            && Arc::ptr_eq(virtual_addresses, &state.virtual_addresses)
+            && Arc::ptr_eq(networks, &state.networks.table)
+            && network_needs.is_same(&state.networks.needs)
+            && Arc::ptr_eq(virtual_addresses, &state.vips.addresses)
             && Arc::ptr_eq(&secrets.table, &state.secrets.table)
-            && claims.is_same(&state.claims)
-            && virtual_ports.is_same(&state.virtual_ports)
+            && claims.is_same(&state.claims.table)
+            && virtual_ports.is_same(&state.vips.ports)
     }
 
     /// Ended tasks of all frameworks.

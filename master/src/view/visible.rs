@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{CowMap, ExecutorId, FrameworkId, Resource, Resources, Role};
+use model::{CowMap, FrameworkId, Resource, Resources, Role};
 use security::access::{Action, Object, Path, Rights};
 use wire::v1;
 
 use super::View;
-use crate::logic::{Agent, Executor, Framework, Task};
+use crate::logic::{Agent, Executor, ExecutorKey, Framework, Task, TaskKey};
 
 /// The actions that decide about the rows of a view.
 const LISTS: &[Action] = &[Action::ViewFramework, Action::ViewTask, Action::ViewExecutor, Action::ViewRole];
@@ -124,8 +124,8 @@ impl View {
             return None;
         }
         let mut view = self.clone();
-        let is_shown = |(framework, _): &(FrameworkId, _), task: &Task| {
-            self.frameworks.get(framework).is_some_and(|framework| visible.task(framework, task))
+        let is_shown = |key: &TaskKey, task: &Task| {
+            self.frameworks.get(&key.framework).is_some_and(|framework| visible.task(framework, task))
         };
         view.tasks = filtered(&self.tasks, is_shown);
         view.unreachable_tasks = filtered(&self.unreachable_tasks, is_shown);
@@ -159,7 +159,7 @@ impl View {
     /// Keeps the frameworks that are shown themselves, or that have a task in `view`.
     fn hide_frameworks(&self, view: &mut View, visible: Visibility<'_>) {
         let with_tasks: BTreeSet<&FrameworkId> =
-            view.tasks.keys().chain(view.unreachable_tasks.keys()).map(|(framework, _)| framework).collect();
+            view.tasks.keys().chain(view.unreachable_tasks.keys()).map(|key| &key.framework).collect();
         let shown = |framework: &Arc<Framework>| {
             let row = visible.framework_row(framework);
             let has_tasks = with_tasks.contains(&row.id) || !row.completed.is_empty();
@@ -176,13 +176,14 @@ impl View {
             if let (Some(executor), Some(row)) =
                 (&task.info.executor_id, self.frameworks.get(&task.framework))
             {
-                let key = (task.framework.clone(), task.agent.clone(), ExecutorId::from(executor));
+                let key = ExecutorKey::new(&task.framework, &task.agent, executor);
                 paths.entry(key).or_default().insert(task.object(&row.info).path);
             }
         }
-        view.executors = filtered(&self.executors, |(framework, agent, id), executor| {
-            let paths = paths.get(&(framework.clone(), agent.clone(), id.clone()));
-            self.frameworks.get(framework).is_some_and(|row| visible.executor(row, executor, paths))
+        view.executors = filtered(&self.executors, |key, executor| {
+            self.frameworks
+                .get(&key.framework)
+                .is_some_and(|row| visible.executor(row, executor, paths.get(key)))
         });
     }
 }

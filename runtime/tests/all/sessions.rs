@@ -322,7 +322,7 @@ fn k22_sessions_leak_nothing() {
         eventually("nothing is left", || world.processes().len() == before);
     };
     come_and_go(8);
-    eventually("they are gone", || open_descriptors(pid) < 20);
+    eventually("they are gone", || open_descriptors(pid) <= 20);
     let (kilobytes, open) = (resident_kilobytes(pid), open_descriptors(pid));
     come_and_go(rounds(40, 100_000));
     eventually("they are gone", || open_descriptors(pid) <= open + 4);

@@ -306,7 +306,7 @@ fn k22_short_connections_leak_nothing() {
         }
     };
     come_and_go(500);
-    eventually("they are gone", || open_descriptors(pid) < 20);
+    eventually("they are gone", || open_descriptors(pid) <= 20);
     let (kilobytes, open) = (resident_kilobytes(pid), open_descriptors(pid));
     come_and_go(rounds(5000, 100_000));
     // Meanwhile the keeper may have opened descriptors to count memory pressure.

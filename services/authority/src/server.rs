@@ -11,10 +11,9 @@ use axum::routing::{get, post};
 use coordination::HostPort;
 use http::StatusCode;
 use model::error_chain;
-use model::flags::FlagValues;
 use security::tls::{CA_FILE, CERT_FILE, KEY_FILE};
 use serving::server::ConnectionHandle;
-use serving::{ErrorResponse, HttpServer, HttpSettings, Json};
+use serving::{ErrorResponse, HttpFlags, HttpServer, HttpSettings, Json};
 use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::certificates::{self, Names, PublicKey};
@@ -90,15 +89,15 @@ impl Service {
     /// Requests are authenticated by their content. No client certificate is requested, since it may have expired.
     fn http_settings(&self) -> Result<HttpSettings, CaError> {
         let file = |name| self.config.ssl_dir.join(name).display().to_string();
-        let mut values = FlagValues::default();
-        values.set("http_address", self.config.ip.to_string());
-        values.set("http_port", self.config.port.to_string());
-        values.set("hostname", self.config.names.first());
-        values.set("insecure", "true");
-        values.set("ssl_enabled", "true");
-        values.set("ssl_cert_file", file(CERT_FILE));
-        values.set("ssl_key_file", file(KEY_FILE));
-        Ok(HttpSettings { largest_body: MAX_BODY, ..HttpSettings::from_flags(&values, "tepui ca")? })
+        let mut flags = HttpFlags::default();
+        flags.address.http_address.set(self.config.ip);
+        flags.host.hostname.set(self.config.names.first());
+        flags.insecure.set(true);
+        flags.tls.client.ssl_enabled.set(true);
+        flags.tls.client.ssl_cert_file.set(file(CERT_FILE));
+        flags.tls.client.ssl_key_file.set(file(KEY_FILE));
+        let settings = HttpSettings::from_flags(&flags, self.config.port, "tepui ca")?;
+        Ok(HttpSettings { largest_body: MAX_BODY, ..settings })
     }
 
     fn lifetime(&self) -> u64 {

@@ -5,20 +5,18 @@ use std::time::Duration;
 
 use coordination::{HostPort, MasterLocator, MasterLocatorError};
 use hickory_proto::rr::Name;
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting};
 use sdk::http::HttpClient;
 use security::GuardSettings;
 use serde_json::{Map, Value, json};
 use serving::HttpSettings;
-use serving::address::ip_flag;
 use serving::server::ServerLimits;
 
+use crate::Flags;
 use crate::logic::{Authority, IpSource, LabelRule, Rules};
 
 /// Standard port of DNS.
 const DNS_PORT: u16 = 53;
-/// Default of `--ip_sources`: sources of task addresses in order of preference.
-const IP_SOURCES: &str = "netinfo,mesos,host";
 /// Realm of HTTP basic authentication.
 const REALM: &str = "Mesos-DNS";
 
@@ -61,41 +59,42 @@ pub struct Resolvers {
 }
 
 impl Config {
-    /// Reads [`FLAGS`](crate::FLAGS). `client` connects to the masters.
-    pub fn from_flags(values: &FlagValues, client: HttpClient) -> Result<Config, BadFlag> {
-        let is_on = |name: &str| if values.text(name).is_some() { values.bool(name) } else { Ok(true) };
-        let (dns, http) = (is_on("dns_on")?, is_on("http_on")?);
+    /// Reads the flags. `client` connects to the masters.
+    pub fn from_flags(flags: &Flags, client: HttpClient) -> Result<Config, BadFlag> {
+        let dns = flags.dns_on.get()?;
+        let http = flags.http_on.get()?;
         if !dns && !http {
             let why = "then nothing is left to do, since --dns_on is false, too";
-            return Err(invalid_flag("http_on", "false", why));
+            return Err(flags.http_on.invalid_value("false", why));
         }
-        let (domain, masters) = (domain(values)?, masters(values)?);
-        let master = master(values, &masters)?;
-        let listener = SocketAddr::new(ip_flag(values, "listener")?, values.number("port")?.unwrap_or(8053));
-        let refresh = values.number("refresh_seconds")?.unwrap_or(60).max(1);
-        let authority = authority(values, &domain, is_on("recurse_on")?, is_on("set_truncate_bit")?)?;
+        let domain = domain(flags)?;
+        let masters = masters(flags)?;
+        let master = master(flags, &masters)?;
+        let listener = SocketAddr::new(flags.listener.get()?, flags.port.get()?);
+        let refresh = flags.refresh_seconds.get()?.max(1);
+        let authority = authority(flags, &domain)?;
         let config = Config {
             master,
             client,
             listener: dns.then_some(listener),
-            http: http.then(|| http_settings(values)).transpose()?,
-            enumerates: is_on("enumeration_on")?,
+            http: http.then(|| http_settings(flags)).transpose()?,
+            enumerates: flags.enumeration_on.get()?,
             rules: Rules {
                 domain,
-                labels: if values.bool("enforce_rfc952")? { LabelRule::Rfc952 } else { LabelRule::Rfc1123 },
-                ip_sources: ip_sources(values)?,
+                labels: if flags.enforce_rfc952.get()? { LabelRule::Rfc952 } else { LabelRule::Rfc1123 },
+                ip_sources: ip_sources(flags)?,
                 masters: masters.iter().map(|master| master.host.clone()).collect(),
                 own_name: authority.mname.to_ascii(),
                 own_addresses: Vec::new(),
             },
             authority,
             masters,
-            resolvers: resolvers(values, is_on("external_on")?)?,
+            resolvers: resolvers(flags)?,
             refresh: Duration::from_secs(refresh),
-            state_file: values.non_empty("state_file").map(Into::into),
+            state_file: flags.state_file.path(),
             shown: Value::Null,
         };
-        Ok(Config { shown: shown(&config, values), ..config })
+        Ok(Config { shown: shown(&config, flags), ..config })
     }
 }
 
@@ -104,107 +103,101 @@ fn parts(text: &str, separator: char) -> impl Iterator<Item = &str> {
     text.split(separator).map(str::trim).filter(|part| !part.is_empty())
 }
 
-fn domain(values: &FlagValues) -> Result<String, BadFlag> {
-    let text = values.text("domain").unwrap_or("mesos");
+fn domain(flags: &Flags) -> Result<String, BadFlag> {
+    let text = flags.domain.text();
     let domain = text.trim_end_matches('.').to_ascii_lowercase();
     let fits = |label: &str| {
         (1..=63).contains(&label.len()) && label.chars().all(|c| c.is_ascii_alphanumeric() || c == '-')
     };
     if domain.len() > 200 || !domain.split('.').all(fits) {
-        return Err(invalid_flag("domain", text, "expected a domain such as mesos or cluster.example"));
+        return Err(flags.domain.invalid("expected a domain such as mesos or cluster.example"));
     }
     Ok(domain)
 }
 
 /// All masters, in the order of their numbers.
-fn masters(values: &FlagValues) -> Result<Vec<HostPort>, BadFlag> {
-    let text = values.text("masters").unwrap_or_default();
+fn masters(flags: &Flags) -> Result<Vec<HostPort>, BadFlag> {
+    let text = flags.masters.text().unwrap_or_default();
     let why = "expected host:port of each master, such as 10.0.0.1:5050,10.0.0.2:5050";
-    let masters = parts(text, ',').map(|part| part.parse().map_err(|_| invalid_flag("masters", text, why)));
+    let masters = parts(text, ',').map(|part| part.parse().map_err(|_| flags.masters.invalid(why)));
     masters.collect()
 }
 
 /// Reads `--master`: how to find the leading master. Without it, those in `--masters` are tried in turn.
-fn master(values: &FlagValues, masters: &[HostPort]) -> Result<Option<MasterLocator>, BadFlag> {
-    let text = match values.non_empty("master") {
+fn master(flags: &Flags, masters: &[HostPort]) -> Result<Option<MasterLocator>, BadFlag> {
+    let text = match flags.master.given().filter(|text| !text.is_empty()) {
         Some(text) => text,
-        None if masters.is_empty() => "127.0.0.1:5050",
+        None if masters.is_empty() => flags.master.default_text(),
         None => return Ok(None),
     };
-    let refused =
-        |why: MasterLocatorError| invalid_flag("master", &MasterLocator::hide_login(text), &why.to_string());
+    let refused = |why: MasterLocatorError| flags.master.invalid_value(&MasterLocator::hide_login(text), why);
     text.parse().map(Some).map_err(refused)
 }
 
-fn ip_sources(values: &FlagValues) -> Result<Vec<IpSource>, BadFlag> {
-    let text = values.text("ip_sources").unwrap_or(IP_SOURCES);
+fn ip_sources(flags: &Flags) -> Result<Vec<IpSource>, BadFlag> {
+    let text = flags.ip_sources.text();
     let why = "expected some of netinfo, host, mesos and docker, each once, separated by commas";
     let sources: Option<Vec<IpSource>> = parts(text, ',').map(IpSource::named).collect();
     let is_good = |sources: &Vec<IpSource>| {
         !sources.is_empty() && (1..sources.len()).all(|at| !sources[..at].contains(&sources[at]))
     };
-    sources.filter(is_good).ok_or_else(|| invalid_flag("ip_sources", text, why))
+    sources.filter(is_good).ok_or_else(|| flags.ip_sources.invalid(why))
 }
 
-fn authority(
-    values: &FlagValues,
-    domain: &str,
-    recursion_available: bool,
-    sets_truncated: bool,
-) -> Result<Authority, BadFlag> {
-    let name = |flag: &str, usual: &str| {
-        let text = values.non_empty(flag).unwrap_or(usual);
+fn authority(flags: &Flags, domain: &str) -> Result<Authority, BadFlag> {
+    let name = |flag: &Setting<Option<String>>, usual: &str| {
+        let text = flag.non_empty().unwrap_or(usual);
         // Mesos-DNS: the responsible mailbox may be written as a mail address.
         let name = Name::from_ascii(format!("{}.", text.replace('@', ".").trim_end_matches('.')));
-        name.map_err(|_| invalid_flag(flag, text, "expected a name such as ns1.mesos"))
+        name.map_err(|_| flag.invalid_value(text, "expected a name such as ns1.mesos"))
     };
-    let seconds = |flag: &str, usual: i32| -> Result<i32, BadFlag> {
-        let seconds = values.number(flag)?.unwrap_or(usual);
+    let seconds = |flag: &Setting<i32>| -> Result<i32, BadFlag> {
+        let seconds = flag.get()?;
         if seconds < 0 {
-            return Err(invalid_flag(flag, &seconds.to_string(), "expected a number of seconds"));
+            return Err(flag.invalid_value(&seconds.to_string(), "expected a number of seconds"));
         }
         Ok(seconds)
     };
     Ok(Authority {
         domain: Name::from_ascii(format!("{domain}."))
-            .map_err(|_| invalid_flag("domain", domain, "expected a domain"))?,
-        ttl: seconds("ttl", 60)?.unsigned_abs(),
-        weight: values.number("srv_record_default_weight")?.unwrap_or(1),
-        mname: name("soa_mname", &format!("ns1.{domain}"))?,
-        rname: name("soa_rname", &format!("root.ns1.{domain}"))?,
-        refresh: seconds("soa_refresh", 60)?,
-        retry: seconds("soa_retry", 600)?,
-        expire: seconds("soa_expire", 86_400)?,
-        minimum: seconds("soa_minttl", 60)?.unsigned_abs(),
-        recursion_available,
-        sets_truncated,
+            .map_err(|_| flags.domain.invalid_value(domain, "expected a domain"))?,
+        ttl: seconds(&flags.ttl)?.unsigned_abs(),
+        weight: flags.srv_record_default_weight.get()?,
+        mname: name(&flags.soa_mname, &format!("ns1.{domain}"))?,
+        rname: name(&flags.soa_rname, &format!("root.ns1.{domain}"))?,
+        refresh: seconds(&flags.soa_refresh)?,
+        retry: seconds(&flags.soa_retry)?,
+        expire: seconds(&flags.soa_expire)?,
+        minimum: seconds(&flags.soa_minttl)?.unsigned_abs(),
+        recursion_available: flags.recurse_on.get()?,
+        sets_truncated: flags.set_truncate_bit.get()?,
     })
 }
 
 /// Mesos-DNS: with no server at all, queries for other domains are refused.
-fn resolvers(values: &FlagValues, are_on: bool) -> Result<Resolvers, BadFlag> {
-    let timeout = Duration::from_secs(values.number("timeout")?.unwrap_or(5).max(1));
-    if !are_on {
+fn resolvers(flags: &Flags) -> Result<Resolvers, BadFlag> {
+    let timeout = Duration::from_secs(flags.timeout.get()?.max(1));
+    if !flags.external_on.get()? {
         return Ok(Resolvers { zones: Vec::new(), others: Some(Vec::new()), timeout });
     }
-    let servers = |flag: &str, text: &str| -> Result<Vec<SocketAddr>, BadFlag> {
+    let servers = |flag: &Setting<Option<String>>, text: &str| -> Result<Vec<SocketAddr>, BadFlag> {
         let why = "expected addresses of DNS servers, such as 10.0.0.1,10.0.0.2:8600";
-        let refused = || invalid_flag(flag, text, why);
+        let refused = || flag.invalid_value(text, why);
         parts(text, ',').map(|server| dns_server(server).ok_or_else(refused)).collect()
     };
-    let others = values.text("resolvers").filter(|text| !text.trim().is_empty());
+    let others = flags.resolvers.text().filter(|text| !text.trim().is_empty());
     let zone = |part: &str| -> Result<(Name, Vec<SocketAddr>), BadFlag> {
         let why = "expected domain=ip,ip, such as consul=10.0.0.1";
-        let refused = || invalid_flag("zone_resolvers", part, why);
+        let refused = || flags.zone_resolvers.invalid_value(part, why);
         let (zone, list) = part.split_once('=').ok_or_else(refused)?;
         let name = Name::from_ascii(format!("{}.", zone.trim().trim_matches('.'))).map_err(|_| refused())?;
-        Ok((name, servers("zone_resolvers", list)?))
+        Ok((name, servers(&flags.zone_resolvers, list)?))
     };
-    let zones = parts(values.text("zone_resolvers").unwrap_or_default(), ';').map(zone);
+    let zones = parts(flags.zone_resolvers.text().unwrap_or_default(), ';').map(zone);
     let mut zones: Vec<(Name, Vec<SocketAddr>)> = zones.collect::<Result<_, BadFlag>>()?;
     // The most specific domain comes first, so that it wins.
     zones.sort_by_key(|(zone, _)| std::cmp::Reverse(zone.num_labels()));
-    Ok(Resolvers { zones, others: others.map(|text| servers("resolvers", text)).transpose()?, timeout })
+    Ok(Resolvers { zones, others: others.map(|text| servers(&flags.resolvers, text)).transpose()?, timeout })
 }
 
 /// Parses an address with or without a port.
@@ -213,13 +206,13 @@ pub(crate) fn dns_server(text: &str) -> Option<SocketAddr> {
     text.parse().ok().or_else(ip)
 }
 
-fn http_settings(values: &FlagValues) -> Result<HttpSettings, BadFlag> {
-    let ip = ip_flag(values, "http_listener")?;
+fn http_settings(flags: &Flags) -> Result<HttpSettings, BadFlag> {
+    let ip = flags.http_listener.get()?;
     Ok(HttpSettings {
         ip,
-        port: values.number("http_port")?.unwrap_or(8123),
+        port: flags.http_port.get()?,
         tls: None,
-        guard: GuardSettings::of_one_realm(values, "http_credentials", REALM, ip)?,
+        guard: GuardSettings::of_one_realm(&flags.http_credentials, None, REALM, ip, None)?,
         realm: REALM,
         public_paths: &["/health"],
         limits: ServerLimits::default(),
@@ -230,9 +223,7 @@ fn http_settings(values: &FlagValues) -> Result<HttpSettings, BadFlag> {
 }
 
 /// The configuration in the format of Mesos-DNS.
-fn shown(config: &Config, values: &FlagValues) -> Value {
-    let text = |flag: &str| values.text(flag).unwrap_or_default();
-    let is_on = |flag: &str| text(flag) != "false" && text(flag) != "0";
+fn shown(config: &Config, flags: &Flags) -> Value {
     let texts = |servers: &[SocketAddr]| servers.iter().map(ToString::to_string).collect::<Vec<_>>();
     let zones = config
         .resolvers
@@ -256,34 +247,36 @@ fn shown(config: &Config, values: &FlagValues) -> Value {
         "Masters": config.masters.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "ZoneResolvers": zones.collect::<Map<String, Value>>(),
         "Resolvers": texts(config.resolvers.others.as_deref().unwrap_or_default()),
-        "IPSources": parts(values.text("ip_sources").unwrap_or(IP_SOURCES), ',').collect::<Vec<_>>(),
+        "IPSources": parts(flags.ip_sources.text(), ',').collect::<Vec<_>>(),
         "Zk": config.master.as_ref().map(ToString::to_string).unwrap_or_default(),
         "Domain": config.rules.domain,
-        "File": text("config"),
-        "Listener": values.text("listener").unwrap_or("127.0.0.1"),
-        "HTTPListener": values.text("http_listener").unwrap_or("127.0.0.1"),
+        "File": flags.config.text().unwrap_or_default(),
+        "Listener": flags.listener.text(),
+        "HTTPListener": flags.http_listener.text(),
         "RecurseOn": own.recursion_available,
         "DnsOn": config.listener.is_some(),
         "HttpOn": config.http.is_some(),
-        "ExternalOn": is_on("external_on"),
+        "ExternalOn": flags.external_on.get() == Ok(true),
         "EnforceRFC952": config.rules.labels == LabelRule::Rfc952,
         "SetTruncateBit": own.sets_truncated,
         "EnumerationOn": config.enumerates,
-        "MesosHTTPSOn": values.text("ssl_enabled").is_some() && is_on("ssl_enabled"),
-        "CACertFile": text("ssl_ca_file"),
-        "CertFile": text("ssl_cert_file"),
-        "KeyFile": text("ssl_key_file"),
+        "MesosHTTPSOn": flags.tls.ssl_enabled.get() == Ok(Some(true)),
+        "CACertFile": flags.tls.ssl_ca_file.text().unwrap_or_default(),
+        "CertFile": flags.tls.ssl_cert_file.text().unwrap_or_default(),
+        "KeyFile": flags.tls.ssl_key_file.text().unwrap_or_default(),
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Config, String> {
         let mut values = FlagValues::default();
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        Config::from_flags(&values, HttpClient::new()).map_err(|bad| bad.to_string())
+        Config::from_flags(&Flags::from(&values), HttpClient::new()).map_err(|bad| bad.to_string())
     }
 
     #[test]

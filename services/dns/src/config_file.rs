@@ -3,10 +3,10 @@
 use std::fs;
 use std::path::Path;
 
-use model::flags::{BadFlag, Flag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Flag, FlagGroup as _, FlagValues};
 use serde_json::{Map, Value};
 
-use crate::flags::FLAGS;
+use crate::flags::Flags;
 
 /// Largest configuration file in bytes.
 const MAX_SIZE: u64 = 1 << 20;
@@ -22,26 +22,25 @@ const OTHER_NAMES: &[(&str, &str)] = &[
 /// Keys without effect: records follow the master's events at once, and stay while no master is connected. The last key
 /// appears in old sample files.
 const WITHOUT_EFFECT: &[&str] = &["zkdetectiontimeout", "statetimeoutseconds", "soaserial", "file", "ns"];
-/// Defaults if neither the file nor a flag sets a value. Mesos-DNS: with a configuration file it listens, and forwards
-/// queries for other domains.
-const DEFAULTS: &[(&str, &str)] =
-    &[("listener", "0.0.0.0"), ("port", "53"), ("http_listener", "0.0.0.0"), ("resolvers", "8.8.8.8")];
 
 /// Reads the file in `--config`, if there is one, into the flags that aren't set. Those about TLS and logins at the masters
 /// are among them: `mesos_authentication_principal` and `mesos_authentication_secret`.
 pub fn read_config_file(values: &mut FlagValues) -> Result<(), BadFlag> {
-    let Some(path) = values.path("config") else { return Ok(()) };
-    let refused = |why: String| invalid_flag("config", &path.display().to_string(), &why);
+    let flags = Flags::from(&*values);
+    let Some(path) = flags.config.get()? else { return Ok(()) };
+    let refused = |why: String| flags.config.invalid(why);
     let text = read(&path).map_err(refused)?;
     let found = flags_in(&text).map_err(refused)?;
-    for (flag, value) in found {
-        if values.text(flag).is_none() {
+    // Mesos-DNS: with a configuration file it listens on all addresses, and forwards queries for other domains.
+    let defaults = [
+        (flags.listener.name(), "0.0.0.0"),
+        (flags.port.name(), "53"),
+        (flags.http_listener.name(), "0.0.0.0"),
+        (flags.resolvers.name(), "8.8.8.8"),
+    ];
+    for (flag, value) in found.into_iter().chain(defaults.map(|(flag, value)| (flag, value.to_owned()))) {
+        if values.given(flag).is_none() {
             values.set(flag, value);
-        }
-    }
-    for (flag, value) in DEFAULTS {
-        if values.text(flag).is_none() {
-            values.set(flag, *value);
         }
     }
     Ok(())
@@ -100,8 +99,9 @@ fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
 /// The flag for a key in lower case.
 fn flag_of(key: &str) -> Option<&'static str> {
     let other = OTHER_NAMES.iter().find(|(name, _)| *name == key).map(|(_, flag)| *flag);
-    let same = |flag: &&Flag| flag.name.replace('_', "") == key && !["config", "master"].contains(&flag.name);
-    other.or_else(|| FLAGS.iter().find(same).map(|flag| flag.name))
+    let is_key = |name: &str| !["config", "master"].contains(&name) && !name.starts_with("ssl_");
+    let same = |flag: &&Flag| flag.name.replace('_', "") == key && is_key(flag.name);
+    other.or_else(|| Flags::table().iter().find(same).map(|flag| flag.name))
 }
 
 /// Converts a JSON value to the text of a flag.

@@ -23,5 +23,5 @@ mod service;
 
 pub use config::{Config, Resolvers};
 pub use config_file::read_config_file;
-pub use flags::FLAGS;
+pub use flags::Flags;
 pub use service::{DnsError, NameServer};

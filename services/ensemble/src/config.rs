@@ -4,13 +4,14 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, FlagValue as _, Setting};
 use model::size::parse_bytes;
 use security::GuardSettings;
 use serving::HttpSettings;
-use serving::address::{ip_flag, is_own};
+use serving::address::is_own;
 use serving::server::ServerLimits;
 
+use crate::Flags;
 use crate::logic::configuration::parse_others;
 use crate::logic::log_line::Severity;
 use crate::logic::members::ThisHost;
@@ -47,57 +48,54 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads [`FLAGS`](crate::FLAGS). Looks up the names of servers if that is necessary to find this host among them.
-    pub fn from_flags(values: &FlagValues) -> Result<Config, BadFlag> {
-        let ports = ports(values)?;
-        let list = values.text("servers").unwrap_or("127.0.0.1");
-        let members =
-            Membership::parse_list(list, ports).map_err(|why| invalid_flag("servers", list, &why))?;
-        let own = own_server(values, list, &members)?;
-        let (ip, listens_everywhere) = listen_addresses(values, &members, own)?;
+    /// Reads the flags. Looks up the names of servers if that is necessary to find this host among them.
+    pub fn from_flags(flags: &Flags) -> Result<Config, BadFlag> {
+        let ports = Ports {
+            client: port(&flags.client_port)?,
+            quorum: port(&flags.quorum_port)?,
+            election: port(&flags.election_port)?,
+        };
+        let list = flags.servers.text();
+        let members = Membership::parse_list(list, ports).map_err(|why| flags.servers.invalid(why))?;
+        let own = own_server(flags, &members)?;
+        let (ip, listens_everywhere) = listen_addresses(flags, &members, own)?;
         Ok(Config {
             id: own.id,
             ports,
             client: SocketAddr::new(ip, own.ports.client),
-            data_dir: values.path("data_dir").unwrap_or_else(|| PathBuf::from("/var/lib/tepui/ensemble")),
-            settings: settings(values, listens_everywhere)?,
-            java_options: java_options(values)?,
-            java: values.non_empty("java").map(PathBuf::from),
-            zookeeper: values.non_empty("zookeeper").map(PathBuf::from),
-            log_level: log_level(values)?,
-            backups: backups(values)?,
-            http: http_settings(values)?,
+            data_dir: flags.data_dir.get()?,
+            settings: settings(flags, listens_everywhere)?,
+            java_options: java_options(flags)?,
+            java: flags.java.path(),
+            zookeeper: flags.zookeeper.path(),
+            log_level: log_level(flags)?,
+            backups: backups(flags)?,
+            http: http_settings(flags)?,
             members,
         })
     }
 }
 
-/// The ports of servers that are listed without them.
-pub(crate) fn ports(values: &FlagValues) -> Result<Ports, BadFlag> {
-    let usual = Ports::default();
-    let port = |name: &str, usual: u16| match values.number(name)? {
-        Some(0) => {
-            Err(invalid_flag(name, "0", "the other servers must know the port, so it can't be any free one"))
+/// Reads a port of the servers that are listed without it.
+pub(crate) fn port(flag: &Setting<u16>) -> Result<u16, BadFlag> {
+    match flag.get()? {
+        0 => {
+            Err(flag.invalid_value("0", "the other servers must know the port, so it can't be any free one"))
         }
-        port => Ok(port.unwrap_or(usual)),
-    };
-    Ok(Ports {
-        client: port("client_port", usual.client)?,
-        quorum: port("quorum_port", usual.quorum)?,
-        election: port("election_port", usual.election)?,
-    })
+        port => Ok(port),
+    }
 }
 
 /// The server in `--servers` that this host is.
-fn own_server<'m>(values: &FlagValues, list: &str, members: &'m Membership) -> Result<&'m Server, BadFlag> {
-    if let Some(id) = values.number::<u8>("id")? {
+fn own_server<'m>(flags: &Flags, members: &'m Membership) -> Result<&'m Server, BadFlag> {
+    if let Some(id) = flags.id.get()? {
         let why = "--servers has no server with this number";
-        return members.server(id).ok_or_else(|| invalid_flag("id", &id.to_string(), why));
+        return members.server(id).ok_or_else(|| flags.id.invalid_value(&id.to_string(), why));
     }
     if let [only] = &members.servers[..] {
         return Ok(only);
     }
-    find_this_host(members).map_err(|why| invalid_flag("servers", list, &why))
+    find_this_host(members).map_err(|why| flags.servers.invalid(why))
 }
 
 /// Finds the server that this host is. Blocks while names are looked up.
@@ -114,19 +112,15 @@ fn addresses(host: &str) -> Vec<IpAddr> {
 
 /// The address for clients, by default the one at which the other servers reach this one, and whether the ports for
 /// other servers are open on all addresses.
-fn listen_addresses(
-    values: &FlagValues,
-    members: &Membership,
-    own: &Server,
-) -> Result<(IpAddr, bool), BadFlag> {
-    let mut listens_everywhere = values.bool("quorum_listen_on_all_ips")?;
+fn listen_addresses(flags: &Flags, members: &Membership, own: &Server) -> Result<(IpAddr, bool), BadFlag> {
+    let mut listens_everywhere = flags.quorum_listen_on_all_ips.get()?;
     let listed = addresses(&own.host).first().copied();
     let is_local = own.host == "localhost" || own.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     // Debian gives a host's own name the address 127.0.1.1.
     if let Some(ip) = listed.filter(|ip| ip.is_loopback() && !is_local && members.servers.len() > 1) {
         if own.client_host.is_some() {
             let why = format!("it is {ip} on this host, where the others can't reach it; correct /etc/hosts");
-            return Err(invalid_flag("servers", &own.host, &why));
+            return Err(flags.servers.invalid_value(&own.host, why));
         }
         if !listens_everywhere {
             tracing::warn!(
@@ -137,73 +131,72 @@ fn listen_addresses(
         }
         listens_everywhere = true;
     }
-    let ip = match values.non_empty("client_address") {
+    let ip = match flags.client_address.non_empty() {
         Some(given) if own.client_host.is_some() => {
             let why = "--servers has a port for the clients of this server, and so their address; leave one of them out";
-            return Err(invalid_flag("client_address", given, why));
+            return Err(flags.client_address.invalid_value(given, why));
         }
-        Some(_) => ip_flag(values, "client_address")?,
+        Some(text) => IpAddr::parse(text).map_err(|why| flags.client_address.invalid(why))?,
         None if listens_everywhere => Ipv4Addr::UNSPECIFIED.into(),
         None => {
             let why = "this name can't be looked up; correct it, or add it to /etc/hosts";
-            listed.ok_or_else(|| invalid_flag("servers", &own.host, why))?
+            listed.ok_or_else(|| flags.servers.invalid_value(&own.host, why))?
         }
     };
     Ok((ip, listens_everywhere))
 }
 
-fn settings(values: &FlagValues, listens_everywhere: bool) -> Result<Settings, BadFlag> {
-    let others = values.text("zookeeper_settings").unwrap_or_default();
-    let tick = values.duration_or("tick_time", 2)?;
+fn settings(flags: &Flags, listens_everywhere: bool) -> Result<Settings, BadFlag> {
+    let others = flags.zookeeper_settings.text().unwrap_or_default();
+    let tick = flags.tick_time.get()?;
     if !(Duration::from_millis(100)..=Duration::from_secs(60)).contains(&tick) {
-        let given = values.text("tick_time").unwrap_or_default();
-        return Err(invalid_flag("tick_time", given, "expected a time between 100ms and 1mins"));
+        return Err(flags.tick_time.invalid("expected a time between 100ms and 1mins"));
     }
-    let snapshots: u32 = values.number("snapshots")?.unwrap_or(5);
+    let snapshots: u32 = flags.snapshots.get()?;
     if snapshots < 3 {
-        return Err(invalid_flag("snapshots", &snapshots.to_string(), "ZooKeeper keeps at least 3"));
+        return Err(flags.snapshots.invalid_value(&snapshots.to_string(), "ZooKeeper keeps at least 3"));
     }
     Ok(Settings {
         tick,
         snapshots,
         listens_everywhere,
-        others: parse_others(others).map_err(|why| invalid_flag("zookeeper_settings", others, &why))?,
+        others: parse_others(others).map_err(|why| flags.zookeeper_settings.invalid(why))?,
     })
 }
 
-fn java_options(values: &FlagValues) -> Result<Vec<String>, BadFlag> {
-    let text = values.text("heap_size").unwrap_or("512MB");
+fn java_options(flags: &Flags) -> Result<Vec<String>, BadFlag> {
+    let text = flags.heap_size.text();
     let why = "expected a size of at least 32MB, such as 512MB";
     let heap = parse_bytes(text).filter(|bytes| *bytes >= MIN_HEAP);
-    let heap = heap.ok_or_else(|| invalid_flag("heap_size", text, why))?;
-    let given = values.text("java_options").unwrap_or_default().split_whitespace().map(str::to_owned);
+    let heap = heap.ok_or_else(|| flags.heap_size.invalid(why))?;
+    let given = flags.java_options.text().unwrap_or_default().split_whitespace().map(str::to_owned);
     Ok([format!("-Xmx{}m", heap >> 20)].into_iter().chain(given).collect())
 }
 
-fn log_level(values: &FlagValues) -> Result<Severity, BadFlag> {
-    let name = values.text("zookeeper_log_level").unwrap_or("info");
+fn log_level(flags: &Flags) -> Result<Severity, BadFlag> {
+    let name = flags.zookeeper_log_level.text();
     let known = Severity::named(name).filter(|severity| *severity >= Severity::Info);
-    known.ok_or_else(|| invalid_flag("zookeeper_log_level", name, "expected info, warn or error"))
+    known.ok_or_else(|| flags.zookeeper_log_level.invalid("expected info, warn or error"))
 }
 
-fn backups(values: &FlagValues) -> Result<Option<(PathBuf, usize)>, BadFlag> {
-    let count = values.number("backups")?.unwrap_or(7);
+fn backups(flags: &Flags) -> Result<Option<(PathBuf, usize)>, BadFlag> {
+    let count = flags.backups.get()?;
     if count == 0 {
-        return Err(invalid_flag("backups", "0", "leave --backup_dir out to make no backups"));
+        return Err(flags.backups.invalid_value("0", "leave --backup_dir out to make no backups"));
     }
-    Ok(values.non_empty("backup_dir").map(|directory| (PathBuf::from(directory), count)))
+    Ok(flags.backup_dir.non_empty().map(|directory| (PathBuf::from(directory), count)))
 }
 
-fn http_settings(values: &FlagValues) -> Result<Option<HttpSettings>, BadFlag> {
-    if values.text("http_on").is_some() && !values.bool("http_on")? {
+fn http_settings(flags: &Flags) -> Result<Option<HttpSettings>, BadFlag> {
+    if !flags.http_on.get()? {
         return Ok(None);
     }
-    let ip = ip_flag(values, "http_address")?;
+    let ip = flags.http_address.get()?;
     Ok(Some(HttpSettings {
         ip,
-        port: values.number("http_port")?.unwrap_or(8181),
+        port: flags.http_port.get()?,
         tls: None,
-        guard: GuardSettings::of_one_realm(values, "http_credentials", REALM, ip)?,
+        guard: GuardSettings::of_one_realm(&flags.http_credentials, None, REALM, ip, None)?,
         realm: REALM,
         public_paths: &["/health", "/exhibitor/v1/cluster/status"],
         limits: ServerLimits::default(),
@@ -215,12 +208,14 @@ fn http_settings(values: &FlagValues) -> Result<Option<HttpSettings>, BadFlag> {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Config, String> {
-        let mut values = FlagValues::defaults(crate::FLAGS);
+        let mut values = FlagValues::default();
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        Config::from_flags(&values).map_err(|bad| bad.to_string())
+        Config::from_flags(&Flags::from(&values)).map_err(|bad| bad.to_string())
     }
 
     #[test]

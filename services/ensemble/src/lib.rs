@@ -28,7 +28,7 @@ mod status;
 
 pub use backup::{BackupError, BackupSummary, RestoreError, backup, restore};
 pub use config::Config;
-pub use flags::{BACKUP_FLAGS, FLAGS, REPLACE_FLAGS, RESTORE_FLAGS, STATUS_FLAGS};
+pub use flags::{BackupFlags, Flags, ReplaceFlags, RestoreFlags, StatusFlags};
 pub use installation::{Installation, NotInstalled, is_installed};
 pub use replace::{ReplaceError, Replacement, replace};
 pub use service::{Ensemble, EnsembleError};

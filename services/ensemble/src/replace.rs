@@ -8,12 +8,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, invalid_flag};
 use serde::Serialize;
-use serving::address::ip_flag;
 use tokio::time::timeout;
 use zookeeper_client::{Client, EnsembleUpdate, Error};
 
+use crate::ReplaceFlags;
 use crate::administrator;
 use crate::logic::{Membership, Ports, Server};
 use crate::service::data_dir::LocalMember;
@@ -66,10 +66,10 @@ pub enum ReplaceError {
     Slow(Duration),
 }
 
-/// Replaces a member. Reads [`REPLACE_FLAGS`](crate::REPLACE_FLAGS). `old` is the host or number of a member, `new` the
-/// host of the new server, which may be started before or afterwards.
-pub async fn replace(values: &FlagValues, old: &str, new: &str) -> Result<Replacement, ReplaceError> {
-    let data_dir = values.path("data_dir").unwrap_or_default();
+/// Replaces a member. `old` is the host or number of a member, `new` the host of the new server, which may be started
+/// before or afterwards.
+pub async fn replace(flags: &ReplaceFlags, old: &str, new: &str) -> Result<Replacement, ReplaceError> {
+    let data_dir = flags.data_dir.get()?;
     let no_member = || ReplaceError::NoMember(data_dir.clone());
     let local = LocalMember::read(&data_dir, Ports::default()).ok_or_else(no_member)?;
     let login = administrator::read(&data_dir).map_err(|_| no_member())?;
@@ -77,19 +77,19 @@ pub async fn replace(values: &FlagValues, old: &str, new: &str) -> Result<Replac
     let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT).with_fail_eagerly();
     let connected = Box::pin(connector.with_auth("digest", login.as_bytes()).connect(&address)).await;
     let client = connected.map_err(|source| ReplaceError::Connect { address, source })?;
-    let change = change(&client, values, old, new);
+    let change = change(&client, flags, old, new);
     timeout(CHANGE_TIMEOUT, change).await.unwrap_or(Err(ReplaceError::Slow(CHANGE_TIMEOUT)))
 }
 
 async fn change(
     client: &Client,
-    values: &FlagValues,
+    flags: &ReplaceFlags,
     old: &str,
     new: &str,
 ) -> Result<Replacement, ReplaceError> {
     let (text, _) = client.get_config().await.map_err(|source| ReplaceError::Refused { source })?;
     let members = Membership::parse_configuration(&String::from_utf8_lossy(&text), Ports::default());
-    let (leaving, joining) = plan(&members, values, old, new)?;
+    let (leaving, joining) = plan(&members, flags, old, new)?;
     let (line, id) = (joining.to_string(), leaving.id.to_string());
     let update = EnsembleUpdate::Incremental {
         joinings: [line.as_str()].into_iter(),
@@ -108,7 +108,7 @@ async fn change(
 /// The member that leaves, and the new server with the same ports.
 fn plan<'m>(
     members: &'m Membership,
-    values: &FlagValues,
+    flags: &ReplaceFlags,
     old: &str,
     new: &str,
 ) -> Result<(&'m Server, Server), ReplaceError> {
@@ -125,10 +125,8 @@ fn plan<'m>(
     if members.servers.iter().any(|member| (&member.host, member.ports) == (&server.host, server.ports)) {
         return Err(ReplaceError::Member(server.host.clone()));
     }
-    let client = match values.non_empty("client_address") {
-        Some(_) => ip_flag(values, "client_address")?.to_string(),
-        None => server.host.clone(),
-    };
+    let address = flags.client_address.non_empty().map(|_| flags.client_address.get()).transpose()?.flatten();
+    let client = address.map_or_else(|| server.host.clone(), |ip| ip.to_string());
     let id = members.next_id().ok_or(ReplaceError::NoNumber)?;
     Ok((leaving, Server::new(id, &server.host, server.ports).listening_on(&client)))
 }
@@ -142,9 +140,9 @@ mod tests {
         let text = "server.1=m1:2888:3888:participant\nserver.2=m2:2889:3889:participant;m2:2182\nversion=1";
         let members = Membership::parse_configuration(text, Ports::default());
         let with = |old: &str, new: &str, client: &str| {
-            let mut values = FlagValues::default();
-            values.set("client_address", client);
-            plan(&members, &values, old, new)
+            let mut flags = ReplaceFlags::default();
+            flags.client_address.set(client);
+            plan(&members, &flags, old, new)
                 .map(|(old, new)| (old.id, new.to_string()))
                 .map_err(|why| why.to_string())
         };
@@ -162,6 +160,6 @@ mod tests {
             assert!(why.contains(word), "{why}");
         }
         let none = Membership::default();
-        assert!(matches!(plan(&none, &FlagValues::default(), "a", "b"), Err(ReplaceError::Single)));
+        assert!(matches!(plan(&none, &ReplaceFlags::default(), "a", "b"), Err(ReplaceError::Single)));
     }
 }

@@ -1,10 +1,11 @@
 //! `tepui ensemble status`: the state of each server, and whether a majority serves.
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::BadFlag;
 use serde::Serialize;
 
-use crate::config::ports;
-use crate::logic::{Answer, Membership, Mode, Server, answers};
+use crate::StatusFlags;
+use crate::config::port;
+use crate::logic::{Answer, Membership, Mode, Ports, Server, answers};
 use crate::service::data_dir::LocalMember;
 use crate::service::{probe, waiting};
 
@@ -79,9 +80,9 @@ impl ServerStatus {
     }
 }
 
-/// Queries all servers. Reads [`STATUS_FLAGS`](crate::STATUS_FLAGS).
-pub async fn status(values: &FlagValues) -> Result<EnsembleStatus, BadFlag> {
-    let known = known_members(values)?;
+/// Queries all servers.
+pub async fn status(flags: &StatusFlags) -> Result<EnsembleStatus, BadFlag> {
+    let known = known_members(flags)?;
     let agreed = waiting::agreed_members(0, &known).await;
     let members = agreed.unwrap_or(known);
     let answers = probe::statuses(members.servers.iter().collect()).await;
@@ -100,14 +101,14 @@ pub async fn status(values: &FlagValues) -> Result<EnsembleStatus, BadFlag> {
 }
 
 /// The servers in `--servers`, or else the members that this host's data directory names.
-fn known_members(values: &FlagValues) -> Result<Membership, BadFlag> {
-    let ports = ports(values)?;
-    if let Some(list) = values.non_empty("servers") {
-        return Membership::parse_list(list, ports).map_err(|why| invalid_flag("servers", list, &why));
+fn known_members(flags: &StatusFlags) -> Result<Membership, BadFlag> {
+    let ports = Ports { client: port(&flags.client_port)?, ..Ports::default() };
+    if let Some(list) = flags.servers.non_empty() {
+        return Membership::parse_list(list, ports).map_err(|why| flags.servers.invalid(why));
     }
-    let local = values.path("data_dir").and_then(|directory| LocalMember::read(&directory, ports));
+    let local = LocalMember::read(&flags.data_dir.get()?, ports);
     let single = |host: &str, port| Membership {
-        servers: vec![Server::new(1, host, crate::logic::Ports { client: port, ..ports })],
+        servers: vec![Server::new(1, host, Ports { client: port, ..ports })],
         version: 0,
     };
     Ok(match local {

@@ -5,14 +5,15 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coordination::{HostPort, MasterLocator, MasterLocatorError, without_login};
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting, invalid_flag};
 use sdk::http::HttpClient;
 use security::access::Path;
 use security::credentials::SecretError;
-use security::{AuthHeader, BadFile, GuardSettings, TlsSettings};
+use security::{AuthHeader, BadFile, GuardFlags, GuardSettings, TlsSettings};
 use serving::Pages;
-use serving::address::{hostname_flag, ip_flag};
+use serving::address::hostname_flag;
 
+use crate::Flags;
 use crate::ingress::IngressSettings;
 use crate::proxy::{MAX_RESPONSE_TIMEOUT, TrustedProxies};
 
@@ -74,38 +75,49 @@ impl Config {
         }
     }
 
-    /// Reads [`FLAGS`](crate::FLAGS) and those about TLS and logins. `client` connects to the masters.
-    pub fn from_flags(values: &FlagValues, client: HttpClient) -> Result<Config, BadFlag> {
-        let (ip, tls) = (ip_flag(values, "ip")?, TlsSettings::from_flags(values)?);
-        hostname_flag(values, "gateway.example")?;
-        let guard = GuardSettings::from_flags(values, "credentials", &[])?;
+    /// Reads the flags. `client` connects to the masters.
+    pub fn from_flags(flags: &Flags, client: HttpClient) -> Result<Config, BadFlag> {
+        let ip = flags.ip.get()?;
+        let tls = flags.tls.settings()?;
+        hostname_flag(&flags.hostname, "gateway.example")?;
+        let guard = GuardSettings::from_flags(GuardFlags {
+            ip,
+            hostname: flags.hostname.text(),
+            credentials: &flags.credentials,
+            jwt_secret_key: flags.jwt_secret_key.path(),
+            firewall_rules: None,
+            realms: &[],
+        })?;
         // Without a file of logins, the masters check them. Then other hosts must log in, too.
         let is_open = ip.is_loopback()
-            || values.bool("insecure")?
+            || flags.insecure.get()?
             || tls.as_ref().is_some_and(TlsSettings::is_client_cert_required);
-        let server = |flag: &str, default| server(values, flag, tls.is_some(), default);
+        let server = |flag, default| server(flag, tls.is_some(), default);
         Ok(Config {
-            master: master(values)?,
+            master: master(flags)?,
             client,
-            login: AuthHeader::from_flags(values).map_err(unusable_secret)?,
+            login: AuthHeader::of_connection(&flags.connection).map_err(unusable_secret)?,
             ip,
-            port: values.number("http_port")?.unwrap_or(8000),
+            port: flags.http_port.get()?,
             needs_login: guard.has_logins() || !is_open,
             guard,
-            audit: serving::audit::AuditSettings::from_flags(values, "gateway")?,
-            token_key: values.non_empty("token_key").map(PathBuf::from),
-            state_file: values.non_empty("state_file").map(PathBuf::from),
-            token_lifetime: values.duration_or("token_lifetime", 5 * 86_400)?,
-            cluster: values.non_empty("cluster").unwrap_or("tepui").to_owned(),
-            marathon: server("marathon", tls.is_some())?,
-            chronos: server("chronos", tls.is_some())?,
-            dns: server("dns", false)?,
-            ensemble: server("ensemble", false)?,
+            audit: serving::audit::AuditSettings::from_flags(&flags.audit, None, "gateway")?,
+            token_key: flags.token_key.path(),
+            state_file: flags.state_file.path(),
+            token_lifetime: flags.token_lifetime.get()?,
+            cluster: flags.cluster.non_empty().unwrap_or("tepui").to_owned(),
+            marathon: server(&flags.marathon, tls.is_some())?,
+            chronos: server(&flags.chronos, tls.is_some())?,
+            dns: server(&flags.dns, false)?,
+            ensemble: server(&flags.ensemble, false)?,
             console: None,
-            trusted_proxies: trusted_proxies(values)?,
-            trusted_services: trusted_services(values)?,
-            response_timeout: response_timeout(values)?,
-            ingress: IngressSettings::from_flags(values)?,
+            trusted_proxies: trusted_proxies(flags)?,
+            trusted_services: trusted_services(flags)?,
+            response_timeout: response_timeout(flags)?,
+            ingress: IngressSettings::from_flags(
+                &flags.ingress,
+                flags.trusted_proxies.non_empty().is_some(),
+            )?,
             tls,
         })
     }
@@ -118,47 +130,42 @@ impl Config {
     }
 }
 
-fn trusted_proxies(values: &FlagValues) -> Result<TrustedProxies, BadFlag> {
-    let list = values.text("trusted_proxies").unwrap_or_default();
-    TrustedProxies::parse(list).map_err(|why| invalid_flag("trusted_proxies", list, &why))
+fn trusted_proxies(flags: &Flags) -> Result<TrustedProxies, BadFlag> {
+    let list = flags.trusted_proxies.text().unwrap_or_default();
+    TrustedProxies::parse(list).map_err(|why| flags.trusted_proxies.invalid(why))
 }
 
-fn trusted_services(values: &FlagValues) -> Result<Vec<Path>, BadFlag> {
-    let list = values.text("trusted_services").unwrap_or_default();
+fn trusted_services(flags: &Flags) -> Result<Vec<Path>, BadFlag> {
+    let list = flags.trusted_services.text().unwrap_or_default();
     let paths = list.split(',').map(str::trim).filter(|path| !path.is_empty());
-    paths
-        .map(Path::parse)
-        .collect::<Result<_, _>>()
-        .map_err(|why| invalid_flag("trusted_services", list, &why))
+    paths.map(Path::parse).collect::<Result<_, _>>().map_err(|why| flags.trusted_services.invalid(why))
 }
 
-fn response_timeout(values: &FlagValues) -> Result<Duration, BadFlag> {
-    let timeout = values.duration_or("response_timeout", 60)?;
+fn response_timeout(flags: &Flags) -> Result<Duration, BadFlag> {
+    let timeout = flags.response_timeout.get()?;
     if timeout.is_zero() || timeout > MAX_RESPONSE_TIMEOUT {
-        let text = values.text("response_timeout").unwrap_or_default();
-        return Err(invalid_flag("response_timeout", text, "expected more than 0secs, and at most 24days"));
+        return Err(flags.response_timeout.invalid("expected more than 0secs, and at most 24days"));
     }
     Ok(timeout)
 }
 
-fn master(values: &FlagValues) -> Result<MasterLocator, BadFlag> {
-    let text = values.non_empty("master").unwrap_or("127.0.0.1:5050");
+fn master(flags: &Flags) -> Result<MasterLocator, BadFlag> {
+    let text = flags.master.non_empty();
     let refused =
-        |why: MasterLocatorError| invalid_flag("master", &MasterLocator::hide_login(text), &why.reason());
+        |why: MasterLocatorError| flags.master.invalid_value(&MasterLocator::hide_login(text), why.reason());
     text.parse().map_err(refused)
 }
 
 /// Reads the address of a server. Without `http://` or `https://`, it is encrypted by `default`.
 fn server(
-    values: &FlagValues,
-    flag: &str,
+    flag: &Setting<Option<String>>,
     has_tls: bool,
     default: bool,
 ) -> Result<Option<ServerAddress>, BadFlag> {
-    let Some(text) = values.text(flag).map(str::trim).filter(|text| !text.is_empty()) else {
+    let Some(text) = flag.trimmed() else {
         return Ok(None);
     };
-    let refused = |why: &str| invalid_flag(flag, &without_login(text), why);
+    let refused = |why: &str| flag.invalid_value(&without_login(text), why);
     let expected = "expected host:port or http(s)://host:port, without credentials";
     let (address, is_encrypted) = match text.trim_end_matches('/').split_once("://") {
         None => (text, default),
@@ -189,12 +196,14 @@ fn unusable_secret(error: SecretError) -> BadFlag {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Config, String> {
-        let mut values = FlagValues::defaults(crate::FLAGS);
+        let mut values = FlagValues::default();
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        Config::from_flags(&values, HttpClient::new()).map_err(|bad| bad.to_string())
+        Config::from_flags(&Flags::from(&values), HttpClient::new()).map_err(|bad| bad.to_string())
     }
 
     #[test]

@@ -1,101 +1,59 @@
-//! Flags of `tepui gateway`, besides those about TLS and the gateway's own login at the masters.
+//! Flags of `tepui gateway`.
 
-use model::flags::FlagType::{Duration, Number, Path, Text};
-use model::flags::{Flag, option, switch};
-use model::shared_flags::{CLUSTER, IP, MASTER, credentials};
+use std::path::PathBuf;
+use std::time::Duration;
 
-use crate::ingress;
+use model::shared_flags as shared;
+use security::flags::ConnectionFlags;
+use security::tls::flags::ServerTlsFlags;
+use serving::audit::AuditFlags;
 
-/// Flags for operators.
-const OPERATORS: &[Flag] = &[
-    MASTER,
-    option(
-        "marathon",
-        Text,
-        "Marathon behind /marathon/ and /service/marathon/, as host:port or http(s)://host:port. [default: the framework of \
-         this name]",
-    ),
-    option(
-        "chronos",
-        Text,
-        "Chronos behind /service/chronos/, as host:port or http(s)://host:port. [default: the framework of this name]",
-    ),
-    option("dns", Text, "HTTP API of the name server behind /mesos_dns/, such as 127.0.0.1:8123."),
-    option("ensemble", Text, "HTTP API of a ZooKeeper server behind /exhibitor/, as host:port."),
-    CLUSTER,
-    model::shared_flags::STATE_FILE,
-    IP,
-    Flag::new("http_port", Number, Some("8000"), "Port for operators; 0 takes any free port."),
-    option(
-        "hostname",
-        Text,
-        "Host name by which browsers reach this gateway if it listens on localhost, such as behind another proxy.",
-    ),
-    credentials("credentials"),
-    option(
-        "jwt_secret_key",
-        Path,
-        "Accept the cluster's tokens as logins: the file with their key, as the master has it.",
-    ),
-    option(
-        "token_key",
-        Path,
-        "File with the key of login tokens, made if it is missing. Gateways with the same file accept each other's tokens. \
-         Without it tokens end with this process.",
-    ),
-    Flag::new("token_lifetime", Duration, Some("5days"), "Time after which users must log in again."),
-    option(
-        "trusted_services",
-        Text,
-        "Paths of the apps whose pages at /service/NAME/ run without a sandbox, such as /infra,/tools/ci; / includes \
-         frameworks. Such a page can act with the rights of whoever opens it. [default: none]",
-    ),
-    option(
-        "trusted_proxies",
-        Text,
-        "Networks of the load balancers in front of this gateway, such as 10.0.0.0/24,10.0.1.7. Their X-Forwarded-* and \
-         Forwarded headers are accepted; those of other clients are removed. [default: none]",
-    ),
-    Flag::new(
-        "response_timeout",
-        Duration,
-        Some("60secs"),
-        "Timeout for an app to begin its response, up to 24days. An app's label TEPUI_RESPONSE_TIMEOUT replaces it.",
-    ),
-    option(
-        "audit_log",
-        Path,
-        "File with a line of JSON for each sign-in, failed sign-in and sign-out. Default: none is written.",
-    ),
-    serving::audit::SIZE_FLAG,
-    switch(
-        "insecure",
-        "Accept connections from other hosts without a login: anyone who can connect can run programs on the agents.",
-    ),
-];
+use crate::ingress::IngressFlags;
 
-/// Flags of `tepui gateway`.
-pub const FLAGS: &[Flag] = &joined::<{ OPERATORS.len() + ingress::FLAGS.len() }>(OPERATORS, ingress::FLAGS);
-
-const fn joined<const N: usize>(first: &[Flag], second: &[Flag]) -> [Flag; N] {
-    let (mut all, mut at) = ([first[0]; N], 0);
-    while at < N {
-        all[at] = if at < first.len() { first[at] } else { second[at - first.len()] };
-        at += 1;
-    }
-    all
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn each_flag_is_there_once() {
-        let names: BTreeSet<&str> = FLAGS.iter().map(|flag| flag.name).collect();
-        assert_eq!(names.len(), OPERATORS.len() + ingress::FLAGS.len());
-        assert!(names.contains("token_key") && names.contains("ingress_http_port"));
+model::flags! {
+    /// Flags of `tepui gateway`.
+    pub struct Flags {
+        master: shared::Master,
+        /// Marathon behind /marathon/ and /service/marathon/, as host:port or http(s)://host:port. [default: the
+        /// framework of this name]
+        marathon: Option<String>,
+        /// Chronos behind /service/chronos/, as host:port or http(s)://host:port. [default: the framework of this name]
+        chronos: Option<String>,
+        /// HTTP API of the name server behind /mesos_dns/, such as 127.0.0.1:8123.
+        dns: Option<String>,
+        /// HTTP API of a ZooKeeper server behind /exhibitor/, as host:port.
+        ensemble: Option<String>,
+        cluster: shared::Cluster,
+        state_file: shared::StateFile,
+        ip: shared::Ip,
+        /// Port for operators; 0 takes any free port.
+        http_port: u16 = "8000",
+        /// Host name by which browsers reach this gateway if it listens on localhost, such as behind another proxy.
+        hostname: Option<String>,
+        credentials: shared::Credentials,
+        /// Accept the cluster's tokens as logins: the file with their key, as the master has it.
+        jwt_secret_key: Option<PathBuf>,
+        /// File with the key of login tokens, made if it is missing. Gateways with the same file accept each other's
+        /// tokens. Without it tokens end with this process.
+        token_key: Option<PathBuf>,
+        /// Time after which users must log in again.
+        token_lifetime: Duration = "5days",
+        /// Paths of the apps whose pages at /service/NAME/ run without a sandbox, such as /infra,/tools/ci; / includes
+        /// frameworks. Such a page can act with the rights of whoever opens it. [default: none]
+        trusted_services: Option<String>,
+        /// Networks of the load balancers in front of this gateway, such as 10.0.0.0/24,10.0.1.7. Their X-Forwarded-*
+        /// and Forwarded headers are accepted; those of other clients are removed. [default: none]
+        trusted_proxies: Option<String>,
+        /// Timeout for an app to begin its response, up to 24days. An app's label TEPUI_RESPONSE_TIMEOUT replaces it.
+        response_timeout: Duration = "60secs",
+        /// File with a line of JSON for each sign-in, failed sign-in and sign-out. Default: none is written.
+        audit_log: Option<PathBuf>,
+        // Includes --audit_log, which gets the help above.
+        audit: AuditFlags,
+        /// Accept connections from other hosts without a login: anyone who can connect can run programs on the agents.
+        insecure: bool,
+        ingress: IngressFlags,
+        connection: ConnectionFlags,
+        tls: ServerTlsFlags,
     }
 }

@@ -23,5 +23,5 @@ mod service;
 mod test_servers;
 
 pub use config::Config;
-pub use flags::FLAGS;
+pub use flags::Flags;
 pub use service::{Gateway, GatewayError};

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ::chronos::logic::{Effect, Launch};
 use agent::logic::{ContainerExit, ExitStatus};
+use master::logic::TaskKey;
 use model::{ContainerId, TaskId};
 
 use super::mutations::Mutation;
@@ -36,7 +37,7 @@ impl Simulation {
             self.world.send_framework_call(instance, stream, &framework, session::scheduler_action(call));
             let launches = if let Effect::Accept { launches, .. } = effect { launches } else { Vec::new() };
             for launch in launches.into_iter().filter(|launch| !late.contains(&launch.task)) {
-                let key = (framework.clone(), launch.task.clone());
+                let key = TaskKey::new(&framework, launch.task.clone());
                 // Otherwise the offer was invalid, and the task was never launched.
                 if is_current
                     && self.world.masters.get(&instance).is_some_and(|m| m.state.tasks.contains(&key))

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use master::logic::{CallId, Event, OfferOut, SchedulerAction, SchedulerEvent, StreamId};
+use master::logic::{CallId, Event, OfferOut, SchedulerAction, SchedulerEvent, StreamId, Subscription};
 use model::{AgentId, FrameworkId, OfferId, TaskId, Timestamp};
 use scheduling::{Event as LogicEvent, capabilities, read_offer, read_status};
 use wire::v1;
@@ -55,12 +55,14 @@ impl World {
             ..framework_info(name, &[])
         };
         let event = Event::Subscribe {
-            constraints: None,
             stream: StreamId(connection.stream),
             stream_token: token(connection.stream).into(),
             caller: Default::default(),
-            info: Box::new(info),
-            suppressed_roles: Vec::new(),
+            subscription: Subscription {
+                constraints: None,
+                info: Box::new(info),
+                suppressed_roles: Vec::new(),
+            },
         };
         self.step_master(connection.instance, event);
     }
@@ -111,7 +113,7 @@ impl World {
             }
         }
         let row = self.masters.get(&instance).and_then(|master| master.state.frameworks.get(framework));
-        if let (SchedulerAction::UpdateFramework { info, .. }, Some(row)) = (&mut action, row) {
+        if let (SchedulerAction::UpdateFramework(Subscription { info, .. }), Some(row)) = (&mut action, row) {
             // The link to the master adds everything but the roles.
             let (id, roles) = (Some(framework.into()), std::mem::take(&mut info.roles));
             **info = v1::FrameworkInfo { id, roles, ..v1::FrameworkInfo::clone(&row.info) };
@@ -200,7 +202,11 @@ pub fn scheduler_action(call: Call) -> SchedulerAction {
         Type::Suppress => SchedulerAction::Suppress { roles: call.suppress.unwrap_or_default().roles },
         Type::UpdateFramework => {
             let info = Box::new(call.update_framework.unwrap_or_default().framework_info);
-            SchedulerAction::UpdateFramework { info, suppressed_roles: Vec::new(), constraints: None }
+            SchedulerAction::UpdateFramework(Subscription {
+                info,
+                suppressed_roles: Vec::new(),
+                constraints: None,
+            })
         }
         Type::Kill => {
             let kill = call.kill.unwrap_or_default();

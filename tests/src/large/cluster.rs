@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use agent::logic::{Event as AgentEvent, LinkId as AgentLink};
 use master::logic::{
     CallId, Effect, Event, LinkId, OperatorAction, RegistryState, SchedulerAction, State, StreamId,
+    Subscription,
 };
 use model::{AgentId, Resources, TaskState, Timestamp};
 
@@ -95,12 +96,10 @@ impl Cluster {
         info.id = framework.id.as_ref().map(Into::into);
         let suppressed_roles = if framework.is_full() { vec!["*".to_owned()] } else { Vec::new() };
         let event = Event::Subscribe {
-            constraints: None,
             stream,
             stream_token: framework.token().into(),
             caller: Default::default(),
-            info: Box::new(info),
-            suppressed_roles,
+            subscription: Subscription { constraints: None, info: Box::new(info), suppressed_roles },
         };
         self.step_master(event);
     }
@@ -334,10 +333,10 @@ impl Cluster {
         format!(
             "known {known:?}; {} agents, {} unreachable, {} gone, {} tasks, {} unreachable, {} offers",
             master.agents.len(),
-            master.unreachable.len(),
-            master.gone.len(),
+            master.agents.unreachable().len(),
+            master.agents.gone().len(),
             master.tasks.len(),
-            master.unreachable_tasks.len(),
+            master.tasks.unreachable().len(),
             master.offers.len()
         )
     }

@@ -178,7 +178,7 @@ fn some_agents_are_lost(test: &mut LargeTest) {
     }
     let (count, lost_tasks) = (lost.len(), lost.len() * TASKS_PER_AGENT);
     test.until("lost agents are unreachable", |cluster| {
-        cluster.master.as_ref().is_some_and(|master| master.unreachable.len() == count)
+        cluster.master.as_ref().is_some_and(|master| master.agents.unreachable().len() == count)
     });
     assert_eq!(test.cluster.count(TaskState::Running), tasks - lost_tasks, "{}", test.cluster.describe());
     test.audit();
@@ -186,7 +186,8 @@ fn some_agents_are_lost(test: &mut LargeTest) {
     back.iter().for_each(|index| test.cluster.end_partition(*index));
     test.until("half of them are back", |cluster| {
         let master = cluster.master.as_ref().expect("a master");
-        master.unreachable.len() == gone.len() && cluster.count(TaskState::Running) == master.tasks.len()
+        master.agents.unreachable().len() == gone.len()
+            && cluster.count(TaskState::Running) == master.tasks.len()
     });
     gone.iter().for_each(|index| test.cluster.mark_gone(ids[index].clone()));
     reconcile_lost_tasks(test);
@@ -238,7 +239,7 @@ fn everything_ends(test: &mut LargeTest) {
     let launched: u64 = test.cluster.fleet.members.iter().map(|member| member.launched).sum();
     assert_eq!(launched, tasks as u64, "each task is started once");
     let master = test.cluster.master.as_ref().expect("a master");
-    assert!(master.tasks.is_empty() && master.unreachable_tasks.is_empty());
+    assert!(master.tasks.is_empty() && master.tasks.unreachable().is_empty());
     test.audit();
     test.print_progress("audited");
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use ::marathon::logic::{ConfigId, Effect, InstanceId, ReservationId, SharedSpec};
 use agent::logic::{ContainerExit, ExitStatus, Program};
+use master::logic::TaskKey;
 use model::{AgentId, ContainerId, Timestamp};
 
 use super::apps::{Behaviour, behaviour};
@@ -86,7 +87,7 @@ impl Simulation {
         }
         for launch in launches {
             let first = launch.spec.tasks().next().flatten().map(|container| container.name.as_str());
-            let key = (framework.clone(), launch.id.task_id_of(first));
+            let key = TaskKey::new(framework, launch.id.task_id_of(first));
             // Otherwise the offer was invalid, and the task was never launched.
             if is_current && self.world.masters.get(instance).is_some_and(|m| m.state.tasks.contains(&key)) {
                 self.check_launch(&launch.id, &launch.instance);
@@ -218,7 +219,7 @@ impl Simulation {
             let agent = self.world.agents[index].state.as_ref().and_then(|state| state.agent_id());
             let Some(id) = agent.or(self.hosts[index].agent.as_ref()).cloned() else { continue };
             // A new master waits for the agents in its registry, and doesn't report their states until then.
-            if master.state.recovered.contains(&id) {
+            if master.state.agents.recovered().contains(&id) {
                 continue;
             }
             let lost = master.state.agents.get(&id).is_none_or(|row| row.link.is_none());

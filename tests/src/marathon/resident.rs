@@ -85,8 +85,8 @@ impl Simulation {
         let is_forgotten = |(id, one): &(&ReservationId, &Reservation)| {
             let agent = &one.agent.id.0;
             let is_known = master.agents.contains(agent)
-                || master.recovered.contains(agent)
-                || master.unreachable.contains(agent);
+                || master.agents.recovered().contains(agent)
+                || master.agents.unreachable().contains(agent);
             one.released.is_none() && !one.lost && !is_known && !present.contains(id)
         };
         let forgotten = self.store.reservations.iter().filter(is_forgotten);

@@ -57,10 +57,10 @@ impl Host {
 impl Cluster {
     /// The master uses exactly the quota and the weights that it has confirmed, and those are in the registry.
     pub(super) fn check_master(&self) -> Result<(), String> {
-        if self.master.roles.iter().ne(&self.confirmed) || self.registry.roles != self.confirmed {
+        if self.master.roles.stored.iter().ne(&self.confirmed) || self.registry.roles != self.confirmed {
             return Err(format!(
                 "the master has {:?}, the registry {:?}",
-                self.master.roles, self.registry.roles
+                self.master.roles.stored, self.registry.roles
             ));
         }
         Ok(())
@@ -112,7 +112,7 @@ impl Cluster {
                         return Err(format!("role {role} has {has} {name} with {offer:?}"));
                     }
                     let is_missing = |host: &Host| {
-                        host.id.as_ref().is_some_and(|id| self.master.recovered.contains(id))
+                        host.id.as_ref().is_some_and(|id| self.master.agents.recovered().contains(id))
                             && held(&host.used(), &role, &name) > 0.0
                     };
                     self.counts.offers_with_missing_tasks += u64::from(self.hosts.iter().any(is_missing));
@@ -145,7 +145,7 @@ impl Cluster {
         }
         let began = self.now;
         self.wait(Duration::from_secs(2))?;
-        let is_back = self.master.recovered.is_empty() && self.writes.is_empty();
+        let is_back = self.master.agents.recovered().is_empty() && self.writes.is_empty();
         for name in NAMES.into_iter().filter(|_| is_back) {
             let hosts = self.members().filter(|host| host.link.is_some());
             let free: f64 = hosts

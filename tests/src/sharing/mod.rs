@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use master::logic::{
     CallId, Effect, Event, LinkId, Offer, RegistryOperation, RegistryState, RoleTable, SchedulerAction,
-    SchedulerEvent, State, StreamId, WriteId,
+    SchedulerEvent, State, StreamId, Subscription, TaskKey, WriteId,
 };
 use model::random::SeededRng;
 use model::{AgentId, FrameworkId, OfferId, Resources, Role, TaskId, Timestamp};
@@ -294,7 +294,12 @@ impl Cluster {
         (scheduler.stream, scheduler.is_suppressed, scheduler.declined_until) = (Some(stream), false, START);
         let (caller, suppressed_roles, constraints) = Default::default();
         let (stream_token, info) = ("token".into(), Box::new(scheduler.info.clone()));
-        self.step(Event::Subscribe { stream, stream_token, caller, info, suppressed_roles, constraints })
+        self.step(Event::Subscribe {
+            stream,
+            stream_token,
+            caller,
+            subscription: Subscription { info, suppressed_roles, constraints },
+        })
     }
 
     fn disconnect_scheduler(&mut self, index: usize) -> Result<(), String> {
@@ -351,7 +356,7 @@ impl Cluster {
             index,
             SchedulerAction::Accept { offers, operations: vec![launch(vec![info])], refuse_seconds },
         )?;
-        let is_launched = self.master.tasks.contains(&(offer.framework, id.clone()));
+        let is_launched = self.master.tasks.contains(&TaskKey::new(&offer.framework, id.clone()));
         is_launched.then_some(()).ok_or(format!("task {id} was refused"))
     }
 }

@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
-use model::flags::{Flag, FlagType};
 use sdk::http::HttpRequest;
 use security::access::Who;
 use wire::query::encode;
@@ -11,15 +10,20 @@ use wire::query::encode;
 use super::{parsed, path_argument, path_of, send, who_argument};
 use crate::api;
 use crate::context::{CommandResult, failed};
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-const OBJECT: Flag = option(
-    "object",
-    FlagType::Text,
-    "For a list of the master's ACL file: the user, role or principal in question.",
-);
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, OBJECT, api::JSON], ..api::CONNECTED };
+model::flags! {
+    pub struct CheckFlags {
+        master: api::MasterFlag,
+        /// For a list of the master's ACL file: the user, role or principal in question.
+        object: Option<String>,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CheckFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let action = Arg::new("action").required(true).value_name("ACTION");
@@ -34,11 +38,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (who, path, as_json): (Who, _, _) =
-        (parsed(matches, "who")?, path_of(matches)?, flags.values.bool("json")?);
+    let own: CheckFlags = flags.typed();
+    let (who, path, as_json): (Who, _, _) = (parsed(matches, "who")?, path_of(matches)?, flags.json()?);
     let action = matches.get_one::<String>("action").map_or("", |text| text.trim());
     let [name, action, path] = [&who.to_string(), action, path.as_str()].map(encode);
-    let object = flags.values.non_empty("object").map(|object| format!("&object={}", encode(object)));
+    let object = own.object.non_empty().map(|object| format!("&object={}", encode(object)));
     let query = format!("name={name}&action={action}&path={path}{}", object.unwrap_or_default());
     let answer = send(flags, &HttpRequest::get(format!("/access/may?{query}")))?;
     let is_allowed = answer["allowed"] == true;

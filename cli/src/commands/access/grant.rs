@@ -3,19 +3,26 @@
 use std::collections::BTreeSet;
 
 use clap::{ArgMatches, Command};
-use model::flags::{Flag, FlagType};
 use security::access::{Change, Grant, Who};
 use serde_json::json;
 
-use super::{FORCE, apply, parsed, path_argument, path_of, post, role_argument, send, who_argument};
+use super::{ForceFlag, apply, parsed, path_argument, path_of, post, role_argument, send, who_argument};
 use crate::api;
 use crate::context::{CommandResult, usage};
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 
-const MEMBERS: Flag =
-    option("members", FlagType::Text, "For team:NAME, names to add to the team, with commas.");
-pub(super) const FLAGS: FlagSet =
-    FlagSet { flags: &[api::MASTER, MEMBERS, FORCE, api::JSON], ..api::CONNECTED };
+model::flags! {
+    pub struct GrantFlags {
+        master: api::MasterFlag,
+        /// For team:NAME, names to add to the team, with commas.
+        members: Option<String>,
+        force: ForceFlag,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<GrantFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -27,9 +34,10 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: GrantFlags = flags.typed();
     let grant =
         Grant { who: parsed(matches, "who")?, role: parsed(matches, "role")?, path: path_of(matches)? };
-    if let Some(members) = flags.values.non_empty("members") {
+    if let Some(members) = own.members.non_empty() {
         let Who::Team(name) = grant.who.clone() else {
             return Err(usage(format!("--members is for teams; write team:{}", grant.who)));
         };

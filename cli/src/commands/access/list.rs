@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
 use sdk::http::HttpRequest;
-use security::access::{Grants, Who};
+use security::access::{AccessRecord, Who};
 
 use super::{note_if_open, send};
 use crate::api;
@@ -12,14 +12,14 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("List the grants at the paths that you may view")
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let answer = send(flags, &HttpRequest::get("/access"))?;
     let grants = serde_json::from_value(answer.clone()).map_err(failed)?;
     let printed = if as_json { print::json(&answer) } else { table(&grants).print() };
@@ -28,7 +28,7 @@ pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     Ok(ExitCode::SUCCESS)
 }
 
-fn table(grants: &Grants) -> TextTable {
+fn table(grants: &AccessRecord) -> TextTable {
     let members = |who: &Who| match who {
         Who::Team(name) => grants.teams.get(name).map(|all| Vec::from_iter(all.iter().cloned()).join(" ")),
         Who::Everyone | Who::Name(_) => None,

@@ -13,7 +13,6 @@ use std::str::FromStr;
 use anyhow::{Context as _, bail};
 use clap::{Arg, ArgMatches, Command};
 use http::StatusCode;
-use model::flags::Flag;
 use sdk::http::HttpRequest;
 use security::access::{Change, Path};
 use serde_json::{Value, json};
@@ -22,11 +21,18 @@ use super::group::{self, Member, members};
 use super::task::with_cluster;
 use crate::api::{self, master_error};
 use crate::context::{CommandError, CommandResult, Invocation, failed, usage};
-use crate::flags::{Flags, switch};
+use crate::flags::Flags;
 use crate::print::{self, visible};
 
 const COMMANDS: &[Member] = members![list, grant, revoke, check, team, token];
-const FORCE: Flag = switch("force", "Make the change even if subscribed frameworks lose their rights.");
+
+model::flags! {
+    /// `--force` of the commands that change grants.
+    pub struct ForceFlag {
+        /// Make the change even if subscribed frameworks lose their rights.
+        force: bool,
+    }
+}
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "Grant roles to people, teams and tokens, and check permissions", COMMANDS)
@@ -94,7 +100,8 @@ fn post(path: &str, body: &Value) -> HttpRequest {
 
 /// Makes a change, and prints `done`.
 fn apply(flags: &Flags, change: &Change, done: &str) -> CommandResult {
-    let (force, as_json) = (flags.values.bool("force")?, flags.values.bool("json")?);
+    let own: ForceFlag = flags.typed();
+    let (force, as_json) = (own.force.get()?, flags.json()?);
     let grants = send(flags, &post(&format!("/access?force={force}"), &json!(change)))?;
     print::result(as_json, &grants, &visible(done)).map_err(failed)?;
     note_if_open(&grants);

@@ -3,12 +3,21 @@
 use clap::{ArgMatches, Command};
 use security::access::{Change, Who};
 
-use super::{FORCE, apply, parsed, path_argument, path_of, who_argument};
+use super::{ForceFlag, apply, parsed, path_argument, path_of, who_argument};
 use crate::api;
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, FORCE, api::JSON], ..api::CONNECTED };
+model::flags! {
+    pub struct RevokeFlags {
+        master: api::MasterFlag,
+        force: ForceFlag,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RevokeFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command

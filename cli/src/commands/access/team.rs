@@ -3,17 +3,25 @@
 use std::collections::BTreeSet;
 
 use clap::{Arg, ArgMatches, Command};
-use model::flags::Flag;
 use security::access::Change;
 
-use super::{FORCE, apply};
+use super::{ForceFlag, apply};
 use crate::api;
 use crate::context::CommandResult;
-use crate::flags::{FlagSet, Flags, switch};
+use crate::flags::{FlagSet, Flags};
 
-const REMOVE: Flag = switch("remove", "Remove the members instead of adding them.");
-pub(super) const FLAGS: FlagSet =
-    FlagSet { flags: &[api::MASTER, REMOVE, FORCE, api::JSON], ..api::CONNECTED };
+model::flags! {
+    pub struct TeamFlags {
+        master: api::MasterFlag,
+        /// Remove the members instead of adding them.
+        remove: bool,
+        force: ForceFlag,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<TeamFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -24,12 +32,13 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: TeamFlags = flags.typed();
     let name = matches.get_one::<String>("team").map_or("", |text| text.trim());
     let name = name.strip_prefix("team:").unwrap_or(name).to_owned();
     let members = matches.get_many::<String>("members").into_iter().flatten();
     let members: BTreeSet<String> = members.map(|member| member.trim().to_owned()).collect();
     let listed = Vec::from_iter(members.iter().map(String::as_str)).join(" ");
-    let (verb, add, remove) = match flags.values.bool("remove")? {
+    let (verb, add, remove) = match own.remove.get()? {
         true => ("removed", BTreeSet::new(), members),
         false => ("added", members, BTreeSet::new()),
     };

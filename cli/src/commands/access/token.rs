@@ -1,21 +1,31 @@
 //! `tepui access token`: makes a token for a program, with a role at a path.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{Arg, ArgMatches, Command};
-use model::flags::{Flag, FlagType};
 use security::access::{Role, Who};
 use serde_json::json;
 
 use super::{parsed, path_argument, path_of, post, role_argument, send};
 use crate::api;
 use crate::context::{CommandResult, failed};
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 use crate::print;
 
-const VALID: Flag = option("valid", FlagType::Duration, "How long the token is valid. Default: 90days.");
-const DEFAULT_VALID_SECS: u64 = 90 * 24 * 3600;
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, VALID, api::JSON], ..api::CONNECTED };
+const DEFAULT_VALID: Duration = Duration::from_secs(90 * 24 * 3600);
+
+model::flags! {
+    pub struct TokenFlags {
+        master: api::MasterFlag,
+        /// How long the token is valid. Default: 90days.
+        valid: Option<Duration>,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<TokenFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let name =
@@ -31,9 +41,9 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: TokenFlags = flags.typed();
     let (name, role): (Who, Role) = (parsed(matches, "who")?, parsed(matches, "role")?);
-    let (valid, as_json) =
-        (flags.values.duration_or("valid", DEFAULT_VALID_SECS)?, flags.values.bool("json")?);
+    let (valid, as_json) = (own.valid.get()?.unwrap_or(DEFAULT_VALID), flags.json()?);
     let request =
         json!({ "name": name, "role": role, "path": path_of(matches)?, "valid_seconds": valid.as_secs() });
     let answer = send(flags, &post("/access/tokens", &request))?;

@@ -2,39 +2,39 @@
 //! the drain out, so it goes on without the command.
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{ArgMatches, Command};
-use model::flags::FlagType;
 use serde_json::json;
 
 use super::progress::Progress;
 use super::{agent_argument, agent_of, call, check, find, print_state};
 use crate::api;
-use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::app::client::{Marathon, MarathonFlag};
 use crate::commands::task::with_cluster;
 use crate::context::{CommandResult, usage};
-use crate::flags::{FlagSet, Flags, option, switch};
+use crate::flags::{FlagSet, Flags};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        MARATHON,
-        switch(
-            "wait",
-            "Wait until the agent is drained, and show the progress. Exits with 1 if instances can never move.",
-        ),
-        option(
-            "timeout",
-            FlagType::Duration,
-            "Stop waiting after this time, with exit code 1. The drain goes on.",
-        ),
-        switch("force", "Kill all tasks at once, also instances of apps that have not moved or can't."),
-        option("max_grace_period", FlagType::Duration, "Longest time between SIGTERM and SIGKILL of a task."),
-        switch("mark_gone", "Remove the agent from the cluster for good when it is drained."),
-        api::JSON,
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct DrainFlags {
+        master: api::MasterFlag,
+        marathon: MarathonFlag,
+        /// Wait until the agent is drained, and show the progress. Exits with 1 if instances can never move.
+        wait: bool,
+        /// Stop waiting after this time, with exit code 1. The drain goes on.
+        timeout: Option<Duration>,
+        /// Kill all tasks at once, also instances of apps that have not moved or can't.
+        force: bool,
+        /// Longest time between SIGTERM and SIGKILL of a task.
+        max_grace_period: Option<Duration>,
+        /// Remove the agent from the cluster for good when it is drained.
+        mark_gone: bool,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<DrainFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -45,15 +45,15 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (name, values) = (agent_of(matches)?, &flags.values);
-    let (waits, is_forced, marks_gone) =
-        (values.bool("wait")?, values.bool("force")?, values.bool("mark_gone")?);
-    let (timeout, as_json) = (values.duration("timeout")?, values.bool("json")?);
+    let own: DrainFlags = flags.typed();
+    let name = agent_of(matches)?;
+    let (waits, is_forced, marks_gone) = (own.wait.get()?, own.force.get()?, own.mark_gone.get()?);
+    let (timeout, as_json) = (own.timeout.get()?, flags.json()?);
     if timeout.is_some() && !waits {
         return Err(usage("--timeout needs --wait"));
     }
     let mut fields = json!({"mark_gone": marks_gone});
-    if let Some(grace) = values.duration("max_grace_period")? {
+    if let Some(grace) = own.max_grace_period.get()? {
         fields["max_grace_period"] = json!({"seconds": grace.as_secs(), "nanos": grace.subsec_nanos()});
     }
     let (masters, marathon) = (api::master(flags)?, Marathon::from_flags(flags)?);

@@ -24,7 +24,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (name, as_json) = (agent_of(matches)?, flags.values.bool("json")?);
+    let (name, as_json) = (agent_of(matches)?, flags.json()?);
     with_cluster(flags, async |cluster| {
         let agent = find(&cluster, name).await?;
         if agent.maintenance.as_deref() == Some("draining") {

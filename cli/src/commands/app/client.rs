@@ -3,7 +3,6 @@
 use anyhow::{anyhow, bail};
 use http::{Method, StatusCode};
 use marathon::logic::PathId;
-use model::flags::{Flag, FlagType};
 use model::overview::VolumeRow;
 use sdk::explanation::Explanation;
 use sdk::http::HttpResponse;
@@ -15,13 +14,20 @@ use crate::context::CommandError;
 use crate::flags::Flags;
 use crate::print::visible;
 
-/// `--marathon` of all app commands.
-pub const MARATHON: Flag = Flag::new(
-    "marathon",
-    FlagType::Text,
-    Some("127.0.0.1:8080"),
-    "Marathon as host:port, several separated by commas, or its --zk: zk://host1:2181,…/path.",
-);
+model::flags! {
+    /// The address of Marathon.
+    pub struct MarathonFlag {
+        /// Marathon as host:port, several separated by commas, or its --zk: zk://host1:2181,…/path.
+        marathon: String = "127.0.0.1:8080",
+    }
+
+    /// Flags of the commands that ask Marathon, and have no flags of their own.
+    pub struct MarathonClientFlags {
+        marathon: MarathonFlag,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
 
 /// Header of Marathon's answers to changes, with the id of the deployment.
 const DEPLOYMENT: &str = "marathon-deployment-id";
@@ -32,7 +38,7 @@ pub struct Marathon(pub SchedulerClient);
 impl Marathon {
     /// Reads `--marathon`, and the flags of TLS and login.
     pub fn from_flags(flags: &Flags) -> Result<Marathon, CommandError> {
-        SchedulerClient::from_flags(flags, "Marathon", "127.0.0.1:8080").map(Marathon)
+        SchedulerClient::from_flags(flags, "Marathon", &flags.typed::<MarathonFlag>().marathon).map(Marathon)
     }
 
     /// Fetches JSON. A missing resource is an error.

@@ -4,24 +4,30 @@ use clap::{ArgMatches, Command};
 use http::Method;
 use marathon::api::schema::{APP, GROUP, POD};
 use marathon::logic::PathId;
-use model::flags::FlagType;
 use serde_json::{Map, Value, json};
 
-use super::client::{MARATHON, Marathon};
-use super::definition::{self, Changes, DEFINITION};
-use super::deployment::{CHANGE, Change, ChangeOptions};
+use super::client::{Marathon, MarathonFlag};
+use super::definition::{self, Changes, DefinitionFlags};
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::pods::defines_pod;
 use super::ports::ImpliedNetwork;
-use crate::api::{CONNECT_FLAGS, escape, text};
+use crate::api::{self, escape, text};
 use crate::commands::scheduler::definition::{file_argument, read_file, refuse_unknown};
 use crate::context::{CommandError, CommandResult, run_async, usage};
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[MARATHON, option("id", FlagType::Text, "Id of the app, such as web or /shop/web.")],
-    shared: &[DEFINITION, CHANGE, CONNECT_FLAGS[0], CONNECT_FLAGS[1]],
-    ignored: &[],
-};
+model::flags! {
+    pub struct CreateFlags {
+        marathon: MarathonFlag,
+        /// Id of the app, such as web or /shop/web.
+        id: Option<String>,
+        definition: DefinitionFlags,
+        change: ChangeFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
 /// CPUs of an app that is defined by flags only. Marathon's default of 1 is much for a small machine.
 const CPUS: f64 = 0.1;
 
@@ -77,8 +83,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 fn read(flags: &Flags, matches: &ArgMatches) -> Result<New, CommandError> {
+    let own: CreateFlags = flags.typed();
     let changes = Changes::read(flags, matches)?;
-    let id = flags.values.text("id");
+    let id = own.id.text();
     let Some(given) = read_file(matches)? else {
         if !changes.has_program() {
             return Err(usage(

@@ -2,7 +2,7 @@
 
 use clap::{ArgMatches, Command};
 use marathon::logic::Count;
-use model::flags::{BadFlag, Flag, FlagType, invalid_flag};
+use model::flags::{BadFlag, invalid_flag};
 use model::secrets::SecretUse;
 use model::text::shell_word;
 use serde_json::{Map, Value, json};
@@ -10,39 +10,35 @@ use serde_json::{Map, Value, json};
 use super::expose::{self, HostNames};
 use super::ports::{self, ImpliedNetwork, Ports};
 use super::volumes::{self, Volume};
-use crate::commands::run::options::{ARGUMENTS, COMMAND, IMAGE};
+use crate::commands::run::options::{ArgumentsFlag, CommandFlag, ImageFlag};
 use crate::commands::scheduler::definition::{amount, program_arguments, variables};
 use crate::commands::secret::uses;
 use crate::context::{CommandError, usage};
-use crate::flags::{Flags, all_values, option, repeatable, switch};
+use crate::flags::{Flags, all_values, repeatable};
 
-/// Flags for the fields that most apps need.
-pub const DEFINITION: &[Flag] = &[
-    IMAGE,
-    COMMAND,
-    ARGUMENTS,
-    option("instances", FlagType::Text, "How many instances are to run; 'all' means one on each agent."),
-    option("cpus", FlagType::Text, "CPUs to request for each instance."),
-    option("mem", FlagType::Text, "Memory to request for each instance in MB, or as 512M or 2G.")
-        .aliases(&["memory"]),
-    option(
-        "ports",
-        FlagType::Text,
-        "Comma-separated ports of the host that each instance needs, such as 8080; 0 means any. The command finds them in \
-         $PORT0, $PORT1 and so on. HOST:CONTAINER maps a port of the host to one of a container with a network of its own.",
-    ),
-    option(
-        "network",
-        FlagType::Text,
-        "Names of the networks that each instance joins, separated by commas; `tepui network list` shows them. Also host, \
-         or bridge for a network of its own.",
-    )
-    .aliases(&["networks"]),
-    switch(
-        "auto_rollback",
-        "Let Marathon roll back this and each later change of the app by itself, once three launches have failed.",
-    ),
-];
+model::flags! {
+    /// Flags that set fields of an app.
+    pub struct DefinitionFlags {
+        image: ImageFlag,
+        command: CommandFlag,
+        arguments: ArgumentsFlag,
+        /// How many instances are to run; 'all' means one on each agent.
+        instances: Option<String>,
+        /// CPUs to request for each instance.
+        cpus: Option<String>,
+        /// Memory to request for each instance in MB, or as 512M or 2G.
+        mem | memory: Option<String>,
+        /// Comma-separated ports of the host that each instance needs, such as 8080; 0 means any. The command finds
+        /// them in $PORT0, $PORT1 and so on. HOST:CONTAINER maps a port of the host to one of a container with a
+        /// network of its own.
+        ports: Option<String>,
+        /// Names of the networks that each instance joins, separated by commas; `tepui network list` shows them. Also
+        /// host, or bridge for a network of its own.
+        network | networks: Option<String>,
+        /// Let Marathon roll back this and each later change of the app by itself, once three launches have failed.
+        auto_rollback: bool,
+    }
+}
 
 /// Label that `--auto_rollback` sets: Marathon rolls a change back after more failed launches than this.
 const FAILURES_LABEL: (&str, &str) = ("TEPUI_DEPLOYMENT_FAILURES", "2");
@@ -82,20 +78,20 @@ pub struct Changes {
 
 impl Changes {
     pub fn read(flags: &Flags, matches: &ArgMatches) -> Result<Changes, CommandError> {
-        let values = &flags.values;
-        let (networks, ports) = (values.non_empty("network").map(ports::networks), values.text("ports"));
+        let own: DefinitionFlags = flags.typed();
+        let (networks, ports) = (own.network.non_empty().map(ports::networks), own.ports.text());
         let ports = ports.map(Ports::parse).transpose()?;
         if networks.as_ref().is_some_and(ports::are_own) && matches!(ports, Some(Ports::Host(_))) {
             return Err(usage("--ports: with --network=NAME give pairs such as 8080:80 or 0:80"));
         }
         Ok(Changes {
-            image: values.text("image").map(|image| image.trim().to_owned()),
-            program: program(values.text("command"), all_values(matches, "argv"), values.bool("arguments")?)?,
+            image: own.image.text().map(|image| image.trim().to_owned()),
+            program: program(own.command.text(), all_values(matches, "argv"), own.arguments.get()?)?,
             env: variables(matches)?,
             secrets: uses::read(matches)?,
-            instances: values.text("instances").map(|text| count("instances", text)).transpose()?,
-            cpus: amount(flags, "cpus")?,
-            mem: amount(flags, "mem")?,
+            instances: own.instances.text().map(|text| count("instances", text)).transpose()?,
+            cpus: amount(&own.cpus)?,
+            mem: amount(&own.mem)?,
             networks,
             ports,
             host_names: HostNames::read(&all_values(matches, "expose"))?,
@@ -103,7 +99,7 @@ impl Changes {
                 .iter()
                 .map(|text| Volume::parse(text))
                 .collect::<Result<_, _>>()?,
-            auto_rollback: values.bool("auto_rollback")?,
+            auto_rollback: own.auto_rollback.get()?,
         })
     }
 
@@ -118,7 +114,7 @@ impl Changes {
     }
 
     /// Writes the fields into a definition. If a flag sets only a part of a field that the definition lacks, the rest
-    /// of the field comes from `current`, the app as it is. Fails if the app lacks the port that visitors are to reach.
+    /// of the field comes from `current`, the app as it is. Fails if the app lacks the port to expose.
     pub fn apply(
         &self,
         definition: &mut Map<String, Value>,

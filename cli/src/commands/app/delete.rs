@@ -4,30 +4,38 @@ use clap::{ArgMatches, Command};
 use http::Method;
 use serde_json::json;
 
-use super::client::{MARATHON, Marathon, path};
-use super::deployment::{CHANGE, Change, ChangeOptions};
-use super::update::DRY_RUN;
+use super::client::{Marathon, MarathonFlag, path};
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::update::DryRunFlag;
 use super::{app_argument, app_of};
-use crate::api::{CONNECT_FLAGS, escape};
+use crate::api::{self, escape};
 use crate::context::{CommandResult, run_async};
-use crate::flags::{FlagSet, Flags, switch};
+use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[MARATHON, switch("group", "APP is a group: delete it with all apps in it."), DRY_RUN],
-    shared: &[CHANGE, CONNECT_FLAGS[0], CONNECT_FLAGS[1]],
-    ignored: &[],
-};
+model::flags! {
+    pub struct DeleteFlags {
+        marathon: MarathonFlag,
+        /// APP is a group: delete it with all apps in it.
+        group: bool,
+        dry_run: DryRunFlag,
+        change: ChangeFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<DeleteFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Delete an app, end its instances and destroy their persistent volumes").arg(app_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: DeleteFlags = flags.typed();
     let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
     let options = ChangeOptions::read(flags)?;
-    let is_group = flags.values.bool("group")?;
-    let is_dry_run = flags.values.bool("dry_run")?;
+    let is_group = own.group.get()?;
+    let is_dry_run = own.dry_run.get()?;
     let to = if is_group { format!("/v2/groups{}", escape(id.as_str())) } else { path(&id) };
     run_async(async {
         let volumes = if is_group { marathon.volumes_below(&id).await } else { marathon.volumes(&id).await };

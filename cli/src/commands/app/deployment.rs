@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::bail;
 use marathon::logic::PathId;
-use model::flags::{Flag, FlagType};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -15,25 +14,23 @@ use super::stuck::StuckApps;
 use super::{expose, offers, status};
 use crate::api::{list, text};
 use crate::context::CommandError;
-use crate::flags::{Flags, option, switch};
+use crate::flags::Flags;
 use crate::print::{self, visible};
 
-/// Flags of every command that changes apps.
-pub const CHANGE: &[Flag] = &[
-    Flag::new(
-        "wait",
-        FlagType::Bool,
-        Some("true"),
-        "Wait until the change is carried out, and show its progress. --no-wait returns at once.",
-    ),
-    option(
-        "timeout",
-        FlagType::Duration,
-        "Stop waiting after this time, with exit code 1. The change goes on.",
-    ),
-    switch("force", "Replace a change of the app that is under way, instead of being refused."),
-    switch("json", "Print the apps as they are afterwards as JSON; with --no-wait, the deployment."),
-];
+model::flags! {
+    /// Flags of the commands that start a deployment.
+    pub struct ChangeFlags {
+        /// Wait until the change is carried out, and show its progress. --no-wait returns at once.
+        wait: bool = "true",
+        /// Stop waiting after this time, with exit code 1. The change goes on.
+        timeout: Option<Duration>,
+        /// Replace a change of the app that is under way, instead of being refused.
+        force: bool,
+        /// Print the apps as they are afterwards as JSON; with --no-wait, the deployment.
+        json: bool,
+    }
+}
+
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Wait before the result is read for apps without health checks, whose instances count as soon as they run. A broken
 /// program usually fails within this time.
@@ -57,9 +54,13 @@ pub struct ChangeOptions {
 impl ChangeOptions {
     /// Reads the flags of [`CHANGE`].
     pub fn read(flags: &Flags) -> Result<ChangeOptions, CommandError> {
-        let values = &flags.values;
-        let [wait, force, json] = ["wait", "force", "json"].map(|name| values.bool(name));
-        Ok(ChangeOptions { wait: wait?, timeout: values.duration("timeout")?, force: force?, json: json? })
+        let own: ChangeFlags = flags.typed();
+        Ok(ChangeOptions {
+            wait: own.wait.get()?,
+            timeout: own.timeout.get()?,
+            force: own.force.get()?,
+            json: own.json.get()?,
+        })
     }
 
     pub fn query(&self) -> &'static str {

@@ -5,14 +5,13 @@ use marathon::logic::PathId;
 use sdk::explanation::Explanation;
 use serde_json::{Value, json};
 
-use super::client::{MARATHON, Marathon};
+use super::client::{Marathon, MarathonClientFlags};
 use super::{app_argument, app_of, offers, status};
-use crate::api;
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[MARATHON, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -23,7 +22,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     run_async(async {
         let app = marathon.app(&id).await?;
         // Marathons other than tepui's ignore `id` and return all apps.

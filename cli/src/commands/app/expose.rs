@@ -10,7 +10,7 @@ use super::definition::object;
 use super::ports::Ports;
 use crate::api::{escape, list, text};
 
-pub const HELP: &str = "Host name under which visitors reach the app through the gateway: HOST[/PATH][:INDEX], such \
+pub const HELP: &str = "Host name under which clients reach the app through the gateway: HOST[/PATH][:INDEX], such \
                         as shop.example or shop.example/cart. INDEX is that of the app's port, 0 unless given. \
                         Repeatable; an empty value removes those that there are.";
 

@@ -3,14 +3,14 @@
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::client::{MARATHON, Marathon};
+use super::client::{Marathon, MarathonClientFlags};
 use super::status;
-use crate::api::{self, list, text};
+use crate::api::{list, text};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[MARATHON, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 /// Longer commands are truncated.
 const MAX_COMMAND: usize = 60;
 
@@ -20,7 +20,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let marathon = Marathon::from_flags(flags)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     run_async(async {
         let answer = marathon.get("/v2/apps").await?;
         if as_json {

@@ -10,20 +10,25 @@ use serde_json::Value;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::client::{MARATHON, Marathon};
+use super::client::{Marathon, MarathonFlag};
 use super::{app_argument, app_of, pods, status};
 use crate::api::{self, list, text};
 use crate::commands::logs::{self, LogOptions, label, report};
-use crate::commands::scheduler::logs::{MASTER, TaskLocation, TaskLogs, named_master};
+use crate::commands::scheduler::logs::{MasterFlag, TaskLocation, TaskLogs, named_master};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[MARATHON, MASTER],
-    shared: &[logs::FLAGS, api::CONNECT_FLAGS[0], api::CONNECT_FLAGS[1]],
-    ignored: &[],
-};
+model::flags! {
+    pub struct LogsFlags {
+        marathon: MarathonFlag,
+        master: MasterFlag,
+        logs: logs::LogFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
 /// Interval for finding new instances.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Limit of failed requests in a row.

@@ -3,15 +3,22 @@
 use clap::{ArgMatches, Command};
 use http::Method;
 
-use super::client::{MARATHON, Marathon, path};
-use super::deployment::{CHANGE, Change, ChangeOptions};
+use super::client::{Marathon, MarathonFlag, path};
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::{app_argument, app_of};
-use crate::api::CONNECT_FLAGS;
+use crate::api;
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 
-pub(super) const FLAGS: FlagSet =
-    FlagSet { flags: &[MARATHON], shared: &[CHANGE, CONNECT_FLAGS[0], CONNECT_FLAGS[1]], ignored: &[] };
+model::flags! {
+    pub struct RestartFlags {
+        marathon: MarathonFlag,
+        change: ChangeFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RestartFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Replace all instances of an app, as its upgradeStrategy says").arg(app_argument())

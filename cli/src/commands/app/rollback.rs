@@ -1,28 +1,32 @@
 //! `tepui app rollback`: returns an app to an earlier definition.
 
 use clap::{ArgMatches, Command};
-use model::flags::{Flag, FlagType};
 
-use super::client::MARATHON;
+use super::client::MarathonFlag;
 use super::definition::Changes;
-use super::deployment::CHANGE;
-use super::update::{DRY_RUN, Update, execute};
+use super::deployment::ChangeFlags;
+use super::update::{DryRunFlag, Update, execute};
 use super::{app_argument, app_of};
-use crate::api::CONNECT_FLAGS;
+use crate::api;
 use crate::context::CommandResult;
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 
-pub(super) const TO_VERSION: Flag = option(
-    "to_version",
-    FlagType::Text,
-    "Return to this version, one of those that `tepui app show` lists. The number of instances stays.",
-);
+model::shared_flags! {
+    /// Return to this version, one of those that `tepui app show` lists. The number of instances stays.
+    pub ToVersionFlag: Option<String>,
+}
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[MARATHON, TO_VERSION, DRY_RUN],
-    shared: &[CHANGE, CONNECT_FLAGS[0], CONNECT_FLAGS[1]],
-    ignored: &[],
-};
+model::flags! {
+    pub struct RollbackFlags {
+        marathon: MarathonFlag,
+        to_version: ToVersionFlag,
+        dry_run: DryRunFlag,
+        change: ChangeFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RollbackFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -32,7 +36,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let update = match flags.values.text("to_version").map(str::trim) {
+    let own: RollbackFlags = flags.typed();
+    let update = match own.to_version.text().map(str::trim) {
         Some(version) => Update::ToVersion { version: version.to_owned(), changes: Changes::default() },
         None => Update::Rollback,
     };

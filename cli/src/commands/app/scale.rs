@@ -4,15 +4,22 @@ use clap::{Arg, ArgMatches, Command};
 use http::Method;
 use serde_json::json;
 
-use super::client::{MARATHON, Marathon, path};
-use super::deployment::{CHANGE, Change, ChangeOptions};
+use super::client::{Marathon, MarathonFlag, path};
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
 use super::{app_argument, app_of, definition};
-use crate::api::CONNECT_FLAGS;
+use crate::api;
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 
-pub(super) const FLAGS: FlagSet =
-    FlagSet { flags: &[MARATHON], shared: &[CHANGE, CONNECT_FLAGS[0], CONNECT_FLAGS[1]], ignored: &[] };
+model::flags! {
+    pub struct ScaleFlags {
+        marathon: MarathonFlag,
+        change: ChangeFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ScaleFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let count = Arg::new("count").required(true).value_name("N");

@@ -3,14 +3,14 @@
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::client::{MARATHON, Marathon, path};
+use super::client::{Marathon, MarathonClientFlags, path};
 use super::{app_argument, app_of, expose, status, volumes};
-use crate::api::{self, list, text};
+use crate::api::{list, text};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[MARATHON, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 const MAX_VERSIONS: usize = 6;
 
 pub(super) fn describe(command: Command) -> Command {
@@ -23,7 +23,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     run_async(async {
         let app = marathon.app(&id).await?;
         if as_json {

@@ -5,39 +5,40 @@ use clap::{ArgMatches, Command};
 use http::Method;
 use marathon::api::schema::{APP, POD};
 use marathon::logic::PathId;
-use model::flags::Flag;
 use serde_json::{Map, Value, json};
 
-use super::client::{MARATHON, Marathon, path};
-use super::definition::{self, Changes, DEFINITION};
-use super::deployment::{CHANGE, Change, ChangeOptions};
-use super::rollback::TO_VERSION;
+use super::client::{Marathon, MarathonFlag, path};
+use super::definition::{self, Changes, DefinitionFlags};
+use super::deployment::{Change, ChangeFlags, ChangeOptions};
+use super::rollback::ToVersionFlag;
 use super::{app_argument, app_of, pods, status};
-use crate::api::{CONNECT_FLAGS, list, text};
+use crate::api::{self, list, text};
 use crate::commands::scheduler::definition::{file_argument, read_file, refuse_unknown};
 use crate::context::{CommandError, CommandResult, run_async, usage};
-use crate::flags::{FlagSet, Flags, switch};
+use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const DRY_RUN: Flag = switch("dry_run", "Print what would change, and change nothing.");
+model::shared_flags! {
+    /// Print what would change, and change nothing.
+    pub DryRunFlag: bool,
+}
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        MARATHON,
-        switch(
-            "replace",
-            "Give fields that FILE doesn't have their defaults, instead of keeping them as they are.",
-        ),
-        switch(
-            "rollback",
-            "Undo the change that is under way, or else return to the definition before the last change.",
-        ),
-        TO_VERSION,
-        DRY_RUN,
-    ],
-    shared: &[DEFINITION, CHANGE, CONNECT_FLAGS[0], CONNECT_FLAGS[1]],
-    ignored: &[],
-};
+model::flags! {
+    pub struct UpdateFlags {
+        marathon: MarathonFlag,
+        /// Give fields that FILE doesn't have their defaults, instead of keeping them as they are.
+        replace: bool,
+        /// Undo the change that is under way, or else return to the definition before the last change.
+        rollback: bool,
+        to_version: ToVersionFlag,
+        dry_run: DryRunFlag,
+        definition: DefinitionFlags,
+        change: ChangeFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<UpdateFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let file = "Fields to change, in Marathon's JSON, or the definition of a pod; `-` is standard input. Flags are put \
@@ -67,9 +68,10 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 
 /// Prints the changes of an update, and applies them unless this is a dry run.
 pub(super) fn execute(flags: &Flags, id: &PathId, update: Update) -> CommandResult {
+    let own: UpdateFlags = flags.typed();
     let marathon = Marathon::from_flags(flags)?;
     let options = ChangeOptions::read(flags)?;
-    let is_dry_run = flags.values.bool("dry_run")?;
+    let is_dry_run = own.dry_run.get()?;
     run_async(async {
         // PUT would create a missing app.
         let current = marathon.app(id).await?;
@@ -123,10 +125,11 @@ fn print_preview(preview: Option<Value>, options: ChangeOptions) -> anyhow::Resu
 }
 
 fn read(id: &PathId, flags: &Flags, matches: &ArgMatches) -> Result<Update, CommandError> {
+    let own: UpdateFlags = flags.typed();
     let changes = Changes::read(flags, matches)?;
     let given = read_file(matches)?;
-    let rollback = flags.values.bool("rollback")?;
-    let version = flags.values.text("to_version").map(str::trim);
+    let rollback = own.rollback.get()?;
+    let version = own.to_version.text().map(str::trim);
     match (given, version) {
         (None, None) if rollback && changes.is_empty() => Ok(Update::Rollback),
         _ if rollback => Err(usage("--rollback can't be combined with FILE and other changes")),
@@ -147,7 +150,7 @@ fn read(id: &PathId, flags: &Flags, matches: &ArgMatches) -> Result<Update, Comm
                 return Err(usage(format!("FILE defines the app {other}, not {id}")));
             }
             if !is_pod {
-                return Ok(Update::Fields { given, changes, replace: flags.values.bool("replace")? });
+                return Ok(Update::Fields { given, changes, replace: own.replace.get()? });
             }
             if !changes.is_empty() {
                 return Err(usage("FILE defines a pod, to which flags such as --image don't apply"));

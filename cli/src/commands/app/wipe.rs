@@ -5,14 +5,14 @@ use clap::{Arg, ArgMatches, Command};
 use http::Method;
 use serde_json::json;
 
-use super::client::{MARATHON, Marathon, path};
+use super::client::{Marathon, MarathonClientFlags, path};
 use super::{app_argument, app_of};
-use crate::api::{self, escape};
+use crate::api::escape;
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[MARATHON, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<MarathonClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let help = "Id of the instance, as `tepui app show` lists it with its volumes";
@@ -25,7 +25,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (marathon, id) = (Marathon::from_flags(flags)?, app_of(matches)?);
     let instance = matches.get_one::<String>("instance").map_or("", |text| text.trim());
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     run_async(async {
         marathon.app(&id).await?;
         let mut volumes = marathon.volumes(&id).await;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::{Arg, ArgMatches, Command};
 use serde_json::Value;
 
-use super::app::client::{MARATHON, Marathon};
-use super::job::client::{CHRONOS, Chronos};
+use super::app::client::{Marathon, MarathonFlag};
+use super::job::client::{Chronos, ChronosFlag};
 use crate::api::{self, list, text};
 use crate::context::{CommandResult, Invocation, block_on, failed, usage};
 use crate::flags::{FlagSet, Flags, all_values};
@@ -22,7 +22,17 @@ const SHELLS: [(&str, &str); 3] = [
     ("zsh", include_str!("tepui.zsh")),
     ("fish", include_str!("tepui.fish")),
 ];
-const TABLE: FlagSet = FlagSet { flags: &[api::MASTER, MARATHON, CHRONOS], ..api::CONNECTED };
+
+model::flags! {
+    pub struct CompletionFlags {
+        master: api::MasterFlag,
+        marathon: MarathonFlag,
+        chronos: ChronosFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<CompletionFlags>();
 /// Time limit for the cluster's answer, since the user waits at the prompt.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 

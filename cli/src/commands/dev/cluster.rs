@@ -16,7 +16,7 @@ use ensemble::{Ensemble, EnsembleError};
 use gateway::Gateway;
 use master::{Master, MasterError, RunningMaster};
 use model::Resources;
-use model::flags::{Flag, FlagValues};
+use model::flags::{FlagGroup as _, FlagValues, Setting};
 use runtime::HostAddresses;
 use scheduling::{SchedulerError, SchedulerProcess};
 use sdk::http::HttpClient;
@@ -26,6 +26,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 use web_console::Server;
 
+use super::DevFlags;
 use super::agents::{AgentPlan, PUBLIC_ATTRIBUTE, PUBLIC_ROLE, RANDOM_PORTS};
 use super::dcos_network;
 use super::edge::{Servers, start_dns, start_ensemble, start_gateway};
@@ -33,7 +34,6 @@ use super::ports::Port;
 use crate::commands::service::ShutdownSignal;
 use crate::console;
 use crate::context::{CommandError, failed};
-use crate::flags::Flags;
 use crate::print;
 
 /// Time limit for tasks and agents to end after Ctrl-C.
@@ -120,7 +120,7 @@ impl Addresses {
 impl Cluster {
     /// Starts all servers. `started` gets the configuration of each agent, even if a later one fails to start.
     pub async fn start(
-        flags: &Flags,
+        flags: &DevFlags,
         work: &Path,
         plans: &[AgentPlan],
         started: &mut Vec<agent::Config>,
@@ -133,21 +133,24 @@ impl Cluster {
         let has_public_agents = plans.iter().any(|plan| plan.is_public);
         let visitors = Arc::new(OnceLock::new());
         let host_addresses = add_addresses(plans);
-        let marathon = start_scheduler(flags, work, ("marathon_port", MARATHON_PORT), |port| {
-            let mut values = marathon_values(work, &leader, port, has_public_agents);
+        let marathon = start_scheduler(work, (&flags.marathon_port, MARATHON_PORT), |port| {
+            let mut own = marathon_flags(work, &leader, port, has_public_agents);
             if host_addresses.is_some() {
-                values.set("default_network_name", dcos_network::NAME);
+                own.default_network_name.set(dcos_network::NAME);
             }
-            let mut config = marathon::Config::from_flags(&values, HttpClient::new(), None)?;
+            let mut config = marathon::Config::from_flags(&own, HttpClient::new(), None)?;
             config.settings.random_ports = Some(RANDOM_PORTS);
             config.gateway = visitors.clone();
             Ok(marathon::start(console::with_console(config, marathon_address.subscribe())))
         })
         .await?;
         marathon_address.send_replace(console::own_address(marathon.address()));
-        let chronos = start_scheduler(flags, work, ("chronos_port", CHRONOS_PORT), |port| {
-            let values = scheduler_values(chronos::FLAGS, &work.join("chronos"), &leader, port);
-            Ok(chronos::start(chronos::Config::from_flags(&values, HttpClient::new(), None)?))
+        let chronos = start_scheduler(work, (&flags.chronos_port, CHRONOS_PORT), |port| {
+            let mut own = chronos::Flags::default();
+            own.master.set(&leader);
+            own.http_port.set(port);
+            own.work_dir.set(work.join("chronos").display());
+            Ok(chronos::start(chronos::Config::from_flags(&own, HttpClient::new(), None)?))
         })
         .await?;
         chronos_address.send_replace(console::own_address(chronos.address()));
@@ -295,12 +298,12 @@ async fn all_ended(agents: &mut Vec<agent::Running>, first_error: &mut Option<Ag
 
 /// Starts the master with the web console. The addresses of Marathon and Chronos arrive later through `schedulers`.
 async fn start_master(
-    flags: &Flags,
+    flags: &DevFlags,
     work: &Path,
     schedulers: [&watch::Sender<Option<Leader>>; 2],
 ) -> Result<RunningMaster, CommandError> {
-    let port = Port { flag: "port", file: "port", default: MASTER_PORT, is_fixed: false };
-    let candidates = port.candidates(flags, work)?;
+    let port = Port { flag: &flags.port, file: "port", default: MASTER_PORT, is_fixed: false };
+    let candidates = port.candidates(work)?;
     for candidate in &candidates {
         let mut config = master::Config::from_flags(&master_values(flags, work, *candidate))?;
         let alone = Arc::new(Standalone::new());
@@ -316,18 +319,17 @@ async fn start_master(
             }
         }
     }
-    Err(port.in_use(flags, Ipv4Addr::LOCALHOST.into(), candidates[candidates.len() - 1]))
+    Err(port.in_use(Ipv4Addr::LOCALHOST.into(), candidates[candidates.len() - 1]))
 }
 
-/// Starts a scheduler on the first free port. The pair has the name of its port flag and the default port.
+/// Starts a scheduler on the first free port. The pair has its port flag and the default port.
 async fn start_scheduler<S: Future<Output = Result<SchedulerProcess, SchedulerError>>>(
-    flags: &Flags,
     work: &Path,
-    (name, default): (&str, u16),
+    (flag, default): (&Setting<Option<u16>>, u16),
     start: impl Fn(u16) -> Result<S, CommandError>,
 ) -> Result<SchedulerProcess, CommandError> {
-    let port = Port { flag: name, file: name, default, is_fixed: false };
-    let candidates = port.candidates(flags, work)?;
+    let port = Port { flag, file: flag.name(), default, is_fixed: false };
+    let candidates = port.candidates(work)?;
     for candidate in &candidates {
         match start(*candidate)?.await {
             Err(SchedulerError::Server(ServerError::Listen { source, .. }))
@@ -339,7 +341,7 @@ async fn start_scheduler<S: Future<Output = Result<SchedulerProcess, SchedulerEr
             }
         }
     }
-    Err(port.in_use(flags, Ipv4Addr::LOCALHOST.into(), candidates[candidates.len() - 1]))
+    Err(port.in_use(Ipv4Addr::LOCALHOST.into(), candidates[candidates.len() - 1]))
 }
 
 /// Adds addresses to this host at which both the host and its containers reach the tasks of these agents. Without the
@@ -354,7 +356,7 @@ fn add_addresses(plans: &[AgentPlan]) -> Option<HostAddresses> {
 
 /// Starts an agent and adds its configuration to `configs`.
 async fn start_agent(
-    flags: &Flags,
+    flags: &DevFlags,
     work: &Path,
     (leader, dns): (&HostPort, SocketAddr),
     (plan, host, host_ip): (&AgentPlan, &Resources, Option<IpAddr>),
@@ -364,14 +366,16 @@ async fn start_agent(
     // An agent that was killed keeps its id, and can't reregister with another port.
     let is_fixed = work.join(&name).join("meta/slaves/latest").is_symlink();
     let file = format!("{name}_port");
-    let port = Port { flag: "agent_port", file: &file, default: AGENT_PORT, is_fixed };
-    let candidates = port.candidates(flags, work)?;
-    let default_runtime_dir = flags.values.path("runtime_dir").is_none();
+    let port = Port { flag: &flags.agent_port, file: &file, default: AGENT_PORT, is_fixed };
+    let candidates = port.candidates(work)?;
+    let default_runtime_dir = !flags.runtime_dir.is_given();
     for candidate in &candidates {
-        let mut values = agent_values(flags, work, *candidate, (plan, host));
-        values.set("dns", dns.to_string());
-        values.set("vxlan_port", plan.vxlan_port(leader.port).to_string());
-        let mut config = agent::Config::from_flags(&values)?;
+        let mut config = {
+            let mut own = agent_flags(flags, work, *candidate, (plan, host));
+            own.dns.set(dns);
+            own.vxlan_port.set(plan.vxlan_port(leader.port));
+            agent::Config::from_flags(&own.values())?
+        };
         config.master = Some(coordination::MasterLocator::At(leader.clone()));
         config.last_acknowledgements = ACKNOWLEDGEMENT_TIMEOUT;
         config.host_ip = host_ip;
@@ -392,88 +396,76 @@ async fn start_agent(
             }
         }
     }
-    Err(port.in_use(flags, IpAddr::V4(plan.ip()), candidates[candidates.len() - 1]))
+    Err(port.in_use(IpAddr::V4(plan.ip()), candidates[candidates.len() - 1]))
 }
 
-/// Copies the flags that have a value.
-fn copy_flags(from: &Flags, names: &[&str], to: &mut FlagValues) {
-    for name in names {
-        if let Some(text) = from.values.text(name) {
-            to.set(name, text);
-        }
-    }
-}
-
-fn master_values(flags: &Flags, work: &Path, port: u16) -> FlagValues {
-    let mut values = FlagValues::defaults(master::flags::FLAGS);
-    copy_flags(flags, &["cluster"], &mut values);
+fn master_values(flags: &DevFlags, work: &Path, port: u16) -> FlagValues {
+    let mut own = master::Flags::default();
+    own.cluster.set_from(&flags.cluster);
     // Clusters on one host must not have the same virtual addresses.
     let number = port.wrapping_sub(MASTER_PORT) / 2 % 256;
-    values.set("virtual_addresses", format!("11.{number}.0.0/16"));
-    values.set("port", port.to_string());
-    values.set("work_dir", work.join("master").to_string_lossy());
-    values
+    own.virtual_addresses.set(format!("11.{number}.0.0/16"));
+    own.port.set(port);
+    own.work_dir.set(work.join("master").to_string_lossy());
+    own.values()
 }
 
-fn scheduler_values(flags: &[Flag], work_dir: &Path, leader: &HostPort, port: u16) -> FlagValues {
-    let mut values = FlagValues::defaults(flags);
-    values.set("master", leader.to_string());
-    values.set("http_port", port.to_string());
-    values.set("work_dir", work_dir.to_string_lossy());
-    values
-}
-
-fn marathon_values(work: &Path, leader: &HostPort, port: u16, has_public_agents: bool) -> FlagValues {
-    let mut values = scheduler_values(marathon::FLAGS, &work.join("marathon"), leader, port);
+fn marathon_flags(work: &Path, leader: &HostPort, port: u16, has_public_agents: bool) -> marathon::Flags {
+    let mut own = marathon::Flags::default();
+    own.master.set(leader);
+    own.http_port.set(port);
+    own.work_dir.set(work.join("marathon").display());
     // Changes are made one after another here, mostly without a load balancer.
-    values.set("drain_delay", "1secs");
+    own.drain_delay.set("1secs");
     if has_public_agents {
         // DC/OS: apps run on normal agents unless they request the public role.
-        values.set("mesos_role", PUBLIC_ROLE);
-        values.set("default_accepted_resource_roles", "*");
+        own.mesos_role.set(PUBLIC_ROLE);
+        own.default_accepted_resource_roles.set("*");
     }
-    values
+    own
 }
 
-fn agent_values(flags: &Flags, work: &Path, port: u16, (plan, host): (&AgentPlan, &Resources)) -> FlagValues {
-    let mut values = FlagValues::defaults(agent::FLAGS);
-    let same = [
-        "attributes",
-        "isolation",
-        "isolation_strict",
-        "docker_registry",
-        "docker_config",
-        "insecure_registries",
-        "local_image_dirs",
-        "registry_ca_file",
-        "image_user",
-        "bounding_capabilities",
-        "allow_privileged",
-    ];
-    copy_flags(flags, &same, &mut values);
-    let given = |name: &str| flags.values.text(name);
-    values.set("resources", plan.resources(given("resources").unwrap_or_default(), host));
+fn agent_flags(
+    flags: &DevFlags,
+    work: &Path,
+    port: u16,
+    (plan, host): (&AgentPlan, &Resources),
+) -> agent::Flags {
+    let mut own = agent::Flags::default();
+    own.attributes.set_from(&flags.attributes);
+    own.isolation.set_from(&flags.isolation);
+    own.isolation_strict.set_from(&flags.isolation_strict);
+    own.docker_registry.set_from(&flags.docker_registry);
+    own.docker_config.set_from(&flags.docker_config);
+    own.insecure_registries.set_from(&flags.insecure_registries);
+    own.local_image_dirs.set_from(&flags.local_image_dirs);
+    own.registry_ca_file.set_from(&flags.registry_ca_file);
+    own.image_user.set_from(&flags.image_user);
+    own.bounding_capabilities.set_from(&flags.bounding_capabilities);
+    own.allow_privileged.set_from(&flags.allow_privileged);
+    own.resources.set(plan.resources(flags.resources.text().unwrap_or_default(), host));
     if plan.is_public {
-        values.set("default_role", PUBLIC_ROLE);
-        values.set("attributes", format!("{PUBLIC_ATTRIBUTE}\n{}", given("attributes").unwrap_or_default()));
+        own.default_role.set(PUBLIC_ROLE);
+        own.attributes.set(format!("{PUBLIC_ATTRIBUTE}\n{}", flags.attributes.text().unwrap_or_default()));
     }
     let suffix = plan.suffix();
-    let root = given("cgroups_root").map_or_else(|| format!("tepui-dev-{port}"), str::to_owned);
+    let root = flags.cgroups_root.text().map_or_else(|| format!("tepui-dev-{port}"), str::to_owned);
     // The directory contains sockets, whose paths are limited to 107 bytes; below --work_dir they could get too long.
-    let runtime_dir = given("runtime_dir").map_or_else(|| format!("/run/tepui/dev-{port}"), str::to_owned);
-    values.set("cgroups_root", format!("{}{suffix}", root.trim_end_matches('/')));
-    values.set("runtime_dir", format!("{}{suffix}", runtime_dir.trim_end_matches('/')));
-    values.set("ip", plan.ip().to_string());
-    values.set("port", port.to_string());
+    let runtime_dir =
+        flags.runtime_dir.text().map_or_else(|| format!("/run/tepui/dev-{port}"), str::to_owned);
+    own.cgroups_root.set(format!("{}{suffix}", root.trim_end_matches('/')));
+    own.runtime_dir.set(format!("{}{suffix}", runtime_dir.trim_end_matches('/')));
+    own.ip.set(plan.ip());
+    own.port.set(port);
     let work_dir = work.join(plan.name());
-    values.set("work_dir", work_dir.to_string_lossy());
+    own.work_dir.set(work_dir.to_string_lossy());
     // All agents share one image store, so that each image is pulled only once.
-    values.set("docker_store_dir", work.join("agent/images").to_string_lossy());
-    values.set("registration_backoff_factor", "100ms");
+    own.docker_store_dir.set(work.join("agent/images").to_string_lossy());
+    own.registration_backoff_factor.set("100ms");
     // Users who run tasks here already have access to the whole machine.
-    values.set("host_path_volume_dirs", "/");
-    values.set("fetcher_local_dirs", "/");
-    values
+    own.host_path_volume_dirs.set("/");
+    own.fetcher_local_dirs.set("/");
+    own
 }
 
 #[cfg(test)]
@@ -512,13 +504,13 @@ mod tests {
 
     #[test]
     fn each_agent_gets_flags_of_its_own() {
-        let mut flags = Flags::default();
-        flags.values.set("attributes", "rack:r1");
-        flags.values.set("cgroups_root", "mine");
+        let mut flags = DevFlags::default();
+        flags.attributes.set("rack:r1");
+        flags.cgroups_root.set("mine");
         let host = Resources::none();
         let configs: Vec<agent::Config> = AgentPlan::all(2, 1)
             .iter()
-            .map(|plan| agent_values(&flags, Path::new("/w"), 5051, (plan, &host)))
+            .map(|plan| agent_flags(&flags, Path::new("/w"), 5051, (plan, &host)).values())
             .map(|values| agent::Config::from_flags(&values).unwrap())
             .collect();
         let places: Vec<String> = configs

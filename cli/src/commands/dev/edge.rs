@@ -8,13 +8,12 @@ use coordination::HostPort;
 use dns::NameServer;
 use ensemble::Ensemble;
 use gateway::Gateway;
-use model::flags::FlagValues;
 use sdk::http::HttpClient;
 
+use super::DevFlags;
 use super::ports::{Port, StartError, start_on_pair};
 use crate::console;
 use crate::context::CommandError;
-use crate::flags::Flags;
 
 const DNS_PORT: u16 = 8053;
 const DNS_HTTP_PORT: u16 = 8123;
@@ -34,23 +33,23 @@ pub struct DnsAddresses {
 
 /// Starts the name server.
 pub fn start_dns(
-    flags: &Flags,
+    flags: &DevFlags,
     work: &Path,
     leader: &HostPort,
 ) -> Result<(NameServer, DnsAddresses), CommandError> {
-    let names = [("dns_port", DNS_PORT), ("dns_http_port", DNS_HTTP_PORT)];
-    start_on_pair(flags, work, names, |[own, http]| {
-        let mut values = FlagValues::default();
-        values.set("master", leader.to_string());
-        values.set("port", own.to_string());
-        values.set("http_port", http.to_string());
-        let server = NameServer::start(dns::Config::from_flags(&values, HttpClient::new())?);
+    let ports = [(&flags.dns_port, DNS_PORT), (&flags.dns_http_port, DNS_HTTP_PORT)];
+    start_on_pair(work, ports, |[port, http]| {
+        let mut own = dns::Flags::default();
+        own.master.set(leader);
+        own.port.set(port);
+        own.http_port.set(http);
+        let server = NameServer::start(dns::Config::from_flags(&own, HttpClient::new())?);
         let server = server.map_err(|error| {
             let index = usize::from(!matches!(error, dns::DnsError::Listen { .. }));
             StartError::new(error, index)
         })?;
         let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-        let queries = server.address().unwrap_or(local(own));
+        let queries = server.address().unwrap_or(local(port));
         Ok((server, DnsAddresses { queries, http: local(http) }))
     })
 }
@@ -69,33 +68,30 @@ pub struct Servers<'a> {
 }
 
 /// Starts the gateway with an ingress port.
-pub fn start_gateway(flags: &Flags, work: &Path, servers: &Servers<'_>) -> Result<Gateway, CommandError> {
-    let names = [("gateway_port", GATEWAY_PORT), ("ingress_port", INGRESS_PORT)];
-    start_on_pair(flags, work, names, |[own, ingress]| {
-        let mut values = FlagValues::defaults(gateway::FLAGS);
-        let mut set = |name: &str, value: &dyn ToString| values.set(name, value.to_string());
-        set("master", servers.master);
-        set("marathon", &servers.marathon);
-        set("chronos", &servers.chronos);
-        set("http_port", &own);
-        set("ingress_http_port", &ingress);
-        set("ingress_drain_timeout", &"2secs");
-        set("ingress_address", &Ipv4Addr::LOCALHOST);
+pub fn start_gateway(flags: &DevFlags, work: &Path, servers: &Servers<'_>) -> Result<Gateway, CommandError> {
+    let ports = [(&flags.gateway_port, GATEWAY_PORT), (&flags.ingress_port, INGRESS_PORT)];
+    start_on_pair(work, ports, |[port, ingress]| {
+        let mut own = gateway::Flags::default();
+        own.master.set(servers.master);
+        own.marathon.set(servers.marathon);
+        own.chronos.set(servers.chronos);
+        own.http_port.set(port);
+        own.ingress.ingress_http_port.set(ingress);
+        own.ingress.ingress_drain_timeout.set("2secs");
+        own.ingress.ingress_address.set(Ipv4Addr::LOCALHOST);
         // Port 0 means that any port was wanted, and the name server doesn't say which it has.
-        let others = [("dns", Some(servers.dns)), ("ensemble", servers.ensemble)];
-        for (name, address) in others {
+        let others = [(&mut own.dns, Some(servers.dns)), (&mut own.ensemble, servers.ensemble)];
+        for (flag, address) in others {
             if let Some(address) = address.filter(|address| address.port() > 0) {
-                set(name, &address);
+                flag.set(address);
             }
         }
-        if let Some(cluster) = flags.values.text("cluster") {
-            set("cluster", &cluster);
-        }
-        let mut config = gateway::Config::from_flags(&values, HttpClient::new())?;
+        own.cluster.set_from(&flags.cluster);
+        let mut config = gateway::Config::from_flags(&own, HttpClient::new())?;
         if let Some(host) = servers.host {
             config.serve_containers_at(host.into());
         }
-        let started = Gateway::start(console::with_gateway_console(config, &values)?);
+        let started = Gateway::start(console::with_gateway_console(config, &own)?);
         started.map_err(|error| {
             let index = usize::from(matches!(error, gateway::GatewayError::Ingress(_)));
             StartError::new(error, index)
@@ -105,23 +101,23 @@ pub fn start_gateway(flags: &Flags, work: &Path, servers: &Servers<'_>) -> Resul
 
 /// Starts an ensemble of one ZooKeeper server, if ZooKeeper is installed. The server needs some seconds, for which nothing
 /// waits. The cluster itself doesn't use it, so a failure is only a warning.
-pub fn start_ensemble(flags: &Flags, work: &Path) -> Result<Option<Ensemble>, CommandError> {
-    if !flags.values.bool("ensemble")? || !ensemble::is_installed() {
+pub fn start_ensemble(flags: &DevFlags, work: &Path) -> Result<Option<Ensemble>, CommandError> {
+    if !flags.ensemble.get()? || !ensemble::is_installed() {
         return Ok(None);
     }
     let port =
-        Port { flag: "ensemble_port", file: "ensemble_port", default: ZOOKEEPER_PORT, is_fixed: false };
-    let candidates = port.candidates(flags, work)?;
+        Port { flag: &flags.ensemble_port, file: "ensemble_port", default: ZOOKEEPER_PORT, is_fixed: false };
+    let candidates = port.candidates(work)?;
     // ZooKeeper can't choose one itself.
     let is_free = |port: &&u16| TcpListener::bind((Ipv4Addr::LOCALHOST, **port)).is_ok();
     let started = candidates.iter().find(is_free).context("its port is in use").and_then(|free| {
-        let mut values = FlagValues::defaults(ensemble::FLAGS);
-        values.set("client_port", free.to_string());
-        values.set("http_port", "0");
-        values.set("data_dir", work.join("ensemble").to_string_lossy());
-        values.set("heap_size", HEAP_SIZE);
-        values.set("zookeeper_log_level", "warn");
-        let started = Ensemble::start(ensemble::Config::from_flags(&values)?)?;
+        let mut own = ensemble::Flags::default();
+        own.client_port.set(free);
+        own.http_port.set("0");
+        own.data_dir.set(work.join("ensemble").to_string_lossy());
+        own.heap_size.set(HEAP_SIZE);
+        own.zookeeper_log_level.set("warn");
+        let started = Ensemble::start(ensemble::Config::from_flags(&own)?)?;
         port.save(work, *free);
         Ok(started)
     });

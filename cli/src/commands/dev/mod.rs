@@ -13,12 +13,12 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
-use model::flags::{Flag, FlagType, invalid_flag};
-use model::shared_flags::{CLUSTER, DOCKER_CONFIG, DOCKER_REGISTRY, INSECURE_REGISTRIES};
+use model::flags::{BadFlag, Json, Setting};
+use model::shared_flags as shared;
 
 use super::service::{ShutdownSignal, raise_open_files};
 use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
-use crate::flags::{FlagSet, Flags, option, switch};
+use crate::flags::FlagSet;
 use crate::logging::Level;
 use crate::print;
 use agents::AgentPlan;
@@ -27,112 +27,70 @@ use cluster::Cluster;
 /// Limit of agents of each kind.
 const MAX_AGENTS: u8 = 99;
 
-const FLAGS: &[Flag] = &[
-    Flag::new("work_dir", FlagType::Path, Some("./tepui-dev"), "Directory for all state."),
-    Flag::new("agents", FlagType::Number, Some("1"), "How many agents to start. They share this machine."),
-    Flag::new(
-        "public_agents",
-        FlagType::Number,
-        Some("0"),
-        "How many further agents to start whose resources are reserved for the role slave_public, as in DC/OS. Apps run \
-         there if their acceptedResourceRoles have it.",
-    ),
-    option(
-        "port",
-        FlagType::Number,
-        "Port of the master. Default: that of the last start, or 5050, or the next free one.",
-    ),
-    option(
-        "agent_port",
-        FlagType::Number,
-        "Port of the agents, each of which has an address of its own. Default: that of the last start, or 5051, or the \
-         next free one.",
-    ),
-    option(
-        "marathon_port",
-        FlagType::Number,
-        "Port of Marathon's API. Default: that of the last start, or 8080, or the next free one.",
-    ),
-    option(
-        "chronos_port",
-        FlagType::Number,
-        "Port of Chronos' API. Default: that of the last start, or 4400, or the next free one.",
-    ),
-    option(
-        "dns_port",
-        FlagType::Number,
-        "Port of the name server. Default: that of the last start, or 8053, or the next free one.",
-    ),
-    option(
-        "dns_http_port",
-        FlagType::Number,
-        "Port of its HTTP API. Default: that of the last start, or 8123, or the next free one.",
-    ),
-    option(
-        "gateway_port",
-        FlagType::Number,
-        "Port of the gateway. Default: that of the last start, or 8000, or the next free one.",
-    ),
-    option(
-        "ingress_port",
-        FlagType::Number,
-        "Ingress port of the gateway, which routes to apps by host name. Default: that of the last start, or 8081, or the \
-         next free one.",
-    )
-    .aliases(&["visitors_port"]),
-    Flag::new(
-        "ensemble",
-        FlagType::Bool,
-        Some("true"),
-        "Start a ZooKeeper server, too, if ZooKeeper is installed. The cluster itself doesn't need it.",
-    ),
-    option(
-        "ensemble_port",
-        FlagType::Number,
-        "Port of the ZooKeeper server. Default: that of the last start, or 2181, or the next free one.",
-    ),
-    option(
-        "runtime_dir",
-        FlagType::Path,
-        "Directory for the sockets and exit records of containers. Default: /run/tepui/dev-<agent_port>.",
-    ),
-    option(
-        "cgroups_root",
-        FlagType::Text,
-        "Cgroup that contains the cgroups of all containers. Default: tepui-dev-<agent_port>.",
-    ),
-    CLUSTER,
-    option(
-        "resources",
-        FlagType::Text,
-        "Resources that each agent offers, such as cpus:2;mem:1024. Missing ones are detected.",
-    ),
-    option(
-        "attributes",
-        FlagType::Text,
-        "Attributes that schedulers see in the agents' offers: name:value;...",
-    ),
-    option("isolation", FlagType::Text, "Isolators of containers, see `tepui agent --help`."),
-    option("isolation_strict", FlagType::Bool, "Exit if the host lacks anything in --isolation."),
-    DOCKER_REGISTRY,
-    DOCKER_CONFIG,
-    INSECURE_REGISTRIES,
-    option("local_image_dirs", FlagType::Text, "Directories with local images, see `tepui agent --help`."),
-    option(
-        "registry_ca_file",
-        FlagType::Path,
-        "PEM file with further authorities that may sign the certificates of registries.",
-    ),
-    option("image_user", FlagType::Bool, "Run a task as the USER of its image if its command names no user."),
-    option(
-        "bounding_capabilities",
-        FlagType::Json,
-        "Capabilities that tasks may request, see `tepui agent --help`.",
-    ),
-    option("allow_privileged", FlagType::Bool, "Run tasks with docker.privileged."),
-    switch("json", "Print the addresses as JSON."),
-];
-const TABLE: FlagSet = FlagSet { flags: FLAGS, shared: &[], ignored: &[] };
+model::flags! {
+    /// Flags of `tepui dev`.
+    pub struct DevFlags {
+        /// Directory for all state.
+        work_dir: PathBuf = "./tepui-dev",
+        /// How many agents to start. They share this machine.
+        agents: u8 = "1",
+        /// How many further agents to start whose resources are reserved for the role slave_public, as in DC/OS. Apps
+        /// run there if their acceptedResourceRoles have it.
+        public_agents: u8 = "0",
+        /// Port of the master. Default: that of the last start, or 5050, or the next free one.
+        port: Option<u16>,
+        /// Port of the agents, each of which has an address of its own. Default: that of the last start, or 5051, or
+        /// the next free one.
+        agent_port: Option<u16>,
+        /// Port of Marathon's API. Default: that of the last start, or 8080, or the next free one.
+        marathon_port: Option<u16>,
+        /// Port of Chronos' API. Default: that of the last start, or 4400, or the next free one.
+        chronos_port: Option<u16>,
+        /// Port of the name server. Default: that of the last start, or 8053, or the next free one.
+        dns_port: Option<u16>,
+        /// Port of its HTTP API. Default: that of the last start, or 8123, or the next free one.
+        dns_http_port: Option<u16>,
+        /// Port of the gateway. Default: that of the last start, or 8000, or the next free one.
+        gateway_port: Option<u16>,
+        /// Ingress port of the gateway, which routes to apps by host name. Default: that of the last start, or 8081, or
+        /// the next free one.
+        ingress_port | visitors_port: Option<u16>,
+        /// Start a ZooKeeper server, too, if ZooKeeper is installed. The cluster itself doesn't need it.
+        ensemble: bool = "true",
+        /// Port of the ZooKeeper server. Default: that of the last start, or 2181, or the next free one.
+        ensemble_port: Option<u16>,
+        /// Directory for the sockets and exit records of containers. Default: /run/tepui/dev-<agent_port>.
+        runtime_dir: Option<PathBuf>,
+        /// Cgroup that contains the cgroups of all containers. Default: tepui-dev-<agent_port>.
+        cgroups_root: Option<String>,
+        cluster: shared::Cluster,
+        /// Resources that each agent offers, such as cpus:2;mem:1024. Missing ones are detected.
+        resources: Option<String>,
+        /// Attributes that schedulers see in the agents' offers: name:value;...
+        attributes: Option<String>,
+        /// Isolators of containers, see `tepui agent --help`.
+        isolation: Option<String>,
+        /// Exit if the host lacks anything in --isolation.
+        isolation_strict: Option<bool>,
+        docker_registry: shared::DockerRegistry,
+        docker_config: shared::DockerConfig,
+        insecure_registries: shared::InsecureRegistries,
+        /// Directories with local images, see `tepui agent --help`.
+        local_image_dirs: Option<String>,
+        /// PEM file with further authorities that may sign the certificates of registries.
+        registry_ca_file: Option<PathBuf>,
+        /// Run a task as the USER of its image if its command names no user.
+        image_user: Option<bool>,
+        /// Capabilities that tasks may request, see `tepui agent --help`.
+        bounding_capabilities: Option<Json>,
+        /// Run tasks with docker.privileged.
+        allow_privileged: Option<bool>,
+        /// Print the addresses as JSON.
+        json: bool,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<DevFlags>();
 
 pub fn describe(command: Command) -> Command {
     TABLE.add_to(
@@ -153,8 +111,8 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     // On a terminal, log lines would bury the addresses.
     let level = if std::io::stderr().is_terminal() { Level::Command } else { Level::Service };
-    let flags = invocation.flags(&TABLE, matches, level)?;
-    let plans = AgentPlan::all(count(&flags, "agents")?, count(&flags, "public_agents")?);
+    let flags: DevFlags = invocation.flags(&TABLE, matches, level)?.typed();
+    let plans = AgentPlan::all(count(&flags.agents)?, count(&flags.public_agents)?);
     // Checked before any server is started.
     runtime::Runtime::check_host().map_err(|why| failed(agent::AgentError::Host(why)))?;
     let work = work_dir(&flags)?;
@@ -164,23 +122,19 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut started = Vec::new();
     let outcome = block_on(serve(&flags, &work, &plans, &mut started));
     for agent in &started {
-        remove_leftovers(agent, flags.values.path("runtime_dir").is_none());
+        remove_leftovers(agent, !flags.runtime_dir.is_given());
     }
     outcome.map(|()| ExitCode::SUCCESS)
 }
 
 /// Reads a number of agents.
-fn count(flags: &Flags, name: &str) -> Result<u8, CommandError> {
-    let expected = || {
-        let given = flags.values.text(name).unwrap_or_default();
-        invalid_flag(name, given, &format!("expected a number up to {MAX_AGENTS}"))
-    };
-    let count = flags.values.number::<u8>(name).map_err(|_| expected())?.unwrap_or(0);
-    if count > MAX_AGENTS { Err(expected().into()) } else { Ok(count) }
+fn count(flag: &Setting<u8>) -> Result<u8, BadFlag> {
+    let count = flag.get().ok().filter(|count| *count <= MAX_AGENTS);
+    count.ok_or_else(|| flag.invalid(format!("expected a number up to {MAX_AGENTS}")))
 }
 
-fn work_dir(flags: &Flags) -> Result<PathBuf, CommandError> {
-    let work = flags.values.path("work_dir").unwrap_or_else(|| "./tepui-dev".into());
+fn work_dir(flags: &DevFlags) -> Result<PathBuf, CommandError> {
+    let work = flags.work_dir.get()?;
     let made = std::fs::create_dir_all(&work).and_then(|()| work.canonicalize());
     made.with_context(|| format!("--work_dir={}: can't create this directory", work.display()))
         .map_err(failed)
@@ -211,7 +165,7 @@ fn remove_leftovers(agent: &agent::Config, default_runtime_dir: bool) {
 
 /// Runs the cluster until a signal arrives; `started` gets the configuration of each agent.
 async fn serve(
-    flags: &Flags,
+    flags: &DevFlags,
     work: &Path,
     plans: &[AgentPlan],
     started: &mut Vec<agent::Config>,
@@ -219,7 +173,7 @@ async fn serve(
     let mut stop = ShutdownSignal::listen_in_terminal().map_err(failed)?;
     let mut cluster = Box::pin(Cluster::start(flags, work, plans, started)).await?;
     let addresses = cluster.addresses();
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json.get()?;
     print::result(as_json, &addresses.json(work), &addresses.text(work)).map_err(failed)?;
     tokio::select! {
         ended = cluster.ended() => return ended,

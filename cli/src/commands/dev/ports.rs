@@ -5,19 +5,18 @@ use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use model::flags::BadFlag;
+use model::flags::{BadFlag, Setting};
 
 use crate::context::{CommandError, failed};
-use crate::flags::Flags;
 
 /// How many ports are tried.
 const MAX_TRIES: u16 = 100;
 
 /// The port of one server.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct Port<'a> {
     /// The flag that sets the port.
-    pub flag: &'a str,
+    pub flag: &'a Setting<Option<u16>>,
     /// The file in the work directory that stores the port of the last start.
     pub file: &'a str,
     pub default: u16,
@@ -32,8 +31,8 @@ impl Port<'_> {
     /// The port of the last start comes first for three reasons: `tepui run` reconnects to it, an agent can't
     /// reregister with another port, and the agent's runtime directory, which may hold running containers, is named
     /// after it.
-    pub fn candidates(&self, flags: &Flags, work: &Path) -> Result<Vec<u16>, CommandError> {
-        if let Some(given) = flags.values.number(self.flag)? {
+    pub fn candidates(&self, work: &Path) -> Result<Vec<u16>, CommandError> {
+        if let Some(given) = self.flag.get()? {
             return Ok(vec![given]);
         }
         let last = std::fs::read_to_string(work.join(self.file)).ok();
@@ -52,9 +51,9 @@ impl Port<'_> {
     }
 
     /// The error if no port was free; `port` is the last one that was tried.
-    pub fn in_use(&self, flags: &Flags, ip: IpAddr, port: u16) -> CommandError {
-        let flag = self.flag;
-        let remedy = if flags.values.text(flag).is_some() {
+    pub fn in_use(&self, ip: IpAddr, port: u16) -> CommandError {
+        let flag = self.flag.name();
+        let remedy = if self.flag.is_given() {
             format!("choose another port, or leave out --{flag} to use a free one")
         } else {
             "the last start in this --work_dir had that port: end the other process, or choose another --work_dir"
@@ -104,15 +103,14 @@ fn is_in_use(error: &(dyn Error + 'static)) -> bool {
 
 /// Starts a server on the first free pair of ports.
 pub fn start_on_pair<T>(
-    flags: &Flags,
     work: &Path,
-    names: [(&str, u16); 2],
+    flags: [(&Setting<Option<u16>>, u16); 2],
     start: impl Fn([u16; 2]) -> Result<T, StartError>,
 ) -> Result<T, CommandError> {
     // The file of the ingress port keeps the flag's former name, so that existing work directories keep their port.
     let file = |flag| if flag == "ingress_port" { "visitors_port" } else { flag };
-    let ports = names.map(|(flag, default)| Port { flag, file: file(flag), default, is_fixed: false });
-    let candidates = [ports[0].candidates(flags, work)?, ports[1].candidates(flags, work)?];
+    let ports = flags.map(|(flag, default)| Port { flag, file: file(flag.name()), default, is_fixed: false });
+    let candidates = [ports[0].candidates(work)?, ports[1].candidates(work)?];
     let mut tried = [0; 2];
     while let (Some(first), Some(second)) = (candidates[0].get(tried[0]), candidates[1].get(tried[1])) {
         match start([*first, *second]) {
@@ -127,32 +125,35 @@ pub fn start_on_pair<T>(
     }
     let which = usize::from(tried[0] < candidates[0].len());
     let last = candidates[which][candidates[which].len() - 1];
-    Err(ports[which].in_use(flags, Ipv4Addr::LOCALHOST.into(), last))
+    Err(ports[which].in_use(Ipv4Addr::LOCALHOST.into(), last))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::commands::dev::DevFlags;
 
     #[test]
     fn ports_that_are_given_and_those_that_are_tried() {
         let dir = tempfile::tempdir().unwrap();
-        let port = Port { flag: "port", file: "port", default: 5050, is_fixed: false };
-        let begin = |flags: &Flags, port: &Port<'_>| {
-            let all = port.candidates(flags, dir.path()).unwrap();
-            all.into_iter().take(3).collect::<Vec<_>>()
+        let mut flags = DevFlags::default();
+        let begin = |flags: &DevFlags, is_fixed| {
+            let port = Port { flag: &flags.port, file: "port", default: 5050, is_fixed };
+            port.candidates(dir.path()).ok().map(|all| all.into_iter().take(3).collect::<Vec<_>>())
         };
-        let mut flags = Flags::default();
-        assert_eq!(begin(&flags, &port), [5050, 5052, 5054]);
-        port.save(dir.path(), 5060);
-        assert_eq!(begin(&flags, &port), [5060, 5050, 5052]);
-        assert_eq!(begin(&flags, &Port { is_fixed: true, ..port }), [5060]);
-        port.save(dir.path(), 0);
-        assert_eq!(begin(&flags, &port), [5050, 5052, 5054]);
-        flags.values.set("port", "7");
-        assert_eq!(begin(&flags, &port), [7]);
-        flags.values.set("port", "many");
-        assert!(port.candidates(&flags, dir.path()).is_err());
+        let save = |flags: &DevFlags, number| {
+            Port { flag: &flags.port, file: "port", default: 5050, is_fixed: false }.save(dir.path(), number);
+        };
+        assert_eq!(begin(&flags, false).unwrap(), [5050, 5052, 5054]);
+        save(&flags, 5060);
+        assert_eq!(begin(&flags, false).unwrap(), [5060, 5050, 5052]);
+        assert_eq!(begin(&flags, true).unwrap(), [5060]);
+        save(&flags, 0);
+        assert_eq!(begin(&flags, false).unwrap(), [5050, 5052, 5054]);
+        flags.port.set(7);
+        assert_eq!(begin(&flags, false).unwrap(), [7]);
+        flags.port.set("many");
+        assert_eq!(begin(&flags, false), None);
     }
 
     #[test]
@@ -165,11 +166,13 @@ mod tests {
             (_, 8081 | 8083) => Err(taken(second)),
             ports => Ok(ports),
         };
-        let names = [("gateway_port", 8000), ("ingress_port", 8081)];
-        let mut flags = Flags::default();
-        assert_eq!(start_on_pair(&flags, dir.path(), names, start).ok(), Some((8002, 8085)));
-        flags.values.set("ingress_port", "8083");
-        let refused = start_on_pair(&flags, dir.path(), names, start);
+        let start = |flags: &DevFlags| {
+            start_on_pair(dir.path(), [(&flags.gateway_port, 8000), (&flags.ingress_port, 8081)], start)
+        };
+        let mut flags = DevFlags::default();
+        assert_eq!(start(&flags).ok(), Some((8002, 8085)));
+        flags.ingress_port.set("8083");
+        let refused = start(&flags);
         assert!(
             matches!(&refused, Err(CommandError::Failed(why)) if why.to_string().contains("--ingress_port=8083")),
             "{refused:?}"

@@ -13,53 +13,58 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
 use images::{Image, ImageName, ImageStore, PullOptions};
-use model::shared_flags::{
-    DOCKER_CONFIG, DOCKER_REGISTRY, INSECURE_REGISTRIES, REGISTRY_CA_FILE, REGISTRY_MIRRORS,
-    REGISTRY_TOKEN_SERVICES,
-};
+use model::shared_flags as shared;
 use serde_json::json;
 
 use crate::api;
 use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
-use crate::flags::{FlagSet, Flags, switch};
+use crate::flags::{FlagSet, Flags};
 use crate::logging::Level;
 use crate::names;
 use crate::print;
-use store_flags::{MASTER, STORE, WORK_DIR};
+use store_flags::StoreFlags;
 
-const PULL: FlagSet = FlagSet {
-    flags: &[
-        STORE,
-        WORK_DIR,
-        MASTER,
-        DOCKER_REGISTRY,
-        DOCKER_CONFIG,
-        INSECURE_REGISTRIES,
-        REGISTRY_CA_FILE,
-        REGISTRY_MIRRORS,
-        REGISTRY_TOKEN_SERVICES,
-        switch("force", "Ask the registry even if the image is in the store."),
-        api::JSON,
-    ],
-    shared: &[],
-    ignored: &[],
-};
-/// Flags of the commands that use a registry but no store.
-const REMOTE: FlagSet = FlagSet {
-    flags: &[
-        DOCKER_REGISTRY,
-        DOCKER_CONFIG,
-        INSECURE_REGISTRIES,
-        REGISTRY_CA_FILE,
-        REGISTRY_TOKEN_SERVICES,
-        api::JSON,
-    ],
-    shared: &[],
-    ignored: &[],
-};
-/// Flags of the commands that have none of their own.
-const SHOW: FlagSet =
-    FlagSet { flags: &[STORE, WORK_DIR, MASTER, DOCKER_REGISTRY, api::JSON], shared: &[], ignored: &[] };
+model::flags! {
+    pub struct PullFlags {
+        store: StoreFlags,
+        docker_registry: shared::DockerRegistry,
+        docker_config: shared::DockerConfig,
+        insecure_registries: shared::InsecureRegistries,
+        registry_ca_file: shared::RegistryCaFile,
+        registry_mirrors: shared::RegistryMirrors,
+        registry_token_services: shared::RegistryTokenServices,
+        /// Ask the registry even if the image is in the store.
+        force: bool,
+        json: api::JsonFlag,
+    }
+}
+
+const PULL: FlagSet = FlagSet::of::<PullFlags>();
+
+model::flags! {
+    /// Flags of the commands that use a registry but no store.
+    pub struct RemoteFlags {
+        docker_registry: shared::DockerRegistry,
+        docker_config: shared::DockerConfig,
+        insecure_registries: shared::InsecureRegistries,
+        registry_ca_file: shared::RegistryCaFile,
+        registry_token_services: shared::RegistryTokenServices,
+        json: api::JsonFlag,
+    }
+}
+
+const REMOTE: FlagSet = FlagSet::of::<RemoteFlags>();
+
+model::flags! {
+    /// Flags of the commands that have none of their own.
+    pub struct ShowFlags {
+        store: StoreFlags,
+        docker_registry: shared::DockerRegistry,
+        json: api::JsonFlag,
+    }
+}
+
+const SHOW: FlagSet = FlagSet::of::<ShowFlags>();
 
 pub fn describe(command: Command) -> Command {
     let name = || {
@@ -110,7 +115,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let image = matches.try_get_one::<String>("image").ok().flatten().map_or("", String::as_str);
     provide_tls();
     let mut config = store_flags::store_config(&flags)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     match verb {
         "push" => return block_on(push::run(config, matches, as_json)),
         "tags" => return block_on(tags::run(config, matches, as_json)),
@@ -138,8 +143,9 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
 }
 
 async fn pull(store: &ImageStore, name: &ImageName, flags: &Flags) -> Result<(), CommandError> {
-    let as_json = flags.values.bool("json")?;
-    let options = PullOptions { force: flags.values.bool("force")?, ..PullOptions::default() };
+    let own: PullFlags = flags.typed();
+    let as_json = flags.json()?;
+    let options = PullOptions { force: own.force.get()?, ..PullOptions::default() };
     let image = store.pull(name, options, progress::display(as_json)).await.map_err(failed)?;
     store.seal().await.map_err(failed)?;
     print::result(as_json, &description(&image), &image.manifest_digest.to_string()).map_err(failed)

@@ -4,43 +4,39 @@ use std::io::Write as _;
 use std::time::Duration;
 
 use images::{ImageStore, PrunePolicy, PruneReport};
-use model::flags::FlagType;
-use model::shared_flags::DOCKER_REGISTRY;
+use model::shared_flags as shared;
 use serde_json::json;
 
-use super::store_flags::{MASTER, STORE, WORK_DIR};
+use super::store_flags::StoreFlags;
 use crate::api;
 use crate::context::{CommandError, failed};
-use crate::flags::{FlagSet, Flags, option, switch};
+use crate::flags::{FlagSet, Flags};
 use crate::print;
 
-pub const TABLE: FlagSet = FlagSet {
-    flags: &[
-        STORE,
-        WORK_DIR,
-        MASTER,
-        DOCKER_REGISTRY,
-        switch("all", "Also remove all images that are not in use."),
-        option(
-            "unused_for",
-            FlagType::Duration,
-            "Also remove images that have not been used for this long, such as 7days.",
-        ),
-        switch("dry_run", "Only print what would be removed."),
-        api::JSON,
-    ],
-    shared: &[],
-    ignored: &[],
-};
+model::flags! {
+    pub struct PruneFlags {
+        store: StoreFlags,
+        docker_registry: shared::DockerRegistry,
+        /// Also remove all images that are not in use.
+        all: bool,
+        /// Also remove images that have not been used for this long, such as 7days.
+        unused_for: Option<Duration>,
+        /// Only print what would be removed.
+        dry_run: bool,
+        json: api::JsonFlag,
+    }
+}
+
+pub const TABLE: FlagSet = FlagSet::of::<PruneFlags>();
 
 /// Prunes the store and prints what was removed.
 pub async fn run(store: &ImageStore, flags: &Flags) -> Result<(), CommandError> {
-    let values = &flags.values;
-    let (all, dry_run) = (values.bool("all")?, values.bool("dry_run")?);
-    let unused_for = if all { Some(Duration::ZERO) } else { values.duration("unused_for")? };
+    let own: PruneFlags = flags.typed();
+    let (all, dry_run) = (own.all.get()?, own.dry_run.get()?);
+    let unused_for = if all { Some(Duration::ZERO) } else { own.unused_for.get()? };
     let policy = PrunePolicy { unused_for, dry_run, ..PrunePolicy::default() };
     let report = store.prune(policy).await.map_err(failed)?;
-    if values.bool("json")? {
+    if flags.json()? {
         let value = json!({
             "names": report.names,
             "in_use": report.in_use,

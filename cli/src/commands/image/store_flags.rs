@@ -4,55 +4,51 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow};
 use images::{DockerConfig, ImageStore, Mirrors, StoreConfig};
-use model::flags::{Flag, FlagType, invalid_flag};
+use model::flags::{Setting, invalid_flag};
 
-use super::running_agents;
+use super::{PullFlags, running_agents};
 use crate::context::{CommandError, failed, usage};
-use crate::flags::{Flags, option};
+use crate::flags::Flags;
 
-pub const STORE: Flag = option(
-    "store",
-    FlagType::Path,
-    "Directory of the image store, as the agent's --docker_store_dir. Default: images in --work_dir.",
-)
-.aliases(&["docker_store_dir"]);
-pub const WORK_DIR: Flag = option(
-    "work_dir",
-    FlagType::Path,
-    "--work_dir of the agent or of `tepui dev`. Default: tepui-dev in this directory if it is there, /var/lib/tepui, or that \
-     of an agent that runs on this machine.",
-);
-pub const MASTER: Flag = Flag::new(
-    "master",
-    FlagType::Text,
-    Some("127.0.0.1:5050"),
-    "Master that knows the agent of this machine, if neither --store nor --work_dir is given.",
-);
+model::flags! {
+    /// Flags that locate the image store.
+    pub struct StoreFlags {
+        /// Directory of the image store, as the agent's --docker_store_dir. Default: images in --work_dir.
+        store | docker_store_dir: Option<PathBuf>,
+        /// --work_dir of the agent or of `tepui dev`. Default: tepui-dev in this directory if it is there,
+        /// /var/lib/tepui, or that of an agent that runs on this machine.
+        work_dir: Option<PathBuf>,
+        /// Master that knows the agent of this machine, if neither --store nor --work_dir is given.
+        master: String = "127.0.0.1:5050",
+    }
+}
 
+/// Reads the flags of any `tepui image` command; `pull` has all of them.
 pub fn store_config(flags: &Flags) -> Result<StoreConfig, CommandError> {
-    let values = &flags.values;
-    let default = || default_store(values.path("work_dir"), Path::new("tepui-dev"));
-    let mut config = StoreConfig::at(values.path("store").unwrap_or_else(default));
-    if let Some(registry) = values.text("docker_registry") {
+    let own: PullFlags = flags.typed();
+    let work_dir = own.store.work_dir.get()?;
+    let default = || default_store(work_dir, Path::new("tepui-dev"));
+    let mut config = StoreConfig::at(own.store.store.get()?.unwrap_or_else(default));
+    if let Some(registry) = own.docker_registry.text() {
         config.default_registry = registry.trim_start_matches("https://").to_owned();
     }
-    let insecure = values.text("insecure_registries").unwrap_or_default().split(',').map(str::trim);
+    let insecure = own.insecure_registries.text().unwrap_or_default().split(',').map(str::trim);
     config.insecure_registries = insecure.filter(|name| !name.is_empty()).map(str::to_owned).collect();
-    config.registry_ca_file = values.path("registry_ca_file");
-    if let Some(mirrors) = values.text("registry_mirrors") {
+    config.registry_ca_file = own.registry_ca_file.get()?;
+    if let Some(mirrors) = own.registry_mirrors.text() {
         let parsed = mirrors.parse::<Mirrors>();
-        config.mirrors =
-            parsed.map_err(|error| invalid_flag("registry_mirrors", mirrors, &error.to_string()))?;
+        config.mirrors = parsed.map_err(|error| own.registry_mirrors.invalid(error))?;
     }
-    config.token_services = token_services(values.text("registry_token_services").unwrap_or_default())?;
-    config.docker_config = credentials(values.text("docker_config"))?;
+    config.token_services = token_services(own.registry_token_services.text().unwrap_or_default())?;
+    config.docker_config = credentials(own.docker_config.text())?;
     Ok(config)
 }
 
 /// Uses the store of an agent on this machine if the flags name none and the default path has none. Fails if there are
 /// several.
 pub async fn find_running(flags: &Flags, config: &mut StoreConfig) -> Result<(), CommandError> {
-    let is_named = ["store", "work_dir"].iter().any(|name| flags.values.text(name).is_some());
+    let StoreFlags { store, work_dir, .. } = flags.typed();
+    let is_named = store.is_given() || work_dir.is_given();
     if is_named || ImageStore::is_at(&config.root) {
         return Ok(());
     }
@@ -76,8 +72,9 @@ pub fn check_store(flags: &Flags, root: &Path) -> Result<(), CommandError> {
         return Ok(());
     }
     let none = format!("there is no image store at {}", root.display());
-    match ["store", "work_dir"].into_iter().find(|name| flags.values.text(name).is_some()) {
-        Some(name) => Err(invalid_flag(name, flags.values.text(name).unwrap_or_default(), &none).into()),
+    let StoreFlags { store, work_dir, .. } = flags.typed();
+    match [store, work_dir].into_iter().find(Setting::is_given) {
+        Some(flag) => Err(flag.invalid(none).into()),
         None => Err(failed(anyhow!(
             "{none}, and no agent on this machine answers that has one; name its directory with --work_dir"
         ))),

@@ -4,32 +4,32 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use images::{ImageStore, Problem, Verification};
-use model::shared_flags::DOCKER_REGISTRY;
+use model::shared_flags as shared;
 use serde_json::json;
 
-use super::store_flags::{MASTER, STORE, WORK_DIR};
+use super::store_flags::StoreFlags;
 use crate::api;
 use crate::context::{CommandResult, failed};
-use crate::flags::{FlagSet, Flags, switch};
+use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub const TABLE: FlagSet = FlagSet {
-    flags: &[
-        STORE,
-        WORK_DIR,
-        MASTER,
-        DOCKER_REGISTRY,
-        switch("repair", "Remove what is damaged and not in use. It is pulled again when needed."),
-        api::JSON,
-    ],
-    shared: &[],
-    ignored: &[],
-};
+model::flags! {
+    pub struct VerifyFlags {
+        store: StoreFlags,
+        docker_registry: shared::DockerRegistry,
+        /// Remove what is damaged and not in use. It is pulled again when needed.
+        repair: bool,
+        json: api::JsonFlag,
+    }
+}
+
+pub const TABLE: FlagSet = FlagSet::of::<VerifyFlags>();
 
 /// Verifies the store and prints the problems. The exit code is 1 if a problem remains.
 pub async fn run(store: &ImageStore, flags: &Flags) -> CommandResult {
-    let found = store.verify(flags.values.bool("repair")?).await.map_err(failed)?;
-    if flags.values.bool("json")? {
+    let own: VerifyFlags = flags.typed();
+    let found = store.verify(own.repair.get()?).await.map_err(failed)?;
+    if flags.json()? {
         print::json(&document(&found)).map_err(failed)?;
     } else {
         print_report(&found).map_err(failed)?;

@@ -5,24 +5,31 @@ use std::time::Duration;
 use anyhow::bail;
 use chronos::logic::JobName;
 use http::{Method, StatusCode};
-use model::flags::{Flag, FlagType};
 use sdk::http::HttpResponse;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::api::{escape, text};
+use crate::api::{self, escape, text};
 use crate::commands::scheduler::client::{SchedulerClient, needs_login};
 use crate::context::CommandError;
 use crate::flags::Flags;
 use crate::print::visible;
 
-/// `--chronos` of all job commands.
-pub const CHRONOS: Flag = Flag::new(
-    "chronos",
-    FlagType::Text,
-    Some("127.0.0.1:4400"),
-    "Chronos as host:port, several separated by commas, or its ZooKeeper URL: zk://host1:2181,…/path.",
-);
+model::flags! {
+    /// The address of Chronos.
+    pub struct ChronosFlag {
+        /// Chronos as host:port, several separated by commas, or its ZooKeeper URL: zk://host1:2181,…/path.
+        chronos: String = "127.0.0.1:4400",
+    }
+
+    /// Flags of the commands that ask Chronos, and have no flags of their own.
+    pub struct ChronosClientFlags {
+        chronos: ChronosFlag,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// Chronos may be unreachable for this long while a run is followed.
 const MAX_OUTAGE: Duration = Duration::from_secs(60);
@@ -33,7 +40,7 @@ pub struct Chronos(pub SchedulerClient);
 impl Chronos {
     /// Reads `--chronos`, and the flags of TLS and login.
     pub fn from_flags(flags: &Flags) -> Result<Chronos, CommandError> {
-        SchedulerClient::from_flags(flags, "Chronos", "127.0.0.1:4400").map(Chronos)
+        SchedulerClient::from_flags(flags, "Chronos", &flags.typed::<ChronosFlag>().chronos).map(Chronos)
     }
 
     pub async fn get(&self, path: &str) -> anyhow::Result<Value> {

@@ -7,59 +7,53 @@ use chronos::api::schema::JOB;
 use chronos::logic::JobName;
 use clap::{ArgMatches, Command};
 use http::Method;
-use model::flags::{Flag, FlagType, invalid_flag};
+use model::flags::invalid_flag;
 use model::secrets::{SecretTarget, SecretUse};
 use model::time::parse_duration;
 use serde_json::{Map, Value, json};
 
-use super::client::{CHRONOS, Chronos};
-use crate::api::{CONNECT_FLAGS, list, text};
-use crate::commands::run::options::{COMMAND, IMAGE};
+use super::client::{Chronos, ChronosFlag};
+use crate::api::{self, list, text};
+use crate::commands::run::options::{CommandFlag, ImageFlag};
 use crate::commands::scheduler::definition::{
     amount, file_argument, program_arguments, read_file, refuse_unknown, variables,
 };
 use crate::commands::secret::uses;
 use crate::context::{CommandError, CommandResult, block_on, failed, usage};
-use crate::flags::{FlagSet, Flags, all_values, option, switch};
+use crate::flags::{FlagSet, Flags, all_values};
 use crate::print;
 
-const DEFINITION: &[Flag] = &[
-    option("name", FlagType::Text, "Name of the job, such as nightly-backup."),
-    option(
-        "group",
-        FlagType::Text,
-        "Path whose permissions apply to the job, such as /shop. Default for a member of one team: its path.",
-    ),
-    option(
-        "schedule",
-        FlagType::Text,
-        "When it runs: a cron line such as '30 2 * * *', or start and interval as in R/2026-03-01T12:00:00Z/PT24H.",
-    ),
-    option(
-        "time_zone",
-        FlagType::Text,
-        "Time zone of the schedule, such as Europe/Berlin. Default: that of the start, or UTC.",
-    ),
-    option("parents", FlagType::Text, "Comma-separated jobs after which it runs, instead of --schedule."),
-    option(
-        "epsilon",
-        FlagType::Text,
-        "How late a run may start, such as 10mins or PT10M; later it is reported as missed. Default: until the next run is \
-         due.",
-    ),
-    option("retries", FlagType::Number, "How often a run that fails is tried again. Default: 2."),
-    IMAGE,
-    COMMAND,
-    option("cpus", FlagType::Text, "CPUs to request."),
-    option("mem", FlagType::Text, "Memory to request in MB, or as 512M or 2G.").aliases(&["memory"]),
-];
-const JSON: Flag =
-    switch("json", "Print the jobs as JSON, each with its next run, as `tepui job history --json` does.");
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[CHRONOS, JSON],
-    shared: &[DEFINITION, CONNECT_FLAGS[0], CONNECT_FLAGS[1]],
-    ignored: &[],
-};
+model::flags! {
+    pub struct CreateFlags {
+        chronos: ChronosFlag,
+        /// Print the jobs as JSON, each with its next run, as `tepui job history --json` does.
+        json: bool,
+        /// Name of the job, such as nightly-backup.
+        name: Option<String>,
+        /// Path whose permissions apply to the job, such as /shop. Default for a member of one team: its path.
+        group: Option<String>,
+        /// When it runs: a cron line such as '30 2 * * *', or start and interval as in R/2026-03-01T12:00:00Z/PT24H.
+        schedule: Option<String>,
+        /// Time zone of the schedule, such as Europe/Berlin. Default: that of the start, or UTC.
+        time_zone: Option<String>,
+        /// Comma-separated jobs after which it runs, instead of --schedule.
+        parents: Option<String>,
+        /// How late a run may start, such as 10mins or PT10M; later it is reported as missed. Default: until the next
+        /// run is due.
+        epsilon: Option<String>,
+        /// How often a run that fails is tried again. Default: 2.
+        retries: Option<u32>,
+        image: ImageFlag,
+        command: CommandFlag,
+        /// CPUs to request.
+        cpus: Option<String>,
+        /// Memory to request in MB, or as 512M or 2G.
+        mem | memory: Option<String>,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let file =
@@ -75,7 +69,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let chronos = Chronos::from_flags(flags)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let jobs = read(flags, matches)?;
     let mut created = Vec::new();
     let work = async {
@@ -146,30 +140,30 @@ fn read(flags: &Flags, matches: &ArgMatches) -> Result<Vec<Value>, CommandError>
 
 /// The fields of a job that flags set.
 fn changes(flags: &Flags, matches: &ArgMatches) -> Result<Map<String, Value>, CommandError> {
-    let (values, mut job) = (&flags.values, Map::new());
+    let own: CreateFlags = flags.typed();
+    let mut job = Map::new();
     let mut set = |name: &str, value: Option<Value>| job.extend(value.map(|value| (name.to_owned(), value)));
-    let texts =
-        [("name", "name"), ("group", "group"), ("schedule", "schedule"), ("time_zone", "scheduleTimeZone")];
-    for (flag, field) in texts {
-        set(field, values.text(flag).map(Value::from));
-    }
-    let parents = values.text("parents").map(|parents| parents.split(',').map(str::trim).collect::<Vec<_>>());
+    set("name", own.name.text().map(Value::from));
+    set("group", own.group.text().map(Value::from));
+    set("schedule", own.schedule.text().map(Value::from));
+    set("scheduleTimeZone", own.time_zone.text().map(Value::from));
+    let parents = own.parents.text().map(|parents| parents.split(',').map(str::trim).collect::<Vec<_>>());
     set("parents", parents.map(Value::from));
-    set("epsilon", values.text("epsilon").map(period).transpose()?.map(Value::from));
-    set("retries", values.number::<u32>("retries")?.map(Value::from));
+    set("epsilon", own.epsilon.text().map(period).transpose()?.map(Value::from));
+    set("retries", own.retries.get()?.map(Value::from));
     let secrets = uses::read(matches)?;
     let container = |image: &str| match uses::has_pull_secret(&secrets) {
         true => json!({"type": "MESOS", "image": image.trim()}),
         false => json!({"image": image.trim()}),
     };
-    set("container", values.text("image").map(container));
+    set("container", own.image.text().map(container));
     set("secrets", (!secrets.is_empty()).then(|| secrets.iter().map(secret_json).collect()));
-    set("cpus", amount(flags, "cpus")?.map(Value::from));
-    set("mem", amount(flags, "mem")?.map(Value::from));
+    set("cpus", amount(&own.cpus)?.map(Value::from));
+    set("mem", amount(&own.mem)?.map(Value::from));
     let env = variables(matches)?;
     let env: Vec<Value> = env.iter().map(|(name, value)| json!({"name": name, "value": value})).collect();
     set("environmentVariables", Some(Value::from(env)).filter(|env| *env != json!([])));
-    match (values.text("command"), all_values(matches, "argv").split_first()) {
+    match (own.command.text(), all_values(matches, "argv").split_first()) {
         (Some(_), Some(_)) => return Err(usage("give --command or `-- program arguments`, not both")),
         (Some(line), None) => {
             set("command", Some(line.into()));

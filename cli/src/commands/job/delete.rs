@@ -4,14 +4,14 @@ use clap::{ArgMatches, Command};
 use http::Method;
 use serde_json::json;
 
-use super::client::{CHRONOS, Chronos};
+use super::client::{Chronos, ChronosClientFlags};
 use super::{job_argument, job_of};
-use crate::api::{self, escape};
+use crate::api::escape;
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[CHRONOS, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -22,7 +22,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (chronos, job) = (Chronos::from_flags(flags)?, job_of(matches)?);
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let path = format!("/job/{}", escape(job.as_str()));
     run_async(async {
         chronos.change(Method::DELETE, &path, None).await?;

@@ -3,14 +3,14 @@
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::client::{CHRONOS, Chronos};
+use super::client::{Chronos, ChronosClientFlags};
 use super::{job_argument, job_of};
-use crate::api::{self, list, text};
+use crate::api::{list, text};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[CHRONOS, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -24,7 +24,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (chronos, job) = (Chronos::from_flags(flags)?, job_of(matches)?);
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     run_async(async {
         let history = chronos.history(&job).await?;
         if as_json {

@@ -3,13 +3,13 @@
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::client::{CHRONOS, Chronos};
-use crate::api::{self, list, text};
+use super::client::{Chronos, ChronosClientFlags};
+use crate::api::{list, text};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[CHRONOS, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -19,7 +19,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let chronos = Chronos::from_flags(flags)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let path = if as_json { "/jobs" } else { "/jobs/summary" };
     run_async(async {
         let answer = chronos.get(path).await?;

@@ -3,41 +3,40 @@
 use anyhow::bail;
 use chronos::logic::JobName;
 use clap::{ArgMatches, Command};
-use model::flags::FlagType;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use super::client::{CHRONOS, Chronos};
+use super::client::{Chronos, ChronosFlag};
 use super::{job_argument, job_of};
-use crate::api::{CONNECT_FLAGS, list, text};
+use crate::api::{self, list, text};
 use crate::commands::logs::{self, LogOptions};
-use crate::commands::scheduler::logs::{MASTER, TaskLocation, TaskLogs, named_master};
+use crate::commands::scheduler::logs::{MasterFlag, TaskLocation, TaskLogs, named_master};
 use crate::context::{CommandResult, run_async};
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        CHRONOS,
-        MASTER,
-        option(
-            "task",
-            FlagType::Text,
-            "Task of an earlier run, as `tepui job history` lists them. Default: that of the last run.",
-        ),
-    ],
-    shared: &[logs::FLAGS, CONNECT_FLAGS[0], CONNECT_FLAGS[1]],
-    ignored: &[],
-};
+model::flags! {
+    pub struct LogsFlags {
+        chronos: ChronosFlag,
+        master: MasterFlag,
+        /// Task of an earlier run, as `tepui job history` lists them. Default: that of the last run.
+        task: Option<String>,
+        logs: logs::LogFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     logs::describe(command).about("Print the output of the last run of a job").arg(job_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: LogsFlags = flags.typed();
     let (chronos, job) = (Chronos::from_flags(flags)?, job_of(matches)?);
     let (master, options) = (named_master(flags)?, LogOptions::read(flags)?);
     let follows = options.follows;
-    let wanted = flags.values.text("task").map(str::trim);
+    let wanted = own.task.text().map(str::trim);
     run_async(async {
         let history = chronos.history(&job).await?;
         let Some((location, runs)) = find(&history, wanted) else {

@@ -1,38 +1,35 @@
 //! `tepui job run`: runs a job now and waits for its end.
 
+use std::time::Duration;
+
 use anyhow::{anyhow, bail};
 use chronos::logic::JobName;
 use clap::{Arg, ArgMatches, Command};
 use http::Method;
-use model::flags::{Flag, FlagType};
 use serde_json::Value;
 
-use super::client::{CHRONOS, Chronos};
+use super::client::{Chronos, ChronosFlag};
 use super::history::{outcome, wait_reason};
 use super::{job_argument, job_of};
-use crate::api::{CONNECTED, escape, list, text};
+use crate::api::{self, escape, list, text};
 use crate::context::{CommandResult, run_async};
-use crate::flags::{FlagSet, Flags, all_values, option, switch};
+use crate::flags::{FlagSet, Flags, all_values};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        CHRONOS,
-        Flag::new(
-            "wait",
-            FlagType::Bool,
-            Some("true"),
-            "Wait for the end of the run, and exit with 1 unless it succeeds. --no-wait returns at once.",
-        ),
-        option(
-            "timeout",
-            FlagType::Duration,
-            "Stop waiting after this time, with exit code 1. The run goes on.",
-        ),
-        switch("json", "Print the run as JSON; with --no-wait, the job's history, in which it will be."),
-    ],
-    ..CONNECTED
-};
+model::flags! {
+    pub struct RunFlags {
+        chronos: ChronosFlag,
+        /// Wait for the end of the run, and exit with 1 unless it succeeds. --no-wait returns at once.
+        wait: bool = "true",
+        /// Stop waiting after this time, with exit code 1. The run goes on.
+        timeout: Option<Duration>,
+        /// Print the run as JSON; with --no-wait, the job's history, in which it will be.
+        json: bool,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RunFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let argv = Arg::new("argv").last(true).num_args(0..).value_name("ARGUMENTS");
@@ -44,11 +41,12 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: RunFlags = flags.typed();
     let (chronos, job) = (Chronos::from_flags(flags)?, job_of(matches)?);
     let arguments = all_values(matches, "argv");
     let arguments: Vec<String> = arguments.iter().map(|one| format!("argument={}", escape(one))).collect();
-    let (waits, as_json) = (flags.values.bool("wait")?, flags.values.bool("json")?);
-    let limit = flags.values.duration("timeout")?;
+    let (waits, as_json) = (own.wait.get()?, flags.json()?);
+    let limit = own.timeout.get()?;
     run_async(async {
         let path = format!("/job/{}", escape(job.as_str()));
         let before = last_requested(&chronos.history(&job).await?);

@@ -3,16 +3,16 @@
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::client::{CHRONOS, Chronos};
+use super::client::{Chronos, ChronosClientFlags};
 use super::history::{outcome, wait_reason};
 use super::list::schedule;
 use super::{job_argument, job_of};
-use crate::api::{self, escape, list, plain, text};
+use crate::api::{escape, list, plain, text};
 use crate::context::{CommandResult, run_async};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[CHRONOS, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ChronosClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -23,7 +23,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let (chronos, job) = (Chronos::from_flags(flags)?, job_of(matches)?);
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     run_async(async {
         let definition = chronos.get(&format!("/job/{}", escape(job.as_str()))).await?;
         if as_json {

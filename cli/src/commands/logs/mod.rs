@@ -7,30 +7,32 @@ mod since;
 
 use clap::{Arg, Command};
 use marathon::logic::InstanceId;
-use model::flags::{Flag, FlagType, invalid_flag};
 use tokio::sync::watch;
 
 use super::run::output::{Sandbox, copy_to_end};
 use crate::context::CommandError;
-use crate::flags::{Flags, option, switch};
+use crate::flags::Flags;
 use crate::print;
 use printer::LogPrinter;
 
-/// Flags of all commands that print output.
-pub const FLAGS: &[Flag] = &[
-    option("stdout", FlagType::Bool, "Print only the standard output."),
-    option("stderr", FlagType::Bool, "Print only the standard error, to the standard output."),
-    switch("follow", "Keep printing what is written, until the end."),
-    option("tail", FlagType::Text, "Print only the last N lines; 'all' prints all."),
-    option(
-        "since",
-        FlagType::Text,
-        "Print only what was written since then: 10m for the last ten minutes, or a time such as \
-         2026-01-31T08:00:00Z.",
-    )
-    .aliases(&["since_time"]),
-    switch("timestamps", "Print before each line when it was written."),
-];
+model::flags! {
+    /// Flags that select the output to print.
+    pub struct LogFlags {
+        /// Print only the standard output.
+        stdout: Option<bool>,
+        /// Print only the standard error, to the standard output.
+        stderr: Option<bool>,
+        /// Keep printing what is written, until the end.
+        follow: bool,
+        /// Print only the last N lines; 'all' prints all.
+        tail: Option<String>,
+        /// Print only what was written since then: 10m for the last ten minutes, or a time such as
+        /// 2026-01-31T08:00:00Z.
+        since | since_time: Option<String>,
+        /// Print before each line when it was written.
+        timestamps: bool,
+    }
+}
 
 pub fn describe(command: Command) -> Command {
     let short = |letter: char| move |flag: Arg| flag.short(letter);
@@ -56,27 +58,27 @@ pub struct LogOptions {
 
 impl LogOptions {
     pub fn read(flags: &Flags) -> Result<LogOptions, CommandError> {
-        let values = &flags.values;
-        let given = |name: &str| values.text(name).map(|_| values.bool(name)).transpose();
-        let (stdout, stderr) = (given("stdout")?, given("stderr")?);
+        let own: LogFlags = flags.typed();
+        let stdout = own.stdout.get()?;
+        let stderr = own.stderr.get()?;
         // A single stream with its flag set excludes the other one.
         let shown = [stdout.unwrap_or(stderr != Some(true)), stderr.unwrap_or(stdout != Some(true))];
-        let tail = match values.text("tail").map(str::trim) {
+        let tail = match own.tail.text().map(str::trim) {
             // kubectl: -1 means all lines.
             None | Some("all" | "-1") => None,
             Some(text) => {
                 let lines = text
                     .parse()
-                    .map_err(|_| invalid_flag("tail", text, "expected a number of lines, or all"));
+                    .map_err(|_| own.tail.invalid_value(text, "expected a number of lines, or all"));
                 Some(lines?)
             }
         };
-        let since = values.text("since").map(|text| {
+        let since = own.since.text().map(|text| {
             let expected = "expected a time ago such as 10m or 1h30m, or a time such as 2026-01-31T08:00:00Z";
             let now = jiff::Timestamp::now().as_millisecond();
-            since::parse(text, now).ok_or_else(|| invalid_flag("since", text, expected))
+            since::parse(text, now).ok_or_else(|| own.since.invalid_value(text, expected))
         });
-        let (follows, has_times) = (values.bool("follow")?, values.bool("timestamps")?);
+        let (follows, has_times) = (own.follow.get()?, own.timestamps.get()?);
         Ok(LogOptions { shown, follows, tail, since: since.transpose()?, has_times })
     }
 
@@ -130,7 +132,7 @@ mod tests {
     use super::*;
 
     fn read(pairs: &[(&str, &str)]) -> Result<LogOptions, CommandError> {
-        let mut values = FlagValues::defaults(FLAGS);
+        let mut values = FlagValues::default();
         pairs.iter().for_each(|(name, text)| values.set(name, *text));
         LogOptions::read(&Flags { values, ..Flags::default() })
     }

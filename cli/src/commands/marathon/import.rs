@@ -8,7 +8,6 @@ use clap::{Arg, ArgMatches, Command};
 use coordination::HostPort;
 use http::header::AUTHORIZATION;
 use http::{Method, Uri};
-use model::flags::Flag;
 use sdk::http::{HttpClient, HttpRequest};
 use security::ClientTls;
 use security::credentials::parse_login;
@@ -16,15 +15,24 @@ use serde_json::{Value, json};
 
 use super::exported::Exported;
 use crate::api::{self, list, text};
-use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::app::client::{Marathon, MarathonFlag};
 use crate::commands::scheduler::definition::read_up_to;
 use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls, usage};
-use crate::flags::{FlagSet, switch};
+use crate::flags::FlagSet;
 use crate::logging::Level;
 use crate::print::{self, TextTable};
 
-const DRY_RUN: Flag = switch("dry_run", "Create nothing: only ask whether each app could be created.");
-const TABLE: FlagSet = FlagSet { flags: &[MARATHON, DRY_RUN, api::JSON], ..api::CONNECTED };
+model::flags! {
+    pub struct ImportFlags {
+        marathon: MarathonFlag,
+        /// Create nothing: only ask whether each app could be created.
+        dry_run: bool,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<ImportFlags>();
 
 /// Size limit of a file: 10,000 apps with all their tasks.
 const MAX_FILE: usize = 256 << 20;
@@ -54,9 +62,10 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     // The files in /etc/marathon are for the scheduler, not for this command.
     let invocation = invocation.by_own_name();
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
+    let own: ImportFlags = flags.typed();
     provide_tls();
     let (marathon, tls) = (Marathon::from_flags(&flags)?, api::tls(&flags)?);
-    let (as_json, is_dry) = (flags.values.bool("json")?, flags.values.bool("dry_run")?);
+    let (as_json, is_dry) = (flags.json()?, own.dry_run.get()?);
     let source = matches.get_one::<String>("source").map_or("-", String::as_str);
     let outcomes = block_on(async {
         let (name, bytes) = match source.starts_with("http://") || source.starts_with("https://") {

@@ -11,17 +11,19 @@ use tokio::sync::watch;
 
 use super::scheduler::{self, login};
 use super::service::LOGGING;
-use crate::api;
 use crate::console;
 use crate::context::{CommandResult, Invocation, Legacy, provide_tls};
 use crate::flags::FlagSet;
 use crate::logging::Level;
 
-const TABLE: FlagSet = FlagSet {
-    flags: marathon::FLAGS,
-    shared: &[marathon::HTTP_FLAGS, login::FLAGS, api::CONNECT_FLAGS[0], api::CONNECT_FLAGS[1], tls::SERVER],
-    ignored: &[marathon::IGNORED, LOGGING, tls::IGNORED],
-};
+model::flags! {
+    pub struct MarathonFlags {
+        server: marathon::Flags,
+        login: login::LoginFlags,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<MarathonFlags>().ignoring(&[marathon::IGNORED, LOGGING, tls::IGNORED]);
 
 pub fn describe(command: Command) -> Command {
     let about = "Start a Marathon-compatible scheduler: it keeps apps running, and has Marathon's HTTP API";
@@ -37,13 +39,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     if let Some((_, matches)) = matches.subcommand() {
         return import::run(invocation, matches);
     }
-    let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
+    let flags = invocation.flags(&TABLE, matches, Level::Service)?;
     provide_tls();
-    if invocation.legacy == Some(Legacy::Marathon) {
-        scheduler::set_default_store(&mut flags, "marathon");
+    let mut own: marathon::Flags = flags.typed();
+    if invocation.legacy == Some(Legacy::Marathon) && !own.service().names_store() {
+        own.zk.set(scheduler::default_store(own.master.text(), "marathon"));
     }
     let (client, principal) = login::client(&flags)?;
-    let config = Config::from_flags(&flags.values, client, principal)?;
+    let config = Config::from_flags(&own, client, principal)?;
     scheduler::run(async {
         let (sender, own_address) = watch::channel(None);
         let started = marathon::start(console::with_console(config, own_address)).await?;

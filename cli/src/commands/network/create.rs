@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::str::FromStr;
 
 use clap::{Arg, ArgMatches, Command};
-use model::flags::{BadFlag, FlagType, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting};
 use model::networks::{AddressRange, Subnet};
 use sdk::http::HttpRequest;
 use serde_json::{Value, json};
@@ -15,38 +15,27 @@ use super::{PATH, network_of, read, send};
 use crate::api::{self, text};
 use crate::commands::task::with_cluster;
 use crate::context::{CommandError, CommandResult, failed, usage};
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        option(
-            "subnet",
-            FlagType::Text,
-            "Addresses of the network, such as 10.0.0.0/24. Several networks may have the same ones.",
-        ),
-        option(
-            "gateway",
-            FlagType::Text,
-            "Address of the gateway on all agents. Default: the first one of the subnet.",
-        ),
-        option(
-            "range",
-            FlagType::Text,
-            "Addresses for containers that choose none, such as 10.0.0.100-10.0.0.200 or 10.0.0.128/25. Default: all of \
-             the subnet.",
-        )
-        .aliases(&["ip_range"]),
-        option(
-            "vni",
-            FlagType::Number,
-            "Number of the network in VXLAN packets, if other programs use some. Default: a free one.",
-        ),
-        api::JSON,
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct CreateFlags {
+        master: api::MasterFlag,
+        /// Addresses of the network, such as 10.0.0.0/24. Several networks may have the same ones.
+        subnet: Option<String>,
+        /// Address of the gateway on all agents. Default: the first one of the subnet.
+        gateway: Option<String>,
+        /// Addresses for containers that choose none, such as 10.0.0.100-10.0.0.200 or 10.0.0.128/25. Default: all of
+        /// the subnet.
+        range | ip_range: Option<String>,
+        /// Number of the network in VXLAN packets, if other programs use some. Default: a free one.
+        vni: Option<u32>,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let name = Arg::new("network").required(true).value_name("NAME");
@@ -57,8 +46,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let definition = definition(&flags.values, network_of(matches))?;
-    let as_json = flags.values.bool("json")?;
+    let definition = definition(&flags.typed(), network_of(matches))?;
+    let as_json = flags.json()?;
     let request = HttpRequest::post(PATH, media::JSON, definition.to_string().into());
     let network = with_cluster(flags, async |cluster| read(&send(&cluster, &request).await?))?;
     print::result(as_json, &network, &summary(&network)).map_err(failed)?;
@@ -66,33 +55,33 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// The body of the request. The master checks how its parts fit together.
-fn definition(values: &FlagValues, name: &str) -> Result<Value, CommandError> {
+fn definition(own: &CreateFlags, name: &str) -> Result<Value, CommandError> {
     let subnet = "expected the first address and the length of the common part, such as 10.0.0.0/24";
-    let subnet = parsed::<Subnet>(values, "subnet", subnet)?;
+    let subnet = parsed::<Subnet>(&own.subnet, subnet)?;
     let subnet = subnet.ok_or_else(|| {
         usage("--subnet is missing: the network needs addresses, such as --subnet=10.0.0.0/24")
     })?;
-    let gateway = parsed::<Ipv4Addr>(values, "gateway", "expected an address such as 10.0.0.1")?;
+    let gateway = parsed::<Ipv4Addr>(&own.gateway, "expected an address such as 10.0.0.1")?;
     let range = "expected the first and the last address, such as 10.0.0.100-10.0.0.200";
-    let range = parsed::<AddressRange>(values, "range", range)?;
+    let range = parsed::<AddressRange>(&own.range, range)?;
     let mut network = json!({"name": name, "subnet": subnet});
     for (field, text) in [("gateway", gateway), ("range", range)] {
         if let Some(text) = text {
             network[field] = text.into();
         }
     }
-    if let Some(vni) = values.number::<u32>("vni")? {
+    if let Some(vni) = own.vni.get()? {
         network["vni"] = vni.into();
     }
     Ok(network)
 }
 
 /// The text of a flag, if it is given. Fails if it is no `T`.
-fn parsed<T: FromStr>(values: &FlagValues, flag: &str, expected: &str) -> Result<Option<String>, BadFlag> {
-    let Some(text) = values.non_empty(flag).map(str::trim) else { return Ok(None) };
+fn parsed<T: FromStr>(flag: &Setting<Option<String>>, expected: &str) -> Result<Option<String>, BadFlag> {
+    let Some(text) = flag.non_empty().map(str::trim) else { return Ok(None) };
     match text.parse::<T>() {
         Ok(_) => Ok(Some(text.to_owned())),
-        Err(_) => Err(invalid_flag(flag, text, expected)),
+        Err(_) => Err(flag.invalid_value(text, expected)),
     }
 }
 
@@ -108,12 +97,14 @@ fn summary(network: &Value) -> String {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     fn defined(flags: &[(&str, &str)]) -> Result<Value, String> {
         let mut values = FlagValues::default();
         flags.iter().for_each(|(name, text)| values.set(name, *text));
-        definition(&values, "vnet1").map_err(|error| format!("{error:?}"))
+        definition(&CreateFlags::from(&values), "vnet1").map_err(|error| format!("{error:?}"))
     }
 
     #[test]

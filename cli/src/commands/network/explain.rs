@@ -19,7 +19,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -35,7 +35,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (wanted, as_json) = (task_of(matches), flags.values.bool("json")?);
+    let (wanted, as_json) = (task_of(matches), flags.json()?);
     let server = matches.get_one::<String>("server").map(String::as_str);
     let (task, answer) = with_cluster(flags, async |cluster| fetch(&cluster, wanted, server).await)?;
     let network: ContainerNetwork = serde_json::from_value(answer.clone()).map_err(failed)?;

@@ -13,7 +13,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -26,7 +26,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (wanted, as_json) = (network_of(matches), flags.values.bool("json")?);
+    let (wanted, as_json) = (network_of(matches), flags.json()?);
     let network = with_cluster(flags, async |cluster| {
         let networks = fetch(&cluster).await?;
         let found = list(&networks, "networks").iter().find(|network| text(network, "name") == wanted);

@@ -14,14 +14,14 @@ use crate::context::{CommandResult, failed, usage};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Remove a network that no task uses").arg(network_argument())
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (name, as_json) = (network_of(matches), flags.values.bool("json")?);
+    let (name, as_json) = (network_of(matches), flags.json()?);
     if name.is_empty() {
         return Err(usage("the name of the network is empty"));
     }

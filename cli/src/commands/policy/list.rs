@@ -13,14 +13,14 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("List the workload policies of the paths that you may view")
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let grants = with_cluster(flags, async |cluster| fetch_grants(&cluster).await)?;
     let all: Vec<PathPolicy> =
         grants.policies.into_iter().map(|(path, policy)| PathPolicy { path, policy }).collect();

@@ -9,7 +9,7 @@ pub(super) mod workloads;
 use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
 use sdk::http::HttpRequest;
-use security::access::{Change, Grants};
+use security::access::{AccessChange, AccessRecord};
 use serde_json::json;
 
 use super::group::{self, Member, members};
@@ -33,12 +33,16 @@ fn path_argument() -> Arg {
 }
 
 /// Fetches the grants, teams and policies that the client may view.
-pub(super) async fn fetch_grants(cluster: &Cluster) -> anyhow::Result<Grants> {
+pub(super) async fn fetch_grants(cluster: &Cluster) -> anyhow::Result<AccessRecord> {
     send(cluster, &HttpRequest::get("/access")).await
 }
 
 /// Makes a change, and returns the new grants. With `force` subscribed frameworks may lose their rights.
-pub(super) async fn change(cluster: &Cluster, change: &Change, force: bool) -> anyhow::Result<Grants> {
+pub(super) async fn change(
+    cluster: &Cluster,
+    change: &AccessChange,
+    force: bool,
+) -> anyhow::Result<AccessRecord> {
     let body = json!(change).to_string().into();
     let sent =
         send(cluster, &HttpRequest::post(format!("/access?force={force}"), wire::media::JSON, body)).await;
@@ -50,9 +54,10 @@ pub(super) async fn change(cluster: &Cluster, change: &Change, force: bool) -> a
     })
 }
 
-async fn send(cluster: &Cluster, request: &HttpRequest) -> anyhow::Result<Grants> {
+async fn send(cluster: &Cluster, request: &HttpRequest) -> anyhow::Result<AccessRecord> {
     let answer = api::send(&cluster.http, &cluster.master, request, "grants").await?;
-    Grants::from_json(&answer.body).with_context(|| format!("/access at {}: invalid answer", answer.from))
+    AccessRecord::from_json(&answer.body)
+        .with_context(|| format!("/access at {}: invalid answer", answer.from))
 }
 
 /// The items of a repeatable argument whose values are lists with commas; none if it isn't given.

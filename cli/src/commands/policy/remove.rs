@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
-use security::access::Change;
+use security::access::AccessChange;
 use serde_json::json;
 
 use super::{change, path_argument};
@@ -14,7 +14,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Remove the workload policy of a path").arg(path_argument())
@@ -22,8 +22,8 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(matches)?;
-    let as_json = flags.values.bool("json")?;
-    let removal = Change::Policy { path: path.clone(), policy: None };
+    let as_json = flags.json()?;
+    let removal = AccessChange::Policy { path: path.clone(), policy: None };
     let grants = with_cluster(flags, async |cluster| change(&cluster, &removal, false).await)?;
     let text = match grants.restrictions_at(&path) {
         Some(above) => format!("{path}: removed; the policy of {} applies", above.path),

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use clap::{Arg, ArgMatches, Command};
-use security::access::{Change, PathPolicy};
+use security::access::{AccessChange, PathPolicy};
 use serde_json::json;
 
 use super::rules::{self, RuleChanges};
@@ -18,7 +18,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags, repeatable};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let role = "Mesos role in which workloads must run, so that its quota applies. Empty for any role";
@@ -38,7 +38,7 @@ pub(super) fn describe(command: Command) -> Command {
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let path = path_of(matches)?;
     let changes = RuleChanges::parse(matches)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let policy = with_cluster(flags, async |cluster| {
         let before = fetch_grants(&cluster).await?;
         let mut policy = before.restrictions_at(&path).map(|it| it.policy.clone()).unwrap_or_default();
@@ -50,7 +50,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         if let Some(role) = matches.get_one::<String>("role").map(|role| role.trim()) {
             policy.role = (!role.is_empty()).then(|| role.to_owned());
         }
-        let set = Change::Policy { path: path.clone(), policy: Some(policy.clone()) };
+        let set = AccessChange::Policy { path: path.clone(), policy: Some(policy.clone()) };
         let grants = change(&cluster, &set, false).await?;
         Workloads::fetch(&cluster).await?.warn_about_violations(&grants, &path);
         Ok(policy)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::TaskState;
 use model::networks::wanted;
 use sdk::operator::OperatorClient;
-use security::access::{Grants, Path};
+use security::access::{AccessRecord, Path};
 use wire::v1;
 use wire::v1::master::call::Type;
 use wire::v1::master::response::{GetState, get_agents, get_frameworks};
@@ -57,7 +57,7 @@ impl Workloads {
     }
 
     /// Warns about tasks that started before the policy at `path` changed, and that it would refuse.
-    pub fn warn_about_violations(&self, grants: &Grants, path: &Path) {
+    pub fn warn_about_violations(&self, grants: &AccessRecord, path: &Path) {
         let own = grants.policies.get(path).map(|policy| policy.networks.as_slice()).unwrap_or_default();
         let mut refused = Vec::new();
         for placed in self.tasks() {
@@ -93,7 +93,7 @@ impl Workloads {
 
 /// The first rule that a task breaks, as far as the master's state shows it.
 fn violation(
-    grants: &Grants,
+    grants: &AccessRecord,
     placed: &PlacedTask<'_>,
     executor: Option<&v1::ExecutorInfo>,
 ) -> Option<String> {

@@ -14,7 +14,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -23,7 +23,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (role, as_json) = (role_of(matches)?, flags.values.bool("json")?);
+    let (role, as_json) = (role_of(matches)?, flags.json()?);
     let name = visible(role.as_str());
     with_cluster(flags, async |cluster| {
         let (row, _) = fetch_one(&cluster, &role).await?;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::{ArgMatches, Command};
 use model::Role;
-use model::flags::{BadFlag, FlagType, invalid_flag};
+use model::flags::{BadFlag, invalid_flag};
 use model::overview::{NamedAmounts, RoleRow, amount_text};
 use model::text::nearest;
 use serde_json::{Map, Value, json};
@@ -16,26 +16,23 @@ use crate::commands::role::fetch_one;
 use crate::commands::scheduler::definition::parse_amount;
 use crate::commands::task::{Cluster, with_cluster};
 use crate::context::{CommandResult, failed, usage};
-use crate::flags::{FlagSet, Flags, all_values, option, repeatable, switch};
+use crate::flags::{FlagSet, Flags, all_values, repeatable};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        option(
-            "weight",
-            FlagType::Text,
-            "Weight of the role, above 0. Weight 2 gets twice the share of weight 1.",
-        ),
-        switch(
-            "force",
-            "Also set a limit below the role's use, guarantees beyond the cluster's resources, and resources that no \
-             agent has.",
-        ),
-        api::JSON,
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct SetFlags {
+        master: api::MasterFlag,
+        /// Weight of the role, above 0. Weight 2 gets twice the share of weight 1.
+        weight: Option<String>,
+        /// Also set a limit below the role's use, guarantees beyond the cluster's resources, and resources that no
+        /// agent has.
+        force: bool,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<SetFlags>();
 
 /// Resources that any cluster may have quota for.
 const USUAL_NAMES: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
@@ -83,10 +80,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (role, force, as_json) = (role_of(matches)?, flags.values.bool("force")?, flags.values.bool("json")?);
+    let own: SetFlags = flags.typed();
+    let (role, force, as_json) = (role_of(matches)?, own.force.get()?, flags.json()?);
     let guarantee = changes("guarantee", &all_values(matches, "guarantee"))?;
     let limit = changes("limit", &all_values(matches, "limit"))?;
-    let weight = flags.values.text("weight").map(weight).transpose()?;
+    let weight = own.weight.text().map(weight).transpose()?;
     let has_quota = !(guarantee.is_empty() && limit.is_empty());
     if !has_quota && weight.is_none() {
         return Err(usage(

@@ -13,7 +13,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let words = Arg::new("words").num_args(0..).value_name("WORD");
@@ -26,7 +26,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let words: Vec<&str> =
         matches.get_many::<String>("words").into_iter().flatten().map(String::as_str).collect();
     let rows = with_cluster(flags, async |cluster| fetch(&cluster, "q", &words.join(" ")).await)?;

@@ -11,17 +11,20 @@ use super::fetch;
 use crate::api::{self, master_error};
 use crate::commands::task::{Cluster, with_cluster};
 use crate::context::{CommandResult, failed};
-use crate::flags::{FlagSet, Flags, switch};
+use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        api::JSON,
-        switch("delete_files", "Destroy a persistent volume with all its files."),
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct ReleaseFlags {
+        master: api::MasterFlag,
+        json: api::JsonFlag,
+        /// Destroy a persistent volume with all its files.
+        delete_files: bool,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ReleaseFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -31,7 +34,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (as_json, deletes_files) = (flags.values.bool("json")?, flags.values.bool("delete_files")?);
+    let own: ReleaseFlags = flags.typed();
+    let (as_json, deletes_files) = (flags.json()?, own.delete_files.get()?);
     let id = matches.get_one::<String>("id").map_or("", String::as_str).trim().to_lowercase();
     let row = with_cluster(flags, async |cluster| release(&cluster, &id, deletes_files).await)?;
     let text = match &row.volume {

@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 
 use clap::{Arg, ArgMatches};
-use model::flags::{FlagValues, invalid_flag};
+use model::flags::{Json, Setting, invalid_flag};
 use model::task_input;
 use sdk::launch::TaskDescription;
 use wire::V1Message;
@@ -14,6 +14,7 @@ use wire::v1::container_info::docker_info::Network;
 use wire::v1::network_info::IpAddress;
 use wire::v1::{CapabilityInfo, NetworkInfo, TtyInfo};
 
+use super::options::RunFlags;
 use super::{detached, docker};
 use crate::container_io::terminal;
 use crate::context::{CommandError, usage};
@@ -60,7 +61,7 @@ pub fn refuse_unsupported(matches: &ArgMatches) -> Result<(), CommandError> {
 /// that the task wants in its networks.
 pub fn read(
     task: &mut TaskDescription,
-    values: &FlagValues,
+    flags: &RunFlags,
     ulimits: &[String],
     addresses: &[String],
 ) -> Result<(), CommandError> {
@@ -68,34 +69,34 @@ pub fn read(
         let why = "expected a limit such as nofile=1024 or nofile=1024:2048";
         task.options.add("ulimit", text).map_err(|_| invalid_flag("ulimit", text, why))?;
     }
-    if let Some(text) = values.text("shm_size") {
+    if let Some(text) = flags.shm_size.text() {
         let why = "expected a size such as 512MB";
-        task.options.add("shm-size", text).map_err(|_| invalid_flag("shm_size", text, why))?;
+        task.options.add("shm-size", text).map_err(|_| flags.shm_size.invalid(why))?;
     }
-    if let Some(text) = values.text("volumes") {
+    if let Some(text) = flags.volumes.text() {
         let list: Result<Vec<serde_json::Value>, _> = serde_json::from_str(text);
-        for one in list.map_err(|_| invalid_flag("volumes", text, "expected a JSON list"))? {
+        for one in list.map_err(|_| flags.volumes.invalid("expected a JSON list"))? {
             let volume = message("volumes", &one.to_string())?;
             task.container_mut().volumes.push(volume);
         }
     }
-    join_networks(task, values.text("networks").unwrap_or_default())?;
+    join_networks(task, flags.networks.text().unwrap_or_default())?;
     choose_addresses(task, addresses)?;
-    if let Some(text) = values.text("rlimits") {
+    if let Some(text) = flags.rlimits.text() {
         task.container_mut().rlimit_info = Some(message("rlimits", text)?);
     }
-    let effective = capabilities(values, "effective_capabilities")?;
-    let bounding = capabilities(values, "bounding_capabilities")?;
+    let effective = capabilities(&flags.effective_capabilities)?;
+    let bounding = capabilities(&flags.bounding_capabilities)?;
     if effective.is_some() || bounding.is_some() {
         let linux = task.container_mut().linux_info.get_or_insert_default();
         (linux.effective_capabilities, linux.bounding_capabilities) = (effective, bounding);
     }
-    let (is_interactive, has_terminal) = (values.bool("interactive")?, values.bool("tty")?);
+    let (is_interactive, has_terminal) = (flags.interactive.get()?, flags.tty.get()?);
     if has_terminal {
         task.container_mut().tty_info = Some(TtyInfo { window_size: terminal::size() });
     }
     let input = (is_interactive && !has_terminal).then_some(task_input::LABEL);
-    let labels = input.into_iter().chain(values.bool("detach")?.then_some(detached::LABEL));
+    let labels = input.into_iter().chain(flags.detach.get()?.then_some(detached::LABEL));
     task.labels.extend(labels.map(|(key, value)| (key.to_owned(), value.to_owned())));
     Ok(())
 }
@@ -164,8 +165,8 @@ pub fn has_no_ports(task: &TaskDescription) -> bool {
     [Network::Host, Network::None].into_iter().any(|other| network == Some(other.into()))
 }
 
-fn capabilities(values: &FlagValues, flag: &str) -> Result<Option<CapabilityInfo>, CommandError> {
-    values.text(flag).map(|text| message(flag, text)).transpose()
+fn capabilities(flag: &Setting<Option<Json>>) -> Result<Option<CapabilityInfo>, CommandError> {
+    flag.text().map(|text| message(flag.name(), text)).transpose()
 }
 
 fn message<T: V1Message>(flag: &str, text: &str) -> Result<T, CommandError> {
@@ -175,19 +176,22 @@ fn message<T: V1Message>(flag: &str, text: &str) -> Result<T, CommandError> {
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use wire::v1::TaskInfo;
 
     use super::*;
 
     fn describe(flags: &[(&'static str, &str)], lists: [&[&str]; 2]) -> Result<TaskDescription, String> {
-        let mut values = FlagValues::defaults(super::super::options::FLAGS);
+        let mut values = FlagValues::default();
         for (name, text) in flags {
             values.set(name, (*text).to_owned());
         }
         let [ulimits, addresses] =
             lists.map(|list| list.iter().map(ToString::to_string).collect::<Vec<String>>());
         let mut task = TaskDescription::default();
-        super::read(&mut task, &values, &ulimits, &addresses).map_err(|error| format!("{error:?}"))?;
+        super::read(&mut task, &RunFlags::from(&values), &ulimits, &addresses)
+            .map_err(|error| format!("{error:?}"))?;
         Ok(task)
     }
 

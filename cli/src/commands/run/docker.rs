@@ -4,28 +4,28 @@
 use std::path::Path;
 
 use clap::{Arg, ArgMatches};
-use model::flags::{Flag, FlagType, FlagValues, invalid_flag};
+use model::flags::invalid_flag;
 use sdk::launch::TaskDescription;
 
 use super::options::environment;
 use crate::context::{CommandError, usage};
-use crate::flags::{clean, option, repeatable, switch};
+use crate::flags::{clean, repeatable};
 
-pub const FLAGS: &[Flag] = &[
-    option("workdir", FlagType::Text, "Directory in which the command starts, as an absolute path."),
-    option(
-        "entrypoint",
-        FlagType::Text,
-        "Program to run in place of the image's entrypoint; what follows IMAGE are its arguments.",
-    ),
-    switch("privileged", "Give the task all rights, if the agent allows it."),
-    option(
-        "restart",
-        FlagType::Text,
-        "Only 'no': `tepui app create` starts a program that is always started again.",
-    ),
-    switch("init", "No effect, as each container has an init."),
-];
+model::flags! {
+    /// Options of `docker run` that are flags.
+    pub struct DockerFlags {
+        /// Directory in which the command starts, as an absolute path.
+        workdir: Option<String>,
+        /// Program to run in place of the image's entrypoint; what follows IMAGE are its arguments.
+        entrypoint: Option<String>,
+        /// Give the task all rights, if the agent allows it.
+        privileged: bool,
+        /// Only 'no': `tepui app create` starts a program that is always started again.
+        restart: Option<String>,
+        /// No effect, as each container has an init.
+        init: bool,
+    }
+}
 
 /// Repeatable options with their short form, value and help. Only the command line sets them: agents read a variable
 /// for a host name, too.
@@ -83,18 +83,18 @@ pub fn arguments() -> impl Iterator<Item = Arg> {
 }
 
 /// Describes a task by these options.
-pub fn read(values: &FlagValues, matches: &ArgMatches) -> Result<TaskDescription, CommandError> {
-    if let Some(text) = values.text("restart").filter(|text| !["no", ""].contains(text)) {
+pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription, CommandError> {
+    if let Some(text) = flags.restart.text().filter(|text| !["no", ""].contains(text)) {
         return Err(usage(format!(
             "--restart={text}: a task of `tepui run` is not started again; an app is, also on another machine: `tepui app \
              create --id=web --image=IMAGE`"
         )));
     }
     let mut task = TaskDescription::default();
-    if values.bool("privileged")? {
+    if flags.privileged.get()? {
         task.container_mut().docker.get_or_insert_default().privileged = Some(true);
     }
-    let workdir = values.text("workdir").map(|text| ("workdir", text));
+    let workdir = flags.workdir.text().map(|text| ("workdir", text));
     let texts = |name: &'static str| {
         matches.get_many::<String>(name).into_iter().flatten().map(move |text| (name, text.as_str()))
     };

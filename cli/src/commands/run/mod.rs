@@ -17,18 +17,13 @@ use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
 
-use crate::api;
 use crate::context::{CommandResult, Invocation, block_on};
 use crate::flags::{FlagSet, all_values, repeatable};
 use crate::logging::Level;
 use options::RunOptions;
 use positionals::Positionals;
 
-const TABLE: FlagSet = FlagSet {
-    flags: options::FLAGS,
-    shared: &[docker::FLAGS, api::CONNECT_FLAGS[0], api::CONNECT_FLAGS[1]],
-    ignored: &[options::IGNORED],
-};
+const TABLE: FlagSet = FlagSet::of::<options::RunFlags>().ignoring(&[options::IGNORED]);
 
 pub fn describe(command: Command) -> Command {
     TABLE
@@ -94,10 +89,11 @@ pub fn describe(command: Command) -> Command {
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
+    let own: options::RunFlags = flags.typed();
     container::refuse_unsupported(matches)?;
     let words = all_values(matches, "argv");
     let is_escaped = invocation.escapes_last(words.len());
-    let is_named = ["image", "command"].iter().any(|name| flags.values.text(name).is_some());
+    let is_named = own.image.is_given() || own.command.is_given();
     let positionals = Positionals::read(words, is_escaped, is_named);
     let options = RunOptions::read(&flags, matches, positionals)?;
     let code = block_on(session::run(options))?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use coordination::MasterLocator;
-use model::flags::{Flag, FlagType, invalid_flag};
+use model::flags::{Json, invalid_flag};
 use model::resources::{Amount, Milli, Resource, Resources};
 use model::secrets::SecretUse;
 use model::{Role, resources};
@@ -22,123 +22,93 @@ use crate::api;
 use crate::commands::scheduler::definition::{parse_amount, variables};
 use crate::commands::secret::uses;
 use crate::context::{CommandError, failed, usage};
-use crate::flags::{Flags, all_values, clean, option, switch};
+use crate::flags::{Flags, all_values, clean};
 
-/// `--image` of a task, an app or a job.
-pub const IMAGE: Flag = option(
-    "image",
-    FlagType::Text,
-    "Image to run in: alpine, host:port/name:tag, name@sha256:…, oci:/dir:tag.",
-);
-/// `--command`: a command line for the shell.
-pub const COMMAND: Flag =
-    option("command", FlagType::Text, "Shell command for /bin/sh -c, instead of `-- program arguments`.");
-/// `--arguments`: passes the words after `--` to the image's entrypoint.
-pub const ARGUMENTS: Flag = switch(
-    "arguments",
-    "Pass what follows `--` to the image's entrypoint as arguments, instead of running it as a command.",
-);
+model::shared_flags! {
+    /// Image to run in: alpine, host:port/name:tag, name@sha256:…, oci:/dir:tag.
+    pub ImageFlag: Option<String>,
+    /// Shell command for /bin/sh -c, instead of `-- program arguments`.
+    pub CommandFlag: Option<String>,
+    /// Pass what follows `--` to the image's entrypoint as arguments, instead of running it as a command.
+    pub ArgumentsFlag: bool,
+}
 
-/// The flags. Those shared with `mesos-execute` have the same names as there.
-pub const FLAGS: &[Flag] = &[
-    api::MASTER,
-    option("name", FlagType::Text, "Name of the task. Its id begins with it."),
-    IMAGE.aliases(&["docker_image"]),
-    switch("pull", "Ask the registry even if the agent has the image; also --pull always."),
-    COMMAND,
-    ARGUMENTS,
-    switch("interactive", "Pass the standard input on to the task. Without it, the task reads nothing."),
-    switch("tty", "Give the task a terminal; with --interactive it is yours, and Ctrl-C goes to the task."),
-    Flag::new("resources", FlagType::Text, Some(RESOURCES), "Resources to request."),
-    option("cpus", FlagType::Text, "CPUs to request; replaces cpus in --resources."),
-    option("mem", FlagType::Text, "Memory to request in MB, or as 512M or 2G; replaces mem in --resources.")
-        .aliases(&["memory"]),
-    option(
-        "limits",
-        FlagType::Text,
-        "Hard limits for cpus and mem, not below the request, such as cpus:2;mem:64. 'infinite' means no \
-         limit. Default: the requested memory; for `tepui run IMAGE` without other sizes 1024 MB.",
-    ),
-    option("user", FlagType::Text, "User to run the task as. Default: the user who calls `tepui run`."),
-    option("role", FlagType::Text, "Role whose resources the task uses. Default: the team's role, else *."),
-    option("principal", FlagType::Text, "Principal of the framework. Default: that of --credential."),
-    option("shm_size", FlagType::Text, "Size of /dev/shm, such as 1GB. Default: 64MB."),
-    option(
-        "networks",
-        FlagType::Text,
-        "host, bridge for a network of its own, none, or names of networks to join, separated by commas; \
-         `tepui network list` shows them. Default: the team's network, else host, or with --publish bridge.",
-    )
-    .aliases(&["network", "net"]),
-    option("rlimits", FlagType::Json, "Resource limits as Mesos' RLimitInfo; --ulimit is easier to write."),
-    option(
-        "effective_capabilities",
-        FlagType::Json,
-        "Capabilities to start with, as Mesos' CapabilityInfo: {\"capabilities\":[\"NET_RAW\"]}.",
-    ),
-    option(
-        "bounding_capabilities",
-        FlagType::Json,
-        "Capabilities that the task can ever have, as Mesos' CapabilityInfo.",
-    ),
-    option(
-        "volumes",
-        FlagType::Json,
-        "Volumes as a list of Mesos' Volume messages; --volume is easier to write.",
-    ),
-    option(
-        "kill_grace",
-        FlagType::Duration,
-        "Time between SIGTERM and SIGKILL when the task is killed. Default: 3secs.",
-    ),
-    option(
-        "max_completion_time",
-        FlagType::Duration,
-        "The agent kills the task after this run time, even if `tepui run` is gone.",
-    ),
-    option(
-        "kill_after",
-        FlagType::Duration,
-        "Like --max_completion_time, but `tepui run` kills the task and must still be running.",
-    ),
-    Flag::new(
-        "wait",
-        FlagType::Duration,
-        Some("15secs"),
-        "How long to wait for an agent that is large enough.",
-    ),
-    switch("detach", "Print the task's id once it runs, and leave it running. `tepui stop` ends it."),
-    option(
-        "failover_timeout",
-        FlagType::Duration,
-        "If `tepui run` dies or stays disconnected, the master kills the task after this time. Default: \
-         1mins, with --detach a year.",
-    ),
-    option(
-        "reconnect_timeout",
-        FlagType::Duration,
-        "How long to keep trying to reach a lost master. Default: --failover_timeout, after which the \
-         master kills the task; with --detach 1mins.",
-    ),
-    Flag::new(
-        "content_type",
-        FlagType::Text,
-        Some("protobuf"),
-        "Encoding of the messages to the master: protobuf or json.",
-    ),
-    switch("quiet", "Print only the task's output and the reason if it fails."),
-    switch("json", "With --detach, print where the task runs as JSON."),
-    switch(
-        "rm",
-        "No effect, as nothing but the sandbox is left of a task in any case. For those who are used to it.",
-    ),
-];
+model::flags! {
+    /// Flags of `tepui run`.
+    pub struct RunFlags {
+        master: api::MasterFlag,
+        /// Name of the task. Its id begins with it.
+        name: Option<String>,
+        image | docker_image: ImageFlag,
+        /// Ask the registry even if the agent has the image; also --pull always.
+        pull: bool,
+        command: CommandFlag,
+        arguments: ArgumentsFlag,
+        /// Pass the standard input on to the task. Without it, the task reads nothing.
+        interactive: bool,
+        /// Give the task a terminal; with --interactive it is yours, and Ctrl-C goes to the task.
+        tty: bool,
+        /// Resources to request.
+        resources: String = "cpus:0.1;mem:32",
+        /// CPUs to request; replaces cpus in --resources.
+        cpus: Option<String>,
+        /// Memory to request in MB, or as 512M or 2G; replaces mem in --resources.
+        mem | memory: Option<String>,
+        /// Hard limits for cpus and mem, not below the request, such as cpus:2;mem:64. 'infinite' means no limit.
+        /// Default: the requested memory; for `tepui run IMAGE` without other sizes 1024 MB.
+        limits: Option<String>,
+        /// User to run the task as. Default: the user who calls `tepui run`.
+        user: Option<String>,
+        /// Role whose resources the task uses. Default: the team's role, else *.
+        role: Option<String>,
+        /// Principal of the framework. Default: that of --credential.
+        principal: Option<String>,
+        /// Size of /dev/shm, such as 1GB. Default: 64MB.
+        shm_size: Option<String>,
+        /// host, bridge for a network of its own, none, or names of networks to join, separated by commas; `tepui
+        /// network list` shows them. Default: the team's network, else host, or with --publish bridge.
+        networks | network | net: Option<String>,
+        /// Resource limits as Mesos' RLimitInfo; --ulimit is easier to write.
+        rlimits: Option<Json>,
+        /// Capabilities to start with, as Mesos' CapabilityInfo: {"capabilities":["NET_RAW"]}.
+        effective_capabilities: Option<Json>,
+        /// Capabilities that the task can ever have, as Mesos' CapabilityInfo.
+        bounding_capabilities: Option<Json>,
+        /// Volumes as a list of Mesos' Volume messages; --volume is easier to write.
+        volumes: Option<Json>,
+        /// Time between SIGTERM and SIGKILL when the task is killed. Default: 3secs.
+        kill_grace: Option<Duration>,
+        /// The agent kills the task after this run time, even if `tepui run` is gone.
+        max_completion_time: Option<Duration>,
+        /// Like --max_completion_time, but `tepui run` kills the task and must still be running.
+        kill_after: Option<Duration>,
+        /// How long to wait for an agent that is large enough.
+        wait: Duration = "15secs",
+        /// Print the task's id once it runs, and leave it running. `tepui stop` ends it.
+        detach: bool,
+        /// If `tepui run` dies or stays disconnected, the master kills the task after this time. Default: 1mins, with
+        /// --detach a year.
+        failover_timeout: Option<Duration>,
+        /// How long to keep trying to reach a lost master. Default: --failover_timeout, after which the master kills
+        /// the task; with --detach 1mins.
+        reconnect_timeout: Option<Duration>,
+        /// Encoding of the messages to the master: protobuf or json.
+        content_type: String = "protobuf",
+        /// Print only the task's output and the reason if it fails.
+        quiet: bool,
+        /// With --detach, print where the task runs as JSON.
+        json: bool,
+        /// No effect, as nothing but the sandbox is left of a task in any case. For those who are used to it.
+        rm: bool,
+        docker: docker::DockerFlags,
+        connection: api::ConnectionFlags,
+    }
+}
 
 /// Flags of `mesos-execute` without effect here.
 pub const IGNORED: &[&str] =
     &["containerizer", "checkpoint", "shell", "overwrite", "framework_capabilities", "partition_aware"];
 
-const RESOURCES: &str = "cpus:0.1;mem:32";
 /// Default memory limit of a task that is started as in Docker, since users rarely know how much memory an image needs.
 const IMAGE_LIMITS: &str = "mem:1024";
 /// Failover timeout: the master keeps the framework this long after `tepui run` has disconnected.
@@ -190,40 +160,40 @@ pub struct RunOptions {
 
 impl RunOptions {
     pub fn read(flags: &Flags, matches: &ArgMatches, positionals: Positionals) -> Result<Self, CommandError> {
-        let values = &flags.values;
-        let (environment, mut task) = (variables(matches)?, docker::read(values, matches)?);
+        let own: RunFlags = flags.typed();
+        let (environment, mut task) = (variables(matches)?, docker::read(&own.docker, matches)?);
         let mut seed = [0; 8];
         getrandom::fill(&mut seed).map_err(|error| failed(anyhow::anyhow!("no random bytes: {error}")))?;
-        let image = values.text("image").or(positionals.image.as_deref());
+        let image = own.image.text().or(positionals.image.as_deref());
         let image = image.map(|image| image.strip_prefix("docker://").unwrap_or(image).to_owned());
         let hint = positionals.image.as_ref().map(|image| {
             let program = format!("{image} {}", positionals.argv.join(" "));
             format!("to run a program without an image: tepui run -- {}", program.trim_end())
         });
-        let has_size = values.text("mem").is_some() || values.text("resources") != Some(RESOURCES);
+        let has_size = own.mem.is_given() || own.resources.text() != own.resources.default_text();
         let usual_limits = if hint.is_some() && !has_size { IMAGE_LIMITS } else { "" };
         let as_docker = positionals.are_arguments;
-        let positionals = positionals.with_entrypoint(values.text("entrypoint"), image.is_some())?;
-        let command = command(flags, positionals, image.is_some())?;
+        let positionals = positionals.with_entrypoint(own.docker.entrypoint.text(), image.is_some())?;
+        let command = command(&own, positionals, image.is_some())?;
         // As in Docker, the task is named after the image even if --entrypoint names a program.
         let named = if as_docker { &Command::Image } else { &command };
-        let name = values.text("name").map_or_else(|| name(named, image.as_deref()), str::to_owned);
-        if values.text("pull") == Some("never") {
+        let name = own.name.text().map_or_else(|| name(named, image.as_deref()), str::to_owned);
+        if own.pull.given() == Some("never") {
             return Err(usage("--pull=never: agents always pull an image that they lack; leave --pull out"));
         }
-        let detach = values.bool("detach")?;
-        if detach && values.text("kill_after").is_some() {
+        let detach = own.detach.get()?;
+        if detach && own.kill_after.is_given() {
             return Err(usage("with --detach give --max_completion_time instead of --kill_after"));
         }
         let usual_timeout = if detach { DETACHED_FAILOVER_TIMEOUT } else { FAILOVER_TIMEOUT };
-        let failover_timeout = values.duration("failover_timeout")?.unwrap_or(usual_timeout);
+        let failover_timeout = own.failover_timeout.get()?.unwrap_or(usual_timeout);
         let reconnect_timeout = if detach { FAILOVER_TIMEOUT } else { failover_timeout };
         let (ports, volumes) = (all_values(matches, "publish"), all_values(matches, "volume"));
         let ports = ports.iter().map(|text| PublishedPort::read(text)).collect::<Result<Vec<_>, _>>()?;
-        let mut resources = requested_resources(flags)?;
+        let mut resources = requested_resources(&own)?;
         resources.add(&publish::fixed(&ports));
         let (ulimits, addresses) = (all_values(matches, "ulimit"), all_values(matches, "ip"));
-        container::read(&mut task, values, &ulimits, &addresses)?;
+        container::read(&mut task, &own, &ulimits, &addresses)?;
         if container::has_no_ports(&task) && !ports.is_empty() {
             return Err(usage("--publish needs a network of its own for the task: leave --network out"));
         }
@@ -235,40 +205,40 @@ impl RunOptions {
         let mut options = RunOptions {
             master: api::master(flags)?,
             http: api::http(flags)?,
-            media: media(values.text("content_type").unwrap_or("protobuf"))?,
+            media: media(own.content_type.text())?,
             task: TaskDescription {
                 base: CommandTask {
                     id: String::new(),
                     name,
                     command,
                     image,
-                    pull: values.bool("pull")?,
+                    pull: own.pull.get()?,
                     environment,
-                    user: values.text("user").map(str::to_owned),
+                    user: own.user.get()?,
                     resources,
-                    limits: limits(values.text("limits").unwrap_or(usual_limits))?,
+                    limits: limits(own.limits.text().unwrap_or(usual_limits))?,
                     volumes: volumes.iter().map(|text| volume(text)).collect::<Result<_, _>>()?,
-                    kill_grace: values.duration("kill_grace")?,
-                    max_completion: values.duration("max_completion_time")?,
+                    kill_grace: own.kill_grace.get()?,
+                    max_completion: own.max_completion_time.get()?,
                 },
                 ..task
             },
             secrets,
-            is_interactive: values.bool("interactive")?,
-            has_terminal: values.bool("tty")?,
-            role: role(values.text("role").unwrap_or("*"))?,
-            is_role_given: values.text("role").is_some(),
-            has_image_limits: !usual_limits.is_empty() && values.text("limits").is_none(),
-            principal: principal(flags)?,
-            kill_after: values.duration("kill_after")?,
-            wait: values.duration("wait")?.unwrap_or(Duration::from_secs(15)),
+            is_interactive: own.interactive.get()?,
+            has_terminal: own.tty.get()?,
+            role: role(own.role.text().unwrap_or("*"))?,
+            is_role_given: own.role.is_given(),
+            has_image_limits: !usual_limits.is_empty() && !own.limits.is_given(),
+            principal: principal(&own, flags)?,
+            kill_after: own.kill_after.get()?,
+            wait: own.wait.get()?,
             failover_timeout,
-            reconnect_timeout: values.duration("reconnect_timeout")?.unwrap_or(reconnect_timeout),
+            reconnect_timeout: own.reconnect_timeout.get()?.unwrap_or(reconnect_timeout),
             ports,
             detach,
-            json: values.bool("json")?,
+            json: own.json.get()?,
             hint,
-            quiet: values.bool("quiet")?,
+            quiet: own.quiet.get()?,
             seed: u64::from_le_bytes(seed),
         };
         options.set_attempt(0);
@@ -305,8 +275,8 @@ fn read_secrets(
 }
 
 /// Mesos: the principal of a framework is that of its scheduler's login.
-fn principal(flags: &Flags) -> Result<Option<String>, CommandError> {
-    let given = flags.values.text("principal").map(str::to_owned);
+fn principal(own: &RunFlags, flags: &Flags) -> Result<Option<String>, CommandError> {
+    let given = own.principal.get()?;
     Ok(given.or(api::credential(flags)?.map(|credential| credential.principal().to_owned())))
 }
 
@@ -314,12 +284,12 @@ fn sanitize(c: char) -> char {
     if c.is_ascii_alphanumeric() || "._-".contains(c) { c } else { '_' }
 }
 
-fn command(flags: &Flags, positionals: Positionals, image: bool) -> Result<Command, CommandError> {
+fn command(own: &RunFlags, positionals: Positionals, image: bool) -> Result<Command, CommandError> {
     let Positionals { argv, are_arguments, .. } = positionals;
-    match (flags.values.text("command"), argv.is_empty()) {
+    match (own.command.text(), argv.is_empty()) {
         (Some(_), false) => Err(usage("give --command or `-- program arguments`, not both")),
         (Some(line), true) => Ok(Command::Shell(line.to_owned())),
-        (None, false) if are_arguments || flags.values.bool("arguments")? => Ok(Command::Arguments(argv)),
+        (None, false) if are_arguments || own.arguments.get()? => Ok(Command::Arguments(argv)),
         (None, false) => Ok(Command::Program(argv)),
         (None, true) if image => Ok(Command::Image),
         (None, true) => Err(usage(
@@ -351,14 +321,15 @@ fn role(text: &str) -> Result<Role, CommandError> {
     Role::new(text).map_err(|error| invalid_flag("role", text, &error.to_string()).into())
 }
 
-fn requested_resources(flags: &Flags) -> Result<Resources, CommandError> {
-    let text = flags.values.text("resources").unwrap_or_default();
+fn requested_resources(own: &RunFlags) -> Result<Resources, CommandError> {
+    let text = own.resources.text();
     let read = resources::parse(text, &Role::star());
     let mut wanted = read.map_err(|error| invalid_flag("resources", text, &error.to_string()))?;
-    for name in ["cpus", "mem"] {
-        let Some(text) = flags.values.text(name) else { continue };
+    for flag in [&own.cpus, &own.mem] {
+        let Some(text) = flag.text() else { continue };
+        let name = flag.name();
         let amount = Milli::from_f64(parse_amount(name, text)?).filter(|amount| *amount > Milli::ZERO);
-        let amount = amount.ok_or_else(|| invalid_flag(name, text, "expected a number above zero"))?;
+        let amount = amount.ok_or_else(|| flag.invalid("expected a number above zero"))?;
         wanted = wanted.filter(|r| &*r.name != name);
         wanted.add_one(&Resource::scalar(name, amount));
     }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, anyhow};
 use coordination::{HostPort, MasterLocator};
 use http::header::WARNING;
 use http::{HeaderName, Method};
-use model::flags::invalid_flag;
+use model::flags::Setting;
 use model::overview::PODS_AS_APPS;
 use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use serde_json::Value;
@@ -54,14 +54,14 @@ impl SchedulerClient {
     pub fn from_flags(
         flags: &Flags,
         name: &'static str,
-        default: &str,
+        address: &Setting<String>,
     ) -> Result<SchedulerClient, CommandError> {
-        let flag = name.to_lowercase();
-        let text = flags.values.text(&flag).unwrap_or(default);
+        let text = address.text();
+        let default = address.default_text();
         let expected =
             format!("expected host:port without a login, such as {default}, or zk://host1:2181,…/path");
         let shown = coordination::without_login(text);
-        let locator = SchedulerLocator::parse(text).ok_or_else(|| invalid_flag(&flag, &shown, &expected))?;
+        let locator = SchedulerLocator::parse(text).ok_or_else(|| address.invalid_value(&shown, expected))?;
         Ok(SchedulerClient { http: api::http(flags)?, locator, last_address: Mutex::default(), name })
     }
 

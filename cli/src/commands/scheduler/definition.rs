@@ -5,7 +5,7 @@ use std::io::{self, Read as _};
 
 use anyhow::{Context as _, anyhow};
 use clap::{Arg, ArgMatches, Command};
-use model::flags::{BadFlag, invalid_flag};
+use model::flags::{BadFlag, Setting, invalid_flag};
 use model::size::parse_bytes;
 use scheduling::json::{ObjectNames, read_body};
 use serde_json::Value;
@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::commands::run::docker::env_files;
 use crate::commands::run::options::environment;
 use crate::context::{CommandError, failed, usage};
-use crate::flags::{Flags, all_values, repeatable};
+use crate::flags::{all_values, repeatable};
 
 /// Size limit of a definition.
 const MAX_BYTES: u64 = 16 << 20;
@@ -69,8 +69,8 @@ pub fn refuse_unknown(definition: &Value, names: &'static ObjectNames) -> Result
 }
 
 /// Reads a flag with a number that is not negative. Memory is in MB, or has a unit as in 512M or 2G.
-pub fn amount(flags: &Flags, name: &str) -> Result<Option<f64>, BadFlag> {
-    flags.values.text(name).map(|text| parse_amount(name, text)).transpose()
+pub fn amount(flag: &Setting<Option<String>>) -> Result<Option<f64>, BadFlag> {
+    flag.text().map(|text| parse_amount(flag.name(), text)).transpose()
 }
 
 /// Parses such a number. `name` is the flag for errors.

@@ -1,68 +1,70 @@
 //! Logins of schedulers and the name server at the master, from the flags of Marathon and Chronos or those of tepui's
 //! other programs.
 
-use model::flags::{Flag, FlagType, invalid_flag};
+use std::path::PathBuf;
+
 use sdk::http::HttpClient;
 use security::AuthHeader;
 use security::credentials::Credential;
 
 use crate::api;
 use crate::context::{CommandError, failed, usage};
-use crate::flags::{Flags, option, switch};
+use crate::flags::Flags;
 
-const PRINCIPAL: &str = "mesos_authentication_principal";
-const SECRET: &str = "mesos_authentication_secret";
-const SECRET_FILE: &str = "mesos_authentication_secret_file";
-
-/// Login flags that Marathon and Chronos share.
-pub const FLAGS: &[Flag] = &[
-    switch(
-        "mesos_authentication",
-        "Log in at the master. That also happens without this flag if there is a secret.",
-    ),
-    option(PRINCIPAL, FlagType::Text, "Principal to log in with at the master."),
-    option(SECRET_FILE, FlagType::Path, "File with the principal's secret. It may change."),
-    option(
-        SECRET,
-        FlagType::Text,
-        "The secret itself. All users of this host can see it, so a file is better.",
-    ),
-];
+model::flags! {
+    /// Flags for authentication at the master that Marathon and Chronos share.
+    pub struct LoginFlags {
+        /// Log in at the master. That also happens without this flag if there is a secret.
+        mesos_authentication: bool,
+        /// Principal to log in with at the master.
+        mesos_authentication_principal: Option<String>,
+        /// File with the principal's secret. It may change.
+        mesos_authentication_secret_file: Option<PathBuf>,
+        /// The secret itself. All users of this host can see it, so a file is better.
+        mesos_authentication_secret: Option<String>,
+    }
+}
 
 /// The HTTP client for masters, and the principal of its login.
 pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandError> {
-    let given = |name: &str| flags.values.non_empty(name).map(str::to_owned);
-    let principal = given(PRINCIPAL);
-    let login = match (given(SECRET_FILE), given(SECRET)) {
+    let own: LoginFlags = flags.typed();
+    let api::ConnectionFlags { credential, token_file, .. } = flags.typed();
+    let secret_file = &own.mesos_authentication_secret_file;
+    let secret_flag = &own.mesos_authentication_secret;
+    let principal = own.mesos_authentication_principal.non_empty().map(str::to_owned);
+    let login = match (secret_file.path(), secret_flag.non_empty()) {
         (None, None) => {
             let login = api::credential(flags)?;
-            if flags.values.bool("mesos_authentication")? && login.is_none() && given("token_file").is_none()
-            {
-                let why =
-                    format!("there is no secret to log in with; give --{PRINCIPAL} and --{SECRET_FILE}");
-                return Err(invalid_flag("mesos_authentication", "true", &why).into());
+            if own.mesos_authentication.get()? && login.is_none() && token_file.non_empty().is_none() {
+                let why = "there is no secret to log in with; give --mesos_authentication_principal and \
+                           --mesos_authentication_secret_file";
+                return Err(own.mesos_authentication.invalid_value("true", why).into());
             }
             let principal = login.map(|login| login.principal().to_owned()).or(principal);
             return Ok((api::http(flags)?, principal));
         }
-        (Some(_), Some(_)) => return Err(usage(format!("give --{SECRET_FILE} or --{SECRET}, not both"))),
+        (Some(_), Some(_)) => {
+            return Err(usage(
+                "give --mesos_authentication_secret_file or --mesos_authentication_secret, not both",
+            ));
+        }
         login => login,
     };
-    if given("credential").or(given("token_file")).is_some() {
-        return Err(usage(format!(
-            "give --credential, --token_file or --{PRINCIPAL} with a secret, only one"
-        )));
+    if credential.non_empty().or(token_file.non_empty()).is_some() {
+        return Err(usage(
+            "give --credential, --token_file or --mesos_authentication_principal with a secret, only one",
+        ));
     }
     let Some(principal) = principal else {
-        return Err(usage(format!("a secret for the master needs --{PRINCIPAL}, too")));
+        return Err(usage("a secret for the master needs --mesos_authentication_principal, too"));
     };
     let header = match login {
         (Some(path), _) => {
-            AuthHeader::of_secret(SECRET_FILE, path.into(), principal.clone()).map_err(failed)?
+            AuthHeader::of_secret(secret_file.name(), path, principal.clone()).map_err(failed)?
         }
         (None, secret) => {
-            let refused = |why: String| invalid_flag(SECRET, "…", &why);
-            let login = Credential::new(&principal, &secret.unwrap_or_default()).map_err(refused)?;
+            let refused = |why: String| secret_flag.invalid_value("…", why);
+            let login = Credential::new(&principal, secret.unwrap_or_default()).map_err(refused)?;
             AuthHeader::fixed(&login).ok_or_else(|| refused("no header can hold this login".to_owned()))?
         }
     };
@@ -72,6 +74,10 @@ pub fn client(flags: &Flags) -> Result<(HttpClient, Option<String>), CommandErro
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const PRINCIPAL: &str = "mesos_authentication_principal";
+    const SECRET_FILE: &str = "mesos_authentication_secret_file";
+    const SECRET: &str = "mesos_authentication_secret";
 
     /// The principal, or the error.
     fn with(pairs: &[(&str, &str)]) -> Result<Option<String>, String> {

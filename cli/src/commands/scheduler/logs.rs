@@ -2,7 +2,6 @@
 
 use anyhow::Context as _;
 use coordination::{HostPort, MasterLocator};
-use model::flags::{Flag, FlagType};
 use sdk::http::HttpClient;
 use serde_json::Value;
 use tokio::sync::watch;
@@ -11,14 +10,15 @@ use crate::api::{self, text};
 use crate::commands::logs::LogOptions;
 use crate::commands::run::output::Sandbox;
 use crate::context::CommandError;
-use crate::flags::{Flags, option};
+use crate::flags::Flags;
 
-/// `--master` of commands that print output.
-pub const MASTER: Flag = option(
-    "master",
-    FlagType::Text,
-    "Master as host:port or ZooKeeper URL, which knows the agents. Default: the one that the scheduler uses.",
-);
+model::flags! {
+    /// The master's address, if it isn't the one that the scheduler names.
+    pub struct MasterFlag {
+        /// Master as host:port or ZooKeeper URL, which knows the agents. Default: the one that the scheduler uses.
+        master: Option<String>,
+    }
+}
 
 /// A task whose output can be read.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -82,5 +82,5 @@ impl TaskLogs {
 
 /// Reads `--master`, if it is given.
 pub fn named_master(flags: &Flags) -> Result<Option<MasterLocator>, CommandError> {
-    flags.values.text("master").map(|_| api::master(flags)).transpose()
+    flags.typed::<MasterFlag>().master.text().map(|_| api::master(flags)).transpose()
 }

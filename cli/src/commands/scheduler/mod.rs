@@ -12,7 +12,6 @@ use scheduling::{SchedulerError, SchedulerProcess};
 
 use super::service::{ShutdownSignal, raise_open_files};
 use crate::context::{CommandResult, block_on, failed};
-use crate::flags::Flags;
 
 /// Runs a scheduler until a signal arrives. Its tasks keep running.
 pub fn run(start: impl Future<Output = Result<SchedulerProcess, SchedulerError>>) -> CommandResult {
@@ -29,14 +28,10 @@ pub fn run(start: impl Future<Output = Result<SchedulerProcess, SchedulerError>>
     })
 }
 
-/// Sets the default place of the records for a scheduler that was called as `marathon` or `chronos`, as those programs
-/// do: in ZooKeeper, beside the masters' node or else on this host. Flags that name a place override it.
-pub fn set_default_store(flags: &mut Flags, node: &str) {
-    if ["zk", "zk_hosts", "work_dir"].iter().all(|name| flags.values.text(name).is_none()) {
-        let master = flags.values.text("master").unwrap_or_default();
-        let zk = sibling_node(master, node).unwrap_or_else(|| format!("zk://localhost:2181/{node}"));
-        flags.values.set("zk", zk);
-    }
+/// The default place of the records for a scheduler that was called as `marathon` or `chronos`, as in those programs: in
+/// ZooKeeper, beside the masters' node or else on this host.
+pub fn default_store(master: &str, node: &str) -> String {
+    sibling_node(master, node).unwrap_or_else(|| format!("zk://localhost:2181/{node}"))
 }
 
 fn sibling_node(master: &str, node: &str) -> Option<String> {

@@ -12,7 +12,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::{api, print};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -21,7 +21,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (path, as_json) = (path_of(matches)?, flags.values.bool("json")?);
+    let (path, as_json) = (path_of(matches)?, flags.json()?);
     send(flags, &HttpRequest { method: Method::DELETE, ..HttpRequest::get(format!("{PATH}{path}")) })?;
     print::result(as_json, &json!({"deleted": path.as_str()}), &format!("{path}: deleted"))
         .map_err(failed)?;

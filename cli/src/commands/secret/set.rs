@@ -1,11 +1,11 @@
 //! `tepui secret set`: stores a value from standard input or a file.
 
 use std::io::{self, IsTerminal as _};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
 use http::Method;
-use model::flags::FlagType;
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use sdk::http::HttpRequest;
@@ -16,21 +16,20 @@ use crate::api;
 use crate::commands::scheduler::definition::read_up_to;
 use crate::commands::service::forbid_core_files;
 use crate::context::{CommandError, CommandResult, block_on, failed, usage};
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 use crate::print;
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        option(
-            "from_file",
-            FlagType::Path,
-            "File whose bytes are the value, unchanged; `-` is standard input.",
-        ),
-        api::JSON,
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct SetFlags {
+        master: api::MasterFlag,
+        /// File whose bytes are the value, unchanged; `-` is standard input.
+        from_file: Option<PathBuf>,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<SetFlags>();
 /// A terminal cuts longer lines.
 const MAX_TYPED: usize = 4095;
 
@@ -53,7 +52,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         ));
     }
     forbid_core_files();
-    let (path, as_json) = (path_of(matches)?, flags.values.bool("json")?);
+    let (path, as_json) = (path_of(matches)?, flags.json()?);
     let value = read_value(flags, &path)?;
     if value.is_empty() {
         return Err(usage(format!("the value is empty; {path} stays as it is")));
@@ -69,12 +68,13 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 fn read_value(flags: &Flags, path: &SecretPath) -> Result<Vec<u8>, CommandError> {
+    let own: SetFlags = flags.typed();
     let read = |name: &str| {
         let shown = if name == "-" { "standard input" } else { name };
         read_up_to(name, MAX_SECRET_BYTES as u64 + 2)
             .map_err(|error| usage(format!("{shown}: can't be read: {error}")))
     };
-    match flags.values.text("from_file") {
+    match own.from_file.text() {
         Some(name) => read(name),
         None if io::stdin().is_terminal() => ask(path).map(without_line_end),
         None => read("-").map(without_line_end),

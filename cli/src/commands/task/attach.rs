@@ -4,7 +4,6 @@ use std::io::IsTerminal as _;
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
-use model::flags::{Flag, FlagType};
 use model::task_input::LABEL;
 use serde_json::Value;
 
@@ -15,18 +14,16 @@ use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        Flag::new(
-            "stdin",
-            FlagType::Bool,
-            Some("true"),
-            "Pass the standard input on, if the task reads one. --no-stdin only watches.",
-        ),
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct AttachFlags {
+        master: api::MasterFlag,
+        /// Pass the standard input on, if the task reads one. --no-stdin only watches.
+        stdin: bool = "true",
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<AttachFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -40,7 +37,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (is_typed, wanted) = (flags.values.bool("stdin")?, task_of(matches));
+    let own: AttachFlags = flags.typed();
+    let (is_typed, wanted) = (own.stdin.get()?, task_of(matches));
     with_cluster(flags, async |cluster| attach_task(&cluster, wanted, is_typed).await)
 }
 

@@ -22,7 +22,14 @@ use crate::context::{CommandError, CommandResult, usage};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER], ..api::CONNECTED };
+model::flags! {
+    pub struct CpFlags {
+        master: api::MasterFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CpFlags>();
 
 /// Limit of the error output that is kept from the process in the task.
 const MAX_ERROR_OUTPUT: usize = 16 << 10;

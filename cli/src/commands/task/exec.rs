@@ -3,7 +3,6 @@
 use std::process::ExitCode;
 
 use clap::{Arg, ArgMatches, Command};
-use model::flags::FlagType;
 use wire::v1::environment::Variable;
 use wire::v1::tty_info::WindowSize;
 use wire::v1::{CommandInfo, Environment};
@@ -14,26 +13,24 @@ use crate::commands::run::options::environment;
 use crate::container_io::attach::{Input, Streams, attach};
 use crate::container_io::terminal;
 use crate::context::CommandResult;
-use crate::flags::{FlagSet, Flags, all_values, option, repeatable, switch};
+use crate::flags::{FlagSet, Flags, all_values, repeatable};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        switch("interactive", "Pass the standard input on to the command."),
-        switch("tty", "Give the command a terminal."),
-        option(
-            "user",
-            FlagType::Text,
-            "User to run the command as, in a task that runs as root. Default: the task's user.",
-        ),
-        option(
-            "workdir",
-            FlagType::Text,
-            "Directory in which the command starts. Default: where the task started.",
-        ),
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct ExecFlags {
+        master: api::MasterFlag,
+        /// Pass the standard input on to the command.
+        interactive: bool,
+        /// Give the command a terminal.
+        tty: bool,
+        /// User to run the command as, in a task that runs as root. Default: the task's user.
+        user: Option<String>,
+        /// Directory in which the command starts. Default: where the task started.
+        workdir: Option<String>,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ExecFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -66,7 +63,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let (is_typed, is_terminal) = (flags.values.bool("interactive")?, flags.values.bool("tty")?);
+    let own: ExecFlags = flags.typed();
+    let (is_typed, is_terminal) = (own.interactive.get()?, own.tty.get()?);
     let variable = |(name, value)| Variable { name, value: Some(value), ..Variable::default() };
     let variables = environment(&all_values(matches, "env"))?.into_iter().map(variable).collect();
     let arguments = all_values(matches, "argv");
@@ -75,12 +73,12 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         value: arguments.first().cloned(),
         arguments,
         environment: Some(Environment { variables }),
-        user: flags.values.text("user").map(str::to_owned),
+        user: own.user.get()?,
         ..CommandInfo::default()
     };
     let input = if is_typed { Input::Typed { detaches: false } } else { Input::Nothing };
     let (wanted, streams) = (task_of(matches), Streams { input, is_terminal });
-    let workdir = flags.values.text("workdir");
+    let workdir = own.workdir.text();
     with_cluster(flags, async |cluster| exec(&cluster, wanted, command, workdir, streams).await)
 }
 

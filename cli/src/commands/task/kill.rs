@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use anyhow::bail;
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use http::StatusCode;
-use model::flags::{BadFlag, Flag, FlagType, invalid_flag};
+use model::flags::{BadFlag, invalid_flag};
 use sdk::http::HttpRequest;
 use serde_json::json;
 use wire::media::{self, ContentType};
@@ -17,19 +17,17 @@ use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags, all_values};
 use crate::print;
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        api::JSON,
-        Flag::new(
-            "signal",
-            FlagType::Text,
-            Some("TERM"),
-            "TERM (15): SIGTERM, and SIGKILL after the grace period. KILL (9): SIGKILL at once. Others are refused.",
-        ),
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct KillFlags {
+        master: api::MasterFlag,
+        json: api::JsonFlag,
+        /// TERM (15): SIGTERM, and SIGKILL after the grace period. KILL (9): SIGKILL at once. Others are refused.
+        signal: String = "TERM",
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<KillFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let nine = Arg::new("nine").short('9').action(ArgAction::SetTrue).conflicts_with("signal");
@@ -56,8 +54,9 @@ fn signal(text: &str) -> Result<u32, BadFlag> {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let text = if matches.get_flag("nine") { "KILL" } else { flags.values.text("signal").unwrap_or("TERM") };
-    let (signal, as_json) = (signal(text)?, flags.values.bool("json")?);
+    let own: KillFlags = flags.typed();
+    let text = if matches.get_flag("nine") { "KILL" } else { own.signal.text() };
+    let (signal, as_json) = (signal(text)?, flags.json()?);
     let wanted = all_values(matches, "task");
     let has_failed = with_cluster(flags, async |cluster| {
         let mut has_failed = false;

@@ -4,27 +4,32 @@ use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::{ArgMatches, Command};
-use model::flags::{FlagType, invalid_flag};
 use serde_json::{Value, json};
 
 use super::table::table;
 use super::{has_ended, with_cluster};
 use crate::api::{self, list, text};
 use crate::context::{CommandResult, failed};
-use crate::flags::{FlagSet, Flags, option, switch};
+use crate::flags::{FlagSet, Flags};
 use crate::print;
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        api::JSON,
-        switch("all", "Include tasks that have ended."),
-        option("framework", FlagType::Text, "Only tasks of the framework with this id."),
-        switch("quiet", "Print only ids, one a line."),
-        option("output", FlagType::Text, "wide: also ids, agents and resources. json: as --json."),
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct ListFlags {
+        master: api::MasterFlag,
+        json: api::JsonFlag,
+        /// Include tasks that have ended.
+        all: bool,
+        /// Only tasks of the framework with this id.
+        framework: Option<String>,
+        /// Print only ids, one a line.
+        quiet: bool,
+        /// wide: also ids, agents and resources. json: as --json.
+        output: Option<String>,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ListFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -39,14 +44,15 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let (all, is_quiet) = (flags.values.bool("all")?, flags.values.bool("quiet")?);
-    let (as_json, is_wide) = match flags.values.text("output") {
-        None => (flags.values.bool("json")?, false),
+    let own: ListFlags = flags.typed();
+    let (all, is_quiet) = (own.all.get()?, own.quiet.get()?);
+    let (as_json, is_wide) = match own.output.text() {
+        None => (flags.json()?, false),
         Some("json") => (true, false),
-        Some("wide") => (flags.values.bool("json")?, true),
-        Some(other) => return Err(invalid_flag("output", other, "expected wide or json").into()),
+        Some("wide") => (flags.json()?, true),
+        Some(other) => return Err(own.output.invalid_value(other, "expected wide or json").into()),
     };
-    let framework = flags.values.text("framework");
+    let framework = own.framework.text();
     let is_shown = |task: &&Value| {
         (all || !has_ended(task)) && framework.is_none_or(|id| text(task, "framework_id") == id)
     };

@@ -17,11 +17,15 @@ use crate::commands::run::output::Sandbox;
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[api::MASTER],
-    shared: &[logs::FLAGS, api::CONNECT_FLAGS[0], api::CONNECT_FLAGS[1]],
-    ignored: &[],
-};
+model::flags! {
+    pub struct LogsFlags {
+        master: api::MasterFlag,
+        logs: logs::LogFlags,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<LogsFlags>();
 /// Interval of checks whether a task has ended, and limit of failed checks in a row.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_FAILURES: u32 = 60;

@@ -17,7 +17,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags, all_values};
 use crate::print;
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 /// SIGKILL follows after the task's grace period.
 const SIGTERM: u32 = 15;
@@ -34,7 +34,7 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let wanted = all_values(matches, "task");
     let (ids, has_failed) = with_cluster(flags, async |cluster| {
         let (mut ids, mut has_failed) = (Vec::new(), false);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
-use security::access::{Change, Grant, Grants, Path, Role, Who};
+use security::access::{AccessChange, AccessRecord, Grant, Path, Role, Who};
 use serde::Deserialize;
 
 use crate::api;
@@ -22,7 +22,7 @@ struct Followers {
 /// Replaces `everyone admin /` by grants for the caller and the connected servers, and reports each change.
 pub(super) async fn close(
     cluster: &Cluster,
-    grants: &Grants,
+    grants: &AccessRecord,
     workloads: &Workloads,
     force: bool,
 ) -> anyhow::Result<()> {
@@ -50,11 +50,11 @@ pub(super) async fn close(
     for (name, role) in roles {
         let grant = Grant { who: name.parse().map_err(anyhow::Error::msg)?, role, path: Path::root() };
         if !grants.rows.iter().any(|row| row.who == grant.who && row.path.is_root() && row.role >= role) {
-            change(cluster, &Change::Grant(grant.clone()), false).await?;
+            change(cluster, &AccessChange::Grant(grant.clone()), false).await?;
             print::note(visible(&format!("granted: {grant}")));
         }
     }
-    change(cluster, &Change::Revoke { who: Who::Everyone, path: Path::root() }, force).await?;
+    change(cluster, &AccessChange::Revoke { who: Who::Everyone, path: Path::root() }, force).await?;
     print::note(
         "closed the cluster: everyone is no longer admin. Servers that connect later need a grant, such as: tepui access \
          grant marathon edit",

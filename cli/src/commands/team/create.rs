@@ -8,36 +8,36 @@ use clap::{Arg, ArgMatches, Command};
 use model::flags::invalid_flag;
 use model::networks::Subnet;
 use sdk::http::HttpRequest;
-use security::access::{Change, Grant, Grants, Path, Role, Subject, Who};
+use security::access::{AccessChange, AccessRecord, Grant, Path, Role, Subject, Who};
 use serde_json::json;
 
 use super::definitions::{Schedulers, migration_warnings};
 use super::settings::{self, Settings};
 use super::{close, fetch_team, name_argument, subnet};
 use crate::api;
-use crate::commands::app::client::MARATHON;
-use crate::commands::job::client::CHRONOS;
+use crate::commands::app::client::MarathonFlag;
+use crate::commands::job::client::ChronosFlag;
 use crate::commands::network;
 use crate::commands::policy::workloads::Workloads;
 use crate::commands::policy::{change, fetch_grants, rules};
 use crate::commands::task::{Cluster, with_cluster};
 use crate::context::{CommandResult, failed};
-use crate::flags::{FlagSet, Flags, repeatable, switch};
+use crate::flags::{FlagSet, Flags, repeatable};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        MARATHON,
-        CHRONOS,
-        switch(
-            "force",
-            "Also set a quota below the team's use, and close the cluster if clients lose their access.",
-        ),
-        api::JSON,
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct CreateFlags {
+        master: api::MasterFlag,
+        marathon: MarathonFlag,
+        chronos: ChronosFlag,
+        /// Also set a quota below the team's use, and close the cluster if clients lose their access.
+        force: bool,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<CreateFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     let subnet = "Subnet of the team's overlay network. Default: a free /20 from 10.216.0.0 on";
@@ -56,11 +56,12 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let settings = Settings::parse(flags, matches)?;
+    let own: CreateFlags = flags.typed();
+    let settings = Settings::parse(&own.force, matches)?;
     let members = settings::members(matches, "members")?.unwrap_or_default();
     let parse = |text: &String| text.trim().parse().map_err(|why: String| invalid_flag("subnet", text, &why));
     let subnet = matches.get_one::<String>("subnet").map(parse).transpose()?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let schedulers = Schedulers::from_flags(flags)?;
     let team = with_cluster(flags, async |cluster| {
         let grants = fetch_grants(&cluster).await?;
@@ -112,7 +113,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
 }
 
 /// The grants of a closed cluster by which a team's members, other than its admins, can edit a path without a policy.
-fn unrestricted_grants<'a>(grants: &'a Grants, team: &str) -> Vec<&'a Grant> {
+fn unrestricted_grants<'a>(grants: &'a AccessRecord, team: &str) -> Vec<&'a Grant> {
     let members = grants.teams.get(team).into_iter().flatten();
     let members: Vec<Subject> = members.map(|name| Subject::named(name)).collect();
     let is_of_member = |row: &&Grant| members.iter().any(|member| grants.includes(&row.who, member));
@@ -141,15 +142,19 @@ async fn create_network(
 }
 
 /// Adds the members, and gives the team the role `edit` unless it has a higher one. Returns the new grants.
-async fn grant(cluster: &Cluster, settings: &Settings<'_>, add: BTreeSet<String>) -> anyhow::Result<Grants> {
+async fn grant(
+    cluster: &Cluster,
+    settings: &Settings<'_>,
+    add: BTreeSet<String>,
+) -> anyhow::Result<AccessRecord> {
     let name = settings.name.to_owned();
     let grant = Grant { who: Who::Team(name.clone()), role: Role::Edit, path: Path::of(&name) };
-    let grants = change(cluster, &Change::Team { name, add, remove: BTreeSet::new() }, false).await?;
+    let grants = change(cluster, &AccessChange::Team { name, add, remove: BTreeSet::new() }, false).await?;
     if grants.rows.iter().any(|row| row.who == grant.who && row.path == grant.path && row.role >= grant.role)
     {
         return Ok(grants);
     }
-    change(cluster, &Change::Grant(grant), false).await
+    change(cluster, &AccessChange::Grant(grant), false).await
 }
 
 #[cfg(test)]
@@ -167,7 +172,7 @@ mod tests {
         ];
         let grants =
             json!({"version": 1, "grants": rows, "teams": {"shop": ["anna"]}, "policies": {"/shop": {}}});
-        let grants: Grants = serde_json::from_value(grants).unwrap();
+        let grants: AccessRecord = serde_json::from_value(grants).unwrap();
         assert_eq!(unrestricted_grants(&grants, "shop"), [&grants.rows[1]]);
     }
 }

@@ -3,12 +3,13 @@
 use std::fmt;
 
 use anyhow::Context as _;
+use model::flags::Setting;
 use security::access::Path;
 use serde_json::Value;
 
 use crate::api::{list, text};
-use crate::commands::app::client::{MARATHON, Marathon};
-use crate::commands::job::client::{CHRONOS, Chronos};
+use crate::commands::app::client::{Marathon, MarathonFlag};
+use crate::commands::job::client::{Chronos, ChronosFlag};
 use crate::commands::policy::workloads::{Workloads, named};
 use crate::context::CommandError;
 use crate::flags::Flags;
@@ -59,19 +60,21 @@ impl Schedulers<'_> {
         workloads: &Workloads,
         path: &Path,
     ) -> anyhow::Result<Vec<Definition>> {
-        let exists = |name: &str| {
-            let given = self.flags.values.text(name);
-            given.is_some_and(|it| ![MARATHON.default, CHRONOS.default].contains(&Some(it)))
-                || workloads.frameworks().any(|framework| framework.framework_info.name == name)
+        let MarathonFlag { marathon } = self.flags.typed();
+        let ChronosFlag { chronos } = self.flags.typed();
+        // Each flag has the name of its framework.
+        let exists = |flag: &Setting<String>| {
+            ![marathon.default_text(), chronos.default_text()].contains(&flag.text())
+                || workloads.frameworks().any(|framework| framework.framework_info.name == flag.name())
         };
         let mut found = Vec::new();
-        if exists("marathon") {
+        if exists(&marathon) {
             let apps = self.marathon.get("/v2/apps").await.context("check --marathon")?;
             let pods = self.marathon.get("/v2/pods").await.context("check --marathon")?;
             let all = list(&apps, "apps").iter().chain(pods.as_array().into_iter().flatten());
             found.extend(all.map(Definition::of_app));
         }
-        if exists("chronos") {
+        if exists(&chronos) {
             let jobs = self.chronos.get("/jobs").await.context("check --chronos")?;
             found.extend(jobs.as_array().into_iter().flatten().map(Definition::of_job));
         }

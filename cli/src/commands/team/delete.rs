@@ -9,7 +9,7 @@ use clap::{ArgMatches, Command};
 use http::Method;
 use model::Role;
 use sdk::http::HttpRequest;
-use security::access::{Change, Grants, Path, Who};
+use security::access::{AccessChange, AccessRecord, Path, Who};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use wire::v1::resource::reservation_info::Type as ReservationType;
@@ -17,33 +17,33 @@ use wire::v1::resource::reservation_info::Type as ReservationType;
 use super::definitions::Schedulers;
 use super::{name_argument, name_of, unknown_team};
 use crate::api;
-use crate::commands::app::client::MARATHON;
-use crate::commands::job::client::CHRONOS;
+use crate::commands::app::client::MarathonFlag;
+use crate::commands::job::client::ChronosFlag;
 use crate::commands::policy::workloads::{Workloads, named};
 use crate::commands::policy::{change, fetch_grants};
 use crate::commands::task::{Cluster, with_cluster};
 use crate::commands::{network, quota, role};
 use crate::context::{CommandResult, failed};
-use crate::flags::{FlagSet, Flags, switch};
+use crate::flags::{FlagSet, Flags};
 use crate::print;
 
 /// Timeout for agents to return the addresses of a network, which they keep for 10 seconds after its last container.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        MARATHON,
-        CHRONOS,
-        switch(
-            "force",
-            "Don't ask Marathon and Chronos for the team's apps and jobs, and disconnect its frameworks.",
-        ),
-        api::JSON,
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct DeleteFlags {
+        master: api::MasterFlag,
+        marathon: MarathonFlag,
+        chronos: ChronosFlag,
+        /// Don't ask Marathon and Chronos for the team's apps and jobs, and disconnect its frameworks.
+        force: bool,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<DeleteFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Delete a team that has no tasks, apps, jobs, reservations or volumes").arg(name_argument()).after_help(
@@ -53,10 +53,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: DeleteFlags = flags.typed();
     let name = name_of(matches)?;
     let schedulers = Schedulers::from_flags(flags)?;
-    let force = flags.values.bool("force")?;
-    let as_json = flags.values.bool("json")?;
+    let force = own.force.get()?;
+    let as_json = flags.json()?;
     let path = Path::of(name);
     with_cluster(flags, async |cluster| {
         let grants = fetch_grants(&cluster).await?;
@@ -111,20 +112,22 @@ fn remaining(workloads: &Workloads, path: &Path) -> Vec<String> {
 }
 
 /// Removes the members, the team's grants, and those of others at its path, who would otherwise lose the restrictions.
-async fn revoke(cluster: &Cluster, name: &str, grants: &Grants, force: bool) -> anyhow::Result<()> {
+async fn revoke(cluster: &Cluster, name: &str, grants: &AccessRecord, force: bool) -> anyhow::Result<()> {
     let team = Who::Team(name.to_owned());
     for row in grants.rows.iter().filter(|row| row.who == team || Path::of(name).covers(&row.path)) {
-        change(cluster, &Change::Revoke { who: row.who.clone(), path: row.path.clone() }, force).await?;
+        change(cluster, &AccessChange::Revoke { who: row.who.clone(), path: row.path.clone() }, force)
+            .await?;
     }
     if let Some(members) = grants.teams.get(name) {
-        let removal = Change::Team { name: name.to_owned(), add: BTreeSet::new(), remove: members.clone() };
+        let removal =
+            AccessChange::Team { name: name.to_owned(), add: BTreeSet::new(), remove: members.clone() };
         change(cluster, &removal, force).await?;
     }
     Ok(())
 }
 
 /// Removes the network unless another path's policy lists it, the quota, and the policies.
-async fn remove_settings(cluster: &Cluster, name: &str, grants: &Grants) -> anyhow::Result<()> {
+async fn remove_settings(cluster: &Cluster, name: &str, grants: &AccessRecord) -> anyhow::Result<()> {
     let path = Path::of(name);
     let listing = grants.policies.iter().filter(|(_, policy)| policy.networks.iter().any(|it| it == name));
     let is_own = listing.map(|(at, _)| path.covers(at)).reduce(|a, b| a && b).unwrap_or(false);
@@ -136,7 +139,7 @@ async fn remove_settings(cluster: &Cluster, name: &str, grants: &Grants) -> anyh
         quota::remove_quota(cluster, &role).await?;
     }
     for at in grants.policies.keys().rev().filter(|at| path.covers(at)) {
-        change(cluster, &Change::Policy { path: at.clone(), policy: None }, false).await?;
+        change(cluster, &AccessChange::Policy { path: at.clone(), policy: None }, false).await?;
     }
     Ok(())
 }

@@ -14,14 +14,14 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("List the teams that you may view")
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let teams = with_cluster(flags, async |cluster| fetch_teams(&cluster).await)?;
     let mut table = TextTable::new(&["TEAM", "MEMBERS", "QUOTA", "USED", "ALLOWED"]).with_whole_last_column();
     for team in &teams {

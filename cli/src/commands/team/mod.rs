@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use anyhow::Context as _;
 use clap::{Arg, ArgMatches, Command};
 use model::overview::{NamedAmounts, Networks, RoleRow, amounts_text};
-use security::access::{Grants, Path, Who, WorkloadPolicy};
+use security::access::{AccessRecord, Path, Who, WorkloadPolicy};
 use serde::Serialize;
 
 use super::group::{self, Member, members};
@@ -80,7 +80,7 @@ struct Team {
 }
 
 /// The teams in the grants: those with a policy and a grant at the top-level path of their name.
-fn team_names(grants: &Grants) -> impl Iterator<Item = &str> {
+fn team_names(grants: &AccessRecord) -> impl Iterator<Item = &str> {
     grants.rows.iter().filter_map(|row| match &row.who {
         Who::Team(name) if row.path.top_level().as_str()[1..] == *name && row.path == Path::of(name) => {
             grants.policies.contains_key(&row.path).then_some(name.as_str())
@@ -106,7 +106,7 @@ async fn fetch_team(cluster: &Cluster, name: &str) -> anyhow::Result<Team> {
 }
 
 impl Team {
-    fn new(name: &str, grants: &Grants, roles: &[RoleRow], networks: &Networks) -> Team {
+    fn new(name: &str, grants: &AccessRecord, roles: &[RoleRow], networks: &Networks) -> Team {
         let path = Path::of(name);
         let role = roles.iter().find(|role| role.name == name).cloned().unwrap_or_default();
         Team {

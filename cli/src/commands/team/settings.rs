@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 
 use clap::{Arg, ArgMatches};
 use model::Role;
-use security::access::{Change, Grants, Path, Who, WorkloadPolicy};
+use model::flags::Setting;
+use security::access::{AccessChange, AccessRecord, Path, Who, WorkloadPolicy};
 
 use crate::commands::policy::rules::{self, RuleChanges};
 use crate::commands::policy::{change, items};
 use crate::commands::quota::LimitChanges;
 use crate::commands::task::Cluster;
 use crate::context::{CommandError, usage};
-use crate::flags::{Flags, all_values, repeatable};
+use crate::flags::{all_values, repeatable};
 
 pub(super) fn arguments() -> impl Iterator<Item = Arg> {
     let quota = "The most that the team may use and reserve, such as cpus:4,mem:8GiB,disk:100GiB";
@@ -41,10 +42,13 @@ pub(super) struct Settings<'a> {
 }
 
 impl<'a> Settings<'a> {
-    pub(super) fn parse(flags: &Flags, matches: &'a ArgMatches) -> Result<Settings<'a>, CommandError> {
+    pub(super) fn parse(
+        force: &Setting<bool>,
+        matches: &'a ArgMatches,
+    ) -> Result<Settings<'a>, CommandError> {
         Ok(Settings {
             name: super::name_of(matches)?,
-            force: flags.values.bool("force")?,
+            force: force.get()?,
             quota: LimitChanges::parse("quota", &all_values(matches, "quota"))?,
             rules: RuleChanges::parse(matches)?,
         })
@@ -66,8 +70,9 @@ impl<'a> Settings<'a> {
         &self,
         cluster: &Cluster,
         mut policy: WorkloadPolicy,
-    ) -> anyhow::Result<Grants> {
+    ) -> anyhow::Result<AccessRecord> {
         self.rules.apply(&mut policy);
-        change(cluster, &Change::Policy { path: Path::of(self.name), policy: Some(policy) }, false).await
+        change(cluster, &AccessChange::Policy { path: Path::of(self.name), policy: Some(policy) }, false)
+            .await
     }
 }

@@ -14,7 +14,7 @@ use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, api::JSON], ..api::CONNECTED };
+pub(super) const FLAGS: FlagSet = FlagSet::of::<api::MasterClientFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Show the members, quota, use, networks and policy of a team").arg(name_argument())
@@ -22,7 +22,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let name = name_of(matches)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let team = with_cluster(flags, async |cluster| fetch_team(&cluster, name).await)?;
     let properties = [
         ("path", team.path.to_string()),

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{ArgMatches, Command};
-use security::access::Change;
+use security::access::AccessChange;
 use serde_json::json;
 
 use super::settings::{self, Settings};
@@ -13,20 +13,20 @@ use crate::commands::policy::workloads::Workloads;
 use crate::commands::policy::{change, rules};
 use crate::commands::task::with_cluster;
 use crate::context::{CommandResult, failed, usage};
-use crate::flags::{FlagSet, Flags, repeatable, switch};
+use crate::flags::{FlagSet, Flags, repeatable};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        switch(
-            "force",
-            "Also set a quota below the team's use, and remove members whose frameworks are subscribed.",
-        ),
-        api::JSON,
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct UpdateFlags {
+        master: api::MasterFlag,
+        /// Also set a quota below the team's use, and remove members whose frameworks are subscribed.
+        force: bool,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<UpdateFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -44,7 +44,8 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
-    let settings = Settings::parse(flags, matches)?;
+    let own: UpdateFlags = flags.typed();
+    let settings = Settings::parse(&own.force, matches)?;
     let all = settings::members(matches, "members")?;
     let add = settings::members(matches, "add")?.unwrap_or_default();
     let remove = settings::members(matches, "remove")?.unwrap_or_default();
@@ -54,7 +55,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     if let Some(name) = add.intersection(&remove).next() {
         return Err(usage(format!("both --add and --remove name {}", visible(name))));
     }
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let team = with_cluster(flags, async |cluster| {
         let team = fetch_team(&cluster, settings.name).await?;
         settings.set_quota(&cluster).await?;
@@ -67,7 +68,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         }
         let wanted = all.unwrap_or_else(|| &(&team.members | &add) - &remove);
         if wanted != team.members {
-            let members = Change::Team {
+            let members = AccessChange::Team {
                 name: team.name,
                 add: &wanted - &team.members,
                 remove: &team.members - &wanted,

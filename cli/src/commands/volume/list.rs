@@ -8,13 +8,22 @@ use serde_json::json;
 
 use super::{Volume, fetch_all};
 use crate::api;
-use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::app::client::{Marathon, MarathonFlag};
 use crate::commands::task::with_cluster;
 use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, TextTable};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, MARATHON, api::JSON], ..api::CONNECTED };
+model::flags! {
+    pub struct ListFlags {
+        master: api::MasterFlag,
+        marathon: MarathonFlag,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<ListFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("List the persistent volumes of registered agents: in use, orphaned and trashed")
@@ -22,7 +31,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
     let marathon = Marathon::from_flags(flags)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let volumes = with_cluster(flags, async |cluster| fetch_all(&cluster, &marathon).await)?;
     let printed = if as_json {
         print::json(&json!({"volumes": volumes.iter().map(Volume::to_json).collect::<Vec<_>>()}))

@@ -12,14 +12,23 @@ use super::{
     ORPHANED, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, label, volume_argument, volume_of,
 };
 use crate::api::{self, text};
-use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::app::client::{Marathon, MarathonFlag};
 use crate::commands::reservation::{self, release::release};
 use crate::commands::task::{Cluster, with_cluster};
 use crate::context::{CommandResult, failed};
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet { flags: &[api::MASTER, MARATHON, api::JSON], ..api::CONNECTED };
+model::flags! {
+    pub struct PurgeFlags {
+        master: api::MasterFlag,
+        marathon: MarathonFlag,
+        json: api::JsonFlag,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<PurgeFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
     command.about("Delete the data of a trashed or orphaned volume for good").arg(volume_argument())
@@ -27,7 +36,7 @@ pub(super) fn describe(command: Command) -> Command {
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Marathon::from_flags(flags)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let volume = with_cluster(flags, async |cluster| {
         let volume = find(&fetch_all(&cluster, &marathon).await?, volume_of(matches))?.clone();
         purge(&cluster, &volume).await.map(|()| volume)

@@ -8,7 +8,6 @@ use anyhow::{Context as _, bail, ensure};
 use clap::{Arg, ArgMatches, Command};
 use http::Method;
 use marathon::logic::{PathId, ReservationId, Uuid};
-use model::flags::FlagType;
 use serde_json::{Value, json};
 use wire::query::encode;
 
@@ -16,21 +15,24 @@ use super::{TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, volume_
 use crate::agent_client::AgentClient;
 use crate::api::{self, list, text};
 use crate::commands::app::app_of;
-use crate::commands::app::client::{MARATHON, Marathon};
+use crate::commands::app::client::{Marathon, MarathonFlag};
 use crate::commands::task::{Cluster, with_cluster};
 use crate::context::{CommandResult, failed};
-use crate::flags::{FlagSet, Flags, option};
+use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        MARATHON,
-        api::JSON,
-        option("instance", FlagType::Text, "The instance that gets the volume, if the app has several."),
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct RestoreFlags {
+        master: api::MasterFlag,
+        marathon: MarathonFlag,
+        json: api::JsonFlag,
+        /// The instance that gets the volume, if the app has several.
+        instance: Option<String>,
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<RestoreFlags>();
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Marathon gives a volume up sooner, unless its `--task_reservation_timeout` was raised.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -46,10 +48,11 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
+    let own: RestoreFlags = flags.typed();
     let marathon = Marathon::from_flags(flags)?;
-    let as_json = flags.values.bool("json")?;
+    let as_json = flags.json()?;
     let app = matches.contains_id("app").then(|| app_of(matches)).transpose()?;
-    let instance = flags.values.text("instance").map(str::trim);
+    let instance = own.instance.text().map(str::trim);
     let volume = with_cluster(flags, async |cluster| {
         let all = fetch_all(&cluster, &marathon).await?;
         let volume = find(&all, volume_of(matches))?;

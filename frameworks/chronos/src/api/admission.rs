@@ -10,7 +10,7 @@ use model::{AgentId, Resource, TaskId};
 use scheduling::records::encode;
 use scheduling::teams::{TeamUsage, editable_paths, limited_team};
 use scheduling::{Agent, LaunchInfo};
-use security::access::{Action, Grants, Object, Path, Rights};
+use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::Value;
 
 use super::Refusal;
@@ -29,7 +29,7 @@ const MAX_OWNERS: usize = 20;
 pub struct Admission<'a> {
     /// The whole state, also what the client may not see.
     pub view: &'a View,
-    pub grants: &'a Grants,
+    pub grants: &'a AccessRecord,
     pub rights: &'a Rights,
 }
 

@@ -13,7 +13,7 @@ use scheduling::{
     LeaderProxy, LeadershipHandle, LoopHandle, Permissions, RequestTarget, SchedulerClock, subject_of,
     with_body,
 };
-use security::access::{Grants, Rights};
+use security::access::{AccessRecord, Rights};
 use serde_json::{Value, json};
 use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
@@ -48,7 +48,7 @@ pub(super) struct ApiRequest {
     pub body: Bytes,
     pub rights: Rights,
     /// All grants, for their workload policies.
-    pub grants: Arc<Grants>,
+    pub grants: Arc<AccessRecord>,
     pub leader: LoopHandle<State>,
     pub now: Time,
 }

@@ -3,21 +3,16 @@
 use std::time::Duration;
 
 use model::Milli;
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::BadFlag;
 use scheduling::{ServiceConfig, ServiceDefaults, duration_flag};
 use sdk::http::HttpClient;
 
+use super::Flags;
 use super::notifier::Webhooks;
 use crate::api::schema::Defaults;
 use crate::logic::Settings;
 
-const DEFAULTS: ServiceDefaults = ServiceDefaults {
-    realm: "Chronos",
-    framework_name: "chronos",
-    records: "jobs",
-    path_flag: "zk_path",
-    refused: &[],
-};
+const DEFAULTS: ServiceDefaults = ServiceDefaults { realm: "Chronos", records: "jobs" };
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -31,50 +26,48 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads [`FLAGS`](super::FLAGS) and [`HTTP_FLAGS`](super::HTTP_FLAGS). `client` connects to the masters, with the
-    /// credentials of `principal` if there is one. The error names the invalid flag.
+    /// Reads the flags. `client` connects to the masters, with the credentials of `principal` if there is one. The
+    /// error names the invalid flag.
     pub fn from_flags(
-        values: &FlagValues,
+        flags: &Flags,
         client: HttpClient,
         principal: Option<String>,
     ) -> Result<Config, BadFlag> {
-        let service = ServiceConfig::from_flags(values, client, principal, DEFAULTS)?;
-        let time = |name: &str, unit, default| -> Result<Duration, BadFlag> {
-            Ok(duration_flag(values, name, unit)?.unwrap_or(default))
-        };
+        let service = ServiceConfig::from_flags(&flags.service(), client, principal, DEFAULTS)?;
         let settings = Settings {
             role: service.role.clone(),
             user: service.user.clone(),
-            retry_delay: time("failure_retry", Duration::from_millis(1), Duration::from_secs(60))?,
-            disable_after_failures: values.number("disable_after_failures")?.unwrap_or(0),
-            lost_after: time("lost_after", Duration::from_secs(1), Duration::from_secs(600))?,
-            history_limit: values.number("job_history_limit")?.unwrap_or(100),
+            retry_delay: duration_flag(&flags.failure_retry, Duration::from_millis(1))?,
+            disable_after_failures: flags.disable_after_failures.get()?,
+            lost_after: duration_flag(&flags.lost_after, Duration::from_secs(1))?,
+            history_limit: flags.job_history_limit.get()?,
         };
         let defaults = Defaults {
-            cpus: amount(values, "mesos_task_cpu")?.unwrap_or(Defaults::default().cpus),
-            mem: amount(values, "mesos_task_mem")?.unwrap_or(Defaults::default().mem),
-            disk: amount(values, "mesos_task_disk")?.unwrap_or(Defaults::default().disk),
+            cpus: flags.mesos_task_cpu.parse(amount)?,
+            mem: flags.mesos_task_mem.parse(amount)?,
+            disk: flags.mesos_task_disk.parse(amount)?,
         };
-        Ok(Config { webhooks: Webhooks::from_flags(values)?, service, defaults, settings })
+        Ok(Config { webhooks: Webhooks::from_flags(flags)?, service, defaults, settings })
     }
 }
 
-fn amount(values: &FlagValues, name: &str) -> Result<Option<Milli>, BadFlag> {
-    let Some(text) = values.text(name) else { return Ok(None) };
+fn amount(text: &str) -> Result<Milli, &'static str> {
     let amount = text.trim().parse().ok().and_then(Milli::from_f64).filter(|amount| *amount >= Milli::ZERO);
-    amount.map(Some).ok_or_else(|| invalid_flag(name, text, "expected a number, such as 0.5"))
+    amount.ok_or("expected a number, such as 0.5")
 }
 
 #[cfg(test)]
 mod tests {
+    use model::flags::{FlagGroup as _, FlagValues};
+
     use super::*;
-    use crate::service::flags::{FLAGS, HTTP_FLAGS, IGNORED};
+    use crate::service::flags::IGNORED;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Config, BadFlag> {
-        let mut values = FlagValues::defaults(&[FLAGS, HTTP_FLAGS].concat());
+        let mut values = FlagValues::default();
         values.set("work_dir", "/var/lib/chronos");
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        Config::from_flags(&values, HttpClient::new(), None)
+        Config::from_flags(&Flags::from(&values), HttpClient::new(), None)
     }
 
     #[test]
@@ -115,7 +108,7 @@ mod tests {
 
     #[test]
     fn no_name_stands_twice() {
-        let all = FLAGS.iter().chain(HTTP_FLAGS);
+        let all = Flags::table().iter();
         let mut names: Vec<&str> =
             all.flat_map(|flag| std::iter::once(flag.name).chain(flag.aliases.iter().copied())).collect();
         names.extend(IGNORED);

@@ -1,76 +1,96 @@
 //! The flags of `tepui chronos`, under Chronos' names where it has them, and those of Chronos that have no effect here.
 
-use model::flags::FlagType::{Duration, Number, Path, Text};
-use model::flags::{Flag, option};
-use model::shared_flags::MASTER;
-use scheduling::flags::{
-    FAILOVER_TIMEOUT, HOSTNAME, JWT_SECRET_KEY, SSL_KEYSTORE_PATH, WEBUI_URL, ZK_SESSION_TIMEOUT,
-};
+use std::path::PathBuf;
+use std::time::Duration;
 
-/// Flags of `tepui chronos`, without those of its HTTP server and of its connection to the master.
-pub const FLAGS: &[Flag] = &[
-    MASTER,
-    option("work_dir", Path, "Directory for the jobs and what became of their runs. Required without --zk."),
-    option(
-        "zk",
-        Text,
-        "ZooKeeper URL, for several processes that elect their leader and keep the jobs there: \
-         zk://[user:password@]host1:2181,host2:2181/chronos.",
-    ),
-    option("zk_hosts", Text, "The hosts of --zk alone, as Chronos has them: host1:2181,host2:2181."),
-    Flag::new("zk_path", Text, Some("/chronos"), "The path that belongs to --zk_hosts."),
-    ZK_SESSION_TIMEOUT.aliases(&["zk_timeout"]),
-    HOSTNAME,
-    JWT_SECRET_KEY,
-    serving::audit::FILE_FLAG,
-    serving::audit::SIZE_FLAG,
-    serving::client_limits::FLAG,
-    Flag::new("framework_name", Text, Some("chronos"), "Name of the framework.")
-        .aliases(&["mesos_framework_name"]),
-    Flag::new("mesos_role", Text, Some("*"), "Role whose resources the jobs get."),
-    Flag::new("mesos_user", Text, Some("root"), "User of tasks whose job names none.").aliases(&["user"]),
-    FAILOVER_TIMEOUT,
-    WEBUI_URL,
-    Flag::new("mesos_task_cpu", Text, Some("0.1"), "CPUs of tasks whose job doesn't say."),
-    Flag::new("mesos_task_mem", Text, Some("128"), "Memory of tasks whose job doesn't say, in MB."),
-    Flag::new("mesos_task_disk", Text, Some("256"), "Disk of tasks whose job doesn't say, in MB."),
-    Flag::new(
-        "failure_retry",
-        Duration,
-        Some("1mins"),
-        "Time between a failed run and its next try. A number alone is in milliseconds.",
-    ),
-    Flag::new(
-        "disable_after_failures",
-        Number,
-        Some("0"),
-        "Disable a job after so many failed runs in a row; 0 means never.",
-    ),
-    Flag::new(
-        "lost_after",
-        Duration,
-        Some("10mins"),
-        "Give up a run if its agent has been unreachable for this long. Jobs change it with lostAfter.",
-    ),
-    Flag::new("job_history_limit", Number, Some("100"), "How many outcomes of each job are remembered."),
-    option(
-        "http_notification_url",
-        Text,
-        "URL that gets a POST when runs fail or are missed, and when a job is disabled or deleted.",
-    ),
-    option(
-        "http_notification_credentials",
-        Text,
-        "Login for that URL: user:password. file:///path reads it from a file.",
-    ),
-    option("slack_url", Text, "Webhook of Slack that gets the same as a message."),
-    option("mattermost_url", Text, "Webhook of Mattermost that gets it, too."),
-    option("cluster_name", Text, "Name of the cluster, which these messages begin with."),
-    // Security settings must not be ignored silently.
-    SSL_KEYSTORE_PATH,
-];
+use model::shared_flags as shared;
+use scheduling::flags::{FailoverTimeout, ServiceFlags, SslKeystorePath, WebuiUrl, ZkSessionTimeout};
+use security::flags::ConnectionFlags;
+use serving::audit::AuditFlags;
+use serving::client_limits::RateLimitFlags;
+use serving::{HostFlags, HttpAddressFlag, HttpFlags};
 
-pub const HTTP_FLAGS: &[Flag] = &serving::http_flags("4400");
+model::flags! {
+    /// Flags of `tepui chronos`, without those for its authentication at the master.
+    pub struct Flags {
+        master: shared::Master,
+        /// Directory for the jobs and what became of their runs. Required without --zk.
+        work_dir: Option<PathBuf>,
+        /// ZooKeeper URL, for several processes that elect their leader and keep the jobs there:
+        /// zk://[user:password@]host1:2181,host2:2181/chronos.
+        zk: Option<String>,
+        /// The hosts of --zk alone, as Chronos has them: host1:2181,host2:2181.
+        zk_hosts: Option<String>,
+        /// The path that belongs to --zk_hosts.
+        zk_path: String = "/chronos",
+        zk_session_timeout | zk_timeout: ZkSessionTimeout,
+        host: HostFlags,
+        audit: AuditFlags,
+        rate_limit: RateLimitFlags,
+        /// Name of the framework.
+        framework_name | mesos_framework_name: String = "chronos",
+        /// Role whose resources the jobs get.
+        mesos_role: String = "*",
+        /// User of tasks whose job names none.
+        mesos_user | user: String = "root",
+        failover_timeout: FailoverTimeout,
+        webui_url: WebuiUrl,
+        /// CPUs of tasks whose job doesn't say.
+        mesos_task_cpu: String = "0.1",
+        /// Memory of tasks whose job doesn't say, in MB.
+        mesos_task_mem: String = "128",
+        /// Disk of tasks whose job doesn't say, in MB.
+        mesos_task_disk: String = "256",
+        /// Time between a failed run and its next try. A number alone is in milliseconds.
+        failure_retry: Duration = "1mins",
+        /// Disable a job after so many failed runs in a row; 0 means never.
+        disable_after_failures: u64 = "0",
+        /// Give up a run if its agent has been unreachable for this long. Jobs change it with lostAfter.
+        lost_after: Duration = "10mins",
+        /// How many outcomes of each job are remembered.
+        job_history_limit: usize = "100",
+        /// URL that gets a POST when runs fail or are missed, and when a job is disabled or deleted.
+        http_notification_url: Option<String>,
+        /// Login for that URL: user:password. file:///path reads it from a file.
+        http_notification_credentials: Option<String>,
+        /// Webhook of Slack that gets the same as a message.
+        slack_url: Option<String>,
+        /// Webhook of Mattermost that gets it, too.
+        mattermost_url: Option<String>,
+        /// Name of the cluster, which these messages begin with.
+        cluster_name: Option<String>,
+        // Security settings must not be ignored silently.
+        ssl_keystore_path: SslKeystorePath,
+        address: HttpAddressFlag,
+        /// Port to listen on; 0 takes any free one.
+        http_port: u16 = "4400",
+        connection: ConnectionFlags,
+        http: HttpFlags,
+    }
+}
+
+impl Flags {
+    /// The flags that all schedulers have.
+    pub fn service(&self) -> ServiceFlags<'_> {
+        ServiceFlags {
+            master: &self.master,
+            work_dir: &self.work_dir,
+            zk: &self.zk,
+            zk_hosts: &self.zk_hosts,
+            zk_path: &self.zk_path,
+            zk_session_timeout: &self.zk_session_timeout,
+            framework_name: &self.framework_name,
+            mesos_role: &self.mesos_role,
+            mesos_user: &self.mesos_user,
+            failover_timeout: &self.failover_timeout,
+            webui_url: &self.webui_url,
+            ssl_keystore_path: &self.ssl_keystore_path,
+            audit: &self.audit,
+            http: &self.http,
+            http_port: &self.http_port,
+        }
+    }
+}
 
 /// Flags of Chronos that are accepted with a warning and have no effect.
 pub const IGNORED: &[&str] = &[

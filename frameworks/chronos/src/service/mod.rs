@@ -17,7 +17,7 @@ use crate::api::Api;
 use crate::logic::{Notice, State, StoredState};
 
 pub use config::Config;
-pub use flags::{FLAGS, HTTP_FLAGS, IGNORED};
+pub use flags::{Flags, IGNORED};
 
 /// Schedules follow the host's clock.
 const CLOCK: SchedulerClock = SchedulerClock::Wall;

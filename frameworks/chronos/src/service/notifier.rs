@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting};
 use reqwest::{Client, Url};
 use scheduling::TermEnd;
 use scheduling::milli::decimal;
@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
+use super::Flags;
 use crate::logic::{HistoryEntry, Notice, NoticeKind, Time};
 
 /// Notifications that may wait for a slow receiver. Further ones are dropped and logged.
@@ -32,28 +33,27 @@ pub struct Webhooks {
 }
 
 impl Webhooks {
-    pub(super) fn from_flags(values: &FlagValues) -> Result<Webhooks, BadFlag> {
-        let text = |name: &str| values.text(name).map(str::trim).filter(|text| !text.is_empty());
-        let url = |name: &str| {
+    pub(super) fn from_flags(flags: &Flags) -> Result<Webhooks, BadFlag> {
+        let url = |flag: &Setting<Option<String>>| {
             let read = |text: &str| {
                 let url = Url::parse(text).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
                 url.ok_or_else(|| {
-                    invalid_flag(name, text, "expected a URL that begins with http:// or https://")
+                    flag.invalid_value(text, "expected a URL that begins with http:// or https://")
                 })
             };
-            text(name).map(read).transpose()
+            flag.trimmed().map(read).transpose()
         };
+        let credentials = &flags.http_notification_credentials;
         let login = |text: &str| {
             let login = text.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
-            let flag = "http_notification_credentials";
-            login.ok_or_else(|| invalid_flag(flag, "…", "expected user:password"))
+            login.ok_or_else(|| credentials.invalid_value("…", "expected user:password"))
         };
-        let chats = [url("slack_url")?, url("mattermost_url")?];
+        let chats = [url(&flags.slack_url)?, url(&flags.mattermost_url)?];
         Ok(Webhooks {
-            http: url("http_notification_url")?,
-            login: text("http_notification_credentials").map(login).transpose()?,
+            http: url(&flags.http_notification_url)?,
+            login: credentials.trimmed().map(login).transpose()?,
             chats: chats.into_iter().flatten().collect(),
-            cluster: text("cluster_name").map(str::to_owned),
+            cluster: flags.cluster_name.trimmed().map(str::to_owned),
         })
     }
 }

@@ -6,14 +6,14 @@ use chronos::logic::{Effect, Event, Request, Time};
 use chronos::messages::task_info;
 use scheduling::Offer;
 use scheduling::teams::MAX_TEAM_DEFINITIONS;
-use security::access::{Grant, Grants, Path, Policy, Role, Subject, Who, WorkloadPolicy};
+use security::access::{AccessPolicy, AccessRecord, Grant, Path, Role, Subject, Who, WorkloadPolicy};
 use serde_json::{Value, json};
 
 use crate::scheduler::{Scheduler, job, launches};
 
 /// Decides as the API does for `anna`, who edits `/shop`, which has the policy of a team.
 fn as_member<T>(chronos: &Scheduler, decide: impl FnOnce(&Admission<'_>) -> T) -> T {
-    let mut grants = Grants::default();
+    let mut grants = AccessRecord::default();
     grants.rows[0].who = Who::Name("ops".to_owned());
     grants.rows.push(Grant { who: Who::Name("anna".to_owned()), role: Role::Edit, path: Path::of("/shop") });
     let policy = WorkloadPolicy {
@@ -22,7 +22,7 @@ fn as_member<T>(chronos: &Scheduler, decide: impl FnOnce(&Admission<'_>) -> T) -
         ..WorkloadPolicy::default()
     };
     grants.policies.insert(Path::of("/shop"), policy);
-    let rights = Policy { acls: None, grants: grants.clone().into() }.rights(Subject::named("anna"));
+    let rights = AccessPolicy { acls: None, grants: grants.clone().into() }.rights(Subject::named("anna"));
     decide(&Admission { view: &chronos.view(), grants: &grants, rights: &rights })
 }
 

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 
 use scheduling::records::encode;
 use scheduling::teams::{Forbidden, TeamUsage, limited_team};
-use security::access::{Action, Grants, Object, Path, Rights, Rule};
+use security::access::{AccessRecord, Action, Object, Path, Rights, Rule};
 
 use super::Refusal;
 use crate::logic::{Change, Count, PathId, PortRequest, Quotas, Spec, Target, View};
@@ -16,7 +16,7 @@ use crate::messages::example_launch;
 pub struct Admission<'a> {
     /// The whole state, also what the client may not see.
     pub view: &'a View,
-    pub grants: &'a Grants,
+    pub grants: &'a AccessRecord,
     pub rights: &'a Rights,
     pub quotas: &'a Quotas,
 }
@@ -146,7 +146,7 @@ impl Admission<'_> {
 }
 
 /// Checks a definition against the workload policies, on the messages that would launch it.
-pub fn check_policy(view: &View, grants: &Grants, id: &PathId, spec: &Spec) -> Result<(), Forbidden> {
+pub fn check_policy(view: &View, grants: &AccessRecord, id: &PathId, spec: &Spec) -> Result<(), Forbidden> {
     if grants.policies.is_empty() {
         return Ok(());
     }

@@ -10,7 +10,7 @@ use model::{AgentId, Resource, Resources};
 use scheduling::Input;
 use scheduling::reservation::label;
 use sdk::http::HttpRequest;
-use security::access::{Grants, Path};
+use security::access::{AccessRecord, Path};
 use serde_json::Value;
 use wire::query::encode;
 
@@ -95,7 +95,7 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value) -> Option<String> {
 }
 
 /// Whether a change launches instances whose role can have a quota.
-fn may_meet_quota(view: &View, grants: &Grants, change: &Change) -> bool {
+fn may_meet_quota(view: &View, grants: &AccessRecord, change: &Change) -> bool {
     let enforces_role = |group: PathId| match change.groups.get(&group) {
         Some(changed) => changed.as_ref().is_some_and(|group| group.enforce_role),
         None => view.groups.get(&group).map_or(view.settings.new_groups_enforce_role, |one| one.enforce_role),

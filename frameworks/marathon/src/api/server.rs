@@ -12,7 +12,7 @@ use http::header::{
 use http::{HeaderMap, HeaderName, StatusCode, Uri};
 use model::Timestamp;
 use scheduling::{LeaderProxy, LeadershipHandle, Permissions, RequestTarget, subject_of, with_body};
-use security::access::{Grants, Rights};
+use security::access::{AccessRecord, Rights};
 use serde::Serialize;
 use serde_json::{Value, json};
 use serving::clock::Clock;
@@ -60,7 +60,7 @@ pub(super) struct ApiRequest {
     pub client: ConnectionHandle,
     pub rights: Rights,
     /// All grants, for their workload policies.
-    pub grants: Arc<Grants>,
+    pub grants: Arc<AccessRecord>,
     pub leader: LeaderHandle,
     pub now: Timestamp,
 }

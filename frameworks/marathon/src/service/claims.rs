@@ -83,7 +83,7 @@ impl ClaimClient {
 
     /// The framework's id, if the cluster has teams.
     fn framework(&self) -> Option<FrameworkId> {
-        self.grants.current().ok().filter(|policy| !policy.grants.team_paths().is_empty())?;
+        self.grants.current_access_policy().ok().filter(|policy| !policy.grants.team_paths().is_empty())?;
         self.event_loop.view().framework.clone()
     }
 

@@ -5,23 +5,17 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, Setting};
 use model::time::format_duration;
 use scheduling::{ServiceConfig, ServiceDefaults, duration_flag};
 use sdk::http::HttpClient;
 use serving::Pages;
 
-use super::flags::REFUSED;
+use super::Flags;
 use crate::logic::Settings;
 use crate::logic::spec::{MAX_DRAIN_DELAY, MAX_READY_DELAY};
 
-const DEFAULTS: ServiceDefaults = ServiceDefaults {
-    realm: "Marathon",
-    framework_name: "marathon",
-    records: "apps",
-    path_flag: "zk_state",
-    refused: REFUSED,
-};
+const DEFAULTS: ServiceDefaults = ServiceDefaults { realm: "Marathon", records: "apps" };
 
 #[derive(Clone, Debug)]
 pub struct Config {
@@ -48,107 +42,106 @@ impl Config {
         self
     }
 
-    /// Reads [`FLAGS`](super::FLAGS) and [`HTTP_FLAGS`](super::HTTP_FLAGS). `client` connects to the masters, with the
-    /// credentials of `principal` if there is one. The error names the invalid flag.
+    /// Reads the flags. `client` connects to the masters, with the credentials of `principal` if there is one. The
+    /// error names the invalid flag.
     pub fn from_flags(
-        values: &FlagValues,
+        flags: &Flags,
         client: HttpClient,
         principal: Option<String>,
     ) -> Result<Config, BadFlag> {
-        let text = |name: &str| values.non_empty(name).map(str::to_owned);
-        let service = ServiceConfig::from_flags(values, client, principal, DEFAULTS)?;
-        let default = Settings::default();
+        for flag in [&flags.plugin_dir, &flags.plugin_conf] {
+            flag.refuse("plugins are not supported; leave the flag out")?;
+        }
+        let service = ServiceConfig::from_flags(&flags.service(), client, principal, DEFAULTS)?;
         let settings = Settings {
             role: service.role.clone(),
             principal: service.principal.clone(),
-            new_groups_enforce_role: new_groups_enforce_role(values)?,
-            reservation_timeout: duration_flag(values, "task_reservation_timeout", Duration::from_millis(1))?
-                .unwrap_or(default.reservation_timeout)
+            new_groups_enforce_role: new_groups_enforce_role(flags)?,
+            reservation_timeout: duration_flag(&flags.task_reservation_timeout, Duration::from_millis(1))?
                 .max(Duration::from_secs(1)),
-            maintenance_lead: duration_flag(values, "draining_seconds", Duration::from_secs(1))?
-                .unwrap_or_default(),
-            accepted_roles: accepted_roles(values, &service.role)?,
-            drain_delay: delay(values, "drain_delay", default.drain_delay, MAX_DRAIN_DELAY)?,
-            ready_delay: delay(values, "ready_delay", default.ready_delay, MAX_READY_DELAY)?,
-            launch_timeout: duration_flag(values, "task_launch_timeout", Duration::from_millis(1))?
-                .unwrap_or(default.launch_timeout),
-            env_vars_prefix: text("env_vars_prefix"),
-            service_ports: service_ports(values)?,
+            maintenance_lead: duration_flag(&flags.draining_seconds, Duration::from_secs(1))?,
+            accepted_roles: accepted_roles(flags, &service.role)?,
+            drain_delay: delay(&flags.drain_delay, MAX_DRAIN_DELAY)?,
+            ready_delay: delay(&flags.ready_delay, MAX_READY_DELAY)?,
+            launch_timeout: duration_flag(&flags.task_launch_timeout, Duration::from_millis(1))?,
+            env_vars_prefix: flags.env_vars_prefix.non_empty().map(str::to_owned),
+            service_ports: service_ports(flags)?,
             random_ports: None,
         };
         Ok(Config {
             service,
             settings,
-            master_url: text("mesos_leader_ui_url"),
-            default_network: text("default_network_name"),
-            max_health_checks: values.number("max_concurrent_marathon_health_checks")?.unwrap_or(256).max(1),
+            master_url: flags.mesos_leader_ui_url.non_empty().map(str::to_owned),
+            default_network: flags.default_network_name.non_empty().map(str::to_owned),
+            max_health_checks: flags.max_concurrent_marathon_health_checks.get()?.max(1),
             console: None,
             gateway: Arc::default(),
         })
     }
 }
 
-fn new_groups_enforce_role(values: &FlagValues) -> Result<bool, BadFlag> {
-    let name = "new_group_enforce_role";
-    match values.non_empty(name).map(str::trim) {
-        None => Ok(false),
-        Some(text) if text.eq_ignore_ascii_case("off") => Ok(false),
-        Some(text) if text.eq_ignore_ascii_case("top") => Ok(true),
-        Some(text) => Err(invalid_flag(name, text, "expected top or off")),
+fn new_groups_enforce_role(flags: &Flags) -> Result<bool, BadFlag> {
+    let flag = &flags.new_group_enforce_role;
+    match flag.non_empty().trim() {
+        text if text.eq_ignore_ascii_case("off") => Ok(false),
+        text if text.eq_ignore_ascii_case("top") => Ok(true),
+        text => Err(flag.invalid_value(text, "expected top or off")),
     }
 }
 
 /// The default roles of apps, by either of Marathon's flags.
-fn accepted_roles(values: &FlagValues, own: &str) -> Result<Option<Vec<String>>, BadFlag> {
-    let (new, old) = ("accepted_resource_roles_default_behavior", "default_accepted_resource_roles");
-    if let Some(text) = values.non_empty(new) {
+fn accepted_roles(flags: &Flags, own: &str) -> Result<Option<Vec<String>>, BadFlag> {
+    let new = &flags.accepted_resource_roles_default_behavior;
+    let old = &flags.default_accepted_resource_roles;
+    if let Some(text) = new.non_empty() {
         return match text {
             "any" => Ok(None),
             "unreserved" => Ok(Some(vec!["*".to_owned()])),
             "reserved" => Ok(Some(vec![own.to_owned()])),
-            _ => Err(invalid_flag(new, text, "expected any, unreserved or reserved")),
+            _ => Err(new.invalid("expected any, unreserved or reserved")),
         };
     }
-    let Some(text) = values.text(old).filter(|text| !text.trim().is_empty()) else { return Ok(None) };
+    let Some(text) = old.text().filter(|text| !text.trim().is_empty()) else { return Ok(None) };
     let roles: Vec<String> = text.split(',').map(|role| role.trim().to_owned()).collect();
     if roles.iter().any(|role| role != "*" && role != own) {
         let why = format!("only resources of * and of --mesos_role, which is {own}, are offered");
-        return Err(invalid_flag(old, text, &why));
+        return Err(old.invalid(why));
     }
     Ok(Some(roles))
 }
 
 /// A duration that apps can override by the label of the same name.
-fn delay(values: &FlagValues, name: &str, default: Duration, most: Duration) -> Result<Duration, BadFlag> {
-    let delay = duration_flag(values, name, Duration::from_secs(1))?.unwrap_or(default);
+fn delay(flag: &Setting<Duration>, most: Duration) -> Result<Duration, BadFlag> {
+    let delay = duration_flag(flag, Duration::from_secs(1))?;
     if delay > most {
-        let given = values.text(name).unwrap_or_default();
-        return Err(invalid_flag(name, given, &format!("expected at most {}", format_duration(most))));
+        return Err(flag.invalid(format!("expected at most {}", format_duration(most))));
     }
     Ok(delay)
 }
 
 /// Marathon: the end of the range is excluded.
-fn service_ports(values: &FlagValues) -> Result<RangeInclusive<u16>, BadFlag> {
-    let start: u16 = values.number("local_port_min")?.unwrap_or(10_000);
-    let end: u16 = values.number("local_port_max")?.unwrap_or(20_000);
+fn service_ports(flags: &Flags) -> Result<RangeInclusive<u16>, BadFlag> {
+    let start: u16 = flags.local_port_min.get()?;
+    let end: u16 = flags.local_port_max.get()?;
     if start == 0 || start >= end {
         let why = format!("expected more than --local_port_min, which is {start} and must be at least 1");
-        return Err(invalid_flag("local_port_max", &end.to_string(), &why));
+        return Err(flags.local_port_max.invalid_value(&end.to_string(), why));
     }
     Ok(start..=end - 1)
 }
 
 #[cfg(test)]
 mod tests {
+    use model::flags::{FlagGroup as _, FlagValues};
+
     use super::*;
-    use crate::service::flags::{FLAGS, HTTP_FLAGS, IGNORED};
+    use crate::service::flags::IGNORED;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Config, BadFlag> {
-        let mut values = FlagValues::defaults(&[FLAGS, HTTP_FLAGS].concat());
+        let mut values = FlagValues::default();
         values.set("work_dir", "/var/lib/marathon");
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        Config::from_flags(&values, HttpClient::new(), None)
+        Config::from_flags(&Flags::from(&values), HttpClient::new(), None)
     }
 
     #[test]
@@ -220,7 +213,7 @@ mod tests {
 
     #[test]
     fn flag_names_are_unique() {
-        let mut names: Vec<&str> = FLAGS.iter().chain(HTTP_FLAGS).map(|flag| flag.name).collect();
+        let mut names: Vec<&str> = Flags::table().iter().map(|flag| flag.name).collect();
         names.extend(IGNORED);
         names.sort_unstable();
         assert!(names.windows(2).all(|pair| pair[0] != pair[1]), "{names:?}");

@@ -1,137 +1,110 @@
 //! The flags of `tepui marathon`, under Marathon's names, and those of Marathon that have no effect here.
 
-use model::flags::FlagType::{Duration, Number, Path, Text};
-use model::flags::{Flag, option};
-use model::shared_flags::MASTER;
-use scheduling::flags::{
-    FAILOVER_TIMEOUT, HOSTNAME, JWT_SECRET_KEY, SSL_KEYSTORE_PATH, WEBUI_URL, ZK_SESSION_TIMEOUT,
-};
+use std::path::PathBuf;
+use std::time::Duration;
 
-/// Flags of `tepui marathon`, without those of its HTTP server and of its connection to the master.
-pub const FLAGS: &[Flag] = &[
-    MASTER,
-    option("work_dir", Path, "Directory for the apps and their instances. Required without --zk."),
-    option(
-        "zk",
-        Text,
-        "ZooKeeper URL, for several processes that elect their leader and keep the apps there: \
-         zk://[user:password@]host1:2181,host2:2181/marathon.",
-    ),
-    option("zk_hosts", Text, "The hosts of --zk alone, as Marathon 0.8 has them: host1:2181,host2:2181."),
-    Flag::new("zk_state", Text, Some("/marathon"), "The path that belongs to --zk_hosts."),
-    ZK_SESSION_TIMEOUT,
-    HOSTNAME,
-    JWT_SECRET_KEY,
-    serving::audit::FILE_FLAG,
-    serving::audit::SIZE_FLAG,
-    serving::client_limits::FLAG,
-    Flag::new("framework_name", Text, Some("marathon"), "Name of the framework."),
-    Flag::new(
-        "mesos_role",
-        Text,
-        Some("*"),
-        "Role whose resources the apps get. With *, apps with persistent volumes get the role marathon.",
-    ),
-    Flag::new(
-        "new_group_enforce_role",
-        Text,
-        Some("off"),
-        "With top, new top-level groups have enforceRole: their apps get the role that is named like the group.",
-    ),
-    option(
-        "default_accepted_resource_roles",
-        Text,
-        "Roles for apps without acceptedResourceRoles, separated by commas: *, the one in --mesos_role, or both. Default: \
-         both.",
-    ),
-    option(
-        "accepted_resource_roles_default_behavior",
-        Text,
-        "The same in one word: any (both), unreserved (*) or reserved.",
-    ),
-    Flag::new("mesos_user", Text, Some("root"), "User of tasks whose app names none."),
-    option(
-        "env_vars_prefix",
-        Text,
-        "What the names of the variables HOST, PORT, PORTS and PORT0 begin with in tasks.",
-    ),
-    FAILOVER_TIMEOUT,
-    WEBUI_URL,
-    option(
-        "mesos_leader_ui_url",
-        Text,
-        "URL of the master's page, as /v2/info shows it. Default: that of the leading master.",
-    ),
-    Flag::new(
-        "drain_delay",
-        Duration,
-        Some("5secs"),
-        "How long instances with ports go on serving after load balancers were told that they will be killed; 0 kills \
-         them at once. A number alone is in seconds. Apps change it with the label TEPUI_DRAIN_DELAY.",
-    ),
-    Flag::new(
-        "ready_delay",
-        Duration,
-        Some("10secs"),
-        "How long a new instance must run before an old one ends for it, when an app is changed. With health or readiness \
-         checks these decide, after at most 5 s. A number alone is in seconds. Apps change it with the label \
-         TEPUI_READY_DELAY.",
-    ),
-    Flag::new(
-        "task_launch_timeout",
-        Duration,
-        Some("5mins"),
-        "How long an instance may take to run before it is killed and replaced. While its image is pulled, the time doesn't \
-         count. A number alone is in milliseconds.",
-    ),
-    Flag::new(
-        "task_reservation_timeout",
-        Duration,
-        Some("20secs"),
-        "How long it may take until new persistent volumes are offered; then they are requested again. A number alone is \
-         in milliseconds.",
-    ),
-    Flag::new(
-        "draining_seconds",
-        Duration,
-        Some("0secs"),
-        "How long before an agent's maintenance instances leave it. A number alone is in seconds.",
-    ),
-    Flag::new(
-        "local_port_min",
-        Number,
-        Some("10000"),
-        "Lowest service port for apps that don't name theirs.",
-    ),
-    Flag::new(
-        "local_port_max",
-        Number,
-        Some("20000"),
-        "End of the range of these ports; it is not given itself.",
-    ),
-    option(
-        "default_network_name",
-        Text,
-        "Network of apps that ask for a container network without naming it.",
-    ),
-    Flag::new(
-        "max_concurrent_marathon_health_checks",
-        Number,
-        Some("256"),
-        "Most health checks that this process makes at once.",
-    ),
-    // Security settings must not be ignored silently.
-    option("plugin_dir", Text, "Refused: plugins are not supported."),
-    option("plugin_conf", Text, "Refused: plugins are not supported."),
-    SSL_KEYSTORE_PATH,
-];
+use model::shared_flags as shared;
+use scheduling::flags::{FailoverTimeout, ServiceFlags, SslKeystorePath, WebuiUrl, ZkSessionTimeout};
+use security::flags::ConnectionFlags;
+use serving::audit::AuditFlags;
+use serving::client_limits::RateLimitFlags;
+use serving::{HostFlags, HttpAddressFlag, HttpFlags};
 
-pub const HTTP_FLAGS: &[Flag] = &serving::http_flags("8080");
+model::flags! {
+    /// Flags of `tepui marathon`, without those for its authentication at the master.
+    pub struct Flags {
+        master: shared::Master,
+        /// Directory for the apps and their instances. Required without --zk.
+        work_dir: Option<PathBuf>,
+        /// ZooKeeper URL, for several processes that elect their leader and keep the apps there:
+        /// zk://[user:password@]host1:2181,host2:2181/marathon.
+        zk: Option<String>,
+        /// The hosts of --zk alone, as Marathon 0.8 has them: host1:2181,host2:2181.
+        zk_hosts: Option<String>,
+        /// The path that belongs to --zk_hosts.
+        zk_state: String = "/marathon",
+        zk_session_timeout: ZkSessionTimeout,
+        host: HostFlags,
+        audit: AuditFlags,
+        rate_limit: RateLimitFlags,
+        /// Name of the framework.
+        framework_name: String = "marathon",
+        /// Role whose resources the apps get. With *, apps with persistent volumes get the role marathon.
+        mesos_role: String = "*",
+        /// With top, new top-level groups have enforceRole: their apps get the role that is named like the group.
+        new_group_enforce_role: String = "off",
+        /// Roles for apps without acceptedResourceRoles, separated by commas: *, the one in --mesos_role, or both.
+        /// Default: both.
+        default_accepted_resource_roles: Option<String>,
+        /// The same in one word: any (both), unreserved (*) or reserved.
+        accepted_resource_roles_default_behavior: Option<String>,
+        /// User of tasks whose app names none.
+        mesos_user: String = "root",
+        /// What the names of the variables HOST, PORT, PORTS and PORT0 begin with in tasks.
+        env_vars_prefix: Option<String>,
+        failover_timeout: FailoverTimeout,
+        webui_url: WebuiUrl,
+        /// URL of the master's page, as /v2/info shows it. Default: that of the leading master.
+        mesos_leader_ui_url: Option<String>,
+        /// How long instances with ports go on serving after load balancers were told that they will be killed; 0 kills
+        /// them at once. A number alone is in seconds. Apps change it with the label TEPUI_DRAIN_DELAY.
+        drain_delay: Duration = "5secs",
+        /// How long a new instance must run before an old one ends for it, when an app is changed. With health or
+        /// readiness checks these decide, after at most 5 s. A number alone is in seconds. Apps change it with the
+        /// label TEPUI_READY_DELAY.
+        ready_delay: Duration = "10secs",
+        /// How long an instance may take to run before it is killed and replaced. While its image is pulled, the time
+        /// doesn't count. A number alone is in milliseconds.
+        task_launch_timeout: Duration = "5mins",
+        /// How long it may take until new persistent volumes are offered; then they are requested again. A number alone
+        /// is in milliseconds.
+        task_reservation_timeout: Duration = "20secs",
+        /// How long before an agent's maintenance instances leave it. A number alone is in seconds.
+        draining_seconds: Duration = "0secs",
+        /// Lowest service port for apps that don't name theirs.
+        local_port_min: u16 = "10000",
+        /// End of the range of these ports; it is not given itself.
+        local_port_max: u16 = "20000",
+        /// Network of apps that ask for a container network without naming it.
+        default_network_name: Option<String>,
+        /// Most health checks that this process makes at once.
+        max_concurrent_marathon_health_checks: usize = "256",
+        // Security settings must not be ignored silently.
+        /// Refused: plugins are not supported.
+        plugin_dir: Option<String>,
+        /// Refused: plugins are not supported.
+        plugin_conf: Option<String>,
+        ssl_keystore_path: SslKeystorePath,
+        address: HttpAddressFlag,
+        /// Port to listen on; 0 takes any free one.
+        http_port: u16 = "8080",
+        connection: ConnectionFlags,
+        http: HttpFlags,
+    }
+}
 
-pub(super) const REFUSED: &[(&str, &str)] = &[
-    ("plugin_dir", "plugins are not supported; leave the flag out"),
-    ("plugin_conf", "plugins are not supported; leave the flag out"),
-];
+impl Flags {
+    /// The flags that all schedulers have.
+    pub fn service(&self) -> ServiceFlags<'_> {
+        ServiceFlags {
+            master: &self.master,
+            work_dir: &self.work_dir,
+            zk: &self.zk,
+            zk_hosts: &self.zk_hosts,
+            zk_path: &self.zk_state,
+            zk_session_timeout: &self.zk_session_timeout,
+            framework_name: &self.framework_name,
+            mesos_role: &self.mesos_role,
+            mesos_user: &self.mesos_user,
+            failover_timeout: &self.failover_timeout,
+            webui_url: &self.webui_url,
+            ssl_keystore_path: &self.ssl_keystore_path,
+            audit: &self.audit,
+            http: &self.http,
+            http_port: &self.http_port,
+        }
+    }
+}
 
 /// Flags of Marathon that are accepted with a warning and have no effect.
 pub const IGNORED: &[&str] = &[

@@ -28,7 +28,7 @@ use crate::logic::{State, StoredState};
 
 pub(crate) use claims::AppClaims;
 pub use config::Config;
-pub use flags::{FLAGS, HTTP_FLAGS, IGNORED};
+pub use flags::{Flags, IGNORED};
 
 /// Heartbeat interval of event streams. Marathon: 10 s; nixy gives up after 15.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);

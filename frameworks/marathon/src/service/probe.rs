@@ -19,15 +19,24 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::process::Command;
 use tokio_rustls::TlsConnector;
-use url::{Position, Url};
 
 use super::host_names::HostNames;
 use crate::logic::CheckResponse;
 
 /// How much of a response's body is kept, in bytes.
 const MAX_BODY: usize = 16 << 10;
-/// Characters that [`Url`] would drop, rewrite or leave as they are, although strict servers refuse them.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
+/// Characters that strict servers refuse in a path or query.
+const ESCAPED: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'<')
+    .add(b'>')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Scheme {
@@ -114,11 +123,9 @@ impl Probe {
     }
 }
 
-/// A check's path and query as they are sent: percent-encoded, without dot segments and fragment.
+/// A check's path and query as they are sent: percent-encoded, and otherwise as they are configured.
 fn request_target(path: &str) -> String {
-    let path = utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED);
-    let url = Url::parse(&format!("http://localhost/{path}")).expect("any text is a valid path");
-    url[Position::BeforePath..Position::AfterQuery].to_owned()
+    format!("/{}", utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED))
 }
 
 /// Marathon: certificates are not verified, since instances are reached by addresses that certificates don't contain.
@@ -203,7 +210,7 @@ mod tests {
             ("health", "/health"),
             ("/a?b=c%20d", "/a?b=c%20d"),
             ("/é {x}", "/%C3%A9%20%7Bx%7D"),
-            ("/a/../b?c|d#e", "/b?c%7Cd"),
+            ("/a/../b?c|'d'", "/a/../b?c%7C'd'"),
             ("//a", "//a"),
         ] {
             assert_eq!(request_target(path), url);

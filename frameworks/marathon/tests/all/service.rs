@@ -3,8 +3,7 @@
 use std::path::Path;
 
 use coordination::HostPort;
-use marathon::{Config, FLAGS, HTTP_FLAGS};
-use model::flags::FlagValues;
+use marathon::{Config, Flags};
 use scheduling::SchedulerProcess;
 use sdk::http::{HttpClient, HttpRequest};
 use serde_json::{Value, json};
@@ -91,11 +90,11 @@ async fn answer(mut stream: TcpStream, status: &str) {
 
 /// Starts a scheduler for the master at this address, with its records in this directory.
 async fn start(master: &TcpListener, directory: &Path) -> (SchedulerProcess, HostPort) {
-    let mut values = FlagValues::defaults(&[FLAGS, HTTP_FLAGS].concat());
-    values.set("master", master.local_addr().unwrap().to_string());
-    values.set("http_port", "0");
-    values.set("work_dir", directory.to_string_lossy());
-    let config = Config::from_flags(&values, HttpClient::new(), None).unwrap();
+    let mut flags = Flags::default();
+    flags.master.set(master.local_addr().unwrap());
+    flags.http_port.set("0");
+    flags.work_dir.set(directory.to_string_lossy());
+    let config = Config::from_flags(&flags, HttpClient::new(), None).unwrap();
     let marathon = marathon::start(config).await.unwrap();
     let api = HostPort { host: "127.0.0.1".to_owned(), port: marathon.address().port() };
     (marathon, api)

@@ -10,7 +10,7 @@ use marathon::logic::{Change, Effect, Event, Offer, PathId, Quotas, Request, Spe
 use marathon::messages::task_info;
 use model::TaskState;
 use scheduling::teams::{MAX_TEAM_BYTES, MAX_TEAM_DEFINITIONS, MAX_TEAM_INSTANCES};
-use security::access::{Grant, Grants, Path, Policy, Role, Rule, Subject, Who, WorkloadPolicy};
+use security::access::{AccessPolicy, AccessRecord, Grant, Path, Role, Rule, Subject, Who, WorkloadPolicy};
 use serde_json::{Value, json};
 
 use crate::scheduler::{Scheduler, cluster, launches};
@@ -18,14 +18,14 @@ use crate::scheduler::{Scheduler, cluster, launches};
 /// A closed cluster. `ops` is admin, and `anna` edits `/shop`.
 struct Fixture {
     scheduler: Scheduler,
-    grants: Grants,
+    grants: AccessRecord,
     quotas: Quotas,
     client: &'static str,
 }
 
 impl Fixture {
     fn without_policy() -> Fixture {
-        let mut grants = Grants::default();
+        let mut grants = AccessRecord::default();
         grants.rows[0].who = Who::Name("ops".to_owned());
         grants.rows.push(Grant {
             who: Who::Name("anna".to_owned()),
@@ -57,7 +57,7 @@ impl Fixture {
     ) -> Result<Vec<Effect>, String> {
         let view = self.scheduler.view();
         let grants = Arc::new(self.grants.clone());
-        let rights = Policy { acls: None, grants: grants.clone() }.rights(Subject::named(self.client));
+        let rights = AccessPolicy { acls: None, grants: grants.clone() }.rights(Subject::named(self.client));
         let admission =
             Admission { view: &view, grants: &self.grants, rights: &rights, quotas: &self.quotas };
         let text = |refusal: Refusal| refusal.body.to_string();

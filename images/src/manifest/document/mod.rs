@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use oci_spec::image as oci;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::{Map, Value};
 
 use super::media::{self, DocumentKind};
 use super::platform::Platform;
@@ -121,11 +122,18 @@ pub(crate) enum Document {
 struct Outline {
     schema_version: u32,
     media_type: Option<String>,
-    config: Option<IgnoredAny>,
-    layers: Option<Vec<IgnoredAny>>,
-    manifests: Option<Vec<IgnoredAny>>,
+    config: Option<DescriptorOutline>,
+    layers: Option<Vec<DescriptorOutline>>,
+    manifests: Option<Vec<DescriptorOutline>>,
     #[serde(flatten)]
     other_keys: BTreeMap<String, IgnoredAny>,
+}
+
+/// Rejects a descriptor with two digests, of which a [`Value`] would keep the last.
+#[derive(Deserialize)]
+struct DescriptorOutline {
+    #[serde(rename = "digest")]
+    _digest: IgnoredAny,
 }
 
 impl Document {
@@ -148,7 +156,8 @@ impl Document {
     }
 
     /// Parses a document that came with `content_type`, from the transport or the parent's descriptor, and returns it
-    /// with its media type. Every statement about the type must agree with the others and with the document's fields.
+    /// with its media type. Every statement about the type must agree with the others and with the document's fields
+    /// (CVE-2021-41190).
     pub(crate) fn parse_any(
         bytes: &[u8],
         content_type: Option<&str>,
@@ -169,7 +178,7 @@ impl Document {
                     return Err(ambiguous("an image manifest with a list of manifests"));
                 }
                 check_count("layers", outline.layers.unwrap_or_default().len(), limits.layers)?;
-                let manifest: oci::ImageManifest = serde_json::from_slice(bytes).map_err(malformed)?;
+                let manifest: oci::ImageManifest = parse_leniently(bytes).map_err(malformed)?;
                 let config = manifest.config().try_into()?;
                 Self::Manifest(Manifest { config, layers: descriptors(manifest.layers())? })
             }
@@ -178,7 +187,7 @@ impl Document {
                     return Err(ambiguous("an index with layers or a configuration"));
                 }
                 check_count("entries", outline.manifests.unwrap_or_default().len(), limits.index_entries)?;
-                let index: oci::ImageIndex = serde_json::from_slice(bytes).map_err(malformed)?;
+                let index: oci::ImageIndex = parse_leniently(bytes).map_err(malformed)?;
                 Self::Index(Index { manifests: descriptors(index.manifests())? })
             }
         };
@@ -197,6 +206,32 @@ impl Index {
             names.truncate(20);
             ManifestError::NoPlatform { host: host.to_string(), available: short(&names.join(", ")) }
         })
+    }
+}
+
+/// Parses a type of oci-spec, which is stricter than registries and image builders are. Keys that tepui doesn't use are
+/// dropped first, so that they can't make an image invalid, and missing media types and platform names become empty.
+fn parse_leniently<T: DeserializeOwned>(bytes: &[u8]) -> serde_json::Result<T> {
+    let mut document: Map<String, Value> = serde_json::from_slice(bytes)?;
+    normalize(&mut document, &[], &["schemaVersion", "config", "layers", "manifests"]);
+    let descriptors = document.values_mut().flat_map(|value| match value {
+        Value::Array(list) => list.as_mut_slice(),
+        single => std::slice::from_mut(single),
+    });
+    for descriptor in descriptors.filter_map(Value::as_object_mut) {
+        normalize(descriptor, &["mediaType"], &["digest", "size", "platform", "annotations"]);
+        if let Some(Value::Object(platform)) = descriptor.get_mut("platform") {
+            normalize(platform, &["os", "architecture"], &["variant"]);
+        }
+    }
+    serde_json::from_value(Value::Object(document))
+}
+
+/// Keeps only the named keys; those in `defaulted` are added as empty strings if they are missing.
+fn normalize(object: &mut Map<String, Value>, defaulted: &[&str], kept: &[&str]) {
+    object.retain(|key, _| defaulted.contains(&key.as_str()) || kept.contains(&key.as_str()));
+    for key in defaulted {
+        object.entry(*key).or_insert_with(|| Value::from(""));
     }
 }
 

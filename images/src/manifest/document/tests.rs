@@ -40,6 +40,28 @@ fn plain_documents_are_read() {
 }
 
 #[test]
+fn media_types_and_platform_names_may_be_missing() {
+    let untyped_config = manifest("").replace(&typed(CONFIG), "");
+    assert!(matches!(parse(&untyped_config, Some(MANIFEST)), Ok(Document::Manifest(_))));
+    for (platform, read) in
+        [("{}", "/"), (r#"{"os":"linux"}"#, "linux/"), (r#"{"architecture":"arm"}"#, "/arm")]
+    {
+        let body = index("").replace(&typed(MANIFEST), &format!(r#""platform":{platform},"#));
+        let Ok(Document::Index(index)) = parse(&body, Some(INDEX)) else { panic!("{body} was rejected") };
+        assert_eq!(index.manifests[0].media_type, "");
+        assert_eq!(index.manifests[0].platform.as_ref().unwrap().to_string(), read);
+    }
+}
+
+#[test]
+fn unused_keys_may_have_any_value() {
+    let unused = r#""annotations":{"a":1},"subject":{},"artifactType":2,"#;
+    let size = r#""urls":"a","platform":{"os":"linux","features":3},"size""#;
+    assert!(parse(&manifest(unused).replace(r#""size""#, size), Some(MANIFEST)).is_ok());
+    assert!(parse(&index(unused).replace(r#""size""#, size), Some(INDEX)).is_ok());
+}
+
+#[test]
 fn every_confusion_is_refused() {
     let (config, layer) = (descriptor(CONFIG), descriptor(LAYER));
     let both = format!(r#""manifests":[{}],"#, descriptor(MANIFEST));
@@ -66,6 +88,7 @@ fn every_confusion_is_refused() {
             Some(MANIFEST),
         ),
         ("unknown layer", manifest("").replace(LAYER, "application/vnd.wasm"), Some(MANIFEST)),
+        ("digest twice", manifest("").replace(r#""digest":"#, r#""digest":"a","digest":"#), Some(MANIFEST)),
         ("negative size", manifest("").replace(":5", ":-5"), Some(MANIFEST)),
         ("digest as path", manifest("").replace("sha256:c", "sha256:/"), Some(MANIFEST)),
         ("not JSON", "<html>".into(), Some(MANIFEST)),

@@ -1,6 +1,6 @@
-//! The macro [`flags!`](crate::flags!), and the traits that it implements.
+//! The macros [`flags!`](crate::flags!) and [`shared_flags!`](crate::shared_flags!), and the traits that they implement.
 
-use super::{Flag, FlagType, FlagValues};
+use super::{Flag, FlagValues};
 
 /// Declares a struct of flags. Each field is either a flag or another such struct, whose flags are then included.
 ///
@@ -87,7 +87,17 @@ macro_rules! flags {
             }
         }
 
-        impl $crate::flags::FlagGroup for $group {}
+        impl $crate::flags::FlagGroup for $group {
+            fn table() -> &'static [$crate::flags::Flag] {
+                static TABLE: ::std::sync::OnceLock<Vec<$crate::flags::Flag>> = ::std::sync::OnceLock::new();
+                TABLE.get_or_init(|| {
+                    let mut table = Vec::new();
+                    let unused = $crate::flags::Flag::new("", $crate::flags::FlagType::Text, None, "");
+                    <$group as $crate::flags::Member>::declare(unused, &mut table);
+                    table
+                })
+            }
+        }
 
         impl From<&$crate::flags::FlagValues> for $group {
             fn from(values: &$crate::flags::FlagValues) -> $group {
@@ -103,19 +113,62 @@ macro_rules! flags {
     )*};
 }
 
+/// Declares the help, type and default of flags that several structs have. Each becomes a type for a field in
+/// [`flags!`](crate::flags!), which gives the flag its name and may give it aliases or another default.
+///
+/// ```
+/// model::shared_flags! {
+///     /// Port to listen on.
+///     pub Port: u16,
+/// }
+///
+/// model::flags! {
+///     pub struct Flags {
+///         port: Port = "5050",
+///     }
+/// }
+///
+/// assert_eq!(Flags::default().port.get(), Ok(5050));
+/// ```
+#[macro_export]
+macro_rules! shared_flags {
+    ($($(#[doc = $help:literal])* $vis:vis $name:ident: $type:ty $(= $default:literal)?,)*) => {$(
+        #[allow(missing_docs)] // The comment is a help text, not Markdown.
+        $vis enum $name {}
+
+        impl $crate::flags::Member for $name {
+            type Field = <$type as $crate::flags::Member>::Field;
+
+            fn declare(flag: $crate::flags::Flag, table: &mut Vec<$crate::flags::Flag>) {
+                let default = flag.default $(.or(Some($default)))?;
+                let flag = $crate::flags::Flag { default, help: concat!($($help),*), ..flag };
+                <$type as $crate::flags::Member>::declare(flag, table);
+            }
+
+            fn read(
+                name: &'static str,
+                default: Option<&'static str>,
+                values: &$crate::flags::FlagValues,
+            ) -> Self::Field {
+                <$type as $crate::flags::Member>::read(name, default $(.or(Some($default)))?, values)
+            }
+
+            fn write(field: &Self::Field, values: &mut $crate::flags::FlagValues) {
+                <$type as $crate::flags::Member>::write(field, values);
+            }
+        }
+    )*};
+}
+
 /// A struct declared with [`flags!`](crate::flags!).
 pub trait FlagGroup: Member<Field = Self> + for<'a> From<&'a FlagValues> {
     /// All flags in the order of declaration. A flag that is declared more than once, such as through two groups that
     /// include a third, is listed once, with its first help text.
-    fn table() -> Vec<Flag> {
-        let mut table = Vec::new();
-        Self::declare(Flag::new("", FlagType::Text, None, ""), &mut table);
-        table
-    }
+    fn table() -> &'static [Flag];
 
     /// The default values of all flags.
     fn defaults() -> FlagValues {
-        FlagValues::defaults(&Self::table())
+        FlagValues::defaults(Self::table())
     }
 
     /// The current values of all flags.

@@ -6,13 +6,9 @@ mod group;
 mod setting;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
-use std::time::Duration;
 
 pub use group::{FlagGroup, Member};
 pub use setting::{FlagValue, Json, Setting};
-
-use crate::time::parse_duration;
 
 /// Type of a flag's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -66,16 +62,6 @@ impl Flag {
         self.aliases = aliases;
         self
     }
-}
-
-/// A flag without a default value.
-pub const fn option(name: &'static str, form: FlagType, help: &'static str) -> Flag {
-    Flag::new(name, form, None, help)
-}
-
-/// A boolean flag that is off by default.
-pub const fn switch(name: &'static str, help: &'static str) -> Flag {
-    Flag::new(name, FlagType::Bool, Some("false"), help)
 }
 
 /// Error: a flag has an invalid value.
@@ -135,34 +121,9 @@ impl FlagValues {
         self.text(name).filter(|_| !self.defaulted.contains(name))
     }
 
-    /// The value as text, if there is one that is not empty. Mesos' packages leave flags empty that have no value.
-    pub fn non_empty(&self, name: &str) -> Option<&str> {
-        self.text(name).filter(|text| !text.is_empty())
-    }
-
     /// All flags with a value, as in `/state` and `/flags`. Mesos: each under the name by which it was given.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.texts.iter().map(|(name, value)| (self.older.get(name).unwrap_or(name).as_str(), value.as_str()))
-    }
-
-    /// The value of a required flag.
-    ///
-    /// # Errors
-    /// The flag is missing.
-    pub fn required(&self, name: &str) -> Result<&str, BadFlag> {
-        self.text(name).ok_or_else(|| invalid_flag(name, "", "this flag must be given"))
-    }
-
-    /// A boolean; false when absent.
-    ///
-    /// # Errors
-    /// The value is neither true nor false.
-    pub fn bool(&self, name: &str) -> Result<bool, BadFlag> {
-        match self.text(name) {
-            None | Some("false" | "0") => Ok(false),
-            Some("true" | "1" | "") => Ok(true),
-            Some(other) => Err(invalid_flag(name, other, "expected true or false")),
-        }
     }
 
     /// A number.
@@ -173,26 +134,6 @@ impl FlagValues {
         self.text(name)
             .map(|text| text.parse().map_err(|_| invalid_flag(name, text, "expected a number in range")))
             .transpose()
-    }
-
-    /// A duration.
-    ///
-    /// # Errors
-    /// The value is no duration.
-    pub fn duration(&self, name: &str) -> Result<Option<Duration>, BadFlag> {
-        self.text(name)
-            .map(|text| parse_duration(text).map_err(|why| invalid_flag(name, text, &why)))
-            .transpose()
-    }
-
-    /// A duration, or this number of seconds if the flag is missing.
-    pub fn duration_or(&self, name: &str, default_secs: u64) -> Result<Duration, BadFlag> {
-        Ok(self.duration(name)?.unwrap_or(Duration::from_secs(default_secs)))
-    }
-
-    /// A path.
-    pub fn path(&self, name: &str) -> Option<PathBuf> {
-        self.text(name).map(PathBuf::from)
     }
 }
 
@@ -210,21 +151,23 @@ pub fn refuse_all(wrong: impl IntoIterator<Item = BadFlag>) -> Result<(), BadFla
 }
 
 /// Collects errors for flags that protect or change a Mesos cluster and are not supported: ignoring them silently would
-/// be dangerous. These are `switches` that are on, and `settings` with a value, for which `refuse` creates the error.
+/// be dangerous. A boolean in `table` is refused if it is true, any other flag if it has a value; `refuse` creates the
+/// error for the latter.
 pub fn unsupported(
     values: &FlagValues,
-    switches: &[&str],
-    settings: &[&str],
+    table: &[Flag],
     refuse: impl Fn(&str, &str) -> BadFlag,
 ) -> Result<Vec<BadFlag>, BadFlag> {
     let mut wrong = Vec::new();
-    for name in switches {
-        if values.bool(name)? {
+    for flag in table {
+        let Some(text) = values.given(flag.name) else { continue };
+        if flag.form != FlagType::Bool {
+            wrong.extend((!text.is_empty()).then(|| refuse(flag.name, text)));
+        } else if bool::parse(text).map_err(|why| invalid_flag(flag.name, text, &why))? {
             let why = "this protection is not supported yet; leave the flag out";
-            wrong.push(invalid_flag(name, "true", why));
+            wrong.push(invalid_flag(flag.name, "true", why));
         }
     }
-    wrong.extend(settings.iter().filter_map(|name| Some(refuse(name, values.non_empty(name)?))));
     Ok(wrong)
 }
 
@@ -253,8 +196,6 @@ mod tests {
     fn values_are_read_by_form() {
         let mut values = FlagValues::defaults(TABLE);
         assert_eq!(values.number::<u16>("port").unwrap(), Some(5050));
-        assert!(values.bool("strict").unwrap());
-        assert_eq!(values.required("work_dir").unwrap_err().flag, "work_dir");
         values.set("port", "70000");
         let message = values.number::<u16>("port").unwrap_err().to_string();
         assert_eq!(message, "--port=70000: expected a number in range");

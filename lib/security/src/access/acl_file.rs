@@ -82,9 +82,14 @@ impl Acls {
         if reader.errors.is_empty() { Ok((acls, reader.remarks)) } else { Err(reader.errors) }
     }
 
-    /// Reads `--acls`, and logs the remarks about it.
+    /// [`Acls::load`] for the flag `acls`. Programs on the `sdk` call this.
     pub fn from_flags(values: &FlagValues) -> Result<Option<Arc<Acls>>, BadFlag> {
-        let Some(value) = values.non_empty("acls") else { return Ok(None) };
+        Acls::load(values.text("acls").filter(|value| !value.is_empty()))
+    }
+
+    /// Reads the value of `--acls`, and logs the remarks about it.
+    pub fn load(value: Option<&str>) -> Result<Option<Arc<Acls>>, BadFlag> {
+        let Some(value) = value else { return Ok(None) };
         let (acls, remarks) = Acls::of_flag(value)?;
         remarks.iter().for_each(|remark| tracing::warn!("--acls: {remark}"));
         Ok(Some(acls.into()))

@@ -62,6 +62,7 @@ macro_rules! actions {
     };
 }
 
+// The `sdk` exposes `Action`, so it can't get variants. A new route uses an action that needs the same role.
 actions! {
     RegisterFramework "register_frameworks" "roles" Roles AtPath(Edit);
     RunTask "run_tasks" "users" Names AtPath(Edit);
@@ -124,7 +125,6 @@ actions! {
     UseService "use_services" "" Own AtPath(Edit);
     ViewServers "view_servers" "" Own InCluster(View);
     ManageServers "manage_servers" "" Own InCluster(Admin);
-    ShareChallenges "share_acme_challenges" "" Own InCluster(Edit);
     ChangeNetworks "change_networks" "" Own InCluster(Edit);
     ViewGrants "view_grants" "" Own AtPath(View);
     ChangeGrants "change_grants" "" Own AtPath(Admin);

@@ -3,15 +3,21 @@
 use std::fmt;
 use std::sync::Arc;
 
-use super::{Acls, Action, Check, Grants, Needs, Path, Role, Subject};
+use super::{AccessRecord, Acls, Action, Check, Grants, Needs, Path, Role, Subject};
 
 /// The input of all decisions. Cheap to clone. The default allows everything.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
-pub struct Policy {
+pub struct PolicyOf<G> {
     /// `--acls`. No grant allows what the file forbids.
     pub acls: Option<Arc<Acls>>,
-    pub grants: Arc<Grants>,
+    pub grants: Arc<G>,
 }
+
+/// The ACL file with the whole record. Servers use this.
+pub type AccessPolicy = PolicyOf<AccessRecord>;
+
+/// The ACL file with grants and teams, but without workload policies.
+pub type Policy = PolicyOf<Grants>;
 
 /// The one thing that an action is about. A request about several things needs a decision for each.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,7 +78,12 @@ pub enum Reason {
 }
 
 /// Decides whether a client may do something. Both the ACL file and the grants must allow it.
-pub fn allows(policy: &Policy, subject: &Subject, action: Action, object: &Object) -> Decision {
+pub fn allows<G: AsRef<Grants>>(
+    policy: &PolicyOf<G>,
+    subject: &Subject,
+    action: Action,
+    object: &Object,
+) -> Decision {
     let by_file = |acls: &Arc<Acls>| acls.forbids(subject.acl_principal(), action, object.name.as_deref());
     if let Some(reason) = policy.acls.as_ref().and_then(by_file) {
         return Decision { allowed: false, reason };
@@ -92,7 +103,7 @@ pub fn allows(policy: &Policy, subject: &Subject, action: Action, object: &Objec
     if subject.limits().is_some_and(|limits| !limits.iter().any(|(has, at)| fits(*has, at))) {
         return Decision { allowed: false, reason: Reason::Token(role) };
     }
-    let grants = &policy.grants;
+    let grants = policy.grants();
     match grants.rows.iter().position(|row| fits(row.role, &row.path) && grants.includes(&row.who, subject)) {
         Some(row) => Decision { allowed: true, reason: Reason::Grant(row) },
         None => Decision { allowed: false, reason: Reason::NoGrant(role) },
@@ -132,10 +143,14 @@ impl fmt::Display for Denied {
 
 impl std::error::Error for Denied {}
 
-impl Policy {
+impl<G: AsRef<Grants>> PolicyOf<G> {
+    pub(super) fn grants(&self) -> &Grants {
+        G::as_ref(&self.grants)
+    }
+
     /// Whether every client without a limited token may do everything.
     pub fn is_open(&self) -> bool {
-        self.acls.is_none() && self.grants.is_open()
+        self.acls.is_none() && self.grants().is_open()
     }
 
     pub fn may(&self, subject: &Subject, action: Action, object: &Object) -> bool {
@@ -174,7 +189,7 @@ impl Policy {
                 format!("no rule of {list} in the ACL file matches, and permissive is false")
             }
             Reason::Grant(row) => {
-                let grant = self.grants.rows.get(row).map(ToString::to_string).unwrap_or_default();
+                let grant = self.grants().rows.get(row).map(ToString::to_string).unwrap_or_default();
                 format!("the grant '{grant}' allows it")
             }
             Reason::NoGrant(role) => format!("this needs the role {role} {place}"),

@@ -1,4 +1,6 @@
-//! Roles that people, teams and tokens have at paths: the record that `tepui access` changes.
+//! Roles that people, teams and tokens have at paths.
+//!
+//! The `sdk` exposes these types, so they can't get fields or variants. Add those to [`AccessRecord`] and [`AccessChange`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -6,10 +8,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, Object, Path, Policy, Subject, WorkloadPolicy};
+use super::{AccessChange, AccessRecord, Action, Object, Path, Policy, Subject};
 
-/// Maximum size of the record as JSON, in bytes. Each agent gets a copy at each change.
-const MAX_RECORD: usize = 512 << 10;
 /// Maximum length of the name of a person or team, in bytes.
 const MAX_NAME: usize = 256;
 
@@ -134,12 +134,9 @@ pub struct Grants {
     /// Members by team.
     #[serde(default)]
     pub teams: BTreeMap<String, BTreeSet<String>>,
-    /// Workload policies by path.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub policies: BTreeMap<Path, WorkloadPolicy>,
 }
 
-/// A change of the grants; the body of `POST /access`.
+/// A change of grants or teams. It has the JSON form of the same [`AccessChange`].
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase", deny_unknown_fields)]
 pub enum Change {
@@ -155,29 +152,25 @@ pub enum Change {
         #[serde(default)]
         remove: BTreeSet<String>,
     },
-    /// Sets the workload policy of a path, or with `null` removes it.
-    Policy {
-        path: Path,
-        // Required, so that a request that omits it doesn't lift the restrictions.
-        #[serde(deserialize_with = "Option::deserialize")]
-        policy: Option<WorkloadPolicy>,
-    },
 }
 
 impl Change {
-    /// The path at which the change needs the role `admin`. Teams and policies belong to the whole cluster.
+    /// The path at which the change needs the role `admin`.
     pub fn path(&self) -> Path {
-        match self {
-            Change::Grant(Grant { path, .. }) | Change::Revoke { path, .. } => path.clone(),
-            Change::Team { .. } | Change::Policy { .. } => Path::root(),
-        }
+        AccessChange::from(self.clone()).path()
     }
 }
 
 impl Default for Grants {
     fn default() -> Grants {
         let all = Grant { who: Who::Everyone, role: Role::Admin, path: Path::root() };
-        Grants { version: 0, rows: vec![all], teams: BTreeMap::new(), policies: BTreeMap::new() }
+        Grants { version: 0, rows: vec![all], teams: BTreeMap::new() }
+    }
+}
+
+impl AsRef<Grants> for Grants {
+    fn as_ref(&self) -> &Grants {
+        self
     }
 }
 
@@ -199,7 +192,7 @@ impl Grants {
     pub fn reopened(&self) -> Grants {
         let others = self.rows.iter().filter(|row| row.who != Who::Everyone || !row.path.is_root());
         let rows = Grants::default().rows.into_iter().chain(others.cloned()).collect();
-        Grants { version: self.version + 1, rows, ..self.clone() }
+        Grants { version: self.version + 1, rows, teams: self.teams.clone() }
     }
 
     /// Whether a holder is this client, or includes it.
@@ -214,52 +207,13 @@ impl Grants {
         }
     }
 
-    /// The grants after a change by `author`. `logins` are the names that can log in.
-    ///
-    /// # Errors
-    /// The change is invalid, or can't be undone: neither a login nor its author would be admin of the whole cluster.
+    /// The grants after a change; see [`AccessRecord::change`].
     pub fn change(&self, change: &Change, author: &Subject, logins: &[String]) -> Result<Grants, String> {
-        let mut new = Grants { version: self.version + 1, ..self.clone() };
-        match change {
-            Change::Grant(grant) => {
-                new.rows.retain(|row| (&row.who, &row.path) != (&grant.who, &grant.path));
-                new.rows.push(grant.clone());
-                new.rows.sort_by(|a, b| (&a.path, &a.who).cmp(&(&b.path, &b.who)));
-            }
-            Change::Revoke { who, path } => {
-                new.rows.retain(|row| (&row.who, &row.path) != (who, path));
-                if new.rows.len() == self.rows.len() {
-                    return Err(format!("{who} has no grant at exactly {path}; see tepui access list"));
-                }
-            }
-            Change::Team { name, add, remove } => new.change_team(name, add, remove)?,
-            Change::Policy { path, policy: Some(policy) } => {
-                policy.validate()?;
-                new.policies.insert(path.clone(), policy.clone());
-            }
-            Change::Policy { path, policy: None } => {
-                if new.policies.remove(path).is_none() {
-                    return Err(format!(
-                        "No workload policy is set at exactly {path}; see tepui policy list"
-                    ));
-                }
-            }
-        }
-        if new.to_json().len() > MAX_RECORD {
-            let most = MAX_RECORD >> 10;
-            return Err(format!(
-                "Grants, teams and policies would exceed {most} KiB; grant roles to teams, or higher up"
-            ));
-        }
-        if change.path().is_root() && !new.has_admin(author, logins) {
-            return Err("After this change no user could change permissions; first make one admin: \
-                        tepui access grant NAME admin"
-                .to_owned());
-        }
-        Ok(new)
+        let record = AccessRecord::without_policies(self.clone());
+        Ok(record.change(&change.clone().into(), author, logins)?.grants)
     }
 
-    fn change_team(
+    pub(super) fn change_team(
         &mut self,
         name: &str,
         add: &BTreeSet<String>,
@@ -279,7 +233,7 @@ impl Grants {
         Ok(())
     }
 
-    fn has_admin(&self, author: &Subject, logins: &[String]) -> bool {
+    pub(super) fn has_admin(&self, author: &Subject, logins: &[String]) -> bool {
         let policy = Policy { acls: None, grants: self.clone().into() };
         let is_admin = |subject: &Subject| policy.may(subject, Action::ChangeGrants, &Object::cluster());
         is_admin(author) || logins.iter().any(|name| is_admin(&Subject::named(name)))

@@ -1,6 +1,6 @@
 //! Permissions. One pure function, [`allows`], decides for all servers, and names the rule that decided.
 //!
-//! A [`Policy`] has two parts, and both must allow a request: Mesos' ACL file ([`Acls`]), and the [`Grants`] of
+//! An [`AccessPolicy`] has two parts, and both must allow a request: Mesos' ACL file ([`Acls`]), and the [`Grants`] of
 //! `tepui access`, which give a [`Role`] at a [`Path`]. Each route of a server has a [`Check`].
 
 mod acl_file;
@@ -11,6 +11,7 @@ mod copies;
 mod decide;
 mod grants;
 mod path;
+mod record;
 mod rights;
 mod subject;
 mod team_paths;
@@ -21,9 +22,10 @@ mod workload;
 pub use acl_file::{ENDPOINTS, Remark};
 pub use acls::Acls;
 pub use actions::{Action, ActionRow, Check, Needs, ObjectKind};
-pub use decide::{Decision, Denied, Object, Policy, Reason, allows};
+pub use decide::{AccessPolicy, Decision, Denied, Object, Policy, PolicyOf, Reason, allows};
 pub use grants::{Change, Grant, Grants, Role, Who};
 pub use path::{PATH_LABEL, Path};
+pub use record::{AccessChange, AccessRecord};
 pub use rights::Rights;
 pub use subject::{Subject, TokenScope};
 pub use workload::{ForeignNetwork, PathPolicy, Restrictions, Rule, Violation, WorkloadPolicy, WrongRole};

@@ -1,6 +1,6 @@
 //! The rights of one client, for lists and streams that need a decision for each row.
 
-use super::{Action, Denied, Grant, Grants, Object, Path, Policy, Role, Subject, Who};
+use super::{Action, Denied, Grant, Grants, Object, Path, Policy, PolicyOf, Role, Subject, Who};
 
 /// A client with its part of a policy. It gets the same decisions as by the whole policy, and faster.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
@@ -9,12 +9,13 @@ pub struct Rights {
     subject: Subject,
 }
 
-impl Policy {
+impl<G: AsRef<Grants>> PolicyOf<G> {
     /// The rights of a client.
     pub fn rights(&self, subject: Subject) -> Rights {
-        let own = self.grants.rows.iter().filter(|row| self.grants.includes(&row.who, &subject));
+        let all = self.grants();
+        let own = all.rows.iter().filter(|row| all.includes(&row.who, &subject));
         let rows = own.map(|row| Grant { who: Who::Everyone, ..row.clone() }).collect();
-        let grants = Grants { version: self.grants.version, rows, ..Grants::default() };
+        let grants = Grants { version: all.version, rows, ..Grants::default() };
         Rights { policy: Policy { acls: self.acls.clone(), grants: grants.into() }, subject }
     }
 }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Grants, Path, Role};
+use super::{AccessRecord, Path, Role};
 
-impl Grants {
+impl AccessRecord {
     /// The top-level paths at or below which there is a workload policy, or a grant to edit that has an effect. All
     /// other paths are in the hands of those who may edit the whole cluster.
     pub fn team_paths(&self) -> BTreeSet<Path> {

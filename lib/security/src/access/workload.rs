@@ -1,7 +1,7 @@
 //! Workload policies: what the containers at a path may do.
 //!
-//! The policies are part of the [`Grants`], so master, agents and schedulers all have a copy. The policy at the longest
-//! path that covers a workload applies to it. Workloads without a policy are unrestricted.
+//! The policies are part of the [`AccessRecord`], so master, agents and schedulers all have a copy. The policy at the
+//! longest path that covers a workload applies to it. Workloads without a policy are unrestricted.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Grants, Path};
+use super::{AccessRecord, Path};
 
 /// Maximum number of networks that a policy lists.
 const MAX_NETWORKS: usize = 16;
@@ -202,7 +202,7 @@ pub struct ForeignNetwork {
     pub path: Path,
 }
 
-impl Grants {
+impl AccessRecord {
     /// Requires that a workload at `path` may join a network. A network that policies list belongs to their top-level
     /// paths, even if the workload has no policy or one that allows other networks.
     pub fn check_network(&self, path: &Path, network: &str) -> Result<(), ForeignNetwork> {

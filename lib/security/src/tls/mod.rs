@@ -12,7 +12,7 @@ mod validity;
 
 use std::path::{Path, PathBuf};
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::{BadFlag, FlagValues};
 
 use crate::file::BadFile;
 
@@ -65,55 +65,13 @@ pub enum TlsError {
 }
 
 impl TlsSettings {
-    /// Reads the flags of [`flags::TLS`]; none when TLS is off.
+    /// Reads all TLS flags; none when TLS is off. Programs on the `sdk` call this.
     pub fn from_flags(values: &FlagValues) -> Result<Option<TlsSettings>, BadFlag> {
-        let switch = |name: &str| values.text(name).map(|_| values.bool(name)).transpose();
-        let dir = values.non_empty("ssl_dir").map(Path::new);
-        if !switch("ssl_enabled")?.unwrap_or(dir.is_some()) {
-            // Flags that add protection must not be ignored silently.
-            for name in ["ssl_require_client_cert", "ssl_require_agent_cert"] {
-                if switch(name)? == Some(true) {
-                    return Err(invalid_flag(name, "true", "needs --ssl_enabled, too"));
-                }
-            }
-            if let Some(names) = values.non_empty("ssl_master_names") {
-                return Err(invalid_flag("ssl_master_names", names, "needs --ssl_enabled, too"));
-            }
-            return Ok(None);
-        }
-        if switch("ssl_verify_server_cert")? == Some(false) {
-            let why = "server certificates are always verified; leave the flag out and give --ssl_ca_file";
-            return Err(invalid_flag("ssl_verify_server_cert", "false", why));
-        }
-        let path = |name: &str| values.non_empty(name).map(PathBuf::from);
-        let mut settings = TlsSettings {
-            cert: path("ssl_cert_file"),
-            key: path("ssl_key_file"),
-            ca_file: path("ssl_ca_file").or_else(|| Some(dir?.join(CA_FILE))),
-            ca_dir: path("ssl_ca_dir"),
-            require_client_cert: switch("ssl_require_client_cert")?.unwrap_or(false),
-            require_agent_cert: false,
-            downgrade: switch("ssl_support_downgrade")?.unwrap_or(false),
-            master_names: names::parse_names("ssl_master_names", values)?,
-        };
-        if let (Some(dir), None, None) = (dir, &settings.cert, &settings.key) {
-            if dir.join(CERT_FILE).try_exists().is_ok_and(|exists| !exists) {
-                let why =
-                    "there is no certificate in it; get one with `tepui ca join`, or start `tepui ca` here";
-                return Err(invalid_flag("ssl_dir", &dir.to_string_lossy(), why));
-            }
-            (settings.cert, settings.key) = (Some(dir.join(CERT_FILE)), Some(dir.join(KEY_FILE)));
-        }
-        settings.require_agent_cert = switch("ssl_require_agent_cert")?.unwrap_or(settings.has_ca());
-        if settings.cert.is_some() != settings.key.is_some() {
-            let (there, missing) = match settings.cert {
-                Some(_) => ("ssl_cert_file", "--ssl_key_file"),
-                None => ("ssl_key_file", "--ssl_cert_file"),
-            };
-            let value = values.text(there).unwrap_or_default();
-            return Err(invalid_flag(there, value, &format!("needs {missing}, too")));
-        }
-        Ok(Some(settings))
+        let master = flags::MasterTlsFlags::from(values).settings()?;
+        let agent = flags::AgentTlsFlags::from(values).settings()?;
+        Ok(master
+            .zip(agent)
+            .map(|(master, agent)| TlsSettings { master_names: agent.master_names, ..master }))
     }
 
     /// Whether every connection requires a client certificate.
@@ -141,9 +99,9 @@ mod tests {
     use super::*;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Option<TlsSettings>, BadFlag> {
-        let mut values = FlagValues::defaults(flags::TLS);
+        let mut values = FlagValues::default();
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        TlsSettings::from_flags(&values)
+        flags::MasterTlsFlags::from(&values).settings()
     }
 
     #[test]

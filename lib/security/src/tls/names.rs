@@ -4,7 +4,6 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
 use rustls::CommonState;
 use rustls::pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
@@ -68,16 +67,13 @@ impl Certificate {
     }
 }
 
-/// Parses a flag with a list of host names and addresses.
-pub(super) fn parse_names(flag: &str, values: &FlagValues) -> Result<Vec<String>, BadFlag> {
-    let text = values.text(flag).unwrap_or_default();
+/// Parses a comma-separated list of host names and addresses.
+pub(super) fn parse_names(text: &str) -> Result<Vec<String>, &'static str> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     names
         .map(|name| match ServerName::try_from(name) {
             Ok(_) => Ok(name.to_owned()),
-            Err(_) => {
-                Err(invalid_flag(flag, text, "expected host names or IP addresses, separated by commas"))
-            }
+            Err(_) => Err("expected host names or IP addresses, separated by commas"),
         })
         .collect()
 }

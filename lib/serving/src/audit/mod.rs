@@ -10,13 +10,13 @@ mod tests;
 
 use std::cell::RefCell;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::{Method, Request, Response, StatusCode};
 use model::Timestamp;
-use model::flags::{BadFlag, Flag, FlagType, FlagValues, invalid_flag, option};
+use model::flags::BadFlag;
 use model::overview::{AuditEntry, ListQuery};
 use model::size::parse_bytes;
 use security::Caller;
@@ -26,23 +26,19 @@ use crate::body::Body;
 use crate::responses::{ErrorResponse, blocking, with_type};
 use storage::Storage;
 
-/// `--audit_log`
-pub const FILE_FLAG: Flag = option(
-    "audit_log",
-    FlagType::Path,
-    "File with a line of JSON for each requested change: who, from where, what, allowed or not. Default: audit.log in \
-     --work_dir; without that the last 1000 lines are kept in memory.",
-);
-/// `--audit_log_max_size`
-pub const SIZE_FLAG: Flag = Flag::new(
-    "audit_log_max_size",
-    FlagType::Text,
-    Some("100MB"),
-    "Size of the audit log and its predecessor with the suffix .1 together, at least 64KB. 0 turns the log off.",
-);
+model::flags! {
+    /// Flags of the audit log.
+    pub struct AuditFlags {
+        /// File with a line of JSON for each requested change: who, from where, what, allowed or not. Default:
+        /// audit.log in --work_dir; without that the last 1000 lines are kept in memory.
+        audit_log: Option<PathBuf>,
+        /// Size of the audit log and its predecessor with the suffix .1 together, at least 64KB. 0 turns the log off.
+        audit_log_max_size: String = "100MB",
+    }
+}
+
 /// Name of the file in `--work_dir`.
 pub const FILE_NAME: &str = "audit.log";
-const DEFAULT_MAX_SIZE: u64 = 100 << 20;
 const MIN_SIZE: u64 = 64 << 10;
 /// Most characters of one text in an entry.
 const MAX_TEXT: usize = 1000;
@@ -63,24 +59,20 @@ pub struct AuditSettings {
 }
 
 impl AuditSettings {
-    /// Reads [`FILE_FLAG`], [`SIZE_FLAG`] and `--work_dir`.
-    pub fn from_flags(values: &FlagValues, server: &str) -> Result<AuditSettings, BadFlag> {
-        let max_size = match values.non_empty(SIZE_FLAG.name).map(str::trim) {
-            None => DEFAULT_MAX_SIZE,
-            Some("0") => 0,
-            Some(text) => {
-                parse_bytes(text).filter(|size| *size == 0 || *size >= MIN_SIZE).ok_or_else(|| {
-                    invalid_flag(
-                        SIZE_FLAG.name,
-                        text,
-                        "expected a size of at least 64KB, such as 100MB, or 0",
-                    )
-                })?
-            }
+    /// Reads the flags. The default file is in `work_dir`, if the server has one.
+    pub fn from_flags(
+        flags: &AuditFlags,
+        work_dir: Option<&Path>,
+        server: &str,
+    ) -> Result<AuditSettings, BadFlag> {
+        let max_size = match flags.audit_log_max_size.non_empty().trim() {
+            "0" => 0,
+            text => parse_bytes(text).filter(|size| *size == 0 || *size >= MIN_SIZE).ok_or_else(|| {
+                flags.audit_log_max_size.invalid("expected a size of at least 64KB, such as 100MB, or 0")
+            })?,
         };
-        let path = |name| values.non_empty(name).map(PathBuf::from);
-        let named = path(FILE_FLAG.name);
-        let file = named.clone().or_else(|| Some(path("work_dir")?.join(FILE_NAME)));
+        let named = flags.audit_log.path();
+        let file = named.clone().or_else(|| Some(work_dir?.join(FILE_NAME)));
         Ok(AuditSettings { server: server.to_lowercase(), file, is_named: named.is_some(), max_size })
     }
 }

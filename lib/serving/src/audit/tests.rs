@@ -12,9 +12,9 @@ use super::*;
 const PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 5));
 
 fn settings(flags: &[(&str, &str)]) -> Result<AuditSettings, BadFlag> {
-    let mut values = FlagValues::defaults(&[FILE_FLAG, SIZE_FLAG]);
+    let mut values = model::flags::FlagValues::default();
     flags.iter().for_each(|(name, value)| values.set(name, *value));
-    AuditSettings::from_flags(&values, "Marathon")
+    AuditSettings::from_flags(&AuditFlags::from(&values), values.text("work_dir").map(Path::new), "Marathon")
 }
 
 fn log_in(directory: &Path) -> AuditLog {

@@ -145,7 +145,8 @@ enum End {
 /// Sends the `first` messages and then the events, until the stream or the link ends. Then it ends the session.
 pub(super) async fn forward(
     drivers: Arc<Drivers>,
-    (peer, session): (Peer, Arc<Session>),
+    peer: Peer,
+    session: Arc<Session>,
     mut link: Link,
     first: Vec<Message>,
     mut events: StreamReceiver<SchedulerEvent>,

@@ -22,7 +22,7 @@ use super::calls::{self, ParsedCall};
 use super::routes::{self, Route};
 use super::{Api, Body, ErrorResponse, bad_request, empty, scheduler};
 use crate::config::SCHEDULER;
-use crate::logic::SchedulerAction;
+use crate::logic::{SchedulerAction, Subscription};
 use crate::{MasterError, leader_readiness};
 use events::Session;
 
@@ -189,7 +189,7 @@ impl Drivers {
             FromScheduler::Deactivate(_) if !lock(&self.sessions).contains_key(peer) => return Ok(()),
             FromScheduler::Deactivate(framework) => {
                 return self
-                    .act_in_turn((peer, name), connection, (&framework).into(), SchedulerAction::Deactivate)
+                    .act_in_turn(peer, name, connection, (&framework).into(), SchedulerAction::Deactivate)
                     .await;
             }
         };
@@ -198,7 +198,7 @@ impl Drivers {
                 return Box::pin(subscribe::handle(self, peer, connection, *subscription, takes_over)).await;
             }
             Ok(ParsedCall::Act { framework, action }) => {
-                return self.act_in_turn((peer, name), connection, framework, action).await;
+                return self.act_in_turn(peer, name, connection, framework, action).await;
             }
             Err(why) => why,
         };
@@ -212,7 +212,8 @@ impl Drivers {
     /// Handles a call when `--rate_limits` allows it. `name` is that of its message.
     async fn act_in_turn(
         self: &Arc<Self>,
-        (peer, name): (&Peer, &str),
+        peer: &Peer,
+        name: &str,
         connection: ConnectionHandle,
         framework: FrameworkId,
         action: SchedulerAction,
@@ -268,7 +269,7 @@ impl Drivers {
         session.on_call(connection, &action);
         let caller = caller(peer, session.login.as_ref());
         let done = async {
-            if let SchedulerAction::UpdateFramework { info, .. } = &mut action {
+            if let SchedulerAction::UpdateFramework(Subscription { info, .. }) = &mut action {
                 scheduler::check_principal(caller.principal.clone(), info)?;
             }
             scheduler::act(&self.api, caller, framework, Some(session.token.clone()), action).await

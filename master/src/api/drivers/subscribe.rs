@@ -12,9 +12,8 @@ use serving::server::ConnectionHandle;
 use super::events::{Session, SessionStart, forward};
 use super::{Drivers, caller, lock, not_authenticated, reason};
 use crate::api::audit::SubscriptionAudit;
-use crate::api::calls::Subscription;
 use crate::api::scheduler;
-use crate::logic::SchedulerEvent;
+use crate::logic::{SchedulerEvent, Subscription};
 use crate::service::StreamReceiver;
 
 /// Most subscribed drivers. Each has a connection from the master, which the server's limit doesn't count.
@@ -80,7 +79,7 @@ pub(super) async fn handle(
     }
     let audit = SubscriptionAudit::new(&drivers.api.audit, &caller(peer, login.as_ref()), &subscription.info);
     let principal = subscription.info.principal.clone();
-    let opened = open_stream(drivers, (peer, login.as_ref()), (outgoing.clone(), &audit), subscription).await;
+    let opened = open_stream(drivers, peer, login.as_ref(), outgoing.clone(), &audit, subscription).await;
     let (token, framework, events) = match opened {
         Ok(opened) => opened,
         Err(refusal) => {
@@ -94,7 +93,7 @@ pub(super) async fn handle(
     let start = SessionStart { framework, token, login, epoch, principal, audit };
     let session = Arc::new(Session::new(start, connection, outgoing));
     lock(&drivers.sessions).insert(peer.clone(), session.clone());
-    tokio::spawn(forward(drivers.clone(), (peer.clone(), session), link, first, events));
+    tokio::spawn(forward(drivers.clone(), peer.clone(), session, link, first, events));
     Ok(())
 }
 
@@ -142,12 +141,14 @@ async fn known(drivers: &Drivers, framework: Option<&FrameworkId>) -> Result<Kno
 /// Subscribes, and waits for the first event. The error is the reason of a refusal; none if the driver may try again.
 async fn open_stream(
     drivers: &Drivers,
-    (peer, login): (&Peer, Option<&Login>),
-    (outgoing, audit): (ConnectionHandle, &SubscriptionAudit),
+    peer: &Peer,
+    login: Option<&Login>,
+    outgoing: ConnectionHandle,
+    audit: &SubscriptionAudit,
     subscription: Subscription,
 ) -> Result<(String, FrameworkId, StreamReceiver<SchedulerEvent>), Option<String>> {
     let opened =
-        scheduler::open_stream(&drivers.api, (caller(peer, login), outgoing.clone()), subscription).await;
+        scheduler::open_stream(&drivers.api, caller(peer, login), outgoing.clone(), subscription).await;
     let (token, mut events) = opened
         .map_err(|refusal| refusal.status().is_client_error().then(|| reason(&Response::from(refusal))))?;
     let first = tokio::select! {

@@ -80,18 +80,18 @@ fn offer(o: &mut Object<'_>, offer: &Offer) {
     o.resources("resources", &offer.resources);
 }
 
-fn executor(o: &mut Object<'_>, (framework, agent, id): &ExecutorKey, executor: &Executor) {
+fn executor(o: &mut Object<'_>, key: &ExecutorKey, executor: &Executor) {
     let info = &executor.info;
-    o.text("executor_id", id.as_str());
+    o.text("executor_id", key.id.as_str());
     o.text("name", info.name());
-    o.text("framework_id", framework.as_str());
+    o.text("framework_id", key.framework.as_str());
     // Mesos: a default executor has an empty command.
     o.object("command", |o| command(o, info.command.as_ref().unwrap_or(&v1::CommandInfo::default())));
     o.resources("resources", &executor.resources);
     o.text_if("role", executor.resources.allocated_role().map(Role::as_str));
     o.labels(info.labels.as_ref());
     o.text_if("type", info.r#type.map(|_| info.r#type().as_str_name()));
-    o.text("slave_id", agent.as_str());
+    o.text("slave_id", key.agent.as_str());
 }
 
 fn command(o: &mut Object<'_>, command: &v1::CommandInfo) {

@@ -25,7 +25,8 @@ use wire::query::Query;
 pub async fn page(
     api: &Api,
     page: LegacyEndpoint,
-    (uri, headers): (&Uri, &HeaderMap),
+    uri: &Uri,
+    headers: &HeaderMap,
     caller: Caller,
 ) -> Result<Response<Body>, ErrorResponse> {
     let query = query_of(uri);
@@ -34,8 +35,7 @@ pub async fn page(
     let work = move |about: &ServerInfo, view: &ClientView<'_>, out| {
         jsonp::body(function.as_deref(), object_in(out, |o| write(page, o, about, view, &query)))
     };
-    api.respond_cached((CachedRequest::Page(page, uri.query().map(str::to_owned)), headers), caller, work)
-        .await
+    api.respond_cached(CachedRequest::Page(page, uri.query().map(str::to_owned)), headers, caller, work).await
 }
 
 fn write(page: LegacyEndpoint, o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>, query: &Query) {

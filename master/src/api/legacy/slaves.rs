@@ -63,7 +63,7 @@ pub fn slave(o: &mut Object<'_>, agent: &Agent, whole: &Agent) {
     o.resources("used_resources", &messages::used(whole));
     o.resources("offered_resources", &messages::offered(whole));
     o.resources_by_role("", &agent.total, |o, name, resources| o.resources(name, resources));
-    o.value("active", agent.active);
+    o.value("active", agent.is_active());
     o.value("deactivated", agent.deactivation.is_some());
     if let Some(drain) = agent.drain() {
         o.message_if("drain_info", Some(&drain.to_wire()));

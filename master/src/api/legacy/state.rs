@@ -16,7 +16,7 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
     o.text("pid", &about.pid());
     o.text("hostname", &about.hostname);
     o.texts("capabilities", ["AGENT_DRAINING", "QUOTA_V2"]);
-    let active = view.agents.values().filter(|agent| agent.active).count();
+    let active = view.agents.values().filter(|agent| agent.is_active()).count();
     o.value("activated_slaves", active);
     o.value("deactivated_slaves", view.agents.len() - active);
     o.value("unreachable_slaves", view.unreachable.len());

@@ -69,7 +69,7 @@ fn rows(view: &View) -> impl Iterator<Item = Row<'_>> {
         ..Row::default()
     });
     registered.chain(recovered).chain(lost).map(|row| {
-        let deactivation = view.maintenance.deactivated.get(row.id);
+        let deactivation = view.deactivated.get(row.id);
         let maintenance = deactivation.map(|one| one.drain.map_or("deactivated", |drain| drain.phase.name()));
         Row { maintenance, ..row }
     })
@@ -163,7 +163,7 @@ fn text(row: &Row<'_>) -> String {
 }
 
 fn listed(row: &Row<'_>, view: &ClientView<'_>) -> overview::Agent {
-    let machine = row.agent.and_then(|agent| view.maintenance.schedule.machine_of(&agent.facts));
+    let machine = row.agent.and_then(|agent| view.schedule.machine_of(&agent.facts));
     let machine = machine.filter(|_| view.may(Action::GetMaintenanceSchedule));
     let start =
         machine.map(|machine| Timestamp::from_micros(machine.unavailability.start.nanoseconds / 1000));

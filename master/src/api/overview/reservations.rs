@@ -91,7 +91,7 @@ fn users<'a>(
     }
     let tasks = view.tasks.values().filter(|task| !task.latest_state.is_terminal());
     let tasks = tasks.map(|task| (&task.agent, task.id.as_str(), &task.resources));
-    let executors = view.executors.iter().map(|((_, agent, id), row)| (agent, id.as_str(), &row.resources));
+    let executors = view.executors.iter().map(|(key, row)| (&key.agent, key.id.as_str(), &row.resources));
     for (agent, id, resources) in tasks.chain(executors) {
         users.get_mut(agent).into_iter().for_each(|list| list.push((id, resources)));
     }

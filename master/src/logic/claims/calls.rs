@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::FrameworkId;
 use routing::claims::{Claim, Kind};
-use security::Caller;
 use security::access::{Action, Denied, Object, Path, Rights};
 use serde::Deserialize;
 
 use super::table::{ClaimRow, Holder, Source, Vips};
 use super::{ClaimAnswer, frameworks, touch_tasks, write};
 use crate::logic::call_error::CallError;
-use crate::logic::event::CallId;
+use crate::logic::calls::OperatorCall;
 use crate::logic::permissions::require_control;
 use crate::logic::state::State;
 
@@ -37,15 +36,15 @@ pub struct Declaration {
 }
 
 /// Handles a call. It is answered when its changes are stored.
-pub(in crate::logic) fn on_call(state: &mut State, call: CallId, caller: &Caller, action: ClaimAction) {
-    let rights = state.policy.rights(caller.subject());
+pub(in crate::logic) fn on_call(state: &mut State, call: OperatorCall<'_>, action: ClaimAction) {
+    let rights = state.policy.rights(call.caller.subject());
     let outcome = match action {
         ClaimAction::Check(declaration) => check(state, &rights, declaration),
         ClaimAction::Declare(declaration) => declare(state, &rights, declaration),
         ClaimAction::Share { name, path } => share(state, &rights, name, &path),
         ClaimAction::Release { name, path } => release(state, &rights, &name, path.as_ref()),
     };
-    write(state, Some(ClaimAnswer { call, outcome }));
+    write(state, Some(ClaimAnswer { call: call.id, outcome }));
 }
 
 fn require_edit(rights: &Rights, path: &Path) -> Result<(), Denied> {
@@ -76,9 +75,9 @@ fn rows_in(
 }
 
 fn check(state: &State, rights: &Rights, declaration: Declaration) -> Result<(), CallError> {
-    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     // The apps may conflict with each other, too.
-    let mut trial = state.claims.clone();
+    let mut trial = state.claims.table.clone();
     for (holder, rows) in rows_in(state, rights, declaration)? {
         let acquired = rows.into_iter().try_for_each(|row| trial.acquire(row, vips));
         acquired.map_err(|refused| CallError::Conflict(format!("{}: {refused}", holder.path)))?;
@@ -88,8 +87,8 @@ fn check(state: &State, rights: &Rights, declaration: Declaration) -> Result<(),
 
 fn declare(state: &mut State, rights: &Rights, declaration: Declaration) -> Result<(), CallError> {
     let apps = rows_in(state, rights, declaration)?;
-    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
-    let table = &mut state.claims;
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
+    let table = &mut state.claims.table;
     let mut outcome = Ok(());
     for (holder, rows) in &apps {
         for row in rows {
@@ -124,8 +123,8 @@ fn share(state: &mut State, rights: &Rights, name: Claim, path: &Path) -> Result
         )));
     }
     require_edit(rights, &owner)?;
-    let table = &state.claims;
-    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    let table = &state.claims.table;
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     if name.kind() == Kind::Dns || table.check_privileged(&owner, &name, vips).is_err() {
         require_edit(rights, &Path::root())?;
     }
@@ -135,7 +134,7 @@ fn share(state: &mut State, rights: &Rights, name: Claim, path: &Path) -> Result
     table.check_room(&owner, 1).map_err(|refused| CallError::Conflict(refused.to_string()))?;
     let holder = Holder { framework: FrameworkId::from(""), source: Source::Shared, path: owner.clone() };
     let before = table.clone();
-    state.claims.insert(ClaimRow { holder, name });
+    state.claims.table.insert(ClaimRow { holder, name });
     frameworks::reconsider_all(state);
     frameworks::publish_changes(state, &before);
     touch_tasks(state, |path| path.top_level() == owner);
@@ -148,15 +147,15 @@ fn release(state: &mut State, rights: &Rights, name: &Claim, path: Option<&Path>
         let at = &row.holder.path;
         row.name == *name && path.is_none_or(|path| path.covers(at)) && require_edit(rights, at).is_ok()
     };
-    let rows: Vec<ClaimRow> = state.claims.rows().filter(is_meant).cloned().collect();
+    let rows: Vec<ClaimRow> = state.claims.table.rows().filter(is_meant).cloned().collect();
     if rows.is_empty() {
         let name = name.to_string();
         let why =
             format!("there is no claim {} that you may release; see `tepui claim list`", name.escape_debug());
         return Err(CallError::Invalid(why));
     }
-    let before = state.claims.clone();
-    rows.iter().for_each(|row| state.claims.remove(row));
+    let before = state.claims.table.clone();
+    rows.iter().for_each(|row| state.claims.table.remove(row));
     frameworks::publish_changes(state, &before);
     let owners: BTreeSet<Path> = rows.iter().map(|row| row.holder.path.top_level()).collect();
     touch_tasks(state, |path| owners.contains(&path.top_level()));

@@ -9,8 +9,8 @@ use routing::claims::{self, Kind, Standing};
 use security::access::{Action, Object, Path, Subject};
 
 use super::table::{ClaimRow, ClaimTable, Holder, Source, Vips};
-use crate::logic::accounting::tasks_of;
-use crate::logic::state::{Framework, State, Task};
+use crate::logic::state::State;
+use crate::logic::tables::{Framework, Task};
 use crate::logic::watch::OperatorEvent;
 
 impl ClaimTable {
@@ -36,7 +36,7 @@ impl ClaimTable {
 
 /// The running and the unreachable tasks of a framework.
 pub(super) fn tasks(state: &State, id: &FrameworkId) -> Vec<Arc<Task>> {
-    tasks_of(&state.tasks, id).chain(tasks_of(&state.unreachable_tasks, id)).cloned().collect()
+    state.tasks.all_of(id).cloned().collect()
 }
 
 /// The top-level path for which a framework claims its names; none if its client may edit none.
@@ -52,9 +52,9 @@ fn owner_of(state: &State, framework: &Framework) -> Option<Path> {
 
 /// Records the claims of a framework that is new or has changed.
 pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
-    let Some(framework) = state.frameworks.get(id).filter(|_| state.claims.has_teams()) else { return };
+    let Some(framework) = state.frameworks.get(id).filter(|_| state.claims.table.has_teams()) else { return };
     let held = |table: &ClaimTable| table.rows_of(id, Source::Framework).cloned().collect::<BTreeSet<_>>();
-    let before = held(&state.claims);
+    let before = held(&state.claims.table);
     // An agent may report an older description, and knows nothing about the framework's client.
     let mut wanted = if framework.recovered { before.clone() } else { BTreeSet::new() };
     if let Some(path) =
@@ -64,20 +64,20 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
         let names = claims::of_framework(&framework.info).into_iter();
         wanted.extend(names.map(|name| ClaimRow { holder: holder.clone(), name }));
     }
-    before.difference(&wanted).for_each(|row| state.claims.remove(row));
-    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    before.difference(&wanted).for_each(|row| state.claims.table.remove(row));
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     for row in wanted {
-        if let Err(refused) = state.claims.acquire(row, vips) {
+        if let Err(refused) = state.claims.table.acquire(row, vips) {
             tracing::warn!(framework_id = %id, "framework is not published under its name: {refused}");
         }
     }
-    if held(&state.claims) == before {
+    if held(&state.claims.table) == before {
         return;
     }
     // The names of its tasks and VIPs contain its own.
     for task in tasks(state, id) {
         super::record_task(state, &task, false);
-        state.touch_endpoint(&(id.clone(), task.id.clone()));
+        state.touch_endpoint(&task.key());
     }
 }
 
@@ -90,8 +90,9 @@ pub(super) fn reconsider_all(state: &mut State) {
 
 /// Tells subscribers about the frameworks that have gained or lost a name since an earlier state of the table.
 pub(super) fn publish_changes(state: &mut State, before: &ClaimTable) {
-    let has_changed =
-        |row: &&Arc<Framework>| before.standing_of_framework(row) != state.claims.standing_of_framework(row);
+    let has_changed = |row: &&Arc<Framework>| {
+        before.standing_of_framework(row) != state.claims.table.standing_of_framework(row)
+    };
     for id in state.frameworks.values().filter(has_changed).map(|row| row.id.clone()).collect::<Vec<_>>() {
         state.publish_framework(&id, OperatorEvent::FrameworkUpdated);
     }
@@ -100,10 +101,11 @@ pub(super) fn publish_changes(state: &mut State, before: &ClaimTable) {
 /// Releases all claims of a removed framework. Others may be waiting for its name.
 pub(in crate::logic) fn on_framework_removed(state: &mut State, id: &FrameworkId) {
     let sources = [Source::App, Source::Task, Source::Framework].into_iter();
-    let rows: Vec<ClaimRow> = sources.flat_map(|source| state.claims.rows_of(id, source)).cloned().collect();
-    rows.iter().for_each(|row| state.claims.remove(row));
+    let rows: Vec<ClaimRow> =
+        sources.flat_map(|source| state.claims.table.rows_of(id, source)).cloned().collect();
+    rows.iter().for_each(|row| state.claims.table.remove(row));
     let is_waiting = |other: &&Arc<Framework>| {
-        let mut unowned = state.claims.standing_of_framework(other).into_iter();
+        let mut unowned = state.claims.table.standing_of_framework(other).into_iter();
         unowned.any(|standing| rows.iter().any(|row| !standing.owns(&row.name)))
     };
     let waiting: Vec<FrameworkId> =

@@ -19,15 +19,16 @@ use std::sync::Arc;
 
 use model::Timestamp;
 use routing::claims::{self, Claim, Standing, TaskClaims};
-use security::access::{Grants, PATH_LABEL, Path};
+use security::access::{AccessRecord, PATH_LABEL, Path};
 use wire::v1;
 
 use super::call_error::CallError;
 use super::effect::Effect;
-use super::event::{CallId, Offer};
+use super::ids::CallId;
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
-use super::state::{Framework, State, Task};
+use super::state::State;
+use super::tables::{Framework, Offer, Task};
 
 pub use calls::ClaimAction;
 pub(super) use calls::on_call;
@@ -36,11 +37,12 @@ pub use table::{ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
 
 use table::{Holder, Source, Vips};
 
-/// The master's data about claims, besides their table.
-#[derive(Clone, Debug, Default)]
-pub(super) struct ClaimState {
+/// The table of claims, and what the master needs to maintain it.
+#[derive(Debug, Default)]
+pub struct ClaimState {
+    pub table: ClaimTable,
     /// The grants from which the table has its teams.
-    grants: Arc<Grants>,
+    grants: Arc<AccessRecord>,
     /// Until then reported tasks keep their names despite conflicts, since they may be older than the table.
     adopts_until: Option<Timestamp>,
     /// Rows that nothing has used since the last pruning.
@@ -113,7 +115,7 @@ pub(super) fn check_launch(
     offer: &Offer,
     task: &v1::TaskInfo,
 ) -> Result<(), String> {
-    let table = &state.claims;
+    let table = &state.claims.table;
     if !table.has_teams() {
         return Ok(());
     }
@@ -124,7 +126,7 @@ pub(super) fn check_launch(
     }
     let owner =
         Path::of_task(task.labels.as_ref(), offer.role.as_str(), info.principal.as_deref()).top_level();
-    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     let new: Vec<&Claim> = wanted.explicit.iter().filter(|name| !table.owns(&owner, name)).collect();
     let has_room = table.check_room(&owner, new.len());
     has_room
@@ -135,23 +137,23 @@ pub(super) fn check_launch(
 impl State {
     /// Records the claims of a task that is added to the table.
     pub(super) fn claim_names(&mut self, task: &Task) {
-        let is_older = task.is_reported && self.claim_state.adopts_until.is_some_and(|end| self.now < end);
+        let is_older = task.is_reported && self.claims.adopts_until.is_some_and(|end| self.now < end);
         record_task(self, task, is_older);
     }
 }
 
 /// Records the claims of a task: those that it can have or, if it `is_older` than the table, all of them.
 fn record_task(state: &mut State, task: &Task, is_older: bool) {
-    if !state.claims.has_teams() || task.latest_state.is_terminal() {
+    if !state.claims.table.has_teams() || task.latest_state.is_terminal() {
         return;
     }
     let Some(framework) = state.frameworks.get(&task.framework) else { return };
-    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.virtual_addresses };
-    for row in state.claims.rows_for(framework, task) {
-        state.claim_state.idle.remove(&row);
+    let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
+    for row in state.claims.table.rows_for(framework, task) {
+        state.claims.idle.remove(&row);
         if is_older {
-            state.claims.insert(row);
-        } else if let Err(refused) = state.claims.acquire(row, vips) {
+            state.claims.table.insert(row);
+        } else if let Err(refused) = state.claims.table.acquire(row, vips) {
             let task = task.id.as_str().escape_default();
             tracing::info!(framework_id = %framework.id, %task, "task runs without one of its names: {refused}");
         }
@@ -160,10 +162,13 @@ fn record_task(state: &mut State, task: &Task, is_older: bool) {
 
 /// Has VIPs and subscribers reconsider the tasks at some paths.
 fn touch_tasks(state: &mut State, is_concerned: impl Fn(&Path) -> bool) {
-    let tasks = state.tasks.iter().chain(state.unreachable_tasks.iter()).filter(|(key, task)| {
-        state.frameworks.get(&key.0).is_some_and(|framework| is_concerned(&task.object(&framework.info).path))
+    let tasks = state.tasks.all().filter(|task| {
+        state
+            .frameworks
+            .get(&task.framework)
+            .is_some_and(|framework| is_concerned(&task.object(&framework.info).path))
     });
-    for key in tasks.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+    for key in tasks.map(|task| task.key()).collect::<Vec<_>>() {
         state.touch_endpoint(&key);
     }
 }
@@ -172,16 +177,16 @@ fn touch_tasks(state: &mut State, is_concerned: impl Fn(&Path) -> bool) {
 pub(super) fn on_elected(state: &mut State, records: ClaimRecords) {
     // After an upgrade there are teams, but no claims yet.
     let end = state.now + state.settings.agent_reregister_timeout;
-    state.claim_state.adopts_until = records.is_empty().then_some(end);
-    state.claim_state.grants = state.policy.grants.clone();
-    state.claims = ClaimTable::load(records);
-    state.claims.teams = state.policy.grants.team_paths().into();
+    state.claims.adopts_until = records.is_empty().then_some(end);
+    state.claims.grants = state.policy.grants.clone();
+    state.claims.table = ClaimTable::load(records);
+    state.claims.table.teams = state.policy.grants.team_paths().into();
 }
 
 /// Follows a change of the grants, and writes the changes of this step.
 pub(super) fn finish_step(state: &mut State) {
-    if !Arc::ptr_eq(&state.claim_state.grants, &state.policy.grants) {
-        state.claim_state.grants = state.policy.grants.clone();
+    if !Arc::ptr_eq(&state.claims.grants, &state.policy.grants) {
+        state.claims.grants = state.policy.grants.clone();
         follow_teams(state);
     }
     write(state, None);
@@ -189,16 +194,15 @@ pub(super) fn finish_step(state: &mut State) {
 
 fn follow_teams(state: &mut State) {
     let teams = Arc::new(state.policy.grants.team_paths());
-    let table = state.claims.clone();
-    let before = std::mem::replace(&mut state.claims.teams, teams.clone());
+    let table = state.claims.table.clone();
+    let before = std::mem::replace(&mut state.claims.table.teams, teams.clone());
     let is_switched = before.is_empty() != teams.is_empty();
     frameworks::reconsider_all(state);
     frameworks::publish_changes(state, &table);
     // The first team: whatever runs keeps its names.
     if is_switched && before.is_empty() {
-        state.claim_state.adopts_until = Some(state.now + state.settings.agent_reregister_timeout);
-        let tasks: Vec<Arc<Task>> =
-            state.tasks.values().chain(state.unreachable_tasks.values()).cloned().collect();
+        state.claims.adopts_until = Some(state.now + state.settings.agent_reregister_timeout);
+        let tasks: Vec<Arc<Task>> = state.tasks.all().cloned().collect();
         tasks.iter().for_each(|task| record_task(state, task, true));
     }
     if before != teams {
@@ -209,13 +213,11 @@ fn follow_teams(state: &mut State) {
 
 /// Writes the changes of the table. An answer is sent when they are stored.
 fn write(state: &mut State, answer: Option<ClaimAnswer>) {
-    if state.claims.unwritten.is_empty() || state.stepped_down {
+    if state.claims.table.unwritten.is_empty() || state.has_stepped_down() {
         return on_written(state, answer);
     }
-    let change = RegistryOperation::ChangeClaims(take(&mut state.claims.unwritten));
-    let write_id = state.next_write_id();
-    state.pending_writes.insert(write_id, PendingWrite::Claims(answer));
-    state.effects.push(Effect::Persist { write_id, change });
+    let change = RegistryOperation::ChangeClaims(take(&mut state.claims.table.unwritten));
+    state.persist(change, PendingWrite::Claims(answer));
 }
 
 pub(super) fn on_written(state: &mut State, answer: Option<ClaimAnswer>) {
@@ -225,7 +227,7 @@ pub(super) fn on_written(state: &mut State, answer: Option<ClaimAnswer>) {
 /// Releases the claims of tasks and frameworks that have been gone for a whole interval between two prunings.
 pub(super) fn prune(state: &mut State) {
     // Tasks on agents that are still away may use them.
-    if !state.recovered.is_empty() {
+    if !state.agents.recovered().is_empty() {
         return;
     }
     let is_candidate = |row: &&ClaimRow| match row.holder.source {
@@ -233,21 +235,20 @@ pub(super) fn prune(state: &mut State) {
         Source::Framework => !state.frameworks.contains(&row.holder.framework),
         Source::App | Source::Shared => false,
     };
-    let mut unused: BTreeSet<ClaimRow> = state.claims.rows().filter(is_candidate).cloned().collect();
+    let mut unused: BTreeSet<ClaimRow> = state.claims.table.rows().filter(is_candidate).cloned().collect();
     let holders: BTreeSet<_> = unused.iter().map(|row| row.holder.framework.clone()).collect();
     for framework in holders.iter().filter_map(|id| state.frameworks.get(id)) {
         for task in frameworks::tasks(state, &framework.id) {
-            for row in state.claims.rows_for(framework, &task) {
+            for row in state.claims.table.rows_for(framework, &task) {
                 unused.remove(&row);
             }
         }
     }
-    let (old, idle): (BTreeSet<_>, _) =
-        unused.into_iter().partition(|row| state.claim_state.idle.contains(row));
-    state.claim_state.idle = idle;
+    let (old, idle): (BTreeSet<_>, _) = unused.into_iter().partition(|row| state.claims.idle.contains(row));
+    state.claims.idle = idle;
     if !old.is_empty() {
-        let before = state.claims.clone();
-        old.iter().for_each(|row| state.claims.remove(row));
+        let before = state.claims.table.clone();
+        old.iter().for_each(|row| state.claims.table.remove(row));
         frameworks::reconsider_all(state);
         frameworks::publish_changes(state, &before);
     }

@@ -11,7 +11,7 @@ use super::*;
 use crate::logic::fixture::{self, registration};
 use crate::logic::{
     AgentReport, Event, GrantsRequest, LinkId, OperatorAction, OperatorEvent, RegistryState, ReportedTask,
-    SchedulerAction, SchedulerEvent, Settings, StreamId,
+    SchedulerAction, SchedulerEvent, Settings, StreamId, Subscription, TaskKey,
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -149,9 +149,7 @@ impl Cluster {
             stream: StreamId(self.count),
             stream_token: "t".into(),
             caller: caller(who),
-            info: info.into(),
-            suppressed_roles: Vec::new(),
-            constraints: None,
+            subscription: Subscription { info: info.into(), suppressed_roles: Vec::new(), constraints: None },
         });
     }
 
@@ -199,13 +197,13 @@ impl Cluster {
     /// The names that a task of `marathon` doesn't own.
     fn unowned(&self, task: &str) -> Vec<String> {
         let framework = self.state.frameworks.get(&FrameworkId::from("marathon")).unwrap();
-        let task = self.state.tasks.get(&("marathon".into(), task.into())).unwrap();
-        self.state.claims.standing_of(framework, task).unwrap().unowned.into_iter().collect()
+        let task = self.state.tasks.get(&TaskKey::new(&"marathon".into(), task)).unwrap();
+        self.state.claims.table.standing_of(framework, task).unwrap().unowned.into_iter().collect()
     }
 
     fn is_published(&self, framework: &str) -> bool {
         let framework = self.state.frameworks.get(&FrameworkId::from(framework)).unwrap();
-        self.state.claims.standing_of_framework(framework).is_none()
+        self.state.claims.table.standing_of_framework(framework).is_none()
     }
 }
 
@@ -308,10 +306,10 @@ fn only_tasks_of_its_owner_are_behind_a_vip() {
     cluster.launch("db", "/bank/db", &[("vip_PORT0", "tcp://db:5432")]).unwrap();
     let mut cluster = cluster.fail_over(cluster.registry.clone());
     let has_instance =
-        |cluster: &Cluster| cluster.state.virtual_ports.values().any(|port| port.has_only(|_| true));
+        |cluster: &Cluster| cluster.state.vips.ports.values().any(|port| port.has_only(|_| true));
     assert!(has_instance(&cluster));
     // Its address is the owner's, too.
-    let address = cluster.state.virtual_addresses.values().next().unwrap().address;
+    let address = cluster.state.vips.addresses.values().next().unwrap().address;
     assert!(cluster.declare("/shop/x", &[&format!("vip:{address}")]).unwrap_err().contains("is taken"));
     cluster.call("ben", json!({"release": {"name": "vip:db.marathon"}})).unwrap();
     assert!(!has_instance(&cluster));
@@ -360,7 +358,7 @@ fn names_of_tasks_are_released_after_they_are_gone() {
         cluster.pass(Duration::from_secs(900));
     }
     assert!(cluster.declare("/shop/x", &["host:bank.example"]).is_err());
-    cluster.state.drop_task(&("marathon".into(), "web".into()));
+    cluster.state.drop_task(&TaskKey::new(&"marathon".into(), "web"));
     cluster.pass(Duration::from_secs(900));
     assert!(cluster.declare("/shop/x", &["host:bank.example"]).is_err(), "it may be in a crash loop");
     cluster.pass(Duration::from_secs(900));
@@ -374,7 +372,7 @@ fn the_claims_of_a_team_are_limited() {
     let mut cluster = Cluster::new();
     let holder = Holder { framework: "marathon".into(), source: Source::App, path: Path::of("/shop/many") };
     for port in (1..).take(MAX_PER_TEAM) {
-        cluster.state.claims.insert(ClaimRow { holder: holder.clone(), name: Claim::port(port) });
+        cluster.state.claims.table.insert(ClaimRow { holder: holder.clone(), name: Claim::port(port) });
     }
     assert!(cluster.declare("/shop/x", &["host:shop.example"]).unwrap_err().contains("20000 claims"));
     assert!(cluster.launch("x", "/shop/x", &[BANK]).unwrap_err().contains("20000 claims"));

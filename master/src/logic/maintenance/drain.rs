@@ -5,16 +5,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{AgentId, TaskState, Timestamp};
+use model::{AgentId, TaskState};
 use wire::v1::executor_info::Type as ExecutorType;
 use wire::v1::task_status::Reason;
 use wire::{link, v1};
 
 use super::{MaintenanceChange, inverse_offers};
 use crate::logic::call_error::CallError;
-use crate::logic::operations::operations_on;
-use crate::logic::pending_writes::PendingWrite;
-use crate::logic::state::{Agent, Framework, State, Task, TaskKey};
+use crate::logic::state::State;
+use crate::logic::tables::{
+    Deactivation, Drain, DrainPhase, ExecutorKey, Framework, Task, TaskKey, operations_on,
+};
 use crate::logic::{agent_removal, offers, tasks};
 
 /// Label of frameworks that move their tasks away from an agent when they get an inverse offer for it.
@@ -23,56 +24,7 @@ pub const MOVES_TASKS_LABEL: &str = "TEPUI_MOVES_TASKS";
 /// Grace period that agents give a task without a kill policy. Mesos: 3 s.
 const DEFAULT_GRACE: Duration = Duration::from_secs(3);
 
-/// An agent that an operator has deactivated: it is not offered.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub struct Deactivation {
-    pub drain: Option<Drain>,
-}
-
-/// The drain of an agent.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Drain {
-    pub phase: DrainPhase,
-    pub config: v1::DrainConfig,
-    /// Time of the last request.
-    pub since: Timestamp,
-}
-
-/// How far a drain is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DrainPhase {
-    /// Frameworks with [`MOVES_TASKS_LABEL`] move their tasks away. The master kills nothing yet.
-    Moving,
-    /// All tasks are being killed.
-    Draining,
-    /// All tasks have ended, and their frameworks have acknowledged that.
-    Drained,
-}
-
-impl DrainPhase {
-    /// The name in answers for the console, and in exports.
-    pub fn name(self) -> &'static str {
-        match self {
-            DrainPhase::Moving => "moving",
-            DrainPhase::Draining => "draining",
-            DrainPhase::Drained => "drained",
-        }
-    }
-
-    pub fn from_name(name: &str) -> Option<DrainPhase> {
-        let all = [DrainPhase::Moving, DrainPhase::Draining, DrainPhase::Drained];
-        all.into_iter().find(|phase| phase.name() == name)
-    }
-}
-
 impl Drain {
-    /// The drain as a message. Mesos has no state for tasks that move.
-    pub fn to_wire(&self) -> v1::DrainInfo {
-        let is_over = self.phase == DrainPhase::Drained;
-        let state = if is_over { v1::DrainState::Drained } else { v1::DrainState::Draining };
-        v1::DrainInfo { state: state.into(), config: self.config }
-    }
-
     /// The grace period for a task, if it isn't left to the task and its agent.
     fn grace_of(&self, state: &State, task: &Task) -> Option<Duration> {
         let length =
@@ -81,19 +33,12 @@ impl Drain {
         let Some(most) = self.config.max_grace_period.map(length) else { return requested };
         let own = task.info.kill_policy.as_ref().and_then(|policy| policy.grace_period).map(length);
         let executor =
-            task.info.executor_id.as_ref().map(|id| (task.framework.clone(), task.agent.clone(), id.into()));
+            task.info.executor_id.as_ref().map(|id| ExecutorKey::new(&task.framework, &task.agent, id));
         let executor = executor.and_then(|key| state.executors.get(&key));
         // The default of a custom executor is unknown. Mesos: it gets the maximum then.
         let is_custom = executor.is_some_and(|executor| executor.info.r#type() != ExecutorType::Default);
         let default = (!is_custom).then_some(DEFAULT_GRACE);
         Some(requested.or(own).or(default).map_or(most, |own| own.min(most)))
-    }
-}
-
-impl Agent {
-    /// The drain of the agent, if an operator has requested one.
-    pub fn drain(&self) -> Option<Drain> {
-        self.deactivation.as_ref()?.drain
     }
 }
 
@@ -130,9 +75,10 @@ pub(super) fn plan_drain(
     state: &State,
     caller: &str,
     agent: AgentId,
-    (config, moves_first): (v1::DrainConfig, bool),
+    config: v1::DrainConfig,
+    moves_first: bool,
 ) -> Result<MaintenanceChange, CallError> {
-    if !state.is_member(&agent) {
+    if !state.agents.is_member(&agent) {
         return invalid("Unknown agent");
     }
     let machine = state.agents.get(&agent).and_then(|row| state.machine_of(&row.facts));
@@ -142,8 +88,7 @@ pub(super) fn plan_drain(
             "Agent {agent} is part of a maintenance schedule under Machine {hostname} ({ip})"
         ));
     }
-    let pending = state.transitions.get(&agent).and_then(|write_id| state.pending_writes.get(write_id));
-    if matches!(pending, Some(PendingWrite::Gone { .. })) {
+    if state.writes.is_marking_gone(&agent) {
         return Err(CallError::Conflict("Agent is currently being marked gone".to_owned()));
     }
     let has_killed = state.is_draining(&agent);
@@ -158,7 +103,7 @@ pub(super) fn plan_deactivation(
     caller: &str,
     agent: AgentId,
 ) -> Result<MaintenanceChange, CallError> {
-    if !state.is_member(&agent) {
+    if !state.agents.is_member(&agent) {
         return invalid("Unknown agent");
     }
     tracing::info!(agent_id = %agent, "agent deactivated by {caller}");
@@ -184,7 +129,7 @@ pub(super) fn plan_reactivation(
 
 /// Applies a change that the registry has stored.
 pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation: Option<Arc<Deactivation>>) {
-    let deactivation = deactivation.filter(|_| state.is_member(agent));
+    let deactivation = deactivation.filter(|_| state.agents.is_member(agent));
     let before = drain_of(state, agent);
     match &deactivation {
         Some(deactivation) => {
@@ -193,9 +138,10 @@ pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation:
         None => drop(state.maintenance.deactivated.remove(agent)),
     }
     offers::rescind_of_agent(state, agent);
-    let Some(row) = state.agents.get_mut(agent) else { return };
-    row.active = row.link.is_some() && deactivation.is_none();
-    row.deactivation = deactivation;
+    if !state.agents.contains(agent) {
+        return;
+    }
+    state.agents.set_deactivation(agent, deactivation);
     let drain = drain_of(state, agent);
     if !is_moving(state, agent) || before.is_none() {
         inverse_offers::withdraw(state, agent);
@@ -207,7 +153,7 @@ pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation:
     if is_moving(state, agent) {
         inverse_offers::send(state, [agent]);
     }
-    state.maintenance_queue.changed.insert(agent.clone());
+    state.maintenance.queue.changed.insert(agent.clone());
     state.changed_agents.insert(agent.clone());
     state.allocator.request_round();
 }
@@ -232,7 +178,7 @@ fn has_capability(state: &State, agent: &AgentId) -> bool {
 /// Kills the live tasks of an agent that `is_wanted` selects, if its drain is that far.
 fn kill_tasks(state: &mut State, agent: &AgentId, is_wanted: impl Fn(&Task) -> bool) {
     let Some(drain) = killing_drain_of(state, agent) else { return };
-    for key in state.tasks_on(agent) {
+    for key in state.tasks.keys_on(agent) {
         let task = state.tasks.get(&key).filter(|task| !task.latest_state.is_terminal() && is_wanted(task));
         if let Some(grace) = task.map(|task| drain.grace_of(state, task)) {
             tasks::request_kill(state, &key, grace);
@@ -245,7 +191,7 @@ fn kill_tasks(state: &mut State, agent: &AgentId, is_wanted: impl Fn(&Task) -> b
 pub(super) fn review(state: &mut State, agent: &AgentId) -> bool {
     kill_tasks(state, agent, |task| task.kill.is_none());
     if is_phase_over(state, agent) {
-        state.maintenance_queue.advancing.insert(agent.clone());
+        state.maintenance.queue.advancing.insert(agent.clone());
     }
     drain_of(state, agent).is_some_and(|drain| drain.phase != DrainPhase::Drained)
 }
@@ -254,18 +200,15 @@ pub(super) fn review(state: &mut State, agent: &AgentId) -> bool {
 /// knows.
 fn is_phase_over(state: &State, agent: &AgentId) -> bool {
     let Some(drain) = drain_of(state, agent) else { return false };
-    if state.agents.get(agent).is_none_or(|row| row.link.is_none()) || state.transitions.contains_key(agent) {
+    if !state.agents.is_connected(agent) || state.writes.is_changing(agent) {
         return false;
     }
-    let mut tasks = state.tasks_of_agent.get(agent).into_iter().flatten();
-    let is_to_move = |key: &TaskKey| {
-        state.frameworks.get(&key.0).is_some_and(|framework| framework.moves_tasks())
-            && state.tasks.get(key).is_some_and(|task| !task.latest_state.is_terminal())
+    let mut tasks = state.tasks.on(agent);
+    let is_to_move = |task: &Arc<Task>| {
+        !task.latest_state.is_terminal()
+            && state.frameworks.get(&task.framework).is_some_and(|row| row.moves_tasks())
     };
-    let has_stale_tasks = || {
-        let mut stale = state.stale_tasks.get(agent).into_iter().flatten();
-        stale.any(|(_, resources)| !resources.is_empty())
-    };
+    let has_stale_tasks = || state.tasks.stale_on(agent).any(|(_, resources)| !resources.is_empty());
     match drain.phase {
         DrainPhase::Moving => !tasks.any(is_to_move),
         DrainPhase::Draining => {
@@ -302,7 +245,8 @@ pub(super) fn advance(state: &mut State, agent: &AgentId) -> Option<MaintenanceC
 /// is AGENT_DRAINING. If the agent is to be marked gone, frameworks with PARTITION_AWARE get GONE_BY_OPERATOR.
 pub(in crate::logic) fn mark_drained_status(
     state: &State,
-    (agent, key): (&AgentId, &TaskKey),
+    agent: &AgentId,
+    key: &TaskKey,
     status: &mut v1::TaskStatus,
     latest_state: TaskState,
 ) -> TaskState {
@@ -317,7 +261,8 @@ pub(in crate::logic) fn mark_drained_status(
     let is_gone = match state.tasks.get(key).map(|task| task.latest_state) {
         Some(known) if known.is_terminal() => known == TaskState::GoneByOperator,
         Some(_) => {
-            drain.config.mark_gone() && state.frameworks.get(&key.0).is_some_and(|row| row.partition_aware())
+            drain.config.mark_gone()
+                && state.frameworks.get(&key.framework).is_some_and(|row| row.partition_aware())
         }
         None => false,
     };

@@ -10,11 +10,12 @@ use model::{AgentId, FrameworkId, OfferId, Timestamp};
 use wire::v1;
 use wire::v1::allocator::inverse_offer_status::Status;
 
-use super::drain::{DrainPhase, drain_of, is_moving};
+use super::drain::{drain_of, is_moving};
 use crate::logic::effect::SchedulerEvent;
 use crate::logic::offers;
-use crate::logic::state::{AgentFacts, Framework, State};
+use crate::logic::state::State;
 use crate::logic::status::time_info;
+use crate::logic::tables::{AgentFacts, DrainPhase, Framework};
 
 /// Maximum number of inverse offers in one event.
 const MAX_PER_EVENT: usize = 1000;
@@ -60,7 +61,7 @@ fn requested_absence(state: &State, agent: &AgentId) -> Option<v1::Unavailabilit
     if let Some(drain) = drain_of(state, agent).filter(|drain| drain.phase == DrainPhase::Moving) {
         return Some(v1::Unavailability { start: time_info(drain.since), duration: None });
     }
-    state.unavailability_of(&state.agents.get(agent).filter(|row| row.active)?.facts)
+    state.unavailability_of(&state.agents.get(agent).filter(|row| row.is_active())?.facts)
 }
 
 /// Sends the inverse offers of these agents that are due, and rescinds those that are outdated.
@@ -70,7 +71,7 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
     for agent in agents {
         let Some(row) = state.agents.get(agent).cloned() else { continue };
         let Some(unavailability) = requested_absence(state, agent) else { continue };
-        let offered = row.offers.keys().filter_map(|id| Some(&state.offers.get(id)?.framework));
+        let offered = state.offers.on(&row).map(|offer| &offer.framework);
         let frameworks: BTreeSet<FrameworkId> = row.used.keys().chain(offered).cloned().collect();
         for framework in frameworks {
             let key = (framework.clone(), agent.clone());
@@ -78,7 +79,7 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
             remove_outstanding(state, &key);
             let (id, agent, sent) = (state.next_offer_id(), row.facts.clone(), state.now);
             let offer = InverseOffer { id, framework: framework.clone(), agent, unavailability, sent };
-            state.maintenance_queue.inverse_offers.insert(offer.id.clone(), key.1.clone());
+            state.maintenance.queue.inverse_offers.insert(offer.id.clone(), key.1.clone());
             let table = &mut state.maintenance.inverse_offers;
             let answer = table.get(&key).and_then(|before| before.answer);
             let outstanding = Some(offer.clone());
@@ -112,7 +113,7 @@ fn remove_outdated(state: &mut State) {
             && !is_moving(state, &key.1)
         {
             let has_expired = state.settings.offer_timeout.is_some_and(|most| offer.sent + most <= state.now);
-            if has_expired || state.agents.get(&key.1).is_none_or(|agent| !agent.active) {
+            if has_expired || state.agents.get(&key.1).is_none_or(|agent| !agent.is_active()) {
                 rescind(state, key);
             }
         }
@@ -149,7 +150,7 @@ fn is_held(state: &State, key: &Key) -> bool {
 
 fn remove_outstanding(state: &mut State, key: &Key) -> Option<OfferId> {
     let offer = state.maintenance.inverse_offers.get_mut(key)?.outstanding.take()?;
-    state.maintenance_queue.inverse_offers.remove(&offer.id);
+    state.maintenance.queue.inverse_offers.remove(&offer.id);
     Some(offer.id)
 }
 
@@ -158,12 +159,13 @@ fn remove_outstanding(state: &mut State, key: &Key) -> Option<OfferId> {
 pub(in crate::logic) fn answer_inverse_offers(
     state: &mut State,
     framework: &FrameworkId,
-    (ids, status): (&[OfferId], Status),
+    ids: &[OfferId],
+    status: Status,
     refuse_seconds: Option<f64>,
 ) {
     let now = state.now;
     for id in ids {
-        let Some(agent) = state.maintenance_queue.inverse_offers.get(id) else { continue };
+        let Some(agent) = state.maintenance.queue.inverse_offers.get(id) else { continue };
         let key = (framework.clone(), agent.clone());
         let own = state.maintenance.inverse_offers.get(&key).and_then(|row| row.outstanding.as_ref());
         if own.is_none_or(|own| own.id != *id) || !is_held(state, &key) {

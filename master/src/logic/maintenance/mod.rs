@@ -16,19 +16,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::{AgentId, CowMap, FrameworkId, OfferId};
-use security::Caller;
 use wire::v1;
 
 use super::call_error::CallError;
+use super::calls::OperatorCall;
 use super::effect::Effect;
-use super::event::CallId;
+use super::ids::CallId;
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
-use super::state::{AgentFacts, State};
+use super::state::State;
+use super::tables::{AgentFacts, Deactivation, DrainPhase};
 use super::timers::Timer;
 use super::{agent_removal, offers};
+pub use drain::MOVES_TASKS_LABEL;
 pub(super) use drain::mark_drained_status;
-pub use drain::{Deactivation, Drain, DrainPhase, MOVES_TASKS_LABEL};
 pub use inverse_offers::{InverseOffer, InverseOfferState};
 pub(super) use inverse_offers::{answer_inverse_offers, revive_inverse_offers};
 use schedule::MachineKey;
@@ -89,19 +90,20 @@ impl MaintenanceRecords {
     }
 }
 
-/// The tables of maintenance, which views share.
-#[derive(Clone, Debug, Default)]
-pub struct MaintenanceTables {
+/// The schedule and deactivated agents as the registry has them, inverse offers, and queued work.
+#[derive(Debug, Default)]
+pub struct MaintenanceState {
     pub schedule: Arc<Schedule>,
     /// Deactivated agents, also recovered and unreachable ones.
     pub deactivated: CowMap<AgentId, Deactivation>,
     /// Inverse offers and their answers.
     pub inverse_offers: CowMap<(FrameworkId, AgentId), InverseOfferState>,
+    queue: MaintenanceQueue,
 }
 
 /// Work on maintenance that waits.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MaintenanceQueue {
+struct MaintenanceQueue {
     calls: VecDeque<(CallId, String, MaintenanceAction)>,
     is_writing: bool,
     /// Agents whose drain can go on to its next phase.
@@ -117,11 +119,11 @@ pub(super) struct MaintenanceQueue {
     inverse_offers: BTreeMap<OfferId, AgentId>,
 }
 
-impl MaintenanceQueue {
+impl MaintenanceState {
     /// Has an agent reviewed, if it is being drained, after one of its tasks was removed.
     pub(super) fn on_task_removed(&mut self, agent: &AgentId) {
-        if self.watched.contains(agent) {
-            self.changed.insert(agent.clone());
+        if self.queue.watched.contains(agent) {
+            self.queue.changed.insert(agent.clone());
         }
     }
 }
@@ -133,28 +135,28 @@ pub(super) fn on_elected(state: &mut State, records: MaintenanceRecords) {
 }
 
 /// Handles a call of an operator.
-pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), action: MaintenanceAction) {
-    if state.maintenance_queue.calls.len() >= MAX_QUEUED_CALLS {
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: MaintenanceAction) {
+    if state.maintenance.queue.calls.len() >= MAX_QUEUED_CALLS {
         let why = format!("{MAX_QUEUED_CALLS} calls about maintenance wait for the registry; try again");
-        return state.effects.push(Effect::Answer { call, outcome: Err(CallError::Conflict(why)) });
+        return state.answer(call.id, Err(CallError::Conflict(why)));
     }
-    state.maintenance_queue.calls.push_back((call, caller.name.clone(), action));
+    state.maintenance.queue.calls.push_back((call.id, call.caller.name.clone(), action));
 }
 
 /// Reviews the agents that changed in this step, and starts the next write.
 pub(super) fn finish_step(state: &mut State) {
-    if state.stepped_down {
+    if state.has_stepped_down() {
         return;
     }
-    for agent in std::mem::take(&mut state.maintenance_queue.changed) {
+    for agent in std::mem::take(&mut state.maintenance.queue.changed) {
         review(state, &agent);
     }
-    while !state.maintenance_queue.is_writing {
-        if let Some(agent) = state.maintenance_queue.advancing.pop_first() {
+    while !state.maintenance.queue.is_writing {
+        if let Some(agent) = state.maintenance.queue.advancing.pop_first() {
             if let Some(change) = drain::advance(state, &agent) {
                 write(state, change, None);
             }
-        } else if let Some((call, caller, action)) = state.maintenance_queue.calls.pop_front() {
+        } else if let Some((call, caller, action)) = state.maintenance.queue.calls.pop_front() {
             match plan(state, &caller, action) {
                 Ok(change) => write(state, change, Some(call)),
                 Err(why) => state.effects.push(Effect::Answer { call, outcome: Err(why) }),
@@ -163,7 +165,7 @@ pub(super) fn finish_step(state: &mut State) {
             break;
         }
     }
-    let queue = &mut state.maintenance_queue;
+    let queue = &mut state.maintenance.queue;
     if !queue.is_timer_set && !queue.watched.is_empty() {
         queue.is_timer_set = true;
         let interval = state.settings.allocation_interval.min(MAX_REVIEW_INTERVAL);
@@ -175,7 +177,7 @@ pub(super) fn finish_step(state: &mut State) {
 fn plan(state: &State, caller: &str, action: MaintenanceAction) -> Result<MaintenanceChange, CallError> {
     let schedule = &state.maintenance.schedule;
     let is_known = |key: &MachineKey| {
-        state.maintenance_queue.unscheduled.contains(key)
+        state.maintenance.queue.unscheduled.contains(key)
             || state.agents.values().any(|agent| MachineKey::of_agent(&agent.facts) == *key)
     };
     let (changed, what) = match action {
@@ -183,7 +185,7 @@ fn plan(state: &State, caller: &str, action: MaintenanceAction) -> Result<Mainte
         MaintenanceAction::MachinesDown(ids) => (schedule.with_down(&ids, is_known), "machines brought down"),
         MaintenanceAction::MachinesUp(ids) => (schedule.with_up(&ids, is_known), "machines brought up"),
         MaintenanceAction::Drain { agent, config, moves_first } => {
-            return drain::plan_drain(state, caller, agent, (config, moves_first));
+            return drain::plan_drain(state, caller, agent, config, moves_first);
         }
         MaintenanceAction::Deactivate(agent) => return drain::plan_deactivation(state, caller, agent),
         MaintenanceAction::Reactivate(agent) => return drain::plan_reactivation(state, caller, agent),
@@ -195,15 +197,16 @@ fn plan(state: &State, caller: &str, action: MaintenanceAction) -> Result<Mainte
 }
 
 fn write(state: &mut State, change: MaintenanceChange, call: Option<CallId>) {
-    let write_id = state.next_write_id();
-    state.maintenance_queue.is_writing = true;
-    state.pending_writes.insert(write_id, PendingWrite::Maintenance { change: change.clone(), call });
-    state.effects.push(Effect::Persist { write_id, change: RegistryOperation::ChangeMaintenance(change) });
+    state.maintenance.queue.is_writing = true;
+    state.persist(
+        RegistryOperation::ChangeMaintenance(change.clone()),
+        PendingWrite::Maintenance { change, call },
+    );
 }
 
 /// Continues when the registry has stored a change.
 pub(super) fn on_written(state: &mut State, change: MaintenanceChange, call: Option<CallId>) {
-    state.maintenance_queue.is_writing = false;
+    state.maintenance.queue.is_writing = false;
     let outcome = match &change {
         // Mesos: this answer for an agent that is away, although it is reactivated.
         MaintenanceChange::Agent(agent, None) if !state.agents.contains(agent) => {
@@ -220,7 +223,7 @@ pub(super) fn on_written(state: &mut State, change: MaintenanceChange, call: Opt
 
 fn set_schedule(state: &mut State, schedule: Arc<Schedule>) {
     let before = std::mem::replace(&mut state.maintenance.schedule, schedule.clone());
-    let unscheduled = &mut state.maintenance_queue.unscheduled;
+    let unscheduled = &mut state.maintenance.queue.unscheduled;
     if unscheduled.len() > schedule::MAX_MACHINES {
         unscheduled.clear();
     }
@@ -235,7 +238,7 @@ fn set_schedule(state: &mut State, schedule: Arc<Schedule>) {
                 inverse_offers::withdraw(state, &agent);
             }
         }
-        state.maintenance_queue.changed.insert(agent);
+        state.maintenance.queue.changed.insert(agent);
     }
     state.allocator.request_round();
 }
@@ -246,15 +249,15 @@ pub(super) fn on_registered(state: &mut State, agent: &AgentId) {
         drain::report_to_agent(state, agent);
     }
     if !state.maintenance.schedule.is_empty() || state.maintenance.deactivated.contains(agent) {
-        state.maintenance_queue.changed.insert(agent.clone());
+        state.maintenance.queue.changed.insert(agent.clone());
     }
 }
 
 /// Handles the removal of an agent from the tables. An unreachable one stays deactivated.
 pub(super) fn on_agent_removed(state: &mut State, agent: &AgentId) {
     inverse_offers::withdraw(state, agent);
-    state.maintenance_queue.watched.remove(agent);
-    if !state.unreachable.contains(agent) {
+    state.maintenance.queue.watched.remove(agent);
+    if !state.agents.unreachable().contains(agent) {
         state.maintenance.deactivated.remove(agent);
     }
 }
@@ -268,10 +271,10 @@ pub(super) fn on_agent_pruned(state: &mut State, agent: &AgentId) {
 
 /// Reviews all agents that are scheduled or being drained, and sends their inverse offers.
 pub(super) fn on_timer(state: &mut State) {
-    state.maintenance_queue.is_timer_set = false;
-    let watched = state.maintenance_queue.watched.clone();
+    state.maintenance.queue.is_timer_set = false;
+    let watched = state.maintenance.queue.watched.clone();
     inverse_offers::send(state, &watched);
-    state.maintenance_queue.changed.extend(watched);
+    state.maintenance.queue.changed.extend(watched);
 }
 
 /// Removes an agent whose machine is down, and continues its drain.
@@ -282,8 +285,8 @@ fn review(state: &mut State, agent: &AgentId) {
         agent_removal::remove_from_down_machine(state, agent);
     }
     if drain::review(state, agent) || is_down.is_some() {
-        state.maintenance_queue.watched.insert(agent.clone());
-    } else if state.maintenance_queue.watched.remove(agent) {
+        state.maintenance.queue.watched.insert(agent.clone());
+    } else if state.maintenance.queue.watched.remove(agent) {
         inverse_offers::withdraw(state, agent);
     }
 }
@@ -323,28 +326,22 @@ impl State {
     /// Checks that rows of agents agree with the table of deactivated ones, and the index of inverse offers with theirs.
     pub(super) fn check_maintenance(&self, have_agents_changed: bool) -> Result<(), String> {
         let tables = &self.maintenance;
-        if let Some(agent) = tables.deactivated.keys().find(|agent| !self.is_member(agent)) {
+        if let Some(agent) = tables.deactivated.keys().find(|agent| !self.agents.is_member(agent)) {
             return Err(format!("agent {agent} is deactivated and removed"));
         }
         for (id, agent) in self.agents.iter().filter(|_| have_agents_changed) {
-            let is_active = agent.link.is_some() && agent.deactivation.is_none();
-            if agent.deactivation.as_ref() != tables.deactivated.get(id) || agent.active != is_active {
+            if agent.deactivation.as_ref() != tables.deactivated.get(id) {
                 return Err(format!("agent {id} disagrees with the table of deactivated agents"));
             }
         }
         let open = tables.inverse_offers.values().filter_map(|row| row.outstanding.as_ref());
         let open: BTreeMap<_, _> = open.map(|offer| (offer.id.clone(), offer.agent.id.clone())).collect();
-        if open != self.maintenance_queue.inverse_offers {
+        if open != self.maintenance.queue.inverse_offers {
             return Err("the index of inverse offers disagrees".to_owned());
         }
         match tables.inverse_offers.keys().find(|key| !self.agents.contains(&key.1)) {
             Some(key) => Err(format!("the inverse offer {key:?} has no agent")),
             None => Ok(()),
         }
-    }
-
-    /// Whether the registry has an agent as admitted or unreachable.
-    pub(super) fn is_member(&self, agent: &AgentId) -> bool {
-        self.agents.contains(agent) || self.recovered.contains(agent) || self.unreachable.contains(agent)
     }
 }

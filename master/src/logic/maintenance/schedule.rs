@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use wire::v1;
 use wire::v1::maintenance::Window;
 
-use crate::logic::state::AgentFacts;
+use crate::logic::tables::AgentFacts;
 
 /// Maximum number of machines in a schedule.
 pub(super) const MAX_MACHINES: usize = 50_000;
@@ -130,8 +130,7 @@ impl Schedule {
         ids: &[v1::MachineId],
         is_known: impl Fn(&MachineKey) -> bool,
     ) -> Result<Schedule, String> {
-        let wrong_mode = "is not in DRAINING mode and cannot be brought down";
-        let keys = self.require(ids, (false, wrong_mode), is_known)?;
+        let keys = self.require(ids, false, is_known)?;
         let mut new = self.clone();
         new.machines.iter_mut().for_each(|(key, machine)| machine.is_down |= keys.contains(key));
         Ok(new)
@@ -143,7 +142,7 @@ impl Schedule {
         ids: &[v1::MachineId],
         is_known: impl Fn(&MachineKey) -> bool,
     ) -> Result<Schedule, String> {
-        let keys = self.require(ids, (true, "is not in DOWN mode and cannot be brought up"), is_known)?;
+        let keys = self.require(ids, true, is_known)?;
         let mut new = self.clone();
         new.machines.retain(|key, _| !keys.contains(key));
         for window in &mut new.windows {
@@ -157,7 +156,7 @@ impl Schedule {
     fn require(
         &self,
         ids: &[v1::MachineId],
-        (is_down, wrong_mode): (bool, &str),
+        is_down: bool,
         is_known: impl Fn(&MachineKey) -> bool,
     ) -> Result<BTreeSet<MachineKey>, String> {
         if ids.is_empty() {
@@ -176,7 +175,8 @@ impl Schedule {
                 None if !is_known(&key) => {
                     return Err(error_about(id, "is not part of a maintenance schedule"));
                 }
-                _ => return Err(error_about(id, wrong_mode)),
+                _ if is_down => return Err(error_about(id, "is not in DOWN mode and cannot be brought up")),
+                _ => return Err(error_about(id, "is not in DRAINING mode and cannot be brought down")),
             }
         }
         Ok(keys)

@@ -20,14 +20,15 @@ const MAX_ADDRESSES: u32 = 16 << 10;
 pub(super) fn assign(
     state: &State,
     network: &Network,
-    (agent, endpoint): (&AgentId, &str),
+    agent: &AgentId,
+    endpoint: &str,
     need: &NetworkNeed,
 ) -> (Option<NetworkMember>, Vec<NetworkRefusal>) {
     let blocks = network.agents.get(agent).map(|member| member.blocks.clone()).unwrap_or_default();
     let mut member = NetworkMember { endpoint: endpoint.to_owned(), blocks, ..NetworkMember::default() };
     let mut refusals = Vec::new();
     for text in &need.chosen {
-        match choose(state, network, agent, (&need.network, text)) {
+        match choose(state, network, agent, &need.network, text) {
             Ok(address) => {
                 member.chosen.insert(address);
             }
@@ -55,7 +56,8 @@ fn choose(
     state: &State,
     network: &Network,
     agent: &AgentId,
-    (name, text): (&str, &str),
+    name: &str,
+    text: &str,
 ) -> Result<Ipv4Addr, String> {
     let subnet = network.subnet;
     let address = text
@@ -68,7 +70,7 @@ fn choose(
     let mut others = network.agents.iter().filter(|(other, _)| *other != agent);
     let owner = others.find(|(_, member)| member.chosen.contains(&address) || member.has_in_block(address));
     let Some((owner, member)) = owner else { return Ok(address) };
-    let hostname = state.hostname_of(owner);
+    let hostname = state.agents.display_name(owner);
     let what = if member.chosen.contains(&address) {
         format!("{address} of network '{name}' belongs to a task on agent {hostname}")
     } else {
@@ -79,7 +81,7 @@ fn choose(
 
 /// Explains that a network has no free addresses.
 fn full(state: &State, network: &Network, name: &str) -> String {
-    let away = network.agents.keys().find(|agent| !is_connected(state, agent));
+    let away = network.agents.keys().find(|agent| !state.agents.is_connected(agent));
     let advice = away.map(|agent| advice(state, agent)).unwrap_or_default();
     let range = network.range;
     format!(
@@ -87,19 +89,15 @@ fn full(state: &State, network: &Network, name: &str) -> String {
     )
 }
 
-fn is_connected(state: &State, agent: &AgentId) -> bool {
-    state.agents.get(agent).is_some_and(|row| row.link.is_some())
-}
-
 /// What frees the addresses of an agent that is away; empty if it is connected.
 fn advice(state: &State, agent: &AgentId) -> String {
-    if is_connected(state, agent) {
+    if state.agents.is_connected(agent) {
         return String::new();
     }
     format!(
         ". Agent {} is away. If its host is gone for good, an operator frees its addresses with the call \
          MARK_AGENT_GONE for agent {agent}",
-        state.hostname_of(agent)
+        state.agents.display_name(agent)
     )
 }
 

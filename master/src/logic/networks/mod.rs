@@ -14,8 +14,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::AgentId;
-use security::Caller;
+use model::{AgentId, CowMap};
 use wire::link;
 use wire::link::from_master::Body;
 
@@ -25,8 +24,9 @@ pub(crate) use table::remove_agents;
 pub use table::{Network, NetworkChange, NetworkMember, NetworkTable};
 
 use super::call_error::CallError;
+use super::calls::OperatorCall;
 use super::effect::Effect;
-use super::event::{CallId, LinkId};
+use super::ids::{CallId, LinkId};
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
 use super::state::State;
@@ -37,6 +37,17 @@ use super::timers::Timer;
 const MAX_AGENTS: usize = 16;
 /// Pause before the next agents get the changes of others. Several changes in the meantime need only one message.
 const MESSAGE_PAUSE: Duration = Duration::from_millis(20);
+
+/// Overlay networks and network isolation.
+#[derive(Debug, Default)]
+pub struct NetworkState {
+    /// The networks as the registry has them.
+    pub table: Arc<NetworkTable>,
+    /// What registered agents need in them, as far as they have stated it.
+    pub needs: CowMap<AgentId, AgentNeeds>,
+    pub(super) isolation: isolation::Isolation,
+    queue: NetworkQueue,
+}
 
 /// What a registered agent needs in named networks.
 #[derive(Clone, Debug)]
@@ -73,7 +84,7 @@ pub enum NetworkAction {
 
 /// Work that waits for the next round, or for a timer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct NetworkQueue {
+struct NetworkQueue {
     /// Whether a round is being written.
     is_writing: bool,
     /// Calls of operators, oldest first.
@@ -105,43 +116,43 @@ struct Decision {
 }
 
 /// Handles an operator's call.
-pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), action: NetworkAction) {
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: NetworkAction) {
     match &action {
-        NetworkAction::Create(new) => tracing::info!("{} creates network '{}'", caller.name, new.name),
+        NetworkAction::Create(new) => tracing::info!("{} creates network '{}'", call.caller.name, new.name),
         NetworkAction::Remove(name) => {
-            tracing::info!("{} removes network '{}'", caller.name, name.escape_default());
+            tracing::info!("{} removes network '{}'", call.caller.name, name.escape_default());
         }
     }
-    state.network_queue.calls.push_back((call, action));
+    state.networks.queue.calls.push_back((call.id, action));
     proceed(state);
 }
 
 /// Handles the needs of an agent.
 pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNeeds) {
-    let Some(agent) = state.links.get(&link).cloned() else { return };
-    let before = state.network_needs.get(&agent).filter(|needs| needs.link == link);
+    let Some(agent) = state.agents.on_link(link).cloned() else { return };
+    let before = state.networks.needs.get(&agent).filter(|needs| needs.link == link);
     if before.is_some_and(|before| before.message.sequence > message.sequence) {
         return;
     }
     let refusals = before.map(|before| before.refusals.clone()).unwrap_or_default();
     let is_confirmed = before.is_some_and(|before| before.is_confirmed);
     let needs = AgentNeeds { message, link, is_answered: false, is_confirmed, refusals };
-    state.network_needs.insert(agent.clone(), needs);
+    state.networks.needs.insert(agent.clone(), needs);
     isolation::on_needs(state, &agent);
-    state.network_queue.agents.insert(agent);
+    state.networks.queue.agents.insert(agent);
     proceed(state);
 }
 
 /// Continues when the registry has stored a round.
 pub(super) fn on_written(state: &mut State, round: NetworkRound) {
-    state.network_queue.is_writing = false;
+    state.networks.queue.is_writing = false;
     finish_round(state, round);
     proceed(state);
 }
 
 /// Continues with agents that were too many for an earlier step.
 pub(super) fn on_timer(state: &mut State) {
-    state.network_queue.has_timer = false;
+    state.networks.queue.has_timer = false;
     proceed(state);
 }
 
@@ -153,7 +164,7 @@ pub(super) fn on_agents_removed(state: &mut State, agents: &[AgentId]) {
     let networks = networks_with(state, is_removed);
     if !networks.is_empty() {
         networks.iter().for_each(|name| queue_members(state, name));
-        remove_agents(Arc::make_mut(&mut state.networks), is_removed);
+        remove_agents(Arc::make_mut(&mut state.networks.table), is_removed);
         retry_refused(state, &networks);
         proceed(state);
     }
@@ -167,7 +178,7 @@ pub(super) fn on_agent_lost(state: &mut State, agent: &AgentId) {
 }
 
 fn networks_with(state: &State, is_member: impl Fn(&AgentId) -> bool) -> BTreeSet<String> {
-    let networks = state.networks.iter().filter(|(_, network)| network.agents.keys().any(&is_member));
+    let networks = state.networks.table.iter().filter(|(_, network)| network.agents.keys().any(&is_member));
     networks.map(|(name, _)| name.clone()).collect()
 }
 
@@ -178,7 +189,7 @@ fn proceed(state: &mut State) {
 
 /// Decides about everything that waits, unless a round is being written.
 fn run_round(state: &mut State) {
-    let queue = &state.network_queue;
+    let queue = &state.networks.queue;
     if queue.is_writing || queue.calls.is_empty() && queue.agents.is_empty() {
         return;
     }
@@ -186,38 +197,36 @@ fn run_round(state: &mut State) {
     if round.changes.is_empty() {
         return finish_round(state, round);
     }
-    state.network_queue.is_writing = true;
-    let write_id = state.next_write_id();
+    state.networks.queue.is_writing = true;
     let change = RegistryOperation::ChangeNetworks(round.changes.clone());
-    state.pending_writes.insert(write_id, PendingWrite::Networks(Box::new(round)));
-    state.effects.push(Effect::Persist { write_id, change });
+    state.persist(change, PendingWrite::Networks(Box::new(round)));
 }
 
 fn decide(state: &mut State) -> NetworkRound {
     let mut round = NetworkRound::default();
     // The networks with the changes of this round.
-    let mut networks = state.networks.clone();
-    for (call, action) in std::mem::take(&mut state.network_queue.calls) {
+    let mut networks = state.networks.table.clone();
+    for (call, action) in std::mem::take(&mut state.networks.queue.calls) {
         let change = match &action {
             NetworkAction::Create(new) => new.create(&networks),
             NetworkAction::Remove(name) => {
-                settings::remove(&networks, name, |agent| state.hostname_of(agent)).map(Some)
+                settings::remove(&networks, name, |agent| state.agents.display_name(agent)).map(Some)
             }
         };
         let outcome = change.map(|change| change.into_iter().for_each(|new| round.add(&mut networks, new)));
         round.answers.push((call, outcome));
     }
     for _ in 0..MAX_AGENTS {
-        let Some(agent) = state.network_queue.agents.pop_first() else { break };
+        let Some(agent) = state.networks.queue.agents.pop_first() else { break };
         decide_needs(state, &mut networks, &mut round, agent);
     }
     round
 }
 
 fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut NetworkRound, agent: AgentId) {
-    let link = state.agents.get(&agent).and_then(|row| row.link);
+    let link = state.agents.link_of(&agent);
     // An agent without a link states its needs again when it comes back.
-    let Some(needs) = state.network_needs.get(&agent).filter(|needs| Some(needs.link) == link) else {
+    let Some(needs) = state.networks.needs.get(&agent).filter(|needs| Some(needs.link) == link) else {
         return;
     };
     let (message, count) = (&needs.message, round.changes.len());
@@ -231,7 +240,7 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
             refusals.insert(name.clone(), refuse_all(need));
             continue;
         };
-        let (member, refused) = addresses::assign(state, network, (&agent, &message.endpoint), need);
+        let (member, refused) = addresses::assign(state, network, &agent, &message.endpoint, need);
         if !refused.is_empty() {
             refusals.insert(name.clone(), refused);
         }
@@ -290,7 +299,8 @@ fn apply(state: &mut State, change: &NetworkChange) -> Option<String> {
         }
         NetworkChange::Remove(name) => Some(name),
         NetworkChange::Assign { network: name, agent, member } => {
-            let before = state.networks.get(name).and_then(|network| network.agents.get(agent)).cloned();
+            let before =
+                state.networks.table.get(name).and_then(|network| network.agents.get(agent)).cloned();
             let [old, new] = [&before, member].map(|member| member.as_ref().map(|member| &member.endpoint));
             if old != new {
                 queue_members(state, name);
@@ -299,17 +309,14 @@ fn apply(state: &mut State, change: &NetworkChange) -> Option<String> {
             before.as_ref().is_some_and(lacks).then_some(name)
         }
     };
-    let (agents, recovered, unreachable) = (&state.agents, &state.recovered, &state.unreachable);
-    let is_known =
-        |agent: &AgentId| agents.contains(agent) || recovered.contains(agent) || unreachable.contains(agent);
-    change.apply(Arc::make_mut(&mut state.networks), is_known);
+    change.apply(Arc::make_mut(&mut state.networks.table), |agent| state.agents.is_member(agent));
     changed.cloned()
 }
 
 /// Sends an agent what it has, unless it has stated other needs meanwhile.
 fn answer(state: &mut State, decision: Decision) {
     let Decision { agent, of, is_change, refusals } = decision;
-    let needs = state.network_needs.get(&agent);
+    let needs = state.networks.needs.get(&agent);
     let Some(needs) = needs.filter(|needs| (needs.link, needs.message.sequence) == of) else { return };
     let is_other = needs.refusals != refusals;
     if needs.is_answered && !is_change && !is_other {
@@ -318,7 +325,7 @@ fn answer(state: &mut State, decision: Decision) {
     for refusal in refusals.values().flatten().filter(|_| is_other) {
         tracing::info!(agent_id = %agent, "an address in a network is refused: {}", refusal.reason);
     }
-    if let Some(needs) = state.network_needs.get_mut(&agent) {
+    if let Some(needs) = state.networks.needs.get_mut(&agent) {
         needs.is_answered = true;
         needs.is_confirmed |= is_change;
         needs.refusals = refusals;
@@ -333,36 +340,36 @@ fn retry_refused(state: &mut State, networks: &BTreeSet<String>) {
         return;
     }
     let removed: Vec<&String> =
-        networks.iter().filter(|name| !state.networks.contains_key(name.as_str())).collect();
+        networks.iter().filter(|name| !state.networks.table.contains_key(name.as_str())).collect();
     let is_refused = |needs: &AgentNeeds| {
         let mut named = needs.message.networks.iter().map(|need| &need.network);
         needs.refusals.keys().any(|name| networks.contains(name)) || named.any(|name| removed.contains(&name))
     };
-    let refused = state.network_needs.iter().filter(|(_, needs)| is_refused(needs));
-    state.network_queue.agents.extend(refused.map(|(agent, _)| agent.clone()));
+    let refused = state.networks.needs.iter().filter(|(_, needs)| is_refused(needs));
+    state.networks.queue.agents.extend(refused.map(|(agent, _)| agent.clone()));
 }
 
 /// Queues a message for the agents in a network, because one of them joins, moves or leaves.
 fn queue_members(state: &mut State, network: &str) {
-    if let Some(network) = state.networks.get(network) {
-        let members = network.agents.keys().filter(|agent| state.network_needs.contains(*agent));
-        state.network_queue.outdated.extend(members.cloned());
+    if let Some(network) = state.networks.table.get(network) {
+        let members = network.agents.keys().filter(|agent| state.networks.needs.contains(*agent));
+        state.networks.queue.outdated.extend(members.cloned());
     }
 }
 
 /// Sends some agents the changes of others. A timer continues with the rest, and with needs that wait.
 fn send_changes(state: &mut State) {
-    if state.network_queue.has_timer {
+    if state.networks.queue.has_timer {
         return;
     }
     for _ in 0..MAX_AGENTS {
-        let Some(agent) = state.network_queue.outdated.pop_first() else { break };
+        let Some(agent) = state.networks.queue.outdated.pop_first() else { break };
         // Otherwise the answer to its needs is on its way.
-        if state.network_needs.get(&agent).is_some_and(|needs| needs.is_answered) {
+        if state.networks.needs.get(&agent).is_some_and(|needs| needs.is_answered) {
             send_assignments(state, &agent);
         }
     }
-    let queue = &mut state.network_queue;
+    let queue = &mut state.networks.queue;
     if !queue.outdated.is_empty() || !queue.is_writing && !queue.agents.is_empty() {
         queue.has_timer = true;
         state.timers.set(state.now + MESSAGE_PAUSE, Timer::Networks);
@@ -371,28 +378,19 @@ fn send_changes(state: &mut State) {
 
 /// Sends an agent everything that it has in named networks.
 fn send_assignments(state: &mut State, agent: &AgentId) {
-    state.network_queue.outdated.remove(agent);
-    let link = state.agents.get(agent).and_then(|row| row.link);
-    let Some(needs) = state.network_needs.get(agent).filter(|needs| Some(needs.link) == link) else { return };
+    state.networks.queue.outdated.remove(agent);
+    let link = state.agents.link_of(agent);
+    let Some(needs) = state.networks.needs.get(agent).filter(|needs| Some(needs.link) == link) else {
+        return;
+    };
     let assignment = |need: &link::NetworkNeed| {
         let refusals = needs.refusals.get(&need.network).cloned().unwrap_or_default();
-        let network = state.networks.get(&need.network).map(|network| network.assignment(agent));
+        let network = state.networks.table.get(&need.network).map(|network| network.assignment(agent));
         link::NetworkAssignment { network: need.network.clone(), refusals, ..network.unwrap_or_default() }
     };
     let networks = needs.message.networks.iter().map(assignment).collect();
     let message = link::NetworkAssignments { sequence: needs.message.sequence, networks };
     state.send_to_agent(agent, Body::NetworkAssignments(message));
-}
-
-impl State {
-    /// Hostname of an agent of the cluster, or its id if none is known.
-    pub(super) fn hostname_of(&self, agent: &AgentId) -> String {
-        let registered = self.agents.get(agent).map(|row| &row.facts.info.hostname);
-        let recovered = || self.recovered.get(agent).map(|info| &info.hostname);
-        let lost = || self.unreachable.get(agent).map(|lost| &lost.hostname);
-        let hostname = registered.or_else(recovered).or_else(lost).filter(|hostname| !hostname.is_empty());
-        hostname.cloned().unwrap_or_else(|| agent.to_string())
-    }
 }
 
 #[cfg(test)]

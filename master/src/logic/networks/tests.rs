@@ -2,6 +2,7 @@
 
 use model::Timestamp;
 use model::overview::NamedNetwork;
+use security::Caller;
 use wire::link::{NetworkNeed, NetworkNeeds};
 
 use super::*;
@@ -87,7 +88,7 @@ impl Cluster {
             self.registry.apply(&change);
             self.step(Event::Persisted { write_id, done: true });
         }
-        assert_eq!(*self.state.networks, self.registry.networks);
+        assert_eq!(*self.state.networks.table, self.registry.networks);
     }
 
     fn call(&mut self, action: OperatorAction) -> Result<(), CallError> {
@@ -208,7 +209,7 @@ fn refused_addresses_are_assigned_when_they_are_free() {
     assert_eq!(cluster.reason(2), reason);
     // What helps if the other agent is lost.
     cluster.step(Event::LinkLost { link: LinkId(1) });
-    while !cluster.state.unreachable.contains(&agent_id(1)) {
+    while !cluster.state.agents.unreachable().contains(&agent_id(1)) {
         cluster.now = cluster.now + Duration::from_secs(1);
         for number in [2, 3] {
             cluster.step(Event::Pong { link: LinkId(number), problem: None });
@@ -305,7 +306,7 @@ fn operators_create_and_remove_networks() {
     // Again with the same settings, and others with the same subnet.
     assert_eq!(cluster.create(&new_network("vnet1", "10.0.0.0/24")), Ok(()));
     assert_eq!(cluster.create(&new_network("vnet2", "10.0.0.0/24")), Ok(()));
-    let numbers: Vec<u32> = cluster.state.networks.values().map(|network| network.vni).collect();
+    let numbers: Vec<u32> = cluster.state.networks.table.values().map(|network| network.vni).collect();
     assert_eq!(numbers, [7_700_000, 7_700_001]);
     conflict(
         cluster.create(&new_network("vnet1", "10.0.1.0/24")),
@@ -316,7 +317,7 @@ fn operators_create_and_remove_networks() {
     // The smallest free number.
     assert_eq!(cluster.remove("vnet1"), Ok(()));
     assert_eq!(cluster.create(&new_network("vnet3", "10.0.0.0/24")), Ok(()));
-    assert_eq!(cluster.state.networks["vnet3"].vni, 7_700_000);
+    assert_eq!(cluster.state.networks.table["vnet3"].vni, 7_700_000);
     let unknown = cluster.remove("vnet1").unwrap_err();
     assert_eq!((unknown.status(), unknown.text().as_str()), (404, "there is no network 'vnet1'"));
     // An agent waits for a network, and then uses it.

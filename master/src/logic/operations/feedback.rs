@@ -9,12 +9,12 @@ use wire::v1::OperationState;
 use wire::v1::scheduler::call::reconcile_operations;
 use wire::{link, v1};
 
-use super::{Operation, OperationKey, operations_on};
 use crate::logic::call_error::CallError;
 use crate::logic::counters::CounterName;
 use crate::logic::effect::{Effect, SchedulerEvent};
-use crate::logic::event::LinkId;
+use crate::logic::ids::LinkId;
 use crate::logic::state::State;
+use crate::logic::tables::{Operation, OperationKey, operations_on};
 use crate::logic::timers::Timer;
 
 /// First interval after which a status is sent again; it doubles. Mesos: 10 s.
@@ -30,11 +30,11 @@ pub(in crate::logic) fn on_done(
     status: v1::OperationStatus,
 ) {
     state.counters.increment(CounterName::OperationStatusUpdate);
-    let key = state.links.get(&link).map(|agent| (agent.clone(), uuid));
+    let key = state.agents.on_link(link).map(|agent| OperationKey { agent: agent.clone(), uuid });
     match key.filter(|key| state.operations.get(key).is_some_and(|row| row.is_pending())) {
         Some(key) => {
             state.counters.increment(CounterName::ValidOperationUpdates);
-            end(state, &key, status);
+            finish(state, &key, status);
             deliver(state, &key, FIRST_RETRY);
         }
         None => state.counters.increment(CounterName::InvalidOperationUpdates),
@@ -45,34 +45,34 @@ pub(in crate::logic) fn on_done(
 pub(in crate::logic) fn on_report(state: &mut State, agent: &AgentId, reported: Vec<v1::Operation>) {
     let with_key = |message: v1::Operation| {
         let uuid = <[u8; 16]>::try_from(&*message.uuid.value).ok()?;
-        Some(((agent.clone(), uuid), message))
+        Some((OperationKey { agent: agent.clone(), uuid }, message))
     };
     let reported: BTreeMap<OperationKey, v1::Operation> = reported.into_iter().filter_map(with_key).collect();
-    for (key, row) in rows_on(state, agent).into_iter().filter(|(key, _)| !reported.contains_key(key)) {
+    for (key, row) in state.operations.on(agent).into_iter().filter(|(key, _)| !reported.contains_key(key)) {
         if row.is_pending() {
             let why = "The agent came back without the operation, which has changed nothing";
             let status = row.status(OperationState::OperationDropped, Some(why));
-            end(state, &key, status.clone());
+            finish(state, &key, status.clone());
             send(state, &row, status);
         }
         remove(state, &key);
     }
     for (key, message) in reported {
         match state.operations.get(&key).map(|row| row.is_pending()) {
-            Some(true) => end(state, &key, message.latest_status),
+            Some(true) => finish(state, &key, message.latest_status),
             Some(false) => {}
-            None => drop(state.operations.insert(key.clone(), Operation::new(message))),
+            None => state.operations.insert(key.clone(), Operation::new(message)),
         }
         deliver(state, &key, FIRST_RETRY);
     }
 }
 
 /// Stores the last status of a pending operation, and answers the operator who waits for it.
-fn end(state: &mut State, key: &OperationKey, status: v1::OperationStatus) {
+fn finish(state: &mut State, key: &OperationKey, status: v1::OperationStatus) {
     let Some(row) = state.operations.get_mut(key) else { return };
     let (kind, result) = (row.message.info.r#type(), status.state());
     let failure = (result != OperationState::OperationFinished)
-        .then(|| format!("{} failed on agent {}: {}", kind.as_str_name(), key.0, status.message()));
+        .then(|| format!("{} failed on agent {}: {}", kind.as_str_name(), key.agent, status.message()));
     row.message.statuses = vec![status.clone()];
     row.message.latest_status = status;
     state.counters.operation(kind, result);
@@ -91,7 +91,7 @@ fn answer(state: &mut State, key: &OperationKey, outcome: Result<(), CallError>)
 fn release(state: &mut State, key: &OperationKey) {
     let Some(row) = state.operations.get_mut(key).filter(|row| !row.held.is_empty()) else { return };
     if let (held, Some(framework)) = (std::mem::take(&mut row.held), row.framework()) {
-        state.give_back(&key.0, &framework, &held);
+        state.free_resources(&key.agent, &framework, &held);
     }
 }
 
@@ -105,7 +105,7 @@ fn remove(state: &mut State, key: &OperationKey) {
 /// acknowledge it, the master does.
 fn deliver(state: &mut State, key: &OperationKey, retry: Duration) {
     let Some(row) = state.operations.get(key).cloned() else { return };
-    if row.receiver().is_none_or(|framework| state.is_completed(&framework)) {
+    if row.receiver().is_none_or(|framework| state.frameworks.is_completed(&framework)) {
         return forget(state, key);
     }
     send(state, &row, row.message.latest_status.clone());
@@ -120,7 +120,7 @@ fn send(state: &mut State, row: &Operation, status: v1::OperationStatus) {
 
 /// Removes an ended operation here and on its agent. An agent that is away reports it again.
 fn forget(state: &mut State, key: &OperationKey) {
-    state.send_to_agent(&key.0, link::AcknowledgeOperation { operation_uuid: key.1.to_vec().into() });
+    state.send_to_agent(&key.agent, link::AcknowledgeOperation { operation_uuid: key.uuid.to_vec().into() });
     remove(state, key);
 }
 
@@ -150,7 +150,8 @@ pub(in crate::logic) fn acknowledge(
     state: &mut State,
     framework: &FrameworkId,
     agent: &AgentId,
-    (id, uuid): (&v1::OperationId, &[u8]),
+    id: &v1::OperationId,
+    uuid: &[u8],
 ) {
     let is_named = |row: &Operation| {
         let status = &row.message.latest_status;
@@ -159,7 +160,7 @@ pub(in crate::logic) fn acknowledge(
             && status.uuid.as_ref().is_some_and(|own| own.value == uuid)
     };
     let found = operations_on(&state.operations, agent).find(|(_, row)| is_named(row));
-    let is_connected = state.agents.get(agent).is_some_and(|row| row.link.is_some());
+    let is_connected = state.agents.is_connected(agent);
     match found.map(|(key, _)| key.clone()).filter(|_| is_connected) {
         Some(key) => {
             state.counters.increment(CounterName::ValidOperationAcknowledgements);
@@ -171,28 +172,28 @@ pub(in crate::logic) fn acknowledge(
 
 /// Sends a framework that has subscribed the statuses that it has not acknowledged.
 pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId) {
-    for (_, row) in rows_of(state, framework).into_iter().filter(|(_, row)| !row.is_pending()) {
+    for (_, row) in state.operations.of(framework).into_iter().filter(|(_, row)| !row.is_pending()) {
         send(state, &row, row.message.latest_status.clone());
     }
 }
 
 /// Forgets the ended operations of a removed framework. Its reservations and volumes stay.
 pub(in crate::logic) fn on_framework_removed(state: &mut State, framework: &FrameworkId) {
-    for (key, row) in rows_of(state, framework) {
+    for (key, row) in state.operations.of(framework) {
         if row.is_pending() { release(state, &key) } else { forget(state, &key) }
     }
 }
 
 /// Removes the operations of an agent that is unreachable or gone. Mesos: each gets a status, also an ended one.
 pub(in crate::logic) fn on_agent_removed(state: &mut State, agent: &AgentId) {
-    let (result, why) = if state.gone.contains_key(agent) {
+    let (result, why) = if state.agents.gone().contains_key(agent) {
         (OperationState::OperationGoneByOperator, "Agent has been marked gone")
-    } else if state.unreachable.contains(agent) {
+    } else if state.agents.unreachable().contains(agent) {
         (OperationState::OperationUnreachable, "Agent was marked unreachable")
     } else {
         (OperationState::OperationUnreachable, "Agent was removed")
     };
-    for (key, row) in rows_on(state, agent) {
+    for (key, row) in state.operations.on(agent) {
         if row.is_pending() {
             state.counters.operation(row.message.info.r#type(), result);
         }
@@ -207,7 +208,7 @@ pub(in crate::logic) fn reconcile(
     framework: &FrameworkId,
     requested: Vec<reconcile_operations::Operation>,
 ) {
-    let rows = rows_of(state, framework);
+    let rows = state.operations.of(framework);
     let latest = |row: &Operation| v1::OperationStatus { uuid: None, ..row.message.latest_status.clone() };
     if requested.is_empty() {
         return rows.iter().for_each(|(_, row)| send(state, row, latest(row)));
@@ -231,12 +232,14 @@ fn unknown_status(state: &State, request: reconcile_operations::Operation) -> v1
     };
     let (found, why) = match request.agent_id.as_ref().map(AgentId::from) {
         None => (OperationUnknown, "Operation is unknown and no 'agent_id' was provided"),
-        Some(agent) if state.recovered.contains(&agent) => {
+        Some(agent) if state.agents.recovered().contains(&agent) => {
             (OperationRecovering, "Agent is recovered but has not re-registered")
         }
         Some(agent) if state.agents.contains(&agent) => (OperationUnknown, "Operation is unknown"),
-        Some(agent) if state.unreachable.contains(&agent) => (OperationUnreachable, "Agent is unreachable"),
-        Some(agent) if state.gone.contains_key(&agent) => {
+        Some(agent) if state.agents.unreachable().contains(&agent) => {
+            (OperationUnreachable, "Agent is unreachable")
+        }
+        Some(agent) if state.agents.gone().contains_key(&agent) => {
             (OperationGoneByOperator, "Agent marked gone by operator")
         }
         Some(_) => (OperationUnknown, "Both operation and agent are unknown"),
@@ -249,13 +252,4 @@ fn unknown_status(state: &State, request: reconcile_operations::Operation) -> v1
         resource_provider_id: request.resource_provider_id,
         ..Default::default()
     }
-}
-
-fn rows_on(state: &State, agent: &AgentId) -> Vec<(OperationKey, Arc<Operation>)> {
-    operations_on(&state.operations, agent).map(|(key, row)| (key.clone(), row.clone())).collect()
-}
-
-fn rows_of(state: &State, framework: &FrameworkId) -> Vec<(OperationKey, Arc<Operation>)> {
-    let own = state.operations.iter().filter(|(_, row)| row.is_of(framework));
-    own.map(|(key, row)| (key.clone(), row.clone())).collect()
 }

@@ -1,7 +1,7 @@
 //! Permissions for operations on reservations and volumes.
 
 use model::Resource;
-use security::access::{Action, Denied, Object, Policy, Subject};
+use security::access::{AccessPolicy, Action, Denied, Object, Subject};
 use wire::v1::offer::Operation;
 use wire::v1::offer::operation::Type;
 
@@ -39,7 +39,7 @@ impl OperationDenied {
 
 /// Checks an operation with these resources. Those of the source of a RESERVE are the last ones.
 pub(super) fn check(
-    policy: &Policy,
+    policy: &AccessPolicy,
     subject: &Subject,
     operation: &Operation,
     resources: &[Resource],

@@ -14,9 +14,10 @@ use wire::v1::offer::operation::Type;
 use super::validate::{Refusal, Requester, validate};
 use super::{feedback, start};
 use crate::logic::call_error::CallError;
+use crate::logic::calls::{OperatorCall, SchedulerCall};
 use crate::logic::effect::{Effect, SchedulerEvent};
-use crate::logic::event::{CallId, Offer};
-use crate::logic::state::{Agent, State};
+use crate::logic::state::State;
+use crate::logic::tables::{Agent, Offer};
 use crate::logic::{offers, team_limits};
 
 /// Longest time that an operator's call waits for the agent's confirmation. Mesos: it doesn't wait.
@@ -25,10 +26,11 @@ const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Executes an operation of an ACCEPT with resources of `offer`, which gets its results.
 pub(in crate::logic) fn of_framework(
     state: &mut State,
-    (framework, caller): (&FrameworkId, &Caller),
+    call: SchedulerCall<'_>,
     offer: &mut Offer,
     mut operation: Operation,
 ) {
+    let framework = call.framework;
     let (Some(row), Some(agent)) = (state.frameworks.get(framework), state.agents.get(&offer.agent)) else {
         return;
     };
@@ -52,8 +54,8 @@ pub(in crate::logic) fn of_framework(
                 Refusal::Denied(error) => {
                     let names =
                         vec![framework.to_string(), offer.agent.to_string(), error.resource.mesos_text()];
-                    let (caller, action) = (Box::new(caller.clone()), kind.as_str_name());
-                    state.effects.push(Effect::RecordDenial { caller, action, names });
+                    let caller = Box::new(call.caller.clone());
+                    state.effects.push(Effect::RecordDenial { caller, action: kind.as_str_name(), names });
                     error.message()
                 }
             };
@@ -63,7 +65,7 @@ pub(in crate::logic) fn of_framework(
     tracing::info!(framework_id = %framework, agent_id = %offer.agent, "{}", summary(kind, &steps));
     offer.resources = rest;
     rescind_shared(state, &offer.agent, &steps);
-    let key = start(state, &offer.agent, Some(framework), (operation, total));
+    let key = start(state, &offer.agent, Some(framework), operation, total);
     if let (Type::GrowVolume | Type::ShrinkVolume, [step]) = (kind, steps.as_slice()) {
         // Mesos: the same ACCEPT can't use a resized volume, and the next offer lacks the disk that it has freed.
         offer.resources.subtract_up_to(&step.given);
@@ -97,33 +99,33 @@ pub(in crate::logic) fn refuse(
 /// Executes an operator's call. It is answered when the agent has the result on disk, at once if the agent is away.
 pub(in crate::logic) fn of_operator(
     state: &mut State,
-    (call, caller): (CallId, &Caller),
+    call: OperatorCall<'_>,
     agent: &AgentId,
     mut operation: Operation,
 ) {
-    let (steps, total) = match check_call(state, caller, agent, &mut operation) {
+    let (steps, total) = match check_call(state, call.caller, agent, &mut operation) {
         Ok(valid) => valid,
-        Err(error) => return state.effects.push(Effect::Answer { call, outcome: Err(error) }),
+        Err(error) => return state.answer(call.id, Err(error)),
     };
-    if team_limits::is_member(&state.policy, &caller.subject()) {
+    if team_limits::is_member(&state.policy, &call.caller.subject()) {
         match team_limits::check_reservation_quota(state, &steps) {
             Ok(limited) => team_limits::rescind_offers_of(state, &limited),
             Err(why) => {
-                return state.effects.push(Effect::Answer { call, outcome: Err(CallError::Conflict(why)) });
+                return state.answer(call.id, Err(CallError::Conflict(why)));
             }
         }
     }
-    tracing::info!(agent_id = %agent, "{} by {}", summary(operation.r#type(), &steps), caller.name);
+    tracing::info!(agent_id = %agent, "{} by {}", summary(operation.r#type(), &steps), call.caller.name);
     rescind_needed(state, agent, &total);
     rescind_shared(state, agent, &steps);
-    let key = start(state, agent, None, (operation, total));
-    let is_connected = state.agents.get(agent).is_some_and(|row| row.link.is_some());
+    let key = start(state, agent, None, operation, total);
+    let is_connected = state.agents.is_connected(agent);
     match state.operations.get_mut(&key).filter(|_| is_connected) {
         Some(row) => {
-            row.call = Some(call);
+            row.call = Some(call.id);
             feedback::set_timer(state, &key, CONFIRMATION_TIMEOUT);
         }
-        None => state.effects.push(Effect::Answer { call, outcome: Ok(()) }),
+        None => state.answer(call.id, Ok(())),
     }
 }
 

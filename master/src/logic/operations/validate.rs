@@ -13,9 +13,9 @@ use wire::v1::offer::Operation;
 use wire::v1::offer::operation::Type;
 use wire::v1::resource::disk_info::source;
 
-use super::operations_on;
 use super::permissions::{self, OperationDenied};
-use crate::logic::state::{Agent, Framework, State};
+use crate::logic::state::State;
+use crate::logic::tables::{Agent, Framework, operations_on};
 use crate::logic::team_limits;
 
 /// Capability of agents that execute operations.

@@ -1,13 +1,13 @@
 //! Enforces workload policies when tasks are launched. The calls of all schedulers and protocols arrive here.
 
 use model::networks::wanted;
-use model::{ExecutorId, Resource, Resources, Role};
-use security::access::{Grants, PATH_LABEL, Path, Restrictions, Rule, Violation};
+use model::{Resource, Resources, Role};
+use security::access::{AccessRecord, PATH_LABEL, Path, Restrictions, Rule, Violation};
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
-use super::event::Offer;
-use super::state::{AgentFacts, Framework, State};
+use super::state::State;
+use super::tables::{AgentFacts, ExecutorKey, Framework, Offer};
 use super::team_limits::check_port_share;
 use super::validate::tasks_in;
 
@@ -46,12 +46,12 @@ pub(super) fn check_launch(state: &State, workload: &Workload<'_>) -> Result<(),
 
 /// Keeps members from running a team's tasks in the role `*`, which no quota covers.
 fn check_default_role(state: &State, workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
-    if workload.offer.role.as_str() != "*" || state.roles.is_empty() {
+    if workload.offer.role.as_str() != "*" || state.roles.stored.is_empty() {
         return Ok(());
     }
     let top = workload.path_of(task).top_level();
     let Ok(role) = Role::new(top.as_str().trim_start_matches('/')) else { return Ok(()) };
-    let quota = state.roles.get(&role).and_then(|config| config.quota.as_ref());
+    let quota = state.roles.stored.get(&role).and_then(|config| config.quota.as_ref());
     if quota.is_some_and(|quota| !quota.limits.is_empty()) && state.is_team_framework(workload.framework) {
         return Err(format!(
             "the quota of {top} doesn't cover the role *. Use the role {role} or one below it"
@@ -60,7 +60,7 @@ fn check_default_role(state: &State, workload: &Workload<'_>, task: &v1::TaskInf
     Ok(())
 }
 
-fn check_task(grants: &Grants, workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+fn check_task(grants: &AccessRecord, workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
     let path = workload.path_of(task);
     check_path_labels(task.labels.as_ref(), &path)?;
     check_path_labels(workload.executor.and_then(|executor| executor.labels.as_ref()), &path)?;
@@ -157,8 +157,7 @@ fn check_executor(state: &State, workload: &Workload<'_>) -> Result<(), String> 
     let grants = &state.policy.grants;
     let Some(executor) = workload.executor.filter(|_| !grants.policies.is_empty()) else { return Ok(()) };
     let mut paths: Vec<Path> = workload.tasks.iter().map(|task| workload.path_of(task)).collect();
-    let id = ExecutorId::from(&executor.executor_id);
-    let key = (workload.framework.id.clone(), workload.agent.id.clone(), id);
+    let key = ExecutorKey::new(&workload.framework.id, &workload.agent.id, &executor.executor_id);
     if let Some(running) = state.executors.get(&key) {
         let tasks = tasks_in(state, workload.agent, executor);
         let of_tasks = || tasks.first().map(|task| task.object(&workload.framework.info).path);

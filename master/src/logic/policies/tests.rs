@@ -13,7 +13,7 @@ use crate::logic::secrets::{SecretChange, StoredSecret};
 use crate::logic::team_limits::MAX_FRAMEWORKS;
 use crate::logic::{
     AgentRegistration, CallId, Effect, Event, LinkId, OperatorAction, RegistryState, RoleConfig, RoleQuota,
-    SchedulerAction, SchedulerEvent, Settings, State, StreamId, fixture,
+    SchedulerAction, SchedulerEvent, Settings, State, StreamId, Subscription, fixture,
 };
 
 /// A closed cluster with one agent. /shop has a policy and a quota, /bank only a quota.
@@ -106,9 +106,11 @@ impl Master {
             stream: StreamId(self.counter),
             stream_token: "token".into(),
             caller: caller(principal),
-            info: Box::new(parse(&info)),
-            suppressed_roles: Vec::new(),
-            constraints: None,
+            subscription: Subscription {
+                info: Box::new(parse(&info)),
+                suppressed_roles: Vec::new(),
+                constraints: None,
+            },
         });
     }
 
@@ -124,7 +126,7 @@ impl Master {
     }
 
     fn offers(&self, id: &str) -> Vec<model::OfferId> {
-        self.state.offers_of_framework.get(&FrameworkId::from(id)).into_iter().flatten().cloned().collect()
+        self.state.offers.ids_of(&FrameworkId::from(id))
     }
 
     fn decline(&mut self, id: &str) {

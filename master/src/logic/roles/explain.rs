@@ -8,7 +8,8 @@ use model::overview::{NamedAmounts, OfferExplanation, OfferObstacle, amount_text
 use model::{AgentId, FrameworkId, Milli, Role, Timestamp};
 
 use crate::allocator::{Obstacle, Quantities, counted};
-use crate::logic::{Agent, Framework, State};
+use crate::logic::state::State;
+use crate::logic::tables::{Agent, Framework};
 
 /// Most pairs of an agent and a framework in one part of an explanation, so that the main loop isn't held up.
 const MAX_QUESTIONS: usize = 500;
@@ -109,7 +110,7 @@ impl State {
         };
         let chains = roles.iter().flat_map(|role| std::iter::successors(Some((*role).clone()), Role::parent));
         for role in chains.collect::<BTreeSet<Role>>().into_iter().filter(|role| request.shows_role(role)) {
-            let Some(quota) = self.roles.get(&role).and_then(|config| config.quota.as_ref()) else {
+            let Some(quota) = self.roles.stored.get(&role).and_then(|config| config.quota.as_ref()) else {
                 continue;
             };
             let consumed = self.allocator.consumed(&role);
@@ -127,9 +128,10 @@ impl State {
         if self.agents.is_empty() {
             notes.push("No agent is registered.".to_owned());
         }
-        for (count, state) in
-            [(self.recovered.len(), "not back since the election"), (self.unreachable.len(), "unreachable")]
-        {
+        for (count, state) in [
+            (self.agents.recovered().len(), "not back since the election"),
+            (self.agents.unreachable().len(), "unreachable"),
+        ] {
             if count > 0 {
                 notes.push(format!("Agents that are {state}, and not listed here: {count}."));
             }
@@ -164,7 +166,7 @@ impl State {
         else {
             return row(None, ("disconnected", "no framework has the role".to_owned()));
         };
-        let offers = agent.offers.keys().filter_map(|offer| self.offers.get(offer));
+        let offers = self.offers.on(agent);
         let (own, others): (Vec<_>, Vec<_>) = offers
             .partition(|offer| offer.role == *role && frameworks.iter().any(|it| it.id == offer.framework));
         let (word, message) = describe(request, &obstacle, &framework.info.name, now);

@@ -8,7 +8,6 @@ mod validate;
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{CowMap, OfferId, Role};
-use security::Caller;
 use wire::v1;
 
 pub use explain::{ExplainRequest, ExplainSubject, ExplainedPart, VisibleNames};
@@ -18,8 +17,9 @@ pub(crate) use usage::{RoleUsage, role_usage};
 pub(crate) use validate::check_stored;
 
 use super::call_error::CallError;
+use super::calls::OperatorCall;
 use super::effect::Effect;
-use super::event::CallId;
+use super::ids::CallId;
 use super::offers;
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
@@ -58,6 +58,15 @@ impl SharingSettings {
         let is_listed = |roles: &BTreeSet<Role>| Role::new(role).is_ok_and(|role| roles.contains(&role));
         role == "*" || self.roles.as_ref().is_none_or(is_listed)
     }
+}
+
+/// Quota and weights.
+#[derive(Debug, Default)]
+pub struct RoleState {
+    /// As the registry has them.
+    pub stored: CowMap<Role, RoleConfig>,
+    /// With the changes that are being written.
+    planned: CowMap<Role, RoleConfig>,
 }
 
 /// Calls of an operator that change quota or weights.
@@ -114,40 +123,38 @@ pub(super) fn on_elected(state: &mut State, stored: RoleTable) {
     let stored: Vec<RoleChange> =
         stored.into_iter().map(|(role, config)| (role, (*config).clone())).collect();
     apply(state, &stored);
-    state.planned_roles = state.roles.clone();
+    state.roles.planned = state.roles.stored.clone();
     if !flagged.is_empty() {
         let with_weight = |(role, weight)| validate::with_weight(state, role, weight);
         let changes: Vec<RoleChange> = flagged.into_iter().map(with_weight).collect();
         apply(state, &changes);
         write(state, RoleWrite { changes, call: None, sets_weights: false });
     }
-    for (agent, info) in state.recovered.iter() {
+    for (agent, info) in state.agents.recovered().iter() {
         let total = model::Resources::from_wire(&info.resources).unwrap_or_default();
         state.allocator.add_missing_agent(agent, &total);
     }
 }
 
 /// Handles a call. It is answered when the registry has all its changes.
-pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), action: RoleAction) {
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: RoleAction) {
     let sets_weights = matches!(action, RoleAction::UpdateWeights(_));
     let changes = match validate::changes(state, action) {
         Ok(changes) if !changes.is_empty() => changes,
         outcome => {
             let outcome: Result<(), CallError> = outcome.map(drop);
-            return state.effects.push(Effect::Answer { call, outcome });
+            return state.answer(call.id, outcome);
         }
     };
     let (role, config) = &changes[0];
-    tracing::info!(%role, roles = changes.len(), "{} changes quota or weights: {config}", caller.name);
-    write(state, RoleWrite { changes, call: Some(call), sets_weights });
+    tracing::info!(%role, roles = changes.len(), "{} changes quota or weights: {config}", call.caller.name);
+    write(state, RoleWrite { changes, call: Some(call.id), sets_weights });
 }
 
 fn write(state: &mut State, write: RoleWrite) {
-    apply_to(&mut state.planned_roles, &write.changes);
-    let write_id = state.next_write_id();
+    apply_to(&mut state.roles.planned, &write.changes);
     let change = RegistryOperation::ChangeRoles(write.changes.clone());
-    state.pending_writes.insert(write_id, PendingWrite::Roles(write));
-    state.effects.push(Effect::Persist { write_id, change });
+    state.persist(change, PendingWrite::Roles(write));
 }
 
 /// Continues when the registry has stored changes.
@@ -167,7 +174,7 @@ pub(super) fn on_written(state: &mut State, write: RoleWrite) {
 }
 
 fn apply(state: &mut State, changes: &[RoleChange]) {
-    apply_to(&mut state.roles, changes);
+    apply_to(&mut state.roles.stored, changes);
     for (role, config) in changes {
         let quota = config.quota.as_ref().map(RoleQuota::quantities).unwrap_or_default();
         state.allocator.configure_role(role, config.weight.unwrap_or(1.0), quota);

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::{AgentId, CowMap, Role};
 
 use crate::allocator::{Quantities, counted};
-use crate::logic::Agent;
+use crate::logic::tables::Agent;
 
 /// Resources of a role and all roles below it. Mesos: ports count with their number.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,8 @@ use wire::v1::quota::{QuotaConfig, QuotaRequest};
 use super::table::{RoleChange, RoleConfig, RoleQuota};
 use super::{RoleAction, apply_to, role_usage};
 use crate::allocator::Quantities;
-use crate::logic::{CallError, State};
+use crate::logic::CallError;
+use crate::logic::state::State;
 
 /// Mesos: the largest amount of memory and disk, and of other resources.
 const MAX_MEGABYTES: f64 = 1_099_511_627_776.0;
@@ -60,13 +61,13 @@ fn table_bytes(table: &Table) -> usize {
 }
 
 fn changed(state: &State, changes: &[RoleChange]) -> Table {
-    let mut table = state.planned_roles.clone();
+    let mut table = state.roles.planned.clone();
     apply_to(&mut table, changes);
     table
 }
 
 fn planned(state: &State, role: &Role) -> RoleConfig {
-    state.planned_roles.get(role).map(|config| (**config).clone()).unwrap_or_default()
+    state.roles.planned.get(role).map(|config| (**config).clone()).unwrap_or_default()
 }
 
 fn with_quota(state: &State, role: Role, quota: Option<RoleQuota>) -> RoleChange {

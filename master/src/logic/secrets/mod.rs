@@ -16,8 +16,9 @@ use security::{Caller, Sealed, SecretsKeys};
 pub(super) use resolve::Resolver;
 
 use super::call_error::CallError;
+use super::calls::OperatorCall;
 use super::effect::Effect;
-use super::event::CallId;
+use super::ids::CallId;
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
 use super::state::State;
@@ -144,7 +145,7 @@ fn check_team_limit(state: &State, caller: &Caller, change: &SecretChange) -> Re
         return Ok(());
     };
     let team = Path::of(change.path.folder()).top_level();
-    let pending = state.pending_writes.values().filter_map(|write| match write {
+    let pending = state.writes.iter().filter_map(|write| match write {
         PendingWrite::Secret { change, .. } => Some((&change.path, change.secret.as_ref()?)),
         _ => None,
     });
@@ -169,15 +170,18 @@ fn unreadable(path: &SecretPath, why: &str) -> String {
 }
 
 /// Handles an operator's change. It is answered when it is stored.
-pub(super) fn on_call(state: &mut State, (call, caller): (CallId, &Caller), change: SecretChange) {
-    if let Err(error) = state.secrets.check(&change).and_then(|()| check_team_limit(state, caller, &change)) {
-        return state.effects.push(Effect::Answer { call, outcome: Err(error) });
+pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, change: SecretChange) {
+    if let Err(error) =
+        state.secrets.check(&change).and_then(|()| check_team_limit(state, call.caller, &change))
+    {
+        return state.answer(call.id, Err(error));
     }
     let verb = if change.secret.is_some() { "sets" } else { "deletes" };
-    tracing::info!("{} {verb} the secret {}", caller.name, change.path);
-    let write_id = state.next_write_id();
-    state.pending_writes.insert(write_id, PendingWrite::Secret { change: change.clone(), call });
-    state.effects.push(Effect::Persist { write_id, change: RegistryOperation::ChangeSecret(change) });
+    tracing::info!("{} {verb} the secret {}", call.caller.name, change.path);
+    state.persist(
+        RegistryOperation::ChangeSecret(change.clone()),
+        PendingWrite::Secret { change, call: call.id },
+    );
 }
 
 pub(super) fn on_written(state: &mut State, change: &SecretChange, call: CallId) {

@@ -26,7 +26,7 @@ pub(in crate::logic) struct Resolver<'a> {
 
 /// Mesos: a secret that can't be resolved fails the launch of the container.
 fn failed(why: String) -> StatusUpdate {
-    (TaskState::Failed, Reason::ContainerLaunchFailed, why)
+    StatusUpdate::new(TaskState::Failed, Reason::ContainerLaunchFailed, why)
 }
 
 impl<'a> Resolver<'a> {
@@ -51,10 +51,13 @@ impl<'a> Resolver<'a> {
     }
 
     fn value(&mut self, reference: &v1::secret::Reference, user: &Path) -> Result<Vec<u8>, StatusUpdate> {
-        let path: SecretPath =
-            reference.name.parse().map_err(|why| (TaskState::Error, Reason::TaskInvalid, why))?;
+        let path: SecretPath = reference
+            .name
+            .parse()
+            .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why))?;
         // First, so that the task learns nothing about the secrets of others.
-        path.check_use(user.as_str()).map_err(|why| (TaskState::Error, Reason::TaskUnauthorized, why))?;
+        path.check_use(user.as_str())
+            .map_err(|why| StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why))?;
         let value = self.secrets.open(&path).map_err(failed)?;
         self.bytes += value.len();
         if self.bytes > MAX_LAUNCH_BYTES {

@@ -6,7 +6,7 @@ use security::access::Path;
 use wire::v1;
 
 use super::*;
-use crate::logic::{Event, OperatorAction, fixture};
+use crate::logic::{Effect, Event, OperatorAction, fixture};
 
 fn keys(letter: &str) -> Arc<SecretsKeys> {
     Arc::new(SecretsKeys::parse(&letter.repeat(32)).unwrap())
@@ -88,7 +88,7 @@ fn a_launch_gets_values_and_redaction_restores_the_references() {
     assert_eq!(resolved, task(&["shop/db"]));
     // Whether a secret of others exists makes no difference.
     for source in ["/shop/db", "/shop/none"] {
-        assert_eq!(resolve(&mut task(&[source]), "/blog").unwrap_err().0, TaskState::Error);
+        assert_eq!(resolve(&mut task(&[source]), "/blog").unwrap_err().state, TaskState::Error);
     }
-    assert!(resolve(&mut task(&["/large"; 6]), "/").unwrap_err().2.contains("at most 1024 kB"));
+    assert!(resolve(&mut task(&["/large"; 6]), "/").unwrap_err().message.contains("at most 1024 kB"));
 }

@@ -6,8 +6,8 @@ use wire::v1::container_info::Type as ContainerType;
 use wire::v1::executor_info::Type;
 
 use super::{LaunchExecutor, container, environment, networks, resources};
-use crate::logic::executors::Executor;
-use crate::logic::state::{AgentFacts, Framework, State};
+use crate::logic::state::State;
+use crate::logic::tables::{AgentFacts, Executor, ExecutorKey, Framework};
 
 /// Validates the executor of a task in a LAUNCH.
 pub(super) fn of_task(
@@ -61,7 +61,7 @@ pub(super) fn common(
     if resources.iter().any(|resource| resource.kind.shared) {
         return Err("Executor resources should not contain any shared resources".to_owned());
     }
-    let running = state.executors.get(&(framework.id.clone(), agent.id.clone(), id));
+    let running = state.executors.get(&ExecutorKey::new(&framework.id, &agent.id, id));
     let Some(running) = running else { return Ok(LaunchExecutor { resources, is_new: true }) };
     let field = if running.resources == resources {
         // The row has no secrets.

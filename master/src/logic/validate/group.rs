@@ -11,8 +11,8 @@ use wire::v1::offer::operation::LaunchGroup;
 
 use super::{LaunchExecutor, checks, container, enough, executor, fields};
 use crate::allocator::{MIN_CPUS, MIN_MEM};
-use crate::logic::event::Offer;
-use crate::logic::state::{AgentFacts, Framework, State, Task};
+use crate::logic::state::State;
+use crate::logic::tables::{AgentFacts, Framework, Offer, Task};
 
 /// Validates a LAUNCH_GROUP that uses `offer`. Returns the resources of each task, allocated to the role, and the
 /// executor.
@@ -119,11 +119,12 @@ pub(in crate::logic) fn tasks_in<'a>(
     agent: &AgentFacts,
     executor: &v1::ExecutorInfo,
 ) -> Vec<&'a Task> {
-    let keys = state.tasks_of_agent.get(&agent.id).into_iter().flatten();
-    let of_framework = keys.filter(|key| {
-        executor.framework_id.as_ref().is_some_and(|framework| framework.value == key.0.as_str())
-    });
-    let tasks = of_framework.filter_map(|key| state.tasks.get(key)).map(|task| &**task);
+    let framework = executor.framework_id.as_ref().map(|id| id.value.as_str());
+    let tasks = state
+        .tasks
+        .on(&agent.id)
+        .map(|task| &**task)
+        .filter(|task| Some(task.framework.as_str()) == framework);
     tasks.filter(|task| task.info.executor_id.as_ref() == Some(&executor.executor_id)).collect()
 }
 

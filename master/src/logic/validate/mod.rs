@@ -13,8 +13,8 @@ use model::resources::Resource;
 use model::{AgentId, Resources, Role, TaskId};
 use wire::v1;
 
-use super::event::Offer;
-use super::state::{AgentFacts, Framework, State};
+use super::state::State;
+use super::tables::{AgentFacts, Framework, Offer, TaskKey};
 
 pub(super) use checks::implied_type;
 pub(super) use group::{group, tasks_in};
@@ -125,12 +125,12 @@ fn enough(parts: &[&Resources], offered: &Resources, required_by: &str) -> Resul
 
 fn id(state: &State, framework: &Framework, id: &TaskId) -> Result<(), String> {
     id.check().map_err(|bad| format!("Task has an invalid ID: {bad}"))?;
-    let key = (framework.id.clone(), id.clone());
+    let key = TaskKey::new(&framework.id, id.clone());
     // Mesos: ids of completed tasks may be reused.
     if state.tasks.contains(&key) {
         return Err(format!("Task has duplicate ID: {id}"));
     }
-    if state.unreachable_tasks.contains(&key) {
+    if state.tasks.unreachable().contains(&key) {
         return Err(format!("Task reuses the ID of an unreachable task: {id}"));
     }
     Ok(())

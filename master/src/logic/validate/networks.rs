@@ -6,7 +6,8 @@ use model::networks::{self, wanted};
 use model::overview::Networks;
 use wire::v1;
 
-use crate::logic::state::{AgentFacts, State};
+use crate::logic::state::State;
+use crate::logic::tables::AgentFacts;
 
 /// Time after its registration in which an agent states its needs in networks. Agents of older versions never do.
 const NEEDS_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +22,7 @@ pub(super) fn check(
     if wanted.is_empty() {
         return Ok(());
     }
-    let needs = state.network_needs.get(&agent.id);
+    let needs = state.networks.needs.get(&agent.id);
     if needs.is_none() && !is_new(state, agent) {
         let hostname = &agent.info.hostname;
         return Err(format!(
@@ -34,10 +35,10 @@ pub(super) fn check(
         None => wanted.iter().map(|one| one.network.clone()).filter(|name| !name.is_empty()).collect(),
     };
     // A message about an unknown network lists all of them.
-    let is_known = |name: &String| state.networks.contains_key(name) || cni.contains(name);
+    let is_known = |name: &String| state.networks.table.contains_key(name) || cni.contains(name);
     let are_known = wanted.iter().all(|one| is_known(&one.network));
     let is_relevant = |name: &String| !are_known || wanted.iter().any(|one| one.network == *name);
-    let relevant = state.networks.iter().filter(|(name, _)| is_relevant(name));
+    let relevant = state.networks.table.iter().filter(|(name, _)| is_relevant(name));
     let networks = relevant.map(|(name, network)| network.overview(name)).collect();
     networks::check(&wanted, &Networks { networks, cni })
 }

@@ -1,23 +1,22 @@
 //! Decides which address a name has, and which framework owns a fixed one. A decision takes effect when the registry
 //! has stored it.
 
-use core::net::{IpAddr, Ipv4Addr, SocketAddr};
+use core::net::{IpAddr, Ipv4Addr};
 use core::ops::RangeInclusive;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use model::FrameworkId;
 use model::networks::Subnet;
 use model::virtual_addresses::VirtualName;
-use model::{AgentId, FrameworkId};
 
 use super::table::{
     AddressOwner, Instance, KeptAddress, VirtualAddressChange, address_in, instances_of, ports_of,
 };
-use crate::logic::effect::Effect;
 use crate::logic::pending_writes::PendingWrite;
-use crate::logic::recovery::outdated;
+use crate::logic::recovery::{Retention, outdated};
 use crate::logic::registry::RegistryOperation;
-use crate::logic::state::{State, TaskKey};
+use crate::logic::state::State;
 
 /// Most changes in one write to the registry.
 const MAX_CHANGES: usize = 500;
@@ -59,23 +58,23 @@ impl Decisions {
 
 /// Decides about everything that waits, unless a round is being written.
 pub(super) fn run_round(state: &mut State) {
-    if state.virtual_queue.decisions.is_writing {
+    if state.vips.decisions.is_writing {
         return;
     }
     let (mut changes, mut free) = (Vec::new(), None);
     while changes.len() < MAX_CHANGES
-        && let Some(name) = state.virtual_queue.decisions.names.pop_first()
+        && let Some(name) = state.vips.decisions.names.pop_first()
     {
         match decide(state, &name, &mut free) {
             Ok(Some(kept)) => changes.push(VirtualAddressChange { name, kept: Some(kept) }),
             Ok(None) => {}
             Err((framework, why)) => {
-                state.virtual_queue.decisions.log_problem(&name, &framework, &why);
+                state.vips.decisions.log_problem(&name, &framework, &why);
             }
         }
     }
     while changes.len() < MAX_CHANGES
-        && let Some(change) = state.virtual_queue.decisions.unused.pop()
+        && let Some(change) = state.vips.decisions.unused.pop()
     {
         if !is_used(state, &change.name) {
             changes.push(change);
@@ -84,23 +83,21 @@ pub(super) fn run_round(state: &mut State) {
     if changes.is_empty() {
         return;
     }
-    state.virtual_queue.decisions.is_writing = true;
-    let write_id = state.next_write_id();
+    state.vips.decisions.is_writing = true;
     let change = RegistryOperation::ChangeVirtualAddresses(changes.clone());
-    state.pending_writes.insert(write_id, PendingWrite::VirtualAddresses(changes));
-    state.effects.push(Effect::Persist { write_id, change });
+    state.persist(change, PendingWrite::VirtualAddresses(changes));
 }
 
 /// Continues when the registry has stored a round.
 pub(in crate::logic) fn on_written(state: &mut State, changes: &[VirtualAddressChange]) {
-    state.virtual_queue.decisions.is_writing = false;
-    let table = Arc::make_mut(&mut state.virtual_addresses);
+    state.vips.decisions.is_writing = false;
+    let table = Arc::make_mut(&mut state.vips.addresses);
     changes.iter().for_each(|change| change.apply(table));
     for VirtualAddressChange { name, .. } in changes {
         // Tasks may have come or gone since the decision.
-        state.virtual_queue.decisions.reconsider(name);
-        for (port, _) in ports_of(&state.virtual_ports, name) {
-            state.virtual_queue.messages.add_change(port);
+        state.vips.decisions.reconsider(name);
+        for (port, _) in ports_of(&state.vips.ports, name) {
+            state.vips.messages.add_change(port);
         }
     }
 }
@@ -113,11 +110,11 @@ fn decide(
     free: &mut Option<FreeAddresses>,
 ) -> Result<Option<KeptAddress>, (FrameworkId, String)> {
     let (Some(range), Some((task, instance))) =
-        (state.settings.virtual_addresses, instances_of(&state.virtual_ports, name).next())
+        (state.settings.virtual_addresses, instances_of(&state.vips.ports, name).next())
     else {
         return Ok(None);
     };
-    let known = address_in(&state.virtual_addresses, Some(range), name);
+    let known = address_in(&state.vips.addresses, Some(range), name);
     let kept = match (name, known) {
         (VirtualName::Named(_), Some(known)) => Ok(KeptAddress { unused_since: None, ..known.clone() }),
         (VirtualName::Named(_), None) => {
@@ -130,46 +127,40 @@ fn decide(
             })
         }
         (VirtualName::Fixed(address), known) => {
-            decide_owner(state, (name, *address), known, (task, instance))
+            decide_owner(state, name, *address, known, &task.framework, instance)
         }
     };
-    let kept = kept.map_err(|why| (task.0.clone(), why))?;
-    Ok(Some(kept).filter(|kept| state.virtual_addresses.get(name) != Some(kept)))
+    let kept = kept.map_err(|why| (task.framework.clone(), why))?;
+    Ok(Some(kept).filter(|kept| state.vips.addresses.get(name) != Some(kept)))
 }
 
 /// Decides which framework owns a fixed address: the one before as long as it uses the address, then that of the first
 /// task.
 fn decide_owner(
     state: &State,
-    (name, address): (&VirtualName, IpAddr),
+    name: &VirtualName,
+    address: IpAddr,
     known: Option<&KeptAddress>,
-    (task, instance): (&TaskKey, &Instance),
+    framework: &FrameworkId,
+    instance: &Instance,
 ) -> Result<KeptAddress, String> {
     if known.is_none() {
-        if let Some(agent) = agent_at(state, address) {
-            let hostname = state.hostname_of(agent);
+        if let Some(agent) = state.agents.at_ip(address) {
+            let hostname = state.agents.display_name(agent);
             return Err(format!("{address} is the address of agent {hostname}; choose another address"));
         }
-        let mut others = state.virtual_addresses.iter().filter(|(other, _)| *other != name);
+        let mut others = state.vips.addresses.iter().filter(|(other, _)| *other != name);
         if let Some((other, _)) = others.find(|(_, kept)| kept.address == address) {
             return Err(format!("{address} belongs to {other}; choose another address"));
         }
     }
     let is_in_use = |owner: &&AddressOwner| {
-        let mut tasks = instances_of(&state.virtual_ports, name);
-        tasks.any(|(task, instance)| owner.admits(&task.0, instance))
+        let mut tasks = instances_of(&state.vips.ports, name);
+        tasks.any(|(task, instance)| owner.admits(&task.framework, instance))
     };
     let owner = known.and_then(|known| known.owner.as_ref()).filter(is_in_use).cloned();
-    let first = || AddressOwner { framework: task.0.clone(), role: instance.role().to_owned() };
+    let first = || AddressOwner { framework: framework.clone(), role: instance.role().to_owned() };
     Ok(KeptAddress { address, owner: Some(owner.unwrap_or_else(first)), unused_since: None })
-}
-
-/// Finds the agent that has an address itself.
-fn agent_at(state: &State, address: IpAddr) -> Option<&AgentId> {
-    let with_port = SocketAddr::new(address, 0).to_string();
-    let start = with_port.trim_end_matches('0');
-    let (found, agent) = state.addresses.range(start.to_owned()..).next()?;
-    found.starts_with(start).then_some(agent)
 }
 
 /// Addresses for names, in order.
@@ -180,11 +171,11 @@ struct FreeAddresses {
 
 impl FreeAddresses {
     fn of(state: &State, range: Subnet) -> FreeAddresses {
-        let fixed = state.virtual_ports.keys().filter_map(|port| match port.name {
+        let fixed = state.vips.ports.keys().filter_map(|port| match port.name {
             VirtualName::Fixed(address) => Some(address),
             VirtualName::Named(_) => None,
         });
-        let kept = state.virtual_addresses.values().map(|kept| kept.address);
+        let kept = state.vips.addresses.values().map(|kept| kept.address);
         let rest = range.first().to_bits()..=range.last().to_bits();
         FreeAddresses { taken: kept.chain(fixed).collect(), rest }
     }
@@ -192,29 +183,29 @@ impl FreeAddresses {
     fn take_next(&mut self, state: &State) -> Option<IpAddr> {
         let FreeAddresses { taken, rest } = self;
         let mut addresses = rest.map(|bits| IpAddr::V4(Ipv4Addr::from_bits(bits)));
-        addresses.find(|address| !taken.contains(address) && agent_at(state, *address).is_none())
+        addresses.find(|address| !taken.contains(address) && state.agents.at_ip(*address).is_none())
     }
 }
 
 fn is_used(state: &State, name: &VirtualName) -> bool {
-    instances_of(&state.virtual_ports, name).next().is_some()
+    instances_of(&state.vips.ports, name).next().is_some()
 }
 
 /// Forgets ports that no task has used for a while, and addresses that nothing has used for as long as agents are kept.
 /// Until then connections to these ports are refused, and names keep their address.
 pub(in crate::logic) fn prune(state: &mut State) {
     // Tasks on agents that are still away may use them.
-    if !state.recovered.is_empty() {
+    if !state.agents.recovered().is_empty() {
         return;
     }
     let (now, settings) = (state.now, state.settings.clone());
     let is_old = |since| now.since(since) >= settings.registry_gc_interval;
-    let ports = state.virtual_ports.iter().filter(|(_, row)| row.unused_since.is_some_and(is_old));
+    let ports = state.vips.ports.iter().filter(|(_, row)| row.unused_since.is_some_and(is_old));
     for port in ports.map(|(port, _)| port.clone()).collect::<Vec<_>>() {
-        state.virtual_ports.remove(&port);
-        state.virtual_queue.messages.add_change(&port);
+        state.vips.ports.remove(&port);
+        state.vips.messages.add_change(&port);
     }
-    let unused = state.virtual_addresses.iter().filter(|(name, _)| !is_used(state, name));
+    let unused = state.vips.addresses.iter().filter(|(name, _)| !is_used(state, name));
     let (mut since, mut changes) = (Vec::new(), Vec::new());
     for (name, kept) in unused {
         match kept.unused_since {
@@ -225,9 +216,13 @@ pub(in crate::logic) fn prune(state: &mut State) {
             }
         }
     }
-    let old = outdated(since.into_iter(), now, (settings.registry_max_agent_age, MAX_UNUSED));
+    let old = outdated(
+        since.into_iter(),
+        now,
+        Retention { age: settings.registry_max_agent_age, count: MAX_UNUSED },
+    );
     changes.extend(old.into_iter().map(|name| VirtualAddressChange { name, kept: None }));
-    let decisions = &mut state.virtual_queue.decisions;
+    let decisions = &mut state.vips.decisions;
     decisions.unused = changes;
-    decisions.logged.retain(|(name, _)| ports_of(&state.virtual_ports, name).next().is_some());
+    decisions.logged.retain(|(name, _)| ports_of(&state.vips.ports, name).next().is_some());
 }

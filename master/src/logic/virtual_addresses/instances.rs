@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::ExecutorId;
 use model::endpoints::{Endpoint, EndpointStatus};
 use model::virtual_addresses::{self, VirtualPort, may_have_labels};
 use routing::claims::Claim;
@@ -10,7 +9,8 @@ use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
 use super::table::Instance;
-use crate::logic::state::{State, Task, TaskKey};
+use crate::logic::state::State;
+use crate::logic::tables::{ExecutorKey, Task, TaskKey};
 
 /// Label of a port that says whether its number is one of the host or of the container. Marathon sets it.
 const SCOPE_LABEL: &str = "network-scope";
@@ -22,8 +22,8 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
     if !may_have_labels(discovery, labels) {
         return None;
     }
-    let Endpoint { status, host } = task.endpoint(&state.agents, &state.unreachable);
-    let framework = state.frameworks.get(&key.0).filter(|_| status != EndpointStatus::Down);
+    let Endpoint { status, host } = task.endpoint(&state.agents, state.agents.unreachable());
+    let framework = state.frameworks.get(&key.framework).filter(|_| status != EndpointStatus::Down);
     let (Some(framework), Some(network)) = (framework, TaskNetwork::of(state, task)) else {
         return Some(BTreeMap::new());
     };
@@ -31,7 +31,7 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
     let ports = ports.map(|ports| ports.ports.as_slice()).unwrap_or_default();
     let mut found: BTreeMap<VirtualPort, Instance> = BTreeMap::new();
     for (port, index) in virtual_addresses::of_task(&framework.info.name, discovery, labels) {
-        if !state.claims.admits(framework, task, &Claim::vip(&port.name)) {
+        if !state.claims.table.admits(framework, task, &Claim::vip(&port.name)) {
             continue;
         }
         if let Some(number) = ports.get(index).and_then(|own| network.host_port(own, port.is_udp)) {
@@ -46,10 +46,11 @@ pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPo
 
 /// The instances of a task on an unreachable agent. Its executor is forgotten, so its ports stay as they were.
 fn of_unreachable_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPort, Instance>> {
-    let status = state.unreachable_tasks.get(key)?.endpoint(&state.agents, &state.unreachable).status;
-    let ports = state.virtual_queue.watched.get(key)?.iter().filter(|_| status != EndpointStatus::Down);
+    let status =
+        state.tasks.unreachable().get(key)?.endpoint(&state.agents, state.agents.unreachable()).status;
+    let ports = state.vips.watched.get(key)?.iter().filter(|_| status != EndpointStatus::Down);
     let kept = |port: &VirtualPort| {
-        let known = state.virtual_ports.get(port)?.instances.get(key)?;
+        let known = state.vips.ports.get(port)?.instances.get(key)?;
         Some((port.clone(), Instance { status, ..(**known).clone() }))
     };
     Some(ports.filter_map(kept).collect())
@@ -68,7 +69,7 @@ impl TaskNetwork<'_> {
         let container = match task.info.executor_id.as_ref().filter(|id| !id.value.is_empty()) {
             None => task.info.container.as_deref(),
             Some(id) => {
-                let key = (task.framework.clone(), task.agent.clone(), ExecutorId::from(id));
+                let key = ExecutorKey::new(&task.framework, &task.agent, id);
                 state.executors.get(&key)?.info.container.as_ref()
             }
         };

@@ -58,16 +58,16 @@ impl Messages {
 
 /// Has everything sent to an agent that has registered. If no address has ever been in use, it can't have any.
 pub(in crate::logic) fn on_registered(state: &mut State, agent: &AgentId) {
-    let messages = &mut state.virtual_queue.messages;
+    let messages = &mut state.vips.messages;
     messages.recipients.remove(agent);
-    if !state.virtual_addresses.is_empty() || !state.virtual_ports.is_empty() {
+    if !state.vips.addresses.is_empty() || !state.vips.ports.is_empty() {
         messages.registered.insert(agent.clone());
     }
 }
 
 /// Continues the current round, or begins the next one, as soon as that is due.
 pub(super) fn send(state: &mut State) {
-    let messages = &state.virtual_queue.messages;
+    let messages = &state.vips.messages;
     if messages.is_idle() {
         return;
     }
@@ -77,8 +77,8 @@ pub(super) fn send(state: &mut State) {
         }
         send_some(state);
     }
-    if !state.virtual_queue.messages.is_idle() {
-        let due = state.virtual_queue.messages.due;
+    if !state.vips.messages.is_idle() {
+        let due = state.vips.messages.due;
         wake_up(state, due);
     }
 }
@@ -87,36 +87,35 @@ pub(super) fn send(state: &mut State) {
 fn send_some(state: &mut State) {
     let mut rest = MAX_STEP_TEXTS;
     while rest > 0 {
-        let messages = &mut state.virtual_queue.messages;
+        let messages = &mut state.vips.messages;
         let Some((agent, is_new)) = messages.recipients.pop_first() else { break };
         let message = if is_new { &messages.everything } else { &messages.changes };
         rest = rest.saturating_sub(MESSAGE_TEXTS + texts_in(message));
         let message = message.clone();
         state.send_to_agent(&agent, Body::VirtualAddresses(message));
     }
-    let messages = &mut state.virtual_queue.messages;
+    let messages = &mut state.vips.messages;
     let is_over = messages.recipients.is_empty();
     messages.due = if is_over { messages.next_round } else { state.now + STEP_PAUSE };
 }
 
 fn begin_round(state: &mut State) {
-    let messages = &mut state.virtual_queue.messages;
+    let messages = &mut state.vips.messages;
     let (changed, registered) = (take(&mut messages.changed), take(&mut messages.registered));
     changed.iter().for_each(|port| log_problems(state, port));
-    changed.iter().for_each(|port| state.isolation.touch(|| Source::Vip(port.clone())));
+    changed.iter().for_each(|port| state.networks.isolation.touch(|| Source::Vip(port.clone())));
     let changes = message(state, changed.iter(), false);
     let everything = if registered.is_empty() {
         link::VirtualAddresses::default()
     } else {
-        message(state, state.virtual_ports.keys(), true)
+        message(state, state.vips.ports.keys(), true)
     };
     let has_changes = !changes.addresses.is_empty();
     let linked = state.agents.iter().filter(|(_, row)| has_changes && row.link.is_some());
     let mut recipients: BTreeMap<AgentId, bool> = linked.map(|(agent, _)| (agent.clone(), false)).collect();
     recipients.extend(registered.into_iter().map(|agent| (agent, true)));
     let next_round = if recipients.is_empty() { state.now } else { state.now + ROUND_INTERVAL };
-    state.virtual_queue.messages =
-        Messages { recipients, changes, everything, next_round, ..Messages::default() };
+    state.vips.messages = Messages { recipients, changes, everything, next_round, ..Messages::default() };
 }
 
 /// The message about some ports, or about all.
@@ -135,8 +134,8 @@ fn message<'a>(
 
 /// Describes a port; none until the registry has its address.
 fn entry(state: &State, port: &VirtualPort) -> Option<link::VirtualAddress> {
-    let kept = address_in(&state.virtual_addresses, state.settings.virtual_addresses, &port.name)?;
-    let row = state.virtual_ports.get(port);
+    let kept = address_in(&state.vips.addresses, state.settings.virtual_addresses, &port.name)?;
+    let row = state.vips.ports.get(port);
     let (backends, draining) = row.map(|row| row.backends(port, kept)).unwrap_or_default();
     Some(link::VirtualAddress {
         address: kept.address.to_string(),
@@ -154,11 +153,11 @@ fn texts_in(message: &link::VirtualAddresses) -> usize {
 
 /// Logs which tasks can't be behind a port.
 fn log_problems(state: &mut State, port: &VirtualPort) {
-    let kept = address_in(&state.virtual_addresses, state.settings.virtual_addresses, &port.name);
-    let (Some(kept), Some(row)) = (kept, state.virtual_ports.get(port)) else { return };
+    let kept = address_in(&state.vips.addresses, state.settings.virtual_addresses, &port.name);
+    let (Some(kept), Some(row)) = (kept, state.vips.ports.get(port)) else { return };
     for (task, instance) in row.instances.iter() {
-        if let Some(why) = kept.refusal(&task.0, instance) {
-            state.virtual_queue.decisions.log_problem(&port.name, &task.0, &why);
+        if let Some(why) = kept.refusal(&task.framework, instance) {
+            state.vips.decisions.log_problem(&port.name, &task.framework, &why);
         }
     }
 }

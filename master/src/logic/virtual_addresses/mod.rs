@@ -13,13 +13,15 @@ mod table;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
+use std::sync::Arc;
 use std::time::Duration;
 
 use model::virtual_addresses::{VirtualPort, may_have_labels};
-use model::{AgentId, FrameworkId, TaskId, Timestamp};
+use model::{AgentId, CowMap, FrameworkId, Timestamp};
 
 use super::networks::isolation::Source;
-use super::state::{State, Task, TaskKey};
+use super::state::State;
+use super::tables::{Task, TaskKey};
 use super::timers::Timer;
 
 pub(super) use addresses::{on_written, prune};
@@ -35,9 +37,13 @@ use table::Instance;
 /// Longest time after an election for which agents keep what they have while others are still away.
 pub(super) const RECOVERY_PAUSE: Duration = Duration::from_secs(30);
 
-/// Watched tasks, and work on virtual addresses that waits.
-#[derive(Clone, Debug, Default)]
-pub(super) struct VirtualQueue {
+/// VIPs, the tasks behind them, and queued work.
+#[derive(Debug, Default)]
+pub struct VipState {
+    /// The addresses as the registry has them.
+    pub addresses: Arc<VirtualAddressTable>,
+    /// Their ports, with the tasks behind them.
+    pub ports: CowMap<VirtualPort, PortInstances>,
     /// Tasks with labels of virtual addresses, and their ports in the table.
     watched: BTreeMap<TaskKey, BTreeSet<VirtualPort>>,
     /// Watched tasks that changed in this step.
@@ -53,15 +59,15 @@ impl State {
     pub(super) fn watch_virtual_ports(&mut self, task: &Task) {
         let (discovery, labels) = (task.info.discovery.as_deref(), task.info.labels.as_ref());
         if self.settings.virtual_addresses.is_some() && may_have_labels(discovery, labels) {
-            let key = (task.framework.clone(), task.id.clone());
-            self.virtual_queue.changed.insert(key.clone());
-            self.virtual_queue.watched.entry(key).or_default();
+            let key = task.key();
+            self.vips.changed.insert(key.clone());
+            self.vips.watched.entry(key).or_default();
         }
     }
 
     /// Has the instances of a task found anew at the end of this step, if it is watched.
     pub(super) fn update_virtual_ports(&mut self, key: &TaskKey) {
-        let queue = &mut self.virtual_queue;
+        let queue = &mut self.vips;
         if queue.watched.contains_key(key) {
             queue.changed.insert(key.clone());
         }
@@ -69,19 +75,19 @@ impl State {
 
     /// The same for all tasks of an agent.
     pub(super) fn update_virtual_ports_on(&mut self, agent: &AgentId) {
-        let queue = &mut self.virtual_queue;
+        let queue = &mut self.vips;
         if !queue.watched.is_empty() {
-            let own = self.tasks_of_agent.get(agent).into_iter().flatten();
-            queue.changed.extend(own.filter(|key| queue.watched.contains_key(*key)).cloned());
+            let own = self.tasks.keys_on(agent).into_iter();
+            queue.changed.extend(own.filter(|key| queue.watched.contains_key(key)));
         }
     }
 
     /// The same for all tasks of a framework.
     pub(super) fn update_virtual_ports_of(&mut self, framework: &FrameworkId) {
-        let queue = &mut self.virtual_queue;
+        let queue = &mut self.vips;
         // The empty id sorts before all others.
-        let own = queue.watched.range((framework.clone(), TaskId::from(""))..);
-        let own = own.map(|(key, _)| key).take_while(|key| key.0 == *framework);
+        let own = queue.watched.range(TaskKey::new(framework, "")..);
+        let own = own.map(|(key, _)| key).take_while(|key| key.framework == *framework);
         queue.changed.extend(own.cloned());
     }
 
@@ -91,17 +97,16 @@ impl State {
             return Ok(());
         }
         let labelled =
-            self.tasks.iter().chain(self.unreachable_tasks.iter()).filter(|(_, task)| {
+            self.tasks.iter().chain(self.tasks.unreachable().iter()).filter(|(_, task)| {
                 may_have_labels(task.info.discovery.as_deref(), task.info.labels.as_ref())
             });
         let mut count = 0;
         for (key, _) in labelled {
-            let Some(ports) = self.virtual_queue.watched.get(key) else {
+            let Some(ports) = self.vips.watched.get(key) else {
                 return Err(format!("task {key:?} has virtual ports and isn't watched"));
             };
             let expected = instances::of_task(self, key).unwrap_or_default();
-            let known =
-                |port: &VirtualPort| self.virtual_ports.get(port).and_then(|row| row.instances.get(key));
+            let known = |port: &VirtualPort| self.vips.ports.get(port).and_then(|row| row.instances.get(key));
             let is_known =
                 expected.iter().all(|(port, instance)| known(port).is_some_and(|row| **row == *instance));
             if !is_known || !expected.keys().eq(ports) {
@@ -111,7 +116,7 @@ impl State {
             }
             count += ports.len();
         }
-        let listed: usize = self.virtual_ports.values().map(|row| row.instances.len()).sum();
+        let listed: usize = self.vips.ports.values().map(|row| row.instances.len()).sum();
         if listed != count {
             return Err(format!("{listed} instances are behind virtual ports, and tasks have {count}"));
         }
@@ -121,17 +126,17 @@ impl State {
 
 /// Handles all tasks that changed in this step, and sends agents what is due.
 pub(super) fn finish_step(state: &mut State) {
-    if state.stepped_down {
+    if state.has_stepped_down() {
         return;
     }
-    for key in take(&mut state.virtual_queue.changed) {
+    for key in take(&mut state.vips.changed) {
         update_task(state, &key);
     }
-    if state.virtual_queue.decisions.is_idle() && state.virtual_queue.messages.is_idle() {
+    if state.vips.decisions.is_idle() && state.vips.messages.is_idle() {
         return;
     }
     let end = state.elected + RECOVERY_PAUSE;
-    if !state.recovered.is_empty() && state.now < end {
+    if !state.agents.recovered().is_empty() && state.now < end {
         return wake_up(state, end);
     }
     addresses::run_round(state);
@@ -140,15 +145,15 @@ pub(super) fn finish_step(state: &mut State) {
 
 /// Handles the end of a timer. The end of the step does the rest.
 pub(super) fn on_timer(state: &mut State) {
-    if state.virtual_queue.timer.is_some_and(|due| due <= state.now) {
-        state.virtual_queue.timer = None;
+    if state.vips.timer.is_some_and(|due| due <= state.now) {
+        state.vips.timer = None;
     }
 }
 
 /// Sets a timer, unless there is an earlier one.
 fn wake_up(state: &mut State, due: Timestamp) {
-    if state.virtual_queue.timer.is_none_or(|timer| due < timer) {
-        state.virtual_queue.timer = Some(due);
+    if state.vips.timer.is_none_or(|timer| due < timer) {
+        state.vips.timer = Some(due);
         state.timers.set(due, Timer::VirtualAddresses);
     }
 }
@@ -159,33 +164,33 @@ fn update_task(state: &mut State, key: &TaskKey) {
     let is_watched = found.is_some();
     let mut found = found.unwrap_or_default();
     let ports: BTreeSet<VirtualPort> = found.keys().cloned().collect();
-    let before = state.virtual_queue.watched.remove(key).unwrap_or_default();
+    let before = state.vips.watched.remove(key).unwrap_or_default();
     for port in before.union(&ports) {
         update_instance(state, port, key, found.remove(port));
     }
     if is_watched {
-        state.virtual_queue.watched.insert(key.clone(), ports);
+        state.vips.watched.insert(key.clone(), ports);
     }
 }
 
 /// Puts a task behind a port, or takes it away.
 fn update_instance(state: &mut State, port: &VirtualPort, key: &TaskKey, instance: Option<Instance>) {
-    let known = state.virtual_ports.get(port).and_then(|row| row.instances.get(key));
+    let known = state.vips.ports.get(port).and_then(|row| row.instances.get(key));
     if known.map(|known| &**known) == instance.as_ref() {
         return;
     }
-    if !state.virtual_ports.contains(port) {
-        state.virtual_ports.insert(port.clone(), PortInstances::default());
+    if !state.vips.ports.contains(port) {
+        state.vips.ports.insert(port.clone(), PortInstances::default());
     }
-    let Some(row) = state.virtual_ports.get_mut(port) else { return };
+    let Some(row) = state.vips.ports.get_mut(port) else { return };
     match instance {
         Some(instance) => drop(row.instances.insert(key.clone(), instance)),
         None => drop(row.instances.remove(key)),
     }
     row.unused_since = row.instances.is_empty().then_some(state.now);
-    state.virtual_queue.decisions.reconsider(&port.name);
-    state.virtual_queue.messages.add_change(port);
-    state.isolation.touch(|| Source::Vip(port.clone()));
+    state.vips.decisions.reconsider(&port.name);
+    state.vips.messages.add_change(port);
+    state.networks.isolation.touch(|| Source::Vip(port.clone()));
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use model::networks::Subnet;
 use model::virtual_addresses::{VirtualName, VirtualPort};
 use model::{CowMap, FrameworkId, Role, Timestamp};
 
-use crate::logic::state::TaskKey;
+use crate::logic::tables::TaskKey;
 
 /// All virtual addresses in the registry, by name.
 pub type VirtualAddressTable = BTreeMap<VirtualName, KeptAddress>;
@@ -106,7 +106,10 @@ impl PortInstances {
         &'a self,
         kept: &'a KeptAddress,
     ) -> impl Iterator<Item = &'a TaskKey> {
-        self.instances.iter().filter(|(task, one)| kept.refusal(&task.0, one).is_none()).map(|(task, _)| task)
+        self.instances
+            .iter()
+            .filter(|(task, one)| kept.refusal(&task.framework, one).is_none())
+            .map(|(task, _)| task)
     }
 
     /// Whether there are such tasks, and all of them share the port with other teams.
@@ -118,7 +121,8 @@ impl PortInstances {
     /// `ip:port` of the instances behind an address: those that get new connections, and those that only keep theirs.
     pub fn backends(&self, port: &VirtualPort, kept: &KeptAddress) -> (Vec<String>, Vec<String>) {
         let (mut open, mut draining) = (BTreeSet::new(), BTreeSet::new());
-        let admitted = self.instances.iter().filter(|(task, one)| kept.refusal(&task.0, one).is_none());
+        let admitted =
+            self.instances.iter().filter(|(task, one)| kept.refusal(&task.framework, one).is_none());
         let admitted: Vec<&Instance> = admitted.map(|(_, instance)| &**instance).collect();
         let serving = serving_status(admitted.iter().map(|instance| instance.status));
         for instance in admitted {

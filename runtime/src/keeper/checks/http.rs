@@ -17,14 +17,26 @@ const MAX_HEAD: u64 = 256 << 10;
 /// How long a server may continue to send its response. Servers log an error when the connection is closed earlier.
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Characters that [`Url`] would drop, rewrite or leave as they are, although strict servers refuse them.
-const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'\\').add(b'^').add(b'`').add(b'{').add(b'|').add(b'}');
+/// Characters that strict servers refuse in a path or query.
+const ESCAPED: &AsciiSet = &CONTROLS
+    .add(b' ')
+    .add(b'"')
+    .add(b'<')
+    .add(b'>')
+    .add(b'\\')
+    .add(b'^')
+    .add(b'`')
+    .add(b'{')
+    .add(b'|')
+    .add(b'}');
 
-/// The server and URL of a request.
+/// Server, protocol and path of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Target {
     address: SocketAddr,
-    url: Url,
+    tls: bool,
+    /// With the query, percent-encoded.
+    path: String,
 }
 
 struct Response {
@@ -46,15 +58,14 @@ pub(super) fn status(mut target: Target) -> Result<u16, String> {
 }
 
 fn send_request(target: &Target) -> Result<Response, String> {
-    let address = target.address;
-    let path = target.path();
+    let Target { address, tls, path } = target;
     let failed = |error: io::Error| format!("{address} gives no answer: {error}");
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: {address}\r\nUser-Agent: tepui-check\r\nAccept: */*\r\nConnection: close\r\n\r\n"
     );
-    let socket = connect(address)?;
+    let socket = connect(*address)?;
     let stream = socket.try_clone().map_err(failed)?;
-    let response = if target.is_tls() {
+    let response = if *tls {
         exchange(tls::over(stream, address.ip()).map_err(failed)?, &socket, &request)
     } else {
         exchange(stream, &socket, &request)
@@ -107,26 +118,19 @@ fn read_line(reader: &mut impl BufRead) -> io::Result<String> {
 }
 
 impl Target {
+    /// The path is sent as it is configured, without its fragment: servers may tell `/a/../b` from `/b`.
     pub(super) fn new(address: SocketAddr, tls: bool, path: &str) -> Target {
-        let scheme = if tls { "https" } else { "http" };
+        let path = path.split('#').next().unwrap_or_default();
         let path = utf8_percent_encode(path.strip_prefix('/').unwrap_or(path), ESCAPED);
-        let url = Url::parse(&format!("{scheme}://localhost:{}/{path}", address.port()));
-        Target { address, url: url.expect("any text is a valid path") }
-    }
-
-    fn is_tls(&self) -> bool {
-        self.url.scheme() == "https"
-    }
-
-    /// The path with its query.
-    fn path(&self) -> &str {
-        &self.url[Position::BeforePath..Position::AfterQuery]
+        Target { address, tls, path: format!("/{path}") }
     }
 
     /// Resolves the location of a redirect as in RFC 3986. `localhost` stands for the current server; other names are
     /// not looked up, see [`super::port`].
     fn follow(&self, location: &str) -> Option<Target> {
-        let url = self.url.join(&utf8_percent_encode(location, ESCAPED).to_string()).ok()?;
+        let scheme = if self.tls { "https" } else { "http" };
+        let base = Url::parse(&format!("{scheme}://localhost:{}{}", self.address.port(), self.path)).ok()?;
+        let url = base.join(&utf8_percent_encode(location, ESCAPED).to_string()).ok()?;
         let mut address = self.address;
         address.set_port(url.port_or_known_default()?);
         match url.host()? {
@@ -135,7 +139,8 @@ impl Target {
             Host::Domain("localhost") => {}
             Host::Domain(_) => return None,
         }
-        matches!(url.scheme(), "http" | "https").then_some(Target { address, url })
+        let path = &url[Position::BeforePath..Position::AfterQuery];
+        matches!(url.scheme(), "http" | "https").then(|| Target::new(address, url.scheme() == "https", path))
     }
 }
 
@@ -145,6 +150,19 @@ mod tests {
     use std::thread;
 
     use super::*;
+
+    #[test]
+    fn a_configured_path_is_only_percent_encoded() {
+        for (path, sent) in [
+            ("", "/"),
+            ("health", "/health"),
+            ("//a", "//a"),
+            ("/a/../b/./%2e?c='d'#e", "/a/../b/./%2e?c='d'"),
+            ("/é <\"x\">\r\n", "/%C3%A9%20%3C%22x%22%3E%0D%0A"),
+        ] {
+            assert_eq!(Target::new(([127, 0, 0, 1], 80).into(), false, path).path, sent);
+        }
+    }
 
     #[test]
     fn redirects_lead_to_the_same_host_or_nowhere() {
@@ -168,7 +186,7 @@ mod tests {
         ] {
             let followed = from
                 .follow(location)
-                .map(|to| format!("{}{} {}", to.address, if to.is_tls() { " tls" } else { "" }, to.path()));
+                .map(|to| format!("{}{} {}", to.address, if to.tls { " tls" } else { "" }, to.path));
             assert_eq!(followed.as_deref(), target, "{location}");
         }
     }

@@ -83,7 +83,7 @@ impl Api {
         if caller.principal.is_some() {
             let unknown =
                 |why: UnknownGrants| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.to_string());
-            let policy = self.grants.policy().await.map_err(unknown)?;
+            let policy = self.grants.access_policy().await.map_err(unknown)?;
             policy.require(&caller.subject(), Action::ViewServers, &Object::cluster())?;
         }
         let permit = self.lists.permit().await;

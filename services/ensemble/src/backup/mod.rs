@@ -14,10 +14,10 @@ use std::time::{Duration, SystemTime};
 use atomic_file::AtomicFile;
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use model::flags::FlagValues;
 use model::time::Timestamp;
 use serde::Serialize;
 
+use crate::BackupFlags;
 use crate::service::data_dir::DATA;
 use log_file::Records;
 
@@ -58,10 +58,9 @@ pub enum BackupError {
     Write { file: PathBuf, source: io::Error },
 }
 
-/// Writes a backup of the server on this host into a file. Reads [`BACKUP_FLAGS`](crate::BACKUP_FLAGS).
-pub async fn backup(values: &FlagValues, file: &Path) -> Result<BackupSummary, BackupError> {
-    let data_dir = values.path("data_dir").unwrap_or_default();
-    save(&data_dir, file).await
+/// Writes a backup of the server on this host into a file.
+pub async fn backup(flags: &BackupFlags, file: &Path) -> Result<BackupSummary, BackupError> {
+    save(Path::new(flags.data_dir.text()), file).await
 }
 
 async fn save(data_dir: &Path, file: &Path) -> Result<BackupSummary, BackupError> {

@@ -6,9 +6,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use flate2::read::GzDecoder;
-use model::flags::{BadFlag, FlagValues};
+use model::flags::BadFlag;
 
 use super::{BackupSummary, log_file, numbered, zxid_of};
+use crate::RestoreFlags;
 use crate::service::EnsembleError;
 use crate::service::data_dir::{DATA, DataDir, has_data};
 
@@ -38,10 +39,10 @@ pub enum RestoreError {
     Write { directory: PathBuf, source: io::Error },
 }
 
-/// Restores a backup into the data directory of the server on this host. Reads [`RESTORE_FLAGS`](crate::RESTORE_FLAGS). All
-/// servers of the ensemble need the same backup before the first one starts.
-pub async fn restore(values: &FlagValues, file: &Path) -> Result<BackupSummary, RestoreError> {
-    let (data_dir, force) = (values.path("data_dir").unwrap_or_default(), values.bool("force")?);
+/// Restores a backup into the data directory of the server on this host. All servers of the ensemble need the same
+/// backup before the first one starts.
+pub async fn restore(flags: &RestoreFlags, file: &Path) -> Result<BackupSummary, RestoreError> {
+    let (data_dir, force) = (flags.data_dir.get()?, flags.force.get()?);
     let file = file.to_owned();
     let work = move || restore_into(&data_dir, &file, force);
     tokio::task::spawn_blocking(work).await.unwrap_or(Err(RestoreError::Directory(EnsembleError::Ended)))

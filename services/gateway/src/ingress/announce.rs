@@ -41,7 +41,7 @@ impl Listeners {
         mut leader: watch::Receiver<Option<Leader>>,
         grants: GrantsCopy,
     ) {
-        let mut known = grants.changed_from(None).await;
+        let mut known = grants.record_changed_from(None).await;
         // While ZooKeeper can't be reached, the last known leader goes on.
         let mut master = None;
         loop {
@@ -77,7 +77,7 @@ impl Listeners {
                 () = request => {}
                 Ok(()) = leader.changed() => {}
                 Ok(()) = self.of_apps.changed() => {}
-                changed = grants.changed_from(Some(&current)) => known = changed,
+                changed = grants.record_changed_from(Some(&current)) => known = changed,
             }
         }
     }

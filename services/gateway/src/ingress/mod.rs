@@ -55,7 +55,7 @@ use tcp::TcpPorts;
 
 pub(crate) use acme::ChallengeRelay;
 pub(crate) use announce::Listeners;
-pub(crate) use flags::FLAGS;
+pub use flags::IngressFlags;
 pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
 pub use settings::IngressSettings;

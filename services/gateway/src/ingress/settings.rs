@@ -4,10 +4,10 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use model::flags::{BadFlag, FlagValues, invalid_flag};
+use model::flags::BadFlag;
 use model::resources::Ranges;
-use serving::address::ip_flag;
 
+use super::IngressFlags;
 use super::acme::{AcmeSettings, ExternalAccount};
 
 /// Ingress ports, and their certificates.
@@ -32,31 +32,31 @@ pub struct IngressSettings {
 }
 
 impl IngressSettings {
-    /// Reads [`FLAGS`](super::FLAGS); none if there is no ingress port.
-    pub fn from_flags(values: &FlagValues) -> Result<Option<IngressSettings>, BadFlag> {
-        let path = |name: &str| values.non_empty(name).map(PathBuf::from);
+    /// Reads the flags; none if there is no ingress port.
+    pub fn from_flags(
+        flags: &IngressFlags,
+        has_trusted_proxies: bool,
+    ) -> Result<Option<IngressSettings>, BadFlag> {
         let settings = IngressSettings {
-            ip: ip_flag(values, "ingress_address")?,
+            ip: flags.ingress_address.get()?,
             second_ip: None,
-            http_port: values.number("ingress_http_port")?,
-            https_port: values.number("ingress_https_port")?,
-            tcp_ports: tcp_ports(values)?,
-            has_proxy_protocol: values.bool("ingress_proxy_protocol")?,
-            drain_timeout: values.duration_or("ingress_drain_timeout", 30)?,
-            group: values.non_empty("ingress_group").unwrap_or("external").trim().to_owned(),
-            certificates: path("certificates"),
-            acme: acme(values)?,
+            http_port: flags.ingress_http_port.get()?,
+            https_port: flags.ingress_https_port.get()?,
+            tcp_ports: tcp_ports(flags)?,
+            has_proxy_protocol: flags.ingress_proxy_protocol.get()?,
+            drain_timeout: flags.ingress_drain_timeout.get()?,
+            group: flags.ingress_group.non_empty().trim().to_owned(),
+            certificates: flags.certificates.path(),
+            acme: acme(flags)?,
         };
-        if settings.has_proxy_protocol && values.non_empty("trusted_proxies").is_none() {
+        if settings.has_proxy_protocol && !has_trusted_proxies {
             let why = "needs --trusted_proxies, the networks of the load balancers";
-            return Err(invalid_flag("ingress_proxy_protocol", "true", why));
+            return Err(flags.ingress_proxy_protocol.invalid_value("true", why));
         }
         if settings.https_port.is_none() {
-            for name in ["certificates", "acme_directory"] {
-                if let Some(value) = values.non_empty(name) {
-                    return Err(invalid_flag(name, value, "certificates need --ingress_https_port, too"));
-                }
-            }
+            let why = "certificates need --ingress_https_port, too";
+            flags.certificates.refuse(why)?;
+            flags.acme_directory.refuse(why)?;
         }
         let has_ports =
             settings.http_port.is_some() || settings.https_port.is_some() || !settings.tcp_ports.is_empty();
@@ -64,8 +64,8 @@ impl IngressSettings {
     }
 }
 
-fn tcp_ports(values: &FlagValues) -> Result<Ranges, BadFlag> {
-    let text = values.text("ingress_tcp_ports").unwrap_or_default();
+fn tcp_ports(flags: &IngressFlags) -> Result<Ranges, BadFlag> {
+    let text = flags.ingress_tcp_ports.text().unwrap_or_default();
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -74,46 +74,45 @@ fn tcp_ports(values: &FlagValues) -> Result<Ranges, BadFlag> {
     };
     let ranges: Option<Vec<(u64, u64)>> = parts.map(range).collect();
     let why = "expected ports and ranges such as 6379,10000-10100";
-    ranges.map(Ranges::from_pairs).ok_or_else(|| invalid_flag("ingress_tcp_ports", text, why))
+    ranges.map(Ranges::from_pairs).ok_or_else(|| flags.ingress_tcp_ports.invalid(why))
 }
 
-fn acme(values: &FlagValues) -> Result<Option<AcmeSettings>, BadFlag> {
-    let Some(directory) = values.non_empty("acme_directory") else {
-        for name in ["acme_email", "acme_ca_file", "acme_eab_key_id", "acme_eab_key_file"] {
-            if let Some(value) = values.non_empty(name) {
-                return Err(invalid_flag(name, value, "needs --acme_directory, too"));
-            }
-        }
+fn acme(flags: &IngressFlags) -> Result<Option<AcmeSettings>, BadFlag> {
+    let Some(directory) = flags.acme_directory.non_empty() else {
+        let why = "needs --acme_directory, too";
+        flags.acme_email.refuse(why)?;
+        flags.acme_ca_file.refuse(why)?;
+        flags.acme_eab_key_id.refuse(why)?;
+        flags.acme_eab_key_file.refuse(why)?;
         return Ok(None);
     };
     if !directory.starts_with("https://") || directory.parse::<http::Uri>().is_err() {
         let why = "expected the URL of a directory, such as https://acme-v02.api.letsencrypt.org/directory";
-        return Err(invalid_flag("acme_directory", directory, why));
+        return Err(flags.acme_directory.invalid(why));
     }
-    let email = values.non_empty("acme_email");
-    if let Some(email) = email.filter(|email| !email.contains('@') || email.contains(char::is_whitespace)) {
-        return Err(invalid_flag("acme_email", email, "expected a mail address such as ops@shop.example"));
+    let email = flags.acme_email.non_empty();
+    if email.is_some_and(|email| !email.contains('@') || email.contains(char::is_whitespace)) {
+        return Err(flags.acme_email.invalid("expected a mail address such as ops@shop.example"));
     }
-    let path = |name: &str| values.non_empty(name).map(PathBuf::from);
     Ok(Some(AcmeSettings {
         directory: directory.to_owned(),
         email: email.map(str::to_owned),
-        dir: path("acme_dir").unwrap_or_else(|| PathBuf::from("/var/lib/tepui/acme")),
-        ca_file: path("acme_ca_file"),
-        external_account: external_account(values)?,
+        dir: flags.acme_dir.non_empty().into(),
+        ca_file: flags.acme_ca_file.path(),
+        external_account: external_account(flags)?,
     }))
 }
 
-fn external_account(values: &FlagValues) -> Result<Option<ExternalAccount>, BadFlag> {
-    match (values.non_empty("acme_eab_key_id"), values.non_empty("acme_eab_key_file")) {
+fn external_account(flags: &IngressFlags) -> Result<Option<ExternalAccount>, BadFlag> {
+    match (flags.acme_eab_key_id.non_empty(), flags.acme_eab_key_file.non_empty()) {
         (None, None) => Ok(None),
-        (Some(id), None) => Err(invalid_flag("acme_eab_key_id", id, "needs --acme_eab_key_file, too")),
-        (None, Some(file)) => Err(invalid_flag("acme_eab_key_file", file, "needs --acme_eab_key_id, too")),
+        (Some(id), None) => Err(flags.acme_eab_key_id.invalid_value(id, "needs --acme_eab_key_file, too")),
+        (None, Some(file)) => {
+            Err(flags.acme_eab_key_file.invalid_value(file, "needs --acme_eab_key_id, too"))
+        }
         (Some(id), Some(file)) => {
             let account = ExternalAccount { key_id: id.trim().to_owned(), key_file: file.into() };
-            account
-                .read_key()
-                .map_err(|error| invalid_flag("acme_eab_key_file", file, &error.to_string()))?;
+            account.read_key().map_err(|error| flags.acme_eab_key_file.invalid_value(file, error))?;
             Ok(Some(account))
         }
     }
@@ -121,12 +120,14 @@ fn external_account(values: &FlagValues) -> Result<Option<ExternalAccount>, BadF
 
 #[cfg(test)]
 mod tests {
+    use model::flags::FlagValues;
+
     use super::*;
 
     fn with(pairs: &[(&str, &str)]) -> Result<Option<IngressSettings>, BadFlag> {
-        let mut values = FlagValues::defaults(super::super::FLAGS);
+        let mut values = FlagValues::default();
         pairs.iter().for_each(|(name, value)| values.set(name, *value));
-        IngressSettings::from_flags(&values)
+        IngressSettings::from_flags(&IngressFlags::from(&values), false)
     }
 
     #[test]

@@ -193,8 +193,8 @@ impl Operators {
         let user = match check {
             Check::Open => User::default(),
             _ => {
-                let is_unrestricted =
-                    self.logins.has_file() && self.grants.policy().await.is_ok_and(|policy| policy.is_open());
+                let is_unrestricted = self.logins.has_file()
+                    && self.grants.access_policy().await.is_ok_and(|policy| policy.is_open());
                 let user = self.logins.identify(request.headers(), client, is_unrestricted);
                 // Masters and schedulers check the credentials that are passed on to them.
                 if let Some(user) = user
@@ -214,7 +214,7 @@ impl Operators {
         };
         let mut exchange = Exchange { uri: &uri, user, request, connection, client, is_browser, ticket };
         if !check.before_handler().is_empty() {
-            let policy = self.grants.policy().await;
+            let policy = self.grants.access_policy().await;
             self.admit(policy, check, &exchange)?;
         }
         let revocation = self.revocation(route, &exchange);
@@ -398,7 +398,7 @@ impl Operators {
     async fn is_unprotected(&self) -> bool {
         let has_no_teams = self
             .grants
-            .current()
+            .current_access_policy()
             .is_ok_and(|policy| policy.is_open() && policy.grants.team_paths().is_empty());
         has_no_teams
             && !self.logins.is_required

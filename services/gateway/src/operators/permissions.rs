@@ -3,7 +3,7 @@
 use http::{Method, StatusCode};
 use sdk::grants::UnknownGrants;
 use security::access::Action::{ManageServers, UseService, ViewServers};
-use security::access::{Check, Denied, Object, Policy};
+use security::access::{AccessPolicy, Check, Denied, Object};
 use serving::ErrorResponse;
 
 use super::routes::{Route, ServerName};
@@ -39,7 +39,7 @@ impl Operators {
     /// Checks what a route requires before its handler runs.
     pub(super) fn admit(
         &self,
-        policy: Result<Policy, UnknownGrants>,
+        policy: Result<AccessPolicy, UnknownGrants>,
         check: Check,
         exchange: &Exchange<'_>,
     ) -> Result<(), ErrorResponse> {
@@ -53,16 +53,16 @@ impl Operators {
 
     /// Checks the permission for each app behind a service.
     pub(super) fn admit_to(&self, service: &Service, exchange: &Exchange<'_>) -> Result<(), ErrorResponse> {
-        let (policy, subject) = (self.or_open(self.grants.current())?, &exchange.user.subject);
+        let (policy, subject) = (self.or_open(self.grants.current_access_policy())?, &exchange.user.subject);
         let mut paths = service.paths.iter().cloned();
         let allowed = paths.try_for_each(|path| policy.require(subject, UseService, &Object::at(path)));
         allowed.map_err(|denied| refusal(denied, exchange))
     }
 
     /// A gateway that requires no login works before it has reached a master for the first time.
-    fn or_open(&self, policy: Result<Policy, UnknownGrants>) -> Result<Policy, ErrorResponse> {
+    fn or_open(&self, policy: Result<AccessPolicy, UnknownGrants>) -> Result<AccessPolicy, ErrorResponse> {
         match policy {
-            Err(UnknownGrants::NoAnswer(_)) if !self.logins.is_required => Ok(Policy::default()),
+            Err(UnknownGrants::NoAnswer(_)) if !self.logins.is_required => Ok(AccessPolicy::default()),
             other => {
                 other.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()))
             }

@@ -100,7 +100,7 @@ impl Operators {
             let is_same =
                 logins.identify(&headers, client, false).is_some_and(|now| now.subject == user.subject);
             // While the grants are unknown nothing has changed.
-            let has_rights = grants.current().ok().is_none_or(|policy| {
+            let has_rights = grants.current_access_policy().ok().is_none_or(|policy| {
                 let is_as_gateway = logins.has_file() && !user.has_own_login;
                 (policy.is_open() || !is_as_gateway)
                     && policy.admit(&user.subject, check, None).is_ok()

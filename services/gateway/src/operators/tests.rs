@@ -77,10 +77,10 @@ fn directory(leader: SocketAddr, app: SocketAddr) -> Directory {
 
 /// Starts the port for operators of a gateway before this master, with these flags.
 async fn start(master: SocketAddr, flags: &[(&str, &str)]) -> SocketAddr {
-    let mut values = FlagValues::defaults(crate::FLAGS);
+    let mut values = FlagValues::default();
     values.set("master", master.to_string());
     flags.iter().for_each(|(name, value)| values.set(name, *value));
-    let config = Config::from_flags(&values, HttpClient::new()).unwrap();
+    let config = Config::from_flags(&crate::Flags::from(&values), HttpClient::new()).unwrap();
     let watch = DirectoryWatch::start(
         Masters::detected(&config.master),
         HttpClient::new(),
@@ -289,13 +289,14 @@ async fn the_console_has_the_users_of_the_gateway() {
     let login = |headers: http::HeaderMap| async move {
         headers.get(AUTHORIZATION).map_or("nobody".to_owned(), |login| login.to_str().unwrap().to_owned())
     };
-    let mut values = FlagValues::defaults(crate::FLAGS);
+    let mut values = FlagValues::default();
     let master = start_master(None).to_string();
     for (name, value) in [("master", master.as_str()), ("http_port", "0"), ("hostname", "gw.test")] {
         values.set(name, value);
     }
     let console = Pages::new().route("/ui/{*page}", axum::routing::get(login));
-    let config = Config::from_flags(&values, HttpClient::new()).unwrap().with_console(console);
+    let config =
+        Config::from_flags(&crate::Flags::from(&values), HttpClient::new()).unwrap().with_console(console);
     let gateway = crate::Gateway::start(config).unwrap();
     assert!(gateway.address().ip().is_loopback() && gateway.ingress_addresses() == [None, None]);
     let response = send(gateway.address(), &["GET / HTTP/1.1"], "").await;

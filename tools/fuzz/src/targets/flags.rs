@@ -1,6 +1,6 @@
 //! Values that operators type: resources, attributes, and flags with JSON.
 
-use model::flags::{Flag, FlagValues};
+use model::flags::{Flag, FlagGroup as _, FlagValue as _, FlagValues};
 use model::{Milli, Resources, Role, attributes as model_attributes, resources as model_resources};
 use wire::{json, v1};
 
@@ -63,8 +63,8 @@ fn values(table: &[Flag], data: &[u8]) -> FlagValues {
         // Unknown flags are refused before this point.
         let Some(flag) = table.iter().find(|flag| flag.name == name) else { continue };
         values.set(flag.name, value);
-        let _ = (values.bool(flag.name), values.number::<f64>(flag.name), values.path(flag.name));
-        if let Ok(Some(time)) = values.duration(flag.name) {
+        let _ = (bool::parse(value), f64::parse(value));
+        if let Ok(time) = model::time::parse_duration(value) {
             let written = model::time::format_duration(time);
             let again = model::time::parse_duration(&written).expect("a written duration is read");
             // The value passes through a double, which has fewer digits than a week in nanoseconds.
@@ -78,14 +78,14 @@ fn values(table: &[Flag], data: &[u8]) -> FlagValues {
 }
 
 pub(crate) fn agent(data: &[u8]) {
-    let values = values(agent::FLAGS, data);
+    let values = values(agent::Flags::table(), data);
     if let Err(error) = agent::Config::from_flags(&values) {
         assert!(values.text(&error.flag).is_none_or(|_| !error.why.is_empty()));
     }
 }
 
 pub(crate) fn master(data: &[u8]) {
-    let values = values(master::FLAGS, data);
+    let values = values(master::Flags::table(), data);
     if let Err(error) = master::Config::from_flags(&values) {
         assert!(!error.why.is_empty());
     }

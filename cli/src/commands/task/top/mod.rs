@@ -9,7 +9,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
-use model::flags::{Flag, FlagType};
 use serde_json::Value;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -25,14 +24,17 @@ use crate::signals::Signals;
 use screen::Screen;
 use usage::Snapshot;
 
-pub(super) const FLAGS: FlagSet = FlagSet {
-    flags: &[
-        api::MASTER,
-        api::JSON,
-        Flag::new("interval", FlagType::Duration, Some("2secs"), "Time between two looks."),
-    ],
-    ..api::CONNECTED
-};
+model::flags! {
+    pub struct TopFlags {
+        master: api::MasterFlag,
+        json: api::JsonFlag,
+        /// Time between two looks.
+        interval: Duration = "2secs",
+        connection: api::ConnectionFlags,
+    }
+}
+
+pub(super) const FLAGS: FlagSet = FlagSet::of::<TopFlags>();
 
 /// Limit of concurrent requests to agents.
 const MAX_REQUESTS: usize = 64;
@@ -51,8 +53,9 @@ pub(super) fn describe(command: Command) -> Command {
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
-    let interval = flags.values.duration("interval")?.unwrap_or_default().max(MIN_INTERVAL);
-    let as_json = flags.values.bool("json")?;
+    let own: TopFlags = flags.typed();
+    let interval = own.interval.get()?.max(MIN_INTERVAL);
+    let as_json = flags.json()?;
     let is_watched = !as_json && stdin().is_terminal() && stdout().is_terminal();
     let code = with_cluster(flags, async |cluster| {
         if is_watched {

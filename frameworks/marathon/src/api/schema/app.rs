@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use model::Milli;
-use security::access::{Grants, Path, WorkloadPolicy};
+use security::access::{AccessRecord, Path, WorkloadPolicy};
 use serde_json::Value;
 
 use super::fields::{Field, Problems, shortened};
@@ -30,7 +30,7 @@ pub struct Cluster {
     /// Whether agents offer GPUs.
     pub gpus: bool,
     /// The grants, for their workload policies.
-    pub grants: Arc<Grants>,
+    pub grants: Arc<AccessRecord>,
 }
 
 impl Cluster {

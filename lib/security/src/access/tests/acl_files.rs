@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::access::{Acls, Action, Object, Path, Policy, Subject};
+use crate::access::{AccessPolicy, Acls, Action, Object, Path, Subject};
 
 /// Errors, or remarks in parentheses.
 fn messages(text: &str) -> String {
@@ -11,7 +11,7 @@ fn messages(text: &str) -> String {
 }
 
 /// The decision for a list of the recording and its objects, which are separated by commas.
-fn decide(policy: &Policy, list: &str, principal: Option<&str>, names: &str) -> bool {
+fn decide(policy: &AccessPolicy, list: &str, principal: Option<&str>, names: &str) -> bool {
     let subject = principal.map(Subject::named).unwrap_or_default();
     let rights = policy.rights(subject.clone());
     let names: Vec<_> = names.split(',').map(|name| (name != "all").then(|| name.to_owned())).collect();
@@ -34,7 +34,7 @@ fn decisions_are_those_of_mesos() {
     for line in include_str!("mesos_decisions.jsonl").lines() {
         let row: Value = serde_json::from_str(line).unwrap();
         let (acls, _) = Acls::parse(&row["acls"].to_string()).unwrap();
-        let policy = Policy { acls: Some(acls.into()), ..Policy::default() };
+        let policy = AccessPolicy { acls: Some(acls.into()), ..AccessPolicy::default() };
         for (key, answers) in row["asked"].as_object().unwrap() {
             let (list, principal) = key.split_once(' ').unwrap();
             let principal = Some(principal).filter(|principal| *principal != "-");

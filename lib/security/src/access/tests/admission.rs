@@ -6,7 +6,7 @@ use wire::v1;
 use crate::access::Rule::{
     AgentLoopback, Capabilities, HostNetwork, HostPaths, HostUsers, NoImage, OtherNetworks, Privileged,
 };
-use crate::access::{Change, Grants, Path, PathPolicy, Rule, Subject, WorkloadPolicy};
+use crate::access::{AccessChange, AccessRecord, Path, PathPolicy, Rule, Subject, WorkloadPolicy};
 
 fn merged(mut base: Value, more: &Value) -> Value {
     base.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
@@ -167,8 +167,8 @@ fn executors_are_checked_with_their_tasks() {
     }
 }
 
-fn set(grants: &Grants, change: &Value) -> Result<Grants, String> {
-    let change: Change =
+fn set(grants: &AccessRecord, change: &Value) -> Result<AccessRecord, String> {
+    let change: AccessChange =
         serde_json::from_value(json!({"policy": change})).map_err(|error| error.to_string())?;
     assert!(change.path().is_root());
     grants.change(&change, &Subject::default(), &[])
@@ -187,7 +187,7 @@ fn invalid_policies_are_refused() {
         (json!({"path": "/shop", "policy": {"role": "*"}}), "quota"),
         (json!({"path": "/shop", "policy": {"role": "a b"}}), "whitespace"),
     ] {
-        let error = set(&Grants::default(), &change).unwrap_err();
+        let error = set(&AccessRecord::default(), &change).unwrap_err();
         assert!(error.contains(why), "{change}: {error}");
     }
 }
@@ -195,7 +195,7 @@ fn invalid_policies_are_refused() {
 #[test]
 fn networks_and_roles_belong_to_their_paths() {
     let policy = json!({"networks": ["shop"], "role": "shop"});
-    let grants = set(&Grants::default(), &json!({"path": "/shop/web", "policy": policy})).unwrap();
+    let grants = set(&AccessRecord::default(), &json!({"path": "/shop/web", "policy": policy})).unwrap();
     let may_join = |path, network| grants.check_network(&Path::of(path), network).is_ok();
     assert!(may_join("/shop/db", "shop") && may_join("/bank", "other"));
     assert!(!may_join("/shopping", "shop") && !may_join("/", "shop"));

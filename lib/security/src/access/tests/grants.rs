@@ -4,11 +4,12 @@ use serde_json::{Value, json};
 use wire::v1;
 
 use crate::access::{
-    Acls, Action, Change, Grants, Object, PATH_LABEL, Path, Policy, Role, Subject, TokenScope,
+    AccessChange, AccessPolicy, AccessRecord, Acls, Action, Object, PATH_LABEL, Path, Role, Subject,
+    TokenScope,
 };
 
-fn change(grants: &Grants, change: Value) -> Result<Grants, String> {
-    let change: Change = serde_json::from_value(change).map_err(|error| error.to_string())?;
+fn change(grants: &AccessRecord, change: Value) -> Result<AccessRecord, String> {
+    let change: AccessChange = serde_json::from_value(change).map_err(|error| error.to_string())?;
     grants.change(&change, &Subject::default(), &["ops", "anna"].map(str::to_owned))
 }
 
@@ -20,7 +21,7 @@ fn revoke(who: &str, path: &str) -> Value {
     json!({"revoke": {"who": who, "path": path}})
 }
 
-fn shop() -> Policy {
+fn shop() -> AccessPolicy {
     let changes = [
         grant("ops", "admin", "/"),
         grant("marathon", "edit", "/"),
@@ -29,8 +30,9 @@ fn shop() -> Policy {
         json!({"team": {"name": "web", "add": ["ben"]}}),
         revoke("everyone", "/"),
     ];
-    let grants = changes.into_iter().fold(Grants::default(), |grants, next| change(&grants, next).unwrap());
-    Policy { acls: None, grants: grants.into() }
+    let grants =
+        changes.into_iter().fold(AccessRecord::default(), |grants, next| change(&grants, next).unwrap());
+    AccessPolicy { acls: None, grants: grants.into() }
 }
 
 fn may(subject: &Subject, action: Action, path: &str) -> bool {
@@ -86,13 +88,13 @@ fn a_task_belongs_to_its_label_its_role_or_its_principal() {
 
 #[test]
 fn at_first_everything_is_allowed() {
-    assert!(Policy::default().rights(Subject::default()).may_all(Action::ALL));
-    assert!(Policy::default().is_open() && !shop().is_open());
+    assert!(AccessPolicy::default().rights(Subject::default()).may_all(Action::ALL));
+    assert!(AccessPolicy::default().is_open() && !shop().is_open());
 }
 
 #[test]
 fn the_last_admin_stays() {
-    let first = Grants::default();
+    let first = AccessRecord::default();
     assert!(change(&first, revoke("everyone", "/")).unwrap_err().contains("tepui access grant NAME admin"));
     let misspelled = change(&first, grant("opps", "admin", "/")).unwrap();
     assert!(change(&misspelled, revoke("everyone", "/")).is_err());
@@ -116,8 +118,12 @@ fn invalid_changes_are_refused() {
 #[test]
 fn the_record_has_a_stable_json_form() {
     let json = r#"{"version":0,"grants":[{"who":"everyone","role":"admin","path":"/"}],"teams":{}}"#;
-    assert_eq!(Grants::default().to_json(), json.as_bytes());
-    assert_eq!(Grants::from_json(&shop().grants.to_json()).unwrap(), *shop().grants);
+    assert_eq!(AccessRecord::default().to_json(), json.as_bytes());
+    assert_eq!(AccessRecord::from_json(&shop().grants.to_json()).unwrap(), *shop().grants);
+    let json = json.replace("{}", r#"{},"policies":{"/shop":{"allow":[],"networks":[],"role":null}}"#);
+    let record = AccessRecord::from_json(json.as_bytes()).unwrap();
+    assert_eq!(record.to_json(), json.as_bytes());
+    assert_eq!(record.reopened().policies, record.policies);
 }
 
 #[test]
@@ -137,7 +143,7 @@ fn limits_of_a_token_only_narrow_and_its_groups_are_teams() {
 fn both_the_acl_file_and_the_grants_must_allow() {
     let file = r#"{"run_tasks": [{"principals": {"values": ["marathon", "anna"]}, "users": {"values": ["nobody"]}},
                                  {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}]}"#;
-    let policy = Policy { acls: Some(Acls::parse(file).unwrap().0.into()), ..shop() };
+    let policy = AccessPolicy { acls: Some(Acls::parse(file).unwrap().0.into()), ..shop() };
     let run = |subject: &Subject, user| {
         policy.require(subject, Action::RunTask, &Object::user(user, Path::of("/bank")))
     };

@@ -95,14 +95,14 @@ impl Isolation {
 /// Handles the service's report of masters, ZooKeeper servers and gateways.
 pub(in crate::logic) fn on_servers(state: &mut State, mut servers: ClusterServers) {
     // A master that is down for a moment still has its host.
-    servers.hosts.extend(state.isolation.servers.take().into_iter().flat_map(|before| before.hosts));
-    state.isolation.servers = Some(servers);
-    state.isolation.touch(|| Source::Servers);
+    servers.hosts.extend(state.networks.isolation.servers.take().into_iter().flat_map(|before| before.hosts));
+    state.networks.isolation.servers = Some(servers);
+    state.networks.isolation.touch(|| Source::Servers);
 }
 
 /// Handles an agent that has registered or was removed. What it has asked for on an earlier link is void.
 pub(in crate::logic) fn on_agent_changed(state: &mut State, agent: &AgentId) {
-    if let Some(active) = &mut state.isolation.active {
+    if let Some(active) = &mut state.networks.isolation.active {
         active.subscribers.remove(agent);
         active.touched.insert(Source::Agent(agent.clone()));
     }
@@ -110,13 +110,13 @@ pub(in crate::logic) fn on_agent_changed(state: &mut State, agent: &AgentId) {
 
 /// Handles the latest needs of an agent.
 pub(super) fn on_needs(state: &mut State, agent: &AgentId) {
-    if state.isolation.active.is_none() {
+    if state.networks.isolation.active.is_none() {
         return;
     }
     let wanted = sources::stated_needs(state, agent).filter(|needs| !needs.teams.is_empty()).map(|needs| {
         Subscription { teams: needs.teams.iter().cloned().collect(), generation: needs.generation }
     });
-    let Some(active) = &mut state.isolation.active else { return };
+    let Some(active) = &mut state.networks.isolation.active else { return };
     active.touched.insert(Source::Agent(agent.clone()));
     let before = active.subscribers.remove(agent);
     if let Some(wanted) = wanted {
@@ -129,7 +129,7 @@ pub(super) fn on_needs(state: &mut State, agent: &AgentId) {
 
 /// Handles the end of a timer. The end of the step does the rest.
 pub(in crate::logic) fn on_timer(state: &mut State) {
-    if let Some(active) = &mut state.isolation.active {
+    if let Some(active) = &mut state.networks.isolation.active {
         active.timer.take_if(|due| *due <= state.now);
     }
 }
@@ -137,27 +137,28 @@ pub(in crate::logic) fn on_timer(state: &mut State) {
 /// Follows the policies, and sends agents what is due.
 pub(in crate::logic) fn finish_step(state: &mut State) {
     let mut policies = state.policy.grants.policies.values();
-    if state.stepped_down || policies.all(|policy| policy.allow.contains(&Rule::ClusterAccess)) {
-        state.isolation.active = None;
+    if state.has_stepped_down() || policies.all(|policy| policy.allow.contains(&Rule::ClusterAccess)) {
+        state.networks.isolation.active = None;
         return;
     }
-    if state.isolation.active.is_none() {
-        state.isolation.active = Some(Box::new(Active { touched: sources::all(state), ..Active::default() }));
-        let agents: Vec<AgentId> = state.network_needs.keys().cloned().collect();
+    if state.networks.isolation.active.is_none() {
+        state.networks.isolation.active =
+            Some(Box::new(Active { touched: sources::all(state), ..Active::default() }));
+        let agents: Vec<AgentId> = state.networks.needs.keys().cloned().collect();
         agents.iter().for_each(|agent| on_needs(state, agent));
     }
-    if state.isolation.servers.is_some()
-        && let Some(mut active) = state.isolation.active.take()
+    if state.networks.isolation.servers.is_some()
+        && let Some(mut active) = state.networks.isolation.active.take()
     {
         active.proceed(state);
-        state.isolation.active = Some(active);
+        state.networks.isolation.active = Some(active);
     }
 }
 
 impl Active {
     fn proceed(&mut self, state: &mut State) {
         let recovery_end =
-            state.elected + if state.recovered.is_empty() { GATEWAY_PAUSE } else { RECOVERY_PAUSE };
+            state.elected + if state.agents.recovered().is_empty() { GATEWAY_PAUSE } else { RECOVERY_PAUSE };
         if !self.is_recovered && recovery_end <= state.now {
             self.is_recovered = true;
             self.replaces_ports = true;

@@ -10,7 +10,8 @@ use model::virtual_addresses::VirtualPort;
 use wire::link;
 
 use super::table::{ALL_TEAMS, Entry, OpenPort};
-use crate::logic::state::{State, TaskKey};
+use crate::logic::state::State;
+use crate::logic::tables::TaskKey;
 use crate::logic::virtual_addresses::{address_in, mappings_of};
 
 /// The cluster's servers other than agents.
@@ -41,17 +42,20 @@ pub(in crate::logic) enum Source {
 }
 
 pub(super) fn all(state: &State) -> BTreeSet<Source> {
-    let agents = state.agents.keys().chain(state.recovered.keys()).chain(state.unreachable.keys());
+    let agents =
+        state.agents.keys().chain(state.agents.recovered().keys()).chain(state.agents.unreachable().keys());
     let agents = agents.cloned().map(Source::Agent);
     let tasks = state.tasks.keys().cloned().map(Source::Task);
-    let vips = state.virtual_ports.keys().cloned().map(Source::Vip);
+    let vips = state.vips.ports.keys().cloned().map(Source::Vip);
     [Source::Servers].into_iter().chain(agents).chain(tasks).chain(vips).collect()
 }
 
 /// The present entries of a source, which had those `before`.
 pub(super) fn entries(state: &State, source: &Source, before: Option<&BTreeSet<Entry>>) -> BTreeSet<Entry> {
     let found = match source {
-        Source::Servers => state.isolation.servers.as_ref().map(|servers| of_servers(state, servers)),
+        Source::Servers => {
+            state.networks.isolation.servers.as_ref().map(|servers| of_servers(state, servers))
+        }
         Source::Agent(agent) => of_agent(state, agent, before),
         Source::Task(key) => of_task(state, key),
         Source::Vip(port) => of_vip(state, port),
@@ -62,7 +66,7 @@ pub(super) fn entries(state: &State, source: &Source, before: Option<&BTreeSet<E
 /// What an agent has stated on its present link.
 pub(super) fn stated_needs<'a>(state: &'a State, agent: &AgentId) -> Option<&'a link::IsolationNeeds> {
     let link = state.agents.get(agent)?.link?;
-    state.network_needs.get(agent).filter(|needs| needs.link == link)?.message.isolation.as_deref()
+    state.networks.needs.get(agent).filter(|needs| needs.link == link)?.message.isolation.as_deref()
 }
 
 fn of_servers(state: &State, servers: &ClusterServers) -> BTreeSet<Entry> {
@@ -84,7 +88,7 @@ fn addresses_of_host(state: &State, servers: &ClusterServers, address: IpAddr) -
         return servers.own.clone();
     }
     let Some(address) = ipv4(address) else { return BTreeSet::new() };
-    let stated = state.network_needs.values().filter_map(|needs| needs.message.isolation.as_ref());
+    let stated = state.networks.needs.values().filter_map(|needs| needs.message.isolation.as_ref());
     let same_host = stated.filter(|needs| needs.addresses.contains(&address.to_bits()));
     same_host
         .flat_map(|needs| &needs.addresses)
@@ -95,15 +99,15 @@ fn addresses_of_host(state: &State, servers: &ClusterServers, address: IpAddr) -
 
 fn of_agent(state: &State, agent: &AgentId, before: Option<&BTreeSet<Entry>>) -> Option<BTreeSet<Entry>> {
     let registered = state.agents.get(agent).map(|row| vec![&row.facts.address, &row.facts.info.hostname]);
-    let lost = || state.unreachable.get(agent).map(|row| vec![&row.address, &row.hostname]);
-    let recovered = || state.recovered.get(agent).map(|info| vec![&info.hostname]);
+    let lost = || state.agents.unreachable().get(agent).map(|row| vec![&row.address, &row.hostname]);
+    let recovered = || state.agents.recovered().get(agent).map(|info| vec![&info.hostname]);
     let mut names = registered.or_else(lost).or_else(recovered)?;
     let stated = stated_needs(state, agent);
     let mut entries = BTreeSet::new();
     if stated.is_none() {
         entries.extend(before.into_iter().flatten().cloned());
         // The registry has no address of an agent, but those of its VXLAN devices.
-        let members = state.networks.values().filter_map(|network| network.agents.get(agent));
+        let members = state.networks.table.values().filter_map(|network| network.agents.get(agent));
         names.extend(members.map(|member| &member.endpoint));
     }
     let named = names.iter().filter_map(|name| name.split(':').next()?.parse::<Ipv4Addr>().ok());
@@ -118,7 +122,7 @@ fn of_task(state: &State, key: &TaskKey) -> Option<BTreeSet<Entry>> {
     let task = state.tasks.get(key)?;
     let mut mappings = mappings_of(state, task).peekable();
     mappings.peek()?;
-    let endpoint = task.endpoint(&state.agents, &state.unreachable);
+    let endpoint = task.endpoint(&state.agents, state.agents.unreachable());
     let address = ipv4(endpoint.host).filter(|_| endpoint.status != EndpointStatus::Down)?.to_bits();
     let team = team_of(state, key)?;
     let entries = mappings.filter_map(|mapping| {
@@ -131,9 +135,9 @@ fn of_task(state: &State, key: &TaskKey) -> Option<BTreeSet<Entry>> {
 /// A VIP is open to the teams of its instances, and to all teams if all of its instances share it.
 fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
     let range = state.settings.virtual_addresses?;
-    let kept = address_in(&state.virtual_addresses, Some(range), &port.name)?;
+    let kept = address_in(&state.vips.addresses, Some(range), &port.name)?;
     let address = ipv4(kept.address)?;
-    let row = state.virtual_ports.get(port)?;
+    let row = state.vips.ports.get(port)?;
     let teams: BTreeSet<String> = match row.is_shared(kept) {
         true => [ALL_TEAMS.to_owned()].into(),
         false => row.admitted(kept).filter_map(|key| team_of(state, key)).collect(),
@@ -152,8 +156,8 @@ fn of_vip(state: &State, port: &VirtualPort) -> Option<BTreeSet<Entry>> {
 }
 
 fn team_of(state: &State, key: &TaskKey) -> Option<String> {
-    let task = state.tasks.get(key).or_else(|| state.unreachable_tasks.get(key))?;
-    Some(task.object(&state.frameworks.get(&key.0)?.info).path.top_level().to_string())
+    let task = state.tasks.find(key)?;
+    Some(task.object(&state.frameworks.get(&key.framework)?.info).path.top_level().to_string())
 }
 
 fn ipv4(address: IpAddr) -> Option<Ipv4Addr> {

@@ -5,7 +5,7 @@ use wire::v1::offer::operation::LaunchGroup;
 use wire::v1::{ContainerInfo, ExecutorInfo, LinuxInfo, container_info};
 
 use super::*;
-use crate::logic::executors::Executor;
+use crate::logic::tables::Executor;
 
 fn executor(kind: Option<Type>, uses: &str) -> ExecutorInfo {
     ExecutorInfo {
@@ -22,7 +22,7 @@ fn executor(kind: Option<Type>, uses: &str) -> ExecutorInfo {
 fn with_executor() -> State {
     let mut state = state();
     let resources = of("cpus:0.1").allocated_to(Some(&Role::star()));
-    let key = (FrameworkId::from("f"), AgentId::from("a"), "x".into());
+    let key = crate::logic::ExecutorKey::new(&"f".into(), &"a".into(), "x");
     state.add_executor(key, Executor::new(executor(None, "cpus:0.1"), resources));
     state
 }

@@ -14,8 +14,8 @@ use crate::logic::{Task, fixture};
 
 fn state() -> State {
     let mut state = State::new(fixture::settings(), 1, Timestamp::ZERO);
-    state.tasks.insert((FrameworkId::from("f"), TaskId::from("used")), row("used"));
-    state.unreachable_tasks.insert((FrameworkId::from("f"), TaskId::from("away")), row("away"));
+    state.add_task(row("used"));
+    state.add_unreachable_task(row("away"));
     state
 }
 

@@ -13,7 +13,7 @@ use super::*;
 use crate::logic::fixture::{self, registration};
 use crate::logic::{
     AgentReport, CallId, Caller, Effect, Event, LinkId, RegistryOperation, RegistryState, ReportedExecutor,
-    ReportedTask, SchedulerAction, Settings, StreamId, WriteId,
+    ReportedTask, SchedulerAction, Settings, StreamId, Subscription, WriteId,
 };
 
 mod endpoints;
@@ -157,7 +157,7 @@ impl Cluster {
             self.registry.apply(&change);
             self.step(Event::Persisted { write_id, done: true });
         }
-        assert_eq!(*self.state.virtual_addresses, self.registry.virtual_addresses);
+        assert_eq!(*self.state.vips.addresses, self.registry.virtual_addresses);
     }
 
     fn pass(&mut self, time: Duration) {
@@ -253,12 +253,10 @@ fn a_task_drains_as_soon_as_its_kill_is_requested() {
     let info = Box::new(framework(&v1::FrameworkId { value: "marathon".to_owned() }));
     let (stream, stream_token, caller) = (StreamId(1), "token".into(), Caller::default());
     cluster.step(Event::Subscribe {
-        constraints: None,
         stream,
         stream_token,
         caller,
-        info,
-        suppressed_roles: Vec::new(),
+        subscription: Subscription { constraints: None, info, suppressed_roles: Vec::new() },
     });
     cluster.step(Event::Scheduler {
         call: CallId(1),

@@ -15,7 +15,7 @@ use model::networks::MAX_HOST_ADDRESSES;
 use model::{ContainerId, error_chain};
 use prost::Message as _;
 use runtime::{IsolationRules, Protocol, VirtualService};
-use security::access::{Grants, Path, Rule};
+use security::access::{AccessRecord, Path, Rule};
 use tokio::sync::watch;
 use wire::link;
 
@@ -59,13 +59,13 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Whether the policy at a path isolates containers.
-fn is_isolated(grants: &Grants, path: &Path) -> bool {
+fn is_isolated(grants: &AccessRecord, path: &Path) -> bool {
     grants.restrictions_at(path).is_some_and(|restrictions| !restrictions.allows(Rule::ClusterAccess))
 }
 
 impl State {
     /// The team of a container, if it is isolated.
-    fn team_of(&self, grants: &Grants, container: &ContainerId) -> Option<String> {
+    fn team_of(&self, grants: &AccessRecord, container: &ContainerId) -> Option<String> {
         let path = self.paths.get(container)?;
         let team = path.top_level().to_string();
         // Grants that can't be read have no rows, and must not lift the isolation.

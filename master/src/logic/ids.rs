@@ -1,20 +1,29 @@
-//! Ids of launches.
-//!
-//! The master chooses an id for each launch, because a task id can be reused while the terminal update of the earlier
-//! task is still in flight. It is also the id of the task's container, if the task has its own.
+//! Ids of links, streams, calls, registry writes and launches.
 
 use std::fmt;
 
 use model::random::{SeededRng, parse_uuid, uuid_text};
 
-use super::state::TaskKey;
+/// One agent link, numbered by the service; a number is never used again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct LinkId(pub u64);
 
-/// Random id of one launch of a task. A task id can be used again after the task's end, a launch id can't.
+/// One subscription of a scheduler or an operator, numbered by the service; a number is never used again.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct StreamId(pub u64);
+
+/// A call that waits for its [`Answer`](super::Effect::Answer).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct CallId(pub u64);
+
+/// Id of a pending registry write; see [`Persist`](super::Effect::Persist).
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
+pub struct WriteId(pub u64);
+
+/// Random id of one launch of a task, and of its container if it has its own. A task id is not enough: it can be reused
+/// while the terminal update of the earlier task is still in flight.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LaunchId([u8; 16]);
-
-/// One launch of a task. The launch id is missing if the agent's version doesn't support it.
-pub(super) type LaunchKey = (TaskKey, Option<LaunchId>);
 
 impl LaunchId {
     /// Creates an id with the generator of the state.

@@ -1,0 +1,17 @@
+//! Flags with which clients connect to the cluster.
+
+use std::path::PathBuf;
+
+use crate::tls::flags::TlsFlags;
+
+model::flags! {
+    /// How a client connects to the cluster. Credentials are read from files, because every user of a host can see a
+    /// process' arguments.
+    pub struct ConnectionFlags {
+        tls: TlsFlags,
+        /// File with your login: {"principal":...,"secret":...} or both words on a line.
+        credential: Option<PathBuf>,
+        /// File with a token, instead of --credential.
+        token_file: Option<PathBuf>,
+    }
+}

@@ -1,0 +1,183 @@
+//! Rows of the agent table.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use model::{AgentId, FrameworkId, OfferId, Resources, Timestamp};
+use wire::v1;
+
+use crate::logic::ids::LinkId;
+
+/// Description of an agent from its registration, as offers and views show it.
+#[derive(Clone, Debug, PartialEq)]
+pub struct AgentFacts {
+    pub id: AgentId,
+    /// The registered info, with `id` set.
+    pub info: v1::AgentInfo,
+    /// `ip:port` of its HTTP API.
+    pub address: String,
+    /// SemVer version of the agent.
+    pub version: String,
+    pub capabilities: Vec<String>,
+    /// Whether the agent's version supports executors of frameworks, and launch ids.
+    pub runs_executors: bool,
+    /// Whether the agent enforces workload policies.
+    pub enforces_policies: bool,
+}
+
+/// A registered agent.
+#[derive(Clone, Debug)]
+pub struct Agent {
+    pub facts: Arc<AgentFacts>,
+    /// Total resources, with dynamic reservations and persistent volumes.
+    pub total: Resources,
+    /// Resources used by tasks and executors, by framework, allocated to their roles.
+    pub used: BTreeMap<FrameworkId, Resources>,
+    /// Offered resources, by offer.
+    pub offers: BTreeMap<OfferId, Resources>,
+    /// Its link while the agent is connected.
+    pub link: Option<LinkId>,
+    /// Set while an operator has deactivated the agent.
+    pub deactivation: Option<Arc<Deactivation>>,
+    /// Time of the first registration with this leader.
+    pub registered: Timestamp,
+    /// Time of the last re-registration.
+    pub reregistered: Option<Timestamp>,
+    /// Time when the link was lost.
+    pub disconnected: Option<Timestamp>,
+    /// Time of the last message while the agent is connected but doesn't respond.
+    pub silent_since: Option<Timestamp>,
+    /// Whether the agent is silent or has been disconnected for some seconds. Its tasks are then only a fallback.
+    pub is_cut_off: bool,
+    /// The reported reason why the agent can't run new tasks, if any.
+    pub reported_problem: Option<AgentProblem>,
+    /// Id of the agent process. It stays the same when the process repeats its registration.
+    pub incarnation: String,
+}
+
+impl Agent {
+    /// Whether the agent's resources may be offered: it is connected and not deactivated.
+    pub fn is_active(&self) -> bool {
+        self.link.is_some() && self.deactivation.is_none()
+    }
+
+    /// The drain of the agent, if an operator has requested one.
+    pub fn drain(&self) -> Option<Drain> {
+        self.deactivation.as_ref()?.drain
+    }
+
+    /// The agent's current problem, if any.
+    pub fn problem(&self) -> Option<AgentProblem> {
+        if self.link.is_none() {
+            return self.disconnected.map(AgentProblem::disconnected);
+        }
+        self.silent_since.map(AgentProblem::silent).or_else(|| self.reported_problem.clone())
+    }
+
+    /// Whether the used and offered resources exceed the total. Only the agent's own report can cause that.
+    pub fn is_overcommitted(&self) -> bool {
+        let mut taken = Resources::none();
+        // A task whose launch was lost may name a shared volume that was never created. It takes nothing.
+        for used in self.used.values() {
+            taken.add(&used.filter(|resource| !resource.kind.shared).allocated_to(None));
+        }
+        self.offers.values().for_each(|offered| taken.add(&offered.allocated_to(None)));
+        !self.total.contains(&taken.without_copies())
+    }
+}
+
+/// An agent that was marked unreachable.
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
+pub struct LostAgent {
+    pub since: Timestamp,
+    /// Hostname; empty if an earlier version marked the agent.
+    pub hostname: String,
+    /// `ip:port` of its HTTP API, or `hostname:port`; empty if an earlier version marked the agent.
+    pub address: String,
+}
+
+impl LostAgent {
+    /// Describes an agent that was lost at `since`. `address` is missing if the agent never registered with this
+    /// leader.
+    pub fn new(since: Timestamp, info: Option<&v1::AgentInfo>, address: Option<&str>) -> LostAgent {
+        let hostname = info.map(|info| info.hostname.clone()).unwrap_or_default();
+        let named = || info.map(|info| format!("{hostname}:{}", info.port()));
+        let address = address.map(str::to_owned).or_else(named).unwrap_or_default();
+        LostAgent { since, hostname, address }
+    }
+}
+
+/// Problem of an agent.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct AgentProblem {
+    pub since: Timestamp,
+    /// One sentence for operators, the same on all pages and in logs.
+    pub text: String,
+}
+
+impl AgentProblem {
+    /// The problem of an agent without a connection.
+    pub fn disconnected(since: Timestamp) -> AgentProblem {
+        AgentProblem { since, text: format!("no connection since {since}") }
+    }
+
+    pub fn silent(since: Timestamp) -> AgentProblem {
+        AgentProblem { since, text: format!("no answer since {since}") }
+    }
+
+    /// The problem of an agent that was marked unreachable.
+    pub fn lost(since: Timestamp) -> AgentProblem {
+        AgentProblem { since, text: format!("lost since {since}") }
+    }
+}
+
+/// An agent that an operator has deactivated: it is not offered.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Deactivation {
+    pub drain: Option<Drain>,
+}
+
+/// The drain of an agent.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Drain {
+    pub phase: DrainPhase,
+    pub config: v1::DrainConfig,
+    /// Time of the last request.
+    pub since: Timestamp,
+}
+
+impl Drain {
+    /// The drain as a message. Mesos has no state for tasks that move.
+    pub fn to_wire(&self) -> v1::DrainInfo {
+        let is_over = self.phase == DrainPhase::Drained;
+        let state = if is_over { v1::DrainState::Drained } else { v1::DrainState::Draining };
+        v1::DrainInfo { state: state.into(), config: self.config }
+    }
+}
+
+/// The phase of a drain.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DrainPhase {
+    /// Frameworks with `MOVES_TASKS_LABEL` move their tasks away. The master kills nothing yet.
+    Moving,
+    /// All tasks are being killed.
+    Draining,
+    /// All tasks have terminated, and their frameworks have acknowledged that.
+    Drained,
+}
+
+impl DrainPhase {
+    /// The name in responses for the console, and in exports.
+    pub fn name(self) -> &'static str {
+        match self {
+            DrainPhase::Moving => "moving",
+            DrainPhase::Draining => "draining",
+            DrainPhase::Drained => "drained",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Option<DrainPhase> {
+        let all = [DrainPhase::Moving, DrainPhase::Draining, DrainPhase::Drained];
+        all.into_iter().find(|phase| phase.name() == name)
+    }
+}

@@ -1,0 +1,49 @@
+//! Tests that the indexes of the tables follow their rows.
+
+use model::{AgentId, Resources, Timestamp};
+
+use super::*;
+use crate::logic::StreamId;
+
+fn task(id: &str, agent: &str) -> Task {
+    let launch = LaunchKey { task: TaskKey::new(&"f".into(), id), id: None };
+    Task::new(launch, agent.into(), Default::default(), Resources::none())
+}
+
+#[test]
+fn the_index_by_agent_follows_tasks() {
+    let mut tasks = Tasks::default();
+    for row in [task("t2", "a"), task("t1", "a"), task("t3", "b")] {
+        tasks.insert_at(tasks.look_up(&row.key()).unwrap_err(), row);
+    }
+    let on = |tasks: &Tasks, agent| {
+        tasks.on(&AgentId::from(agent)).map(|task| task.id.to_string()).collect::<Vec<_>>()
+    };
+    assert_eq!(on(&tasks, "a"), ["t1", "t2"]);
+    let snapshot = tasks.clone();
+    tasks.update(&task("t1", "a").key(), |task| task.agent = "b".into());
+    tasks.remove(&task("t2", "a").key());
+    assert!(tasks.keys_on(&"a".into()).is_empty());
+    assert_eq!(on(&tasks, "b"), ["t1", "t3"]);
+    assert_eq!(snapshot.len(), 3);
+}
+
+#[test]
+fn the_oldest_unreachable_task_is_evicted() {
+    let mut tasks = Tasks::default();
+    let evicted = ["t2", "t1", "t3"].map(|id| tasks.insert_unreachable(task(id, "a"), 2));
+    assert_eq!(evicted, [None, None, Some(task("t2", "a").key())]);
+    assert_eq!(tasks.unreachable_keys_on(&"a".into()).len(), 2);
+}
+
+#[test]
+fn the_index_by_stream_follows_frameworks() {
+    let mut frameworks = Frameworks::default();
+    let id = "f".into();
+    frameworks.insert(&id, FrameworkSpec::default(), false, Timestamp::ZERO);
+    frameworks.connect(&id, StreamId(1), "a".into());
+    frameworks.connect(&id, StreamId(2), "b".into());
+    assert!(frameworks.by_stream().keys().eq([&StreamId(2)]));
+    frameworks.remove(&id, Timestamp::ZERO, 1);
+    assert!(frameworks.by_stream().is_empty() && frameworks.is_completed(&id));
+}
