@@ -33,7 +33,7 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("nodes", "`tepui agents list`"),
     ("pods", "`tepui ps`"),
     ("proxy", "`tepui gateway`"),
-    ("push", "`tepui` only pulls images; push them with the tool that built them"),
+    ("push", "use `tepui image push`"),
     ("restart", "`tepui app restart APP`"),
     ("rm", "`tepui stop TASK`, `tepui app delete APP`, or `tepui job delete JOB`"),
     ("scale", "`tepui app scale APP NUMBER`"),
@@ -81,7 +81,6 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("network prune", "`tepui network remove NAME` removes a network that no task uses"),
     ("network show", "`tepui network inspect NAME`"),
     ("image build", "build images with another tool and push them to a registry"),
-    ("image push", "push images with the tool that built them"),
     ("image show", "`tepui image inspect IMAGE`"),
     ("agents show", "`tepui agents list --json`"),
 ];

@@ -214,6 +214,11 @@ fn model_has_its_former_names() {
     let values = Values::defaults(&[Flag::new("port", Form::Number, Some("x"), "Port.")]);
     let wrong: BadFlag = values.number::<u16>("port").unwrap_err();
     assert_eq!(wrong, bad("port", "x", &wrong.why));
+    assert_eq!((values.non_empty("port"), values.required("port")), (Some("x"), Ok("x")));
+    assert!(
+        values.bool("port").is_err() && values.duration("port").is_err() && values.path("port").is_some()
+    );
+    assert_eq!(values.duration_or("timeout", 3), Ok(Duration::from_secs(3)));
     assert_eq!(Random::new(7).next_u64(), Random::new(7).next_u64());
     let unreadable: Result<Resources, BadText> = model::resources::parse("cpus", &Role::any());
     assert!(unreadable.is_err());

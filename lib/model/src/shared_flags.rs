@@ -1,6 +1,6 @@
 //! Flags that several commands have. Each command lists them under their names, at their place in its help.
 
-use std::net::IpAddr;
+use core::net::IpAddr;
 use std::path::PathBuf;
 
 crate::shared_flags! {

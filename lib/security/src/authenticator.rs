@@ -227,7 +227,7 @@ mod tests {
             assert_eq!(refused(&both, &with(bad)), plain, "{bad}");
         }
         let challenges = refused(&both, &with("Bearer a.b.c"));
-        let error = r#", error="invalid_token", error_description="Invalid JWT: a part is no "#;
+        let error = r#", error="invalid_token", error_description="Invalid JWT: a part is not "#;
         assert!(challenges.starts_with(&format!("{plain}{error}")), "{challenges}");
         assert_eq!(refused(&basic, &with("Bearer a.b.c")), r#"Basic realm="mesos-master-readonly""#);
         let mut twice = with("Basic bWU6czplOmM=");

@@ -306,7 +306,7 @@ fn an_open_address_needs_logins() {
     let with = |flags: &[(&str, &str)]| {
         let mut values = FlagValues::default();
         flags.iter().for_each(|(name, value)| values.set(name, *value));
-        HttpSettings::from_flags(&HttpFlags::from(&values), 0, "Apps")
+        HttpSettings::from_flags(&HttpFlags::from(&values), 8080, "Apps")
     };
     let open = ("http_address", "0.0.0.0");
     assert_eq!(with(&[open]).unwrap_err().flag, "http_address");

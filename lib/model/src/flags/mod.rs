@@ -2,6 +2,7 @@
 //! arguments and help from the struct's table, and collects the values from all sources in [`FlagValues`], from which
 //! the struct is filled.
 
+mod by_name;
 mod group;
 mod setting;
 

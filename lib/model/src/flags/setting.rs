@@ -3,9 +3,9 @@
 //! A value is parsed when it is accessed, not up front: an invalid value of a flag that has no effect in the given
 //! configuration is ignored, and errors can quote the text as the user wrote it.
 
+use core::net::IpAddr;
 use std::fmt::Display;
 use std::marker::PhantomData;
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
