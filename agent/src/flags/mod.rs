@@ -95,7 +95,7 @@ model::flags! {
         /// DNS of these containers, as JSON: {"docker":[{"network_mode":"BRIDGE","dns":{"nameservers":[...]}}]}, the
         /// same with "mesos" and "CNI" for the type MESOS. They ask these servers themselves, and not those in --dns.
         default_container_dns: Option<Json>,
-        /// UDP port at which the agents exchange the packets of named networks. Each agent on a host needs its own.
+        /// UDP port at which the agents exchange the packets of overlay networks. Each agent on a host needs its own.
         vxlan_port: u16 = "4789",
         /// Colon-separated directories of CNI plugins. Needs --network_cni_config_dir.
         network_cni_plugins_dir: Option<String>,

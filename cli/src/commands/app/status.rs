@@ -76,7 +76,7 @@ pub fn constraints(app: &Value) -> Vec<String> {
 }
 
 /// The address of an app's task, such as `a1:31001,31002`. Without ports on the host it is the host alone, or the first
-/// address in the app's named networks.
+/// address in the app's overlay networks.
 pub fn address(app: &Value, task: &Value) -> String {
     let ports: Vec<String> = list(task, "ports").iter().map(Value::to_string).collect();
     let is_named = list(app, "networks").iter().any(|network| !text(network, "name").is_empty());

@@ -72,14 +72,14 @@ pub struct Addresses {
     chronos: SocketAddr,
     dns: SocketAddr,
     gateway: SocketAddr,
-    /// Address of the gateway for visitors of apps.
-    visitors: SocketAddr,
+    /// Ingress address of the gateway. The output keeps its released name, `visitors`.
+    ingress: SocketAddr,
     ensemble: Option<SocketAddr>,
 }
 
 impl Addresses {
     pub fn text(&self, work: &Path) -> String {
-        let Addresses { master, agents, marathon, chronos, dns, gateway, visitors, ensemble } = self;
+        let Addresses { master, agents, marathon, chronos, dns, gateway, ingress, ensemble } = self;
         let agent = |(is_public, address): &(bool, SocketAddr)| {
             format!("  {}agent http://{address}", if *is_public { "public " } else { "" })
         };
@@ -88,7 +88,7 @@ impl Addresses {
         let flag = if master.port == MASTER_PORT { String::new() } else { format!("--master={master} ") };
         let text = format!(
             "master http://{master}{agents}  marathon http://{marathon}  chronos http://{chronos}  dns {dns}  \
-             gateway http://{gateway}  visitors http://{visitors}{ensemble}  state in {}\n\
+             gateway http://{gateway}  visitors http://{ingress}{ensemble}  state in {}\n\
              console at http://{master}/; try `tepui run {flag}alpine echo hello`; Ctrl-C ends everything",
             work.display()
         );
@@ -110,7 +110,7 @@ impl Addresses {
             "chronos": self.chronos.to_string(),
             "dns": self.dns.to_string(),
             "gateway": self.gateway.to_string(),
-            "visitors": self.visitors.to_string(),
+            "visitors": self.ingress.to_string(),
             "ensemble": self.ensemble.map(|ensemble| ensemble.to_string()),
             "work_dir": work.display().to_string(),
         })
@@ -131,7 +131,7 @@ impl Cluster {
         let (names, dns) = start_dns(flags, work, &leader)?;
         // Schedulers start before the agents, so that they have requested or suppressed offers before there are any.
         let has_public_agents = plans.iter().any(|plan| plan.is_public);
-        let visitors = Arc::new(OnceLock::new());
+        let ingress = Arc::new(OnceLock::new());
         let host_addresses = add_addresses(plans);
         let marathon = start_scheduler(work, (&flags.marathon_port, MARATHON_PORT), |port| {
             let mut own = marathon_flags(work, &leader, port, has_public_agents);
@@ -140,7 +140,7 @@ impl Cluster {
             }
             let mut config = marathon::Config::from_flags(&own, HttpClient::new(), None)?;
             config.settings.random_ports = Some(RANDOM_PORTS);
-            config.gateway = visitors.clone();
+            config.gateway = ingress.clone();
             Ok(marathon::start(console::with_console(config, marathon_address.subscribe())))
         })
         .await?;
@@ -177,12 +177,12 @@ impl Cluster {
                 .map(|plan| HostAddresses::address(plan.ip_number())),
         };
         let gateway = start_gateway(flags, work, &servers)?;
-        let for_visitors =
-            *visitors.get_or_init(|| gateway.ingress_addresses()[0].unwrap_or(gateway.address()));
+        let ingress_address =
+            *ingress.get_or_init(|| gateway.ingress_addresses()[0].unwrap_or(gateway.address()));
         let kinds = plans.iter().map(|plan| plan.is_public);
         let addresses = Addresses {
             gateway: gateway.address(),
-            visitors: for_visitors,
+            ingress: ingress_address,
             ensemble: ensemble.as_ref().map(Ensemble::address),
             master: leader,
             agents: kinds.zip(agents.iter().map(agent::Running::address)).collect(),
@@ -482,7 +482,7 @@ mod tests {
             chronos: at("127.0.0.1:4400"),
             dns: at("127.0.0.1:8053"),
             gateway: at("127.0.0.1:8000"),
-            visitors: at("127.0.0.1:8081"),
+            ingress: at("127.0.0.1:8081"),
             ensemble: Some(at("127.0.0.1:2181")),
         };
         let work = Path::new("/w");

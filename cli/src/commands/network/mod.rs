@@ -1,4 +1,4 @@
-//! `tepui network …`: manages named networks across agents, one file for each command.
+//! `tepui network …`: manages overlay networks across agents, one file for each command.
 
 mod create;
 mod explain;
