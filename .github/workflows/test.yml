@@ -1,4 +1,4 @@
-# The whole gate, as root, with real containers, clusters and a virtual machine.
+# The whole gate, as root, with real containers and clusters.
 name: test
 
 on:

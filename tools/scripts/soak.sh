@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs for hours: 100,000 seeds of the simulation and its largest cluster, the long form of every test, 10,000 real tasks,
 # 20 seeds of the whole-system test, long fuzzing, and an hour in which the leader of 5,000 agents is killed again and again.
-# Usage: soak.sh [seeds|tests|system|fuzz|kills]…     all of them if none is named
+# Usage: soak.sh [seeds|tests|vm|system|fuzz|kills]…     all of them if none is named; `tests` includes `vm`
 #   SIM_SEEDS=100000   seeds of the simulation; SIM_FIRST=0 is the first
 #   SIM_CONTENDING     seeds with masters that contend, as many as SIM_SEEDS
 #   SIM_MARATHONS      seeds of the Marathon scheduler, as many as SIM_SEEDS
@@ -49,6 +49,13 @@ tests() {
         'not test(/^large::|^election::/) and not test(/^seeds::(seeds|whatever)|^(marathon|chronos)::seeds::/)'
 }
 
+vm() {
+    step "building"
+    cargo build --workspace --all-targets --locked
+    step "pure cgroup v2, systemd units and a power failure in a virtual machine"
+    tools/scripts/nextest.sh soak 'test(/^vm::/)'
+}
+
 system() {
     step "building"
     cargo build --workspace --all-targets --locked
@@ -75,8 +82,8 @@ tools/scripts/deps.sh test
 if [ $# -eq 0 ]; then set -- seeds tests system fuzz kills; fi
 for part in "$@"; do
     case "$part" in
-    seeds | tests | system | fuzz | kills) "$part" ;;
-    *) die "use: $0 [seeds|tests|system|fuzz|kills]…" ;;
+    seeds | tests | vm | system | fuzz | kills) "$part" ;;
+    *) die "use: $0 [seeds|tests|vm|system|fuzz|kills]…" ;;
     esac
 done
 step "all passed"

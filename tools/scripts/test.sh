@@ -10,25 +10,16 @@ junit=$(target_dir)/nextest/default/junit.xml
 rm -f "$junit"
 trap 'tools/scripts/slowest.sh "$junit"; seconds_per_step; tools/scripts/failures.sh "$junit"' EXIT
 
-# Packages that tests need, and what their virtual machine is made of.
-prepare() {
-    tools/scripts/deps.sh test
-    if [ "$(id -u)" -eq 0 ] && grep -qx ID=debian /etc/os-release; then
-        integration/vm/kernel.sh target/vm
-        integration/vm/debian.sh target/vm
-    fi
-}
-
 step "what this machine lacks"
 tools/scripts/deps.sh build
 mkdir -p target
 if [ "$(id -u)" -eq 0 ]; then
     # It mostly downloads, and is needed only once everything is compiled.
-    prepare >target/prepare.log 2>&1 &
+    tools/scripts/deps.sh test >target/prepare.log 2>&1 &
     preparing=$!
 else
     # In the foreground, since sudo may ask for a password.
-    prepare
+    tools/scripts/deps.sh test
 fi
 
 build_with_lints

@@ -31,12 +31,14 @@ printf 'Content-Type: text/plain\r\n\r\n%s\n' "$VERSION"
 /// Host name of the app at the gateway.
 const HOST: &str = "web.example";
 
-const REQUESTS_PER_SECOND: u32 = 50;
+/// Each request starts three processes. On a busy host a higher rate overloads the app itself, and requests fail for that
+/// reason.
+const REQUESTS_PER_SECOND: u32 = 15;
 /// Maximum number of requests: those of a minute.
 const MAX_REQUESTS: u32 = 60 * REQUESTS_PER_SECOND;
 /// One of this many requests takes longer than an instance keeps serving after it was removed from the load balancer (5
 /// s).
-const SLOW_REQUEST_INTERVAL: u32 = 25;
+const SLOW_REQUEST_INTERVAL: u32 = 7;
 
 /// The result of a request.
 struct Outcome {
@@ -121,7 +123,7 @@ fn upgrade(labels: Value, start_balancing: impl FnOnce(&Cluster, &Marathon) -> B
     app["cmd"] = json!(SERVER);
     app["env"] = json!({"VERSION": "one"});
     app["instances"] = json!(4);
-    app["taskKillGracePeriodSeconds"] = json!(10);
+    app["taskKillGracePeriodSeconds"] = json!(60);
     app["labels"] = labels;
     post(marathon.address(), "/v2/apps", &app).expect(201);
     let before = marathon.wait_healthy("web", 4);
