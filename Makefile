@@ -33,7 +33,7 @@ demo: ## show a cluster on this machine: two schedulers, and an app that survive
 check: ## formatting, clippy, unit tests and the simulation; needs no root and installs nothing
 	@tools/scripts/check.sh
 
-test: ## all tests, also with real clusters and registries; ONLY='test(NAME)' selects some
+test: ## the tests, also with real clusters and registries; ONLY='test(NAME)' selects some
 	@tools/scripts/test.sh
 
 lint: ## check formatting and lints

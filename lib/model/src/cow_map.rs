@@ -296,8 +296,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(48))]
-
         #[test]
         fn like_a_btree_map_and_snapshots_stay(ops in proptest::collection::vec(op(), 0..1500), at in 0u16..700) {
             let (mut table, mut model) = (CowMap::new(), BTreeMap::new());
