@@ -87,7 +87,7 @@ fn send_requests(to: SocketAddr, is_stopped: &AtomicBool) -> Vec<Outcome> {
             break;
         }
         let path =
-            if number % SLOW_REQUEST_INTERVAL == 0 { "/cgi-bin/version?6" } else { "/cgi-bin/version?0.1" };
+            if number % SLOW_REQUEST_INTERVAL == 0 { "/cgi-bin/version?10" } else { "/cgi-bin/version?0.1" };
         requests.push(std::thread::spawn(move || {
             let sent = start.elapsed();
             Outcome { sent, path, answer: request_version(to, path) }
