@@ -41,7 +41,7 @@ fn renewed_logins_replace_the_old_ones() {
     let log = cluster.path("master.log");
     eventually("the master logs that", || {
         let log = fs::read_to_string(&log).unwrap_or_default();
-        log.contains("can't load the new logins; the old ones stay in use").then_some(())
+        log.contains("can't load the new credentials; the old ones stay in use").then_some(())
     });
     assert_eq!(status("hush-7"), 400);
     // The agent reregisters with the new content of its file.
@@ -50,7 +50,7 @@ fn renewed_logins_replace_the_old_ones() {
     eventually("the agent has read it", || {
         fs::read_to_string(&agent_log)
             .unwrap_or_default()
-            .contains("own logins were read again")
+            .contains("client credentials were read again")
             .then_some(())
     });
     replace(&logins, "ops hush-7\nagents hush-8\n");

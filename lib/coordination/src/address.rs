@@ -27,7 +27,7 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// Shortens an invalid address for messages, which may be logged: removes what could be a login.
+/// Shortens an invalid address for messages, which may be logged: removes anything that could be credentials.
 pub fn without_login(address: &str) -> String {
     address.rsplit_once('@').map_or_else(|| address.to_owned(), |(_, host)| format!("…@{host}"))
 }

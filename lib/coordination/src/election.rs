@@ -102,10 +102,7 @@ impl Election {
 
     /// The leader's node, if its content has not been read yet.
     pub fn unread(&self) -> Option<&str> {
-        match (&self.first, &self.leader) {
-            (Some(first), None) => Some(&first.name),
-            _ => None,
-        }
+        self.first.as_ref().filter(|_| self.leader.is_none()).map(Candidate::name)
     }
 
     /// Parses the content of the leader's node.
@@ -129,7 +126,7 @@ impl Election {
 /// The node of a candidate has no valid address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the node {node} of the leading master holds no MasterInfo with an address; is it another program's?"
+    "the node {node} of the leading master holds no MasterInfo with an address; it may belong to another program"
 )]
 pub struct BadContent {
     node: String,

@@ -44,7 +44,7 @@ impl std::ops::Add<Duration> for BootInstant {
 pub struct Lease(Arc<AtomicU64>);
 
 impl Lease {
-    /// A lease that never ends, for a master without competitors.
+    /// A lease that never expires, for a master without competitors.
     pub fn endless() -> Lease {
         Lease(Arc::new(AtomicU64::new(u64::MAX)))
     }
@@ -63,14 +63,14 @@ impl Lease {
         }
     }
 
-    /// Extends the lease. Returns `false` if it has already ended: it stays so, because the holder may have acted on
-    /// that.
+    /// Extends the lease. Returns `false` if it has already expired: that is final, because the holder may have acted
+    /// on that.
     pub fn renew(&self, end: BootInstant) -> bool {
         let longer = |now: u64| (now > BootInstant::now().nanos()).then(|| now.max(end.nanos()));
         self.0.fetch_update(Ordering::AcqRel, Ordering::Acquire, longer).is_ok()
     }
 
-    /// Ends the lease permanently.
+    /// Revokes the lease permanently.
     pub fn end(&self) {
         self.0.store(0, Ordering::Release);
     }

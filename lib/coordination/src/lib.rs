@@ -31,10 +31,10 @@
 //! The lease must be shorter than the session, and a majority must confirm each reading. The simulation fails without
 //! either.
 //!
-//! The lease can't help if a session is ended from outside before its timeout, for example because an operator deletes
-//! the leader's node. Then the other fences hold. If the former leader still acknowledged the end of a task, the next
-//! one takes it from the list of ended tasks that the agent reports, provided that both know a status of that run,
-//! because task ids are used again (`master/src/logic/history.rs`). All other ended tasks, a million in a large
+//! The lease can't help if a session is closed from outside before its timeout, for example because an operator deletes
+//! the leader's node. Then the other fences hold. If the former leader still acknowledged a terminal update, the next
+//! one takes it from the list of terminated tasks that the agent reports, provided that both know a status of that run,
+//! because task ids are used again (`master/src/logic/history.rs`). All other terminated tasks, a million in a large
 //! cluster, are requested from a few agents at a time, and offers don't wait for them.
 //!
 //! Ids that a leader assigns are never assigned by another term. They begin with an id that is the process's own for

@@ -46,8 +46,7 @@ impl MasterLocatorError {
 /// No leader was found in time.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0} names no leading master within {1:?}; look whether a majority of its servers runs, and whether masters with the \
-     same --zk do"
+    "{0} names no leading master within {1:?}; check that a majority of its servers runs, and masters with the same --zk"
 )]
 pub struct NoLeaderError(ZooKeeperUrl, Duration);
 
@@ -73,7 +72,7 @@ impl fmt::Display for MasterLocator {
 }
 
 impl MasterLocator {
-    /// Shortens an invalid text for messages: removes what could be a login.
+    /// Shortens an invalid text for messages: removes anything that could be credentials.
     pub fn hide_login(text: &str) -> String {
         if ZooKeeperUrl::is_one(text) { "zk://…".to_owned() } else { without_login(text) }
     }

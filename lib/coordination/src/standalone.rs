@@ -7,7 +7,7 @@ use crate::{
 };
 
 /// Coordination of a cluster with a single master.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Standalone {
     leader: watch::Sender<Option<Leader>>,
 }
@@ -20,13 +20,7 @@ impl Standalone {
 
     /// For the master itself: there is no leader until it contends.
     pub fn new() -> Standalone {
-        Standalone { leader: watch::Sender::new(None) }
-    }
-}
-
-impl Default for Standalone {
-    fn default() -> Self {
-        Standalone::new()
+        Standalone::default()
     }
 }
 

@@ -1,5 +1,5 @@
-//! Parses `zk://user:password@host1:port1,host2:port2/path`: the servers of a ZooKeeper ensemble, the login, and the
-//! masters' node. While a password is being changed, a second line has the same URL with the old one.
+//! Parses `zk://user:password@host1:port1,host2:port2/path`: the servers of a ZooKeeper ensemble, the credentials, and
+//! the masters' node. While a password is being changed, a second line has the same URL with the old one.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -14,7 +14,7 @@ const DEFAULT_PORT: u16 = 2181;
 const MAX_SERVERS: usize = 100;
 const MAX_LENGTH: usize = 16 << 10;
 
-/// A ZooKeeper URL: servers, logins, and the path of the masters' node.
+/// A ZooKeeper URL: servers, credentials, and the path of the masters' node.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ZooKeeperUrl {
     servers: Vec<HostPort>,
@@ -42,12 +42,12 @@ impl ZooKeeperUrl {
         self.servers.iter().map(HostPort::to_string).collect::<Vec<_>>().join(",")
     }
 
-    /// `user:password` of the first line, if it has a login.
+    /// `user:password` of the first line, if it has credentials.
     pub fn login(&self) -> Option<&str> {
         self.logins.first().map(String::as_str)
     }
 
-    /// The logins of all lines.
+    /// The credentials of all lines.
     pub fn logins(&self) -> &[String] {
         &self.logins
     }
@@ -167,7 +167,7 @@ fn node(path: &str) -> Result<String, BadUrl> {
                 .all(|c| !c.is_control() && !('\u{e000}'..='\u{f8ff}').contains(&c) && c < '\u{fff0}')
     };
     if !path.split('/').skip(1).all(fits) || path.starts_with("/zookeeper/") || path == "/zookeeper" {
-        return Err(bad("the path can't be one of an ensemble's"));
+        return Err(bad("the path is not a valid ZooKeeper path"));
     }
     Ok(path.to_owned())
 }

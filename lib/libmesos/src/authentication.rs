@@ -18,17 +18,17 @@ const MECHANISM: &str = "CRAM-MD5";
 
 /// Mesos: time for one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Most attempts in progress, in all and from one address. Drivers try again by themselves.
+/// Maximum number of attempts in progress, in all and from one address. Drivers try again by themselves.
 const MAX_ATTEMPTS: usize = 4096;
 const MAX_ATTEMPTS_OF_ADDRESS: usize = 256;
-/// Time in which a driver must subscribe after its login. It repeats SUBSCRIBE at least once a minute.
+/// Time within which a driver must subscribe after it has authenticated. It repeats SUBSCRIBE at least once a minute.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(300);
-/// Most logins that are kept for that time.
+/// Maximum number of authenticated drivers that are remembered for that time.
 const MAX_LOGINS: usize = 16_384;
 /// Longest message. That with the response has a principal and 33 further bytes.
 const MAX_BODY: usize = 4096;
 
-/// Attempts in progress, and recent logins.
+/// Attempts in progress, and recently authenticated drivers.
 #[derive(Debug, Default)]
 pub struct Authentications {
     /// By helper process.
@@ -127,7 +127,7 @@ impl Authentications {
         Ok(())
     }
 
-    /// The recent login of a driver. It is kept for longer, since the driver may have to repeat its SUBSCRIBE.
+    /// The recent authentication of a driver. It is kept for longer, since the driver may have to repeat its SUBSCRIBE.
     pub fn login(&mut self, now: Instant, driver: &Peer) -> Option<Login> {
         let (login, since) = self.logins.get_mut(driver).filter(|(_, since)| now - *since < LOGIN_TIMEOUT)?;
         *since = now;

@@ -24,7 +24,7 @@ pub struct Envelope {
 }
 
 impl Envelope {
-    /// Reads the envelope of a request; none if the request is no message of libmesos.
+    /// Reads the envelope of a request; none if the request is not a libmesos message.
     pub fn of<B>(request: &Request<B>) -> Option<Envelope> {
         sender(request.headers()).filter(|_| request.method() == Method::POST)?;
         let (receiver, name) = request.uri().path().strip_prefix('/')?.split_once('/')?;

@@ -8,7 +8,7 @@ use wire::v1::task_status::Source;
 use crate::Message;
 use crate::messages::{self, NO_PID, decode, decode_v1, encode_v1, message, short_name};
 
-/// Most unacknowledged tasks and updates in a reregistration. Each takes memory, however short it is.
+/// Maximum number of unacknowledged tasks and updates in a reregistration. Each takes memory, however short it is.
 const MAX_UNACKNOWLEDGED: usize = 20_000;
 /// `SlaveInfo.checkpoint = true`, a field that v1 doesn't have. Mesos: always true.
 const AGENT_CHECKPOINTS: [u8; 2] = [7 << 3, 1];

@@ -15,7 +15,7 @@
 //!   encrypted. The id of a scheduler's PID is random. It has the place of the v1 API's stream id, so no page, log or
 //!   message to an executor shows it.
 //! - **Replies are encrypted if the request was**, and the driver's certificate is verified.
-//! - **Logins** are those of `--credentials`, checked by CRAM-MD5 ([`authentication`]).
+//! - **Credentials** are those of `--credentials`, checked by CRAM-MD5 ([`authentication`]).
 
 #![forbid(unsafe_code)]
 

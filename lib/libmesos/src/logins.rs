@@ -1,4 +1,4 @@
-//! The logins of `--credentials` as keys of HMAC-MD5, which CRAM-MD5 needs. The secrets themselves are not kept.
+//! The credentials of `--credentials` as keys of HMAC-MD5, which CRAM-MD5 needs. The secrets themselves are not kept.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,11 +17,11 @@ type Key = Hmac<Md5>;
 #[derive(Clone, Default)]
 pub struct Logins(Arc<BTreeMap<String, Vec<Key>>>);
 
-/// A successful login.
+/// A successful authentication.
 #[derive(Clone)]
 pub struct Login {
     pub principal: String,
-    /// The driver's response and its challenge, with which the login is checked again after the logins have changed.
+    /// The driver's response and its challenge, with which it is verified again after the credentials have changed.
     proof: (String, Vec<u8>),
 }
 
@@ -51,7 +51,7 @@ impl Logins {
         self.accepts(&login).then_some(login)
     }
 
-    /// Whether a login is valid with these logins. An unknown principal takes as long as a wrong secret.
+    /// Whether an authentication is valid with these credentials. An unknown principal takes as long as a wrong secret.
     pub fn accepts(&self, login: &Login) -> bool {
         let (challenge, digest) = &login.proof;
         let known = self.0.get(&login.principal);

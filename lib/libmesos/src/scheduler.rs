@@ -95,7 +95,7 @@ pub fn rescind(offer_id: v1::OfferId) -> Message {
     message("RescindResourceOfferMessage", &messages::Rescind { offer_id })
 }
 
-/// What the messages for one driver need besides their events.
+/// The data that the messages for one driver need besides their events.
 #[derive(Clone, Copy, Debug)]
 pub struct Context<'a> {
     pub framework: &'a v1::FrameworkId,

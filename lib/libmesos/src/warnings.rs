@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Most warnings in one [`PERIOD`]. Further ones are logged at the debug level.
+/// Maximum number of warnings in one [`PERIOD`]. Further ones are logged at the debug level.
 const MAX_WARNINGS: u32 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 

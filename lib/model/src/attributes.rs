@@ -1,7 +1,7 @@
 //! Parses and formats attributes of agents, as in `--attributes=rack:r1;zone:a;level:3;ports:[1-5]`.
 
 use wire::v1;
-use wire::v1::value::{Range, Ranges as WireRanges, Scalar, Set, Text, Type};
+use wire::v1::value::{Scalar, Text, Type};
 
 use crate::resources::{Amount, Ranges, parse as parse_resources};
 use crate::role::Role;
@@ -25,9 +25,13 @@ fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
     }
     let mut attribute = v1::Attribute { name: name.to_owned(), ..Default::default() };
     if value.starts_with(['[', '{']) {
-        parse_bracketed(&mut attribute, &value).ok_or_else(|| {
+        let parsed = parse_resources(&format!("x:{value}"), &Role::star()).unwrap_or_default().to_wire();
+        let resource = parsed.into_iter().next().ok_or_else(|| {
             format!("'{part}' is not a valid attribute; expected ranges such as [1-5,7-9], or a set such as {{a,b}}")
         })?;
+        attribute.r#type = resource.r#type;
+        attribute.ranges = resource.ranges;
+        attribute.set = resource.set;
     } else if let Some(number) = number(&value) {
         attribute.set_type(Type::Scalar);
         attribute.scalar = Some(Scalar { value: number });
@@ -42,23 +46,6 @@ fn parse_attribute(part: &str) -> Result<v1::Attribute, String> {
 fn number(text: &str) -> Option<f64> {
     let digits = text.starts_with(|c: char| c.is_ascii_digit() || matches!(c, '+' | '.'));
     text.parse::<f64>().ok().filter(|number| digits && number.is_finite())
-}
-
-fn parse_bracketed(attribute: &mut v1::Attribute, value: &str) -> Option<()> {
-    let read = parse_resources(&format!("x:{value}"), &Role::star()).ok()?;
-    match &read.iter().next()?.amount {
-        Amount::Ranges(ranges) => {
-            attribute.set_type(Type::Ranges);
-            let range = ranges.pairs().iter().map(|&(begin, end)| Range { begin, end }).collect();
-            attribute.ranges = Some(WireRanges { range });
-        }
-        Amount::Set(items) => {
-            attribute.set_type(Type::Set);
-            attribute.set = Some(Set { item: items.iter().cloned().collect() });
-        }
-        Amount::Scalar(_) => return None,
-    }
-    Some(())
 }
 
 /// Value of an attribute as text, in the format of `--attributes`; none if it has no value.

@@ -4,7 +4,7 @@ use core::net::IpAddr;
 
 use wire::v1;
 
-/// Name of an HTTP client: its address, with the principal of its login if it has one.
+/// Name of an HTTP client: its address, with its principal if it is authenticated.
 pub fn client_name(principal: Option<&str>, address: IpAddr) -> String {
     format!("{} at {}", principal.unwrap_or("an unauthenticated client"), address.to_canonical())
 }

@@ -9,7 +9,7 @@ use std::fmt;
 use std::ops::{Bound, RangeBounds};
 use std::sync::Arc;
 
-/// Most rows of one chunk. A chunk is split in two when it would exceed this.
+/// Maximum number of rows of one chunk. A chunk is split in two when it would exceed this.
 pub const CHUNK: usize = 128;
 
 type Chunk<K, V> = Vec<(K, Arc<V>)>;

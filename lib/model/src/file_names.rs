@@ -1,7 +1,7 @@
 //! Encodes ids as file names. Users may choose ids with nearly any character, so those that a file name can't contain
 //! are percent-encoded.
 
-/// Longest file name in bytes.
+/// Maximum length of the file name in bytes.
 const MAX_NAME: usize = 255;
 
 /// Whether the encoded id is short enough for a file name.

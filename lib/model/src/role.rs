@@ -12,7 +12,7 @@ pub struct Role(Arc<str>);
 #[error("{0}")]
 pub struct BadRole(String);
 
-/// Most levels of a role. A master keeps a record for each of them.
+/// Maximum number of levels of a role. A master keeps a record for each of them.
 const MAX_LEVELS: usize = 64;
 
 impl Role {

@@ -23,8 +23,8 @@ crate::shared_flags! {
 
     // Master and agent: authentication and authorization.
 
-    /// File with the accepted logins: {"credentials":[{"principal":...,"secret":...}]} or lines of a principal and a
-    /// secret.
+    /// File with the accepted credentials: {"credentials":[{"principal":...,"secret":...}]} or lines of a principal and
+    /// a secret.
     pub Credentials: Option<PathBuf>,
     /// File with the key (at least 32 bytes) that verifies JSON Web Tokens (HS256). Their 'sub' is the principal.
     pub JwtSecretKey: Option<PathBuf>,
@@ -43,13 +43,13 @@ crate::shared_flags! {
     pub DockerConfig: Option<String>,
     /// Comma-separated registries that may have any certificate or no TLS at all, as those on localhost may.
     pub InsecureRegistries: Option<String>,
-    /// PEM file with authorities that may sign the certificates of registries, besides those that the host trusts. For
+    /// PEM file with CAs that may sign the certificates of registries, besides those that the host trusts. For
     /// single registries: /etc/docker/certs.d/HOST/ca.crt.
     pub RegistryCaFile: Option<PathBuf>,
     /// Mirrors to try before the registry itself: registry=mirror,mirror;... such as
     /// docker.io=http://m1:5000,m2/prefix.
     pub RegistryMirrors: Option<String>,
-    /// Token servers that are on another host than their registry; they receive its login: registry=host,...
+    /// Token servers that are on another host than their registry; they receive its credentials: registry=host,...
     pub RegistryTokenServices: Option<String>,
 
     // Gateway and DNS server.

@@ -27,7 +27,7 @@ pub enum TaskState {
     Dropped,
     /// Its agent is unreachable, but may come back.
     Unreachable,
-    /// It ended together with its agent or executor.
+    /// It was lost together with its agent or executor.
     Gone,
     /// An operator has marked its agent as gone.
     GoneByOperator,

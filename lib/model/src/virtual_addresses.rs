@@ -1,4 +1,4 @@
-//! Virtual addresses: the labels of tasks that ask for them, as in DC/OS.
+//! Virtual IPs (VIPs) for layer-4 load balancing: the task labels that request them, as in DC/OS.
 //!
 //! A label `VIP_0` = `/web:80` of a port in a task's discovery info makes the port reachable as port 80 of
 //! `web.marathon.l4lb.thisdcos.directory`, together with the same ports of other tasks.
@@ -8,7 +8,7 @@ use std::fmt;
 
 use wire::v1;
 
-/// Domain of all named virtual addresses.
+/// Domain of all named VIPs.
 pub const DOMAIN: &str = "l4lb.thisdcos.directory";
 
 /// Label of a port whose VIPs the containers of all teams may reach, with the value `true`.
@@ -22,7 +22,7 @@ const TASK_LABEL: &str = "VIP_PORT";
 const MAX_DNS_LABEL: usize = 63;
 const MAX_DNS_NAME: usize = 253;
 
-/// Name of a virtual address, as a label gives it.
+/// Name of a VIP, as a label gives it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum VirtualName {
     /// `web.marathon`: label and framework, as in names of DNS. The master chooses the address.
@@ -31,7 +31,7 @@ pub enum VirtualName {
     Fixed(IpAddr),
 }
 
-/// A port of a virtual address, as a label names it: `/web:80`, `11.1.2.3:80`, `[fd01::1]:80`.
+/// A port of a VIP, as a label names it: `/web:80`, `11.1.2.3:80`, `[fd01::1]:80`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct VirtualPort {
     /// The address.
@@ -65,7 +65,7 @@ impl From<&str> for VirtualName {
     }
 }
 
-/// Whether a port's labels name a virtual address (keys that begin with VIP, any letter case).
+/// Whether a port's labels name a VIP (keys that begin with VIP, any letter case).
 pub fn is_label(key: &str) -> bool {
     strip_start(key, LABEL).is_some()
 }

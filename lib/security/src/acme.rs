@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// waits while that is the newest one.
 pub const CHALLENGES_PATH: &str = "/acme/challenges";
 
-/// The answer to a challenge. It is no secret: the gateways show it to everyone.
+/// The answer to a challenge. It is not secret: the gateways show it to everyone.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Challenge {
     /// The host name that the ACME server checks.

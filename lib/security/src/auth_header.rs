@@ -11,35 +11,36 @@ use crate::file::{BadFile, read_secret};
 use crate::flags::ConnectionFlags;
 use crate::hot_reload::HotReload;
 
-/// `Authorization` header with a login or token from a file. The file is reloaded when it changes, since tokens are
-/// short-lived.
+/// `Authorization` header with credentials or a token from a file. The file is reloaded when it changes, since tokens
+/// are short-lived.
 #[derive(Clone, Debug)]
 pub struct AuthHeader(Arc<HotReload<HeaderValue>>);
 
 impl AuthHeader {
     /// Reads a file with a principal and its secret.
     pub fn of_credential(flag: &'static str, path: PathBuf) -> Result<AuthHeader, SecretError> {
-        let hot_reload = HotReload::of_file("own logins", path, move |path| {
+        let hot_reload = HotReload::of_file("client credentials", path, move |path| {
             let basic = header(&read_one(flag, path)?.basic());
             basic.ok_or_else(|| {
                 BadFile::content(flag, path, "these credentials are not a valid HTTP header value").into()
             })
         });
-        hot_reload.map(|hot_reload: HotReload<HeaderValue>| AuthHeader(hot_reload.into()))
+        hot_reload.map(Arc::new).map(AuthHeader)
     }
 
     /// Reads a file with a secret; the principal is given.
     pub fn of_secret(flag: &'static str, path: PathBuf, principal: String) -> Result<AuthHeader, BadFile> {
-        let hot_reload = HotReload::of_file("own secrets", path, move |path| {
+        let hot_reload = HotReload::of_file("client secrets", path, move |path| {
             let bytes = read_secret(flag, path, "a file with a secret")?;
             let secret = std::str::from_utf8(&bytes).map_err(|_| "expected a text in UTF-8".to_owned());
             let login =
                 secret.and_then(|secret| Credential::new(&principal, secret.trim_end_matches(['\r', '\n'])));
-            let header =
-                login.and_then(|login| header(&login.basic()).ok_or("no header can hold it".to_owned()));
+            let header = login.and_then(|login| {
+                header(&login.basic()).ok_or("it is not a valid HTTP header value".to_owned())
+            });
             header.map_err(|why| BadFile::content(flag, path, why))
         });
-        hot_reload.map(|hot_reload: HotReload<HeaderValue>| AuthHeader(hot_reload.into()))
+        hot_reload.map(Arc::new).map(AuthHeader)
     }
 
     /// Reads the file in `--credential`, or else that in `--token_file`.
@@ -55,18 +56,14 @@ impl AuthHeader {
     /// the `sdk` call this.
     pub fn from_flags(values: &FlagValues) -> Result<Option<AuthHeader>, SecretError> {
         const SECRET: &str = "mesos_authentication_secret";
+        const SECRET_FILE: &str = "mesos_authentication_secret_file";
         if let Some(header) = AuthHeader::of_connection(&ConnectionFlags::from(values))? {
             return Ok(Some(header));
         }
         let text = |name: &str| values.text(name).filter(|text| !text.is_empty());
-        let path = |name: &str| text(name).map(PathBuf::from);
         let Some(principal) = text("mesos_authentication_principal") else { return Ok(None) };
-        if let Some(path) = path("mesos_authentication_secret_file") {
-            return Ok(Some(AuthHeader::of_secret(
-                "mesos_authentication_secret_file",
-                path,
-                principal.to_owned(),
-            )?));
+        if let Some(path) = text(SECRET_FILE) {
+            return Ok(Some(AuthHeader::of_secret(SECRET_FILE, path.into(), principal.to_owned())?));
         }
         let Some(secret) = text(SECRET) else { return Ok(None) };
         // The value is a secret, so the error doesn't quote it.
@@ -77,20 +74,20 @@ impl AuthHeader {
         Ok(Some(header))
     }
 
-    /// A login that never changes; none if it contains characters that are invalid in a header.
+    /// Fixed credentials; none if they contain characters that are invalid in a header.
     pub fn fixed(login: &Credential) -> Option<AuthHeader> {
         header(&login.basic()).map(|header| AuthHeader(HotReload::fixed(header).into()))
     }
 
     /// Reads a file with a token.
     pub fn of_token(flag: &'static str, path: PathBuf) -> Result<AuthHeader, BadFile> {
-        let hot_reload = HotReload::of_file("own tokens", path, move |path| {
+        let hot_reload = HotReload::of_file("client tokens", path, move |path| {
             let bytes = read_secret(flag, path, "a file with a token")?;
             let token = std::str::from_utf8(&bytes).map(str::trim).ok().filter(|token| !token.is_empty());
             let token = token.and_then(|token| header(&format!("Bearer {token}")));
             token.ok_or_else(|| BadFile::content(flag, path, "there is no token in it"))
         });
-        hot_reload.map(|hot_reload| AuthHeader(hot_reload.into()))
+        hot_reload.map(Arc::new).map(AuthHeader)
     }
 
     /// The current header.

@@ -1,4 +1,4 @@
-//! Authenticates HTTP requests by the login or token in the header `Authorization`, and builds the response 401.
+//! Authenticates HTTP requests by the credentials or token in the header `Authorization`, and builds the response 401.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub struct Unauthorized {
     pub message: &'static str,
 }
 
-/// Checks logins and tokens. Clones share their files.
+/// Checks credentials and tokens. Clones share their files.
 #[derive(Clone, Debug, Default)]
 pub struct Authenticator {
     logins: Option<Arc<HotReload<Arc<CredentialStore>>>>,
@@ -40,29 +40,30 @@ pub struct Authenticator {
 }
 
 impl Authenticator {
-    /// An authenticator that accepts these logins, and tokens that are signed with this key.
+    /// An authenticator that accepts these credentials, and tokens that are signed with this key.
     pub fn new(logins: Option<CredentialStore>, key: Option<Key>) -> Authenticator {
         let logins = logins.map(|logins| HotReload::fixed(Arc::new(logins)).into());
         Authenticator { logins, key: key.map(|key| HotReload::fixed(key).into()) }
     }
 
-    /// An authenticator that accepts the logins in one file, and tokens that are signed with the key in another one.
+    /// An authenticator that accepts the credentials in one file, and tokens that are signed with the key in another
+    /// one.
     pub fn load(
         logins: Option<(&'static str, PathBuf)>,
         key: Option<(&'static str, PathBuf)>,
     ) -> Result<Authenticator, SecretError> {
         let logins = logins.map(|(flag, path)| {
-            HotReload::of_file("logins", path, move |path| {
+            HotReload::of_file("credentials", path, move |path| {
                 CredentialStore::new(read_list(flag, path)?).map(Arc::new)
             })
         });
         let key = key.map(|(flag, path)| {
-            HotReload::of_file("keys of tokens", path, move |path| Key::read(flag, path)).map(Arc::new)
+            HotReload::of_file("token keys", path, move |path| Key::read(flag, path)).map(Arc::new)
         });
         Ok(Authenticator { logins: logins.transpose()?.map(Arc::new), key: key.transpose()? })
     }
 
-    /// The same authenticator, with these logins in place of its own.
+    /// The same authenticator, with these credentials in place of its own.
     pub(crate) fn with_logins(self, logins: CredentialStore) -> Authenticator {
         Authenticator { key: self.key, ..Authenticator::new(Some(logins), None) }
     }
@@ -76,22 +77,22 @@ impl Authenticator {
         }
     }
 
-    /// Whether no logins and no key for tokens are configured.
+    /// Whether no credentials and no key for tokens are configured.
     pub fn has_no_credentials(&self) -> bool {
         self.logins.is_none() && self.key.is_none()
     }
 
-    /// Whether logins are configured.
+    /// Whether credentials are configured.
     pub fn has_logins(&self) -> bool {
         self.logins.is_some()
     }
 
-    /// The principals of all logins.
+    /// The principals of all credentials.
     pub fn principals(&self) -> Vec<String> {
         self.logins.as_ref().map(|logins| logins.now().principals()).unwrap_or_default()
     }
 
-    /// How often the logins were reloaded. While this stays the same, a valid login stays valid.
+    /// How often the credentials were reloaded. While this stays the same, valid credentials stay valid.
     pub fn reloads(&self) -> u64 {
         self.logins.as_ref().map_or(0, |logins| logins.reloads())
     }
@@ -110,7 +111,7 @@ impl Authenticator {
     /// Authenticates a request.
     ///
     /// # Errors
-    /// The request has no valid login or token.
+    /// The request has no valid credentials or token.
     pub fn authenticate(&self, realm: &str, headers: &HeaderMap) -> Result<Principal, Unauthorized> {
         let mut all = headers.get_all(AUTHORIZATION).iter();
         let (message, bad_token) = match (all.next(), all.next()) {
@@ -137,7 +138,7 @@ impl Authenticator {
         all.join(",")
     }
 
-    /// The principal of a header with a valid login; none for tokens.
+    /// The principal of a header with valid credentials; none for tokens.
     pub fn login(&self, header: &str) -> Option<String> {
         match scheme(header) {
             Some(("basic", login)) => self.check_login(login),
@@ -145,7 +146,7 @@ impl Authenticator {
         }
     }
 
-    /// Whether the value of a header is a valid login or token.
+    /// Whether the value of a header has valid credentials or a valid token.
     pub fn accepts(&self, header: &str) -> bool {
         self.check(header).is_ok()
     }
@@ -174,7 +175,7 @@ fn scheme(header: &str) -> Option<(&'static str, &str)> {
     Some((known, credentials.trim_start()))
 }
 
-/// Splits a login into principal and secret. RFC 7617: at the first colon.
+/// Splits Basic credentials into principal and secret. RFC 7617: at the first colon.
 pub fn split_login(login: &str) -> Option<(String, String)> {
     let plain = String::from_utf8(STANDARD.decode(login).ok()?).ok()?;
     let (principal, secret) = plain.split_once(':')?;

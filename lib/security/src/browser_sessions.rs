@@ -1,8 +1,8 @@
-//! Browser sessions: a cookie represents the login that a user has entered.
+//! Browser sessions: a cookie represents the credentials that a user has entered.
 //!
-//! The cookie has the id of a session and a key, and the server stores the login encrypted with that key, so neither of
-//! them alone reveals it. Browsers send the cookie with links from pages of other sites, but with no other requests of
-//! them. Requests that change something are checked by [`RequestGuard`](crate::RequestGuard) as well.
+//! The cookie has the id of a session and a key, and the server stores the credentials encrypted with that key, so
+//! neither of them alone reveals them. Browsers send the cookie with links from pages of other sites, but with no other
+//! requests of them. Requests that change something are checked by [`RequestGuard`](crate::RequestGuard) as well.
 //!
 //! Browsers send cookies to every port of a host, so a task with a web page on this host may see them. Therefore a
 //! session is valid only for the client address that has started it.
@@ -17,9 +17,9 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use http::{HeaderMap, HeaderValue};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey};
 
-/// Maximum number of sessions. Beyond it, the least recently used one ends.
+/// Maximum number of sessions. Beyond it, the least recently used one is evicted.
 const MAX_SESSIONS: usize = 10_000;
-/// A session ends after this time without a request.
+/// A session expires after this time without a request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(12 * 3600);
 /// Bytes of a session's id and of its key.
 const ID_LENGTH: usize = 16;
@@ -41,7 +41,7 @@ struct Session {
     used: Instant,
 }
 
-/// Hides the login, though it is encrypted.
+/// Hides the credentials, though they are encrypted.
 impl std::fmt::Debug for Session {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "Session({})", self.address)
@@ -91,7 +91,7 @@ impl BrowserSessions {
         Some(cookie)
     }
 
-    /// The login of the session to which a request's cookie belongs.
+    /// The credentials of the session to which a request's cookie belongs.
     pub fn login(&self, headers: &HeaderMap, address: IpAddr) -> Option<Vec<u8>> {
         self.cookie_values(headers).into_iter().find_map(|secret| {
             let (id, key) = secret.split_at(ID_LENGTH);
@@ -130,7 +130,7 @@ fn cipher(key: &[u8]) -> Option<LessSafeKey> {
     UnboundKey::new(&CHACHA20_POLY1305, key).ok().map(LessSafeKey::new)
 }
 
-/// A fixed nonce is safe, since each key encrypts only one login.
+/// A fixed nonce is safe, since each key encrypts only one message.
 fn nonce() -> Nonce {
     Nonce::assume_unique_for_key([0; 12])
 }

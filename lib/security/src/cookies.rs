@@ -15,7 +15,7 @@ pub const SIGN_IN: &str = "tepui-sign-in";
 /// The session cookie of a console has this prefix and the server's port as its name.
 pub(crate) const CONSOLE_PREFIX: &str = "tepui-";
 
-/// The values of all cookies with this name. Those that aren't UTF-8 are skipped.
+/// The values of all cookies with this name. Values that aren't UTF-8 are skipped.
 pub fn values<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a str> {
     pairs(headers).filter_map(move |pair| str::from_utf8(value_of(pair, name)?).ok())
 }

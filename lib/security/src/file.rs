@@ -11,28 +11,13 @@ const MAX_SIZE: u64 = 4 << 20;
 /// Error: a file that a flag names can't be used.
 #[derive(Debug, thiserror::Error)]
 pub enum BadFile {
-    /// The file can't be read.
     #[error("--{flag}={}: can't be read", .path.display())]
-    Read {
-        /// Name of the flag.
-        flag: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
-    /// The file can't be created.
+    Read { flag: &'static str, path: PathBuf, source: io::Error },
     #[error("--{flag}={}: can't be written", .path.display())]
-    Write {
-        /// Name of the flag.
-        flag: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Write { flag: &'static str, path: PathBuf, source: io::Error },
     /// The file has invalid content.
     #[error("--{flag}={}: {why}", .path.display())]
     Content {
-        /// Name of the flag.
         flag: &'static str,
         path: PathBuf,
         /// The problem, without any secret.

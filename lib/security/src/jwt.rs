@@ -32,7 +32,7 @@ pub struct BadToken(&'static str);
 impl BadToken {
     /// The error for a token that was made for another purpose.
     pub(crate) fn foreign() -> BadToken {
-        BadToken("it is for something else")
+        BadToken("it was issued for another purpose")
     }
 }
 
@@ -184,7 +184,7 @@ mod tests {
         let created = key.sign(&claims);
         assert_eq!(created, token(HEADER, r#"{"eid":"é","fid":"F"}"#));
         assert_eq!(key.claims(&created), Ok(claims));
-        // It is no login: those expire.
+        // It can't authenticate a client, because it never expires.
         assert_eq!(verified(&created), Err("'exp' is missing"));
         let other = Key::new(&[7; 32]).unwrap();
         assert_eq!(other.claims(&created), Err(BadToken("the signature is wrong")));

@@ -7,7 +7,7 @@
 //!
 //! 1. **TLS** (`tls/handshake.rs`). A connection that sends nothing costs only a socket; at most a thousand handshakes
 //!    run at a time. The result says whether the client has a verified certificate, and for which names.
-//! 2. **An agent's connection** (`master/src/service/links.rs`): certificate, then login. Until an agent has registered
+//! 2. **An agent's connection** (`master/src/service/links.rs`): certificate, then credentials. Until an agent has registered
 //!    it can send little; larger registrations wait for their turn, eight at a time (`master/src/service/throttle.rs`).
 //!    The agent's verified identity is stored with its registration, and `master/src/logic/identity.rs` refuses others
 //!    who reregister as this agent. In a closed cluster it needs the right of `master/src/logic/agent_right.rs`.
@@ -21,9 +21,9 @@
 //!
 //! # Files and secrets
 //!
-//! Certificates, logins and keys can change at any time (`hot_reload.rs`), so code must get the current ones for each
-//! use. Only HMACs of secrets are kept, under a key of this process, and they are compared in constant time. The tokens of a
-//! gateway carry the login of their user, encrypted (`login_token.rs`).
+//! Certificates, credentials and keys can change at any time (`hot_reload.rs`), so code must get the current ones for
+//! each use. Only HMACs of secrets are kept, under a key of this process, and they are compared in constant time. The
+//! tokens of a gateway carry the credentials of their user, encrypted (`login_token.rs`).
 
 #![forbid(unsafe_code)]
 

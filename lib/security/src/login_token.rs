@@ -1,5 +1,5 @@
-//! Tokens that stand for a login: a signed JWT with the name for everyone to read, and the login itself encrypted. A server
-//! needs no memory of them, and several servers with the same key accept each other's.
+//! Tokens that carry credentials: a signed JWT with the user's name in plain text, and the credentials encrypted. A
+//! server needs no memory of them, and several servers with the same key accept each other's.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -29,7 +29,7 @@ pub struct TokenKey {
     id: [u8; 16],
 }
 
-/// The login for which a token stands.
+/// The credentials for which a token stands.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TokenLogin {
     /// Name of the principal.
@@ -105,7 +105,7 @@ impl TokenKey {
         Ok(self.signing.sign(claims.as_object().unwrap_or(&Map::new())))
     }
 
-    /// The login for which a token of this client stands, at a time since 1970.
+    /// The credentials for which a token of this client stands, at a time since 1970.
     pub fn open(&self, token: &str, client: IpAddr, now: Duration) -> Result<TokenLogin, BadToken> {
         let claims = self.signing.current_claims(token, now.as_secs_f64())?;
         let text = |name: &str| claims.get(name).and_then(Value::as_str);
@@ -120,22 +120,28 @@ impl TokenKey {
 
     /// Encrypts a text into URL-safe characters. [`Self::unseal`] needs the same `context`; the empty one is for tokens.
     pub fn seal(&self, context: &str, text: &str) -> Result<String, SecretError> {
-        let nonce = random_bytes::<NONCE_LEN>()?;
-        let mut sealed = text.as_bytes().to_vec();
-        self.cipher
-            .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(context), &mut sealed)
-            .map_err(|_| SecretError::Random)?;
-        Ok(URL_SAFE_NO_PAD.encode([&nonce[..], &sealed].concat()))
+        Ok(URL_SAFE_NO_PAD.encode(encrypt(&self.cipher, context, text.as_bytes())?))
     }
 
     /// Decrypts a text that [`Self::seal`] has encrypted with this key and context.
     pub fn unseal(&self, context: &str, sealed: &str) -> Option<String> {
-        let mut sealed = URL_SAFE_NO_PAD.decode(sealed).ok()?;
-        let (nonce, text) = sealed.split_first_chunk_mut::<NONCE_LEN>()?;
-        let nonce = Nonce::assume_unique_for_key(*nonce);
-        let text = self.cipher.open_in_place(nonce, Aad::from(context), text).ok()?;
-        String::from_utf8(text.to_vec()).ok()
+        String::from_utf8(decrypt(&self.cipher, context, &URL_SAFE_NO_PAD.decode(sealed).ok()?)?).ok()
     }
+}
+
+/// Returns a random nonce, followed by the ciphertext and its tag.
+pub(crate) fn encrypt(key: &LessSafeKey, context: &str, plain: &[u8]) -> Result<Vec<u8>, SecretError> {
+    let nonce = random_bytes::<NONCE_LEN>()?;
+    let mut sealed = plain.to_vec();
+    key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(context), &mut sealed)
+        .map_err(|_| SecretError::Random)?;
+    Ok([&nonce[..], &sealed].concat())
+}
+
+pub(crate) fn decrypt(key: &LessSafeKey, context: &str, sealed: &[u8]) -> Option<Vec<u8>> {
+    let (nonce, rest) = sealed.split_first_chunk::<NONCE_LEN>()?;
+    let nonce = Nonce::assume_unique_for_key(*nonce);
+    Some(key.open_in_place(nonce, Aad::from(context), &mut rest.to_vec()).ok()?.to_vec())
 }
 
 pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], SecretError> {

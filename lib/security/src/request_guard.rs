@@ -17,11 +17,11 @@ use crate::tls::TlsSettings;
 /// Settings of a [`RequestGuard`] from flags.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct GuardSettings {
-    /// Name of the flag with the logins, and their source.
+    /// Name of the flag with the credentials, and their source.
     credentials: Option<(&'static str, CredentialSource)>,
     /// File with the key of tokens.
     key: Option<PathBuf>,
-    /// Realms in which requests need a login or token.
+    /// Realms in which requests need credentials or a token.
     realms: Vec<&'static str>,
     /// `--firewall_rules`, if any.
     rules: Option<String>,
@@ -29,19 +29,19 @@ pub struct GuardSettings {
     local: Option<LoopbackHostCheck>,
 }
 
-/// Source of logins.
+/// Source of credentials.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CredentialSource {
     /// A file, which is reloaded when it changes.
     File(PathBuf),
-    /// A login in the flag itself.
+    /// Credentials in the flag itself.
     Given(Credential),
 }
 
 /// Error: a guard can't be created.
 #[derive(Debug, thiserror::Error)]
 pub enum GuardError {
-    /// The logins or the key can't be loaded.
+    /// The credentials or the key can't be loaded.
     #[error(transparent)]
     Secret(#[from] SecretError),
     /// The firewall rules are invalid.
@@ -127,12 +127,12 @@ impl GuardSettings {
         })
     }
 
-    /// Whether requests in a realm need a login or token.
+    /// Whether requests in a realm need credentials or a token.
     pub fn protects(&self, realm: &str) -> bool {
         self.realms.contains(&realm)
     }
 
-    /// Whether logins are configured.
+    /// Whether credentials are configured.
     pub fn has_logins(&self) -> bool {
         self.credentials.is_some()
     }
@@ -178,7 +178,7 @@ impl RequestGuard {
         })
     }
 
-    /// Logs a warning if a port at this address receives logins and tokens unencrypted.
+    /// Logs a warning if a port at this address receives credentials and tokens unencrypted.
     pub fn warn_of_listeners(&self, address: IpAddr, tls: Option<&TlsSettings>) {
         let private = address.is_loopback() || tls.is_some_and(TlsSettings::is_encryption_required);
         if !private && !self.authenticator.has_no_credentials() {
@@ -189,18 +189,18 @@ impl RequestGuard {
         }
     }
 
-    /// Reloads logins and keys when their files change; never returns. Firewall rules aren't reloaded.
+    /// Reloads credentials and keys when their files change; never returns. Firewall rules aren't reloaded.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
         self.authenticator.watch_files()
     }
 
-    /// Whether requests in a realm need a login or token.
+    /// Whether requests in a realm need credentials or a token.
     pub fn protects(&self, realm: &str) -> bool {
         self.realms.contains(&realm)
     }
 
-    /// Whether the value of a header is a valid login or token. If no realm requires authentication, every client is
-    /// accepted.
+    /// Whether the value of a header has valid credentials or a valid token. If no realm requires authentication, every
+    /// client is accepted.
     pub fn knows(&self, login: Option<&str>) -> bool {
         self.realms.is_empty() || login.is_some_and(|login| self.authenticator.accepts(login))
     }
@@ -209,8 +209,8 @@ impl RequestGuard {
         &self.authenticator
     }
 
-    /// Checks a request and returns its principal; none in a realm that needs no login. `same` returns whether another
-    /// path is the same endpoint.
+    /// Checks a request and returns its principal; none in a realm that needs no credentials. `same` returns whether
+    /// another path is the same endpoint.
     ///
     /// # Errors
     /// The request is denied.
@@ -227,8 +227,8 @@ impl RequestGuard {
         principal.map(Some).map_err(AccessError::Unauthorized)
     }
 
-    /// The refusal of a request that lacks a permission: 401 if a login might help, so that browsers and tools send one,
-    /// else 403 with the reason.
+    /// The refusal of a request that lacks a permission: 401 if authenticating might help, so that browsers and tools
+    /// send credentials, else 403 with the reason.
     pub fn refusal(&self, denied: &Denied, realm: &str) -> AccessError {
         let is_possible = denied.needs_login && !self.authenticator.has_no_credentials();
         match self.authenticator.authenticate(realm, &HeaderMap::new()) {
@@ -237,14 +237,15 @@ impl RequestGuard {
         }
     }
 
-    /// The principal of a request in a realm that requires no login, if it has a valid one nevertheless. Grants need it.
+    /// The principal of a request in a realm that requires no credentials, if it has valid ones nevertheless. Grants
+    /// need it.
     pub fn optional_principal(&self, headers: &HeaderMap) -> Option<Principal> {
         self.authenticator.authenticate("", headers).ok()
     }
 
-    /// Checks all but the client's login, for servers that have tokens and cookies of their own: whether the endpoint is
-    /// enabled, and whether the request comes from a page of another site. With `needs_login` the client must log in
-    /// anyway; then the host name isn't checked, since browsers store logins by host name.
+    /// Checks all but the client's credentials, for servers that have tokens and cookies of their own: whether the
+    /// endpoint is enabled, and whether the request comes from a page of another site. With `needs_login` the client
+    /// must log in anyway; then the host name isn't checked, since browsers store credentials by host name.
     ///
     /// # Errors
     /// The request is denied.
@@ -377,7 +378,8 @@ mod tests {
         assert!(matches!(admit("/y", Some("a")), Err(AccessError::Unauthorized(_))));
         assert_eq!(admit("/y", Some("b")), Ok(None));
         assert_eq!(admit("/y", None), Ok(None));
-        // The host name isn't checked in a realm that requires a login, since browsers store logins by host name.
+        // The host name isn't checked in a realm that requires authentication, since browsers store credentials by host
+        // name.
         let elsewhere = Request::get("/y").header("host", "evil.example").body(()).unwrap();
         assert!(matches!(guard.admit(&elsewhere, Some("b"), |_| false), Err(AccessError::Forbidden(_))));
         assert!(matches!(guard.admit(&elsewhere, Some("a"), |_| false), Err(AccessError::Unauthorized(_))));

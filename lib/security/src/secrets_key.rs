@@ -6,12 +6,12 @@ use std::path::Path;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use ring::aead::{CHACHA20_POLY1305, LessSafeKey, UnboundKey};
 use ring::hmac;
 
 use crate::credentials::SecretError;
 use crate::file::{BadFile, read_secret};
-use crate::login_token::{create, random_bytes};
+use crate::login_token::{create, decrypt, encrypt, random_bytes};
 
 /// The flag that names the file with the keys.
 const FLAG: &str = "secrets_key_file";
@@ -93,22 +93,14 @@ impl SecretsKeys {
     }
 
     pub fn seal(&self, path: &str, value: &[u8]) -> Result<Sealed, SecretError> {
-        let ((key_id, key), nonce) = (&self.0[0], random_bytes::<NONCE_LEN>()?);
-        let mut sealed = value.to_vec();
-        key.seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(path), &mut sealed)
-            .map_err(|_| SecretError::Random)?;
-        Ok(Sealed { key_id: key_id.clone(), bytes: [&nonce[..], &sealed].concat() })
+        let (key_id, key) = &self.0[0];
+        Ok(Sealed { key_id: key_id.clone(), bytes: encrypt(key, path, value)? })
     }
 
     /// The value; none if its key is missing, or it was changed or moved.
     pub fn open(&self, path: &str, sealed: &Sealed) -> Option<Vec<u8>> {
         let (_, key) = self.0.iter().find(|(id, _)| *id == sealed.key_id)?;
-        let (nonce, rest) = sealed.bytes.split_first_chunk::<NONCE_LEN>()?;
-        let mut value = rest.to_vec();
-        let length =
-            key.open_in_place(Nonce::assume_unique_for_key(*nonce), Aad::from(path), &mut value).ok()?.len();
-        value.truncate(length);
-        Some(value)
+        decrypt(key, path, &sealed.bytes)
     }
 }
 

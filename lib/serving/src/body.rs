@@ -17,7 +17,7 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::gzip;
 use crate::large_body::LargeBody;
-use crate::responses::ErrorResponse;
+use crate::responses::{ErrorResponse, bad_request};
 
 pub type BodyError = Box<dyn Error + Send + Sync>;
 
@@ -96,7 +96,7 @@ impl http_body::Body for Body {
 
 /// Request bodies that are larger than this need a permit.
 const SMALL_BODY: usize = 64 << 10;
-/// Most larger bodies that are read at a time.
+/// Maximum number of larger bodies that are read at a time.
 const MAX_LARGE_BODIES: usize = 32;
 /// Timeout for receiving a body.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -129,49 +129,35 @@ impl BodyReader {
         let coding = request.headers().get(CONTENT_ENCODING);
         let coding =
             coding.map(|coding| String::from_utf8_lossy(coding.as_bytes()).trim().to_ascii_lowercase());
-        match coding.as_deref() {
-            Some("gzip" | "x-gzip") => {
-                let compressed = self.read_raw(request.into_body()).await?;
-                self.unpack(compressed).await
-            }
+        let is_gzip = match coding.as_deref() {
+            Some("gzip" | "x-gzip") => true,
             Some(other @ ("br" | "compress" | "deflate" | "zstd")) => {
                 let message = format!("Content-Encoding '{other}' is not supported; expecting gzip or none");
-                Err(ErrorResponse::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, &message))
+                return Err(ErrorResponse::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, &message));
             }
             // Some clients name a character set here. Mesos: every encoding but gzip is ignored.
-            _ => self.read_raw(request.into_body()).await,
-        }
-    }
-
-    /// Decompresses on a thread of its own: a small body may become a large one.
-    async fn unpack(&self, compressed: Bytes) -> Result<Bytes, ErrorResponse> {
-        let most = self.most;
-        let unpacked = tokio::task::spawn_blocking(move || gzip::decompress(&compressed, most)).await;
-        match unpacked {
-            Ok(Ok(Some(bytes))) => Ok(bytes.into()),
-            Ok(Ok(None)) => Err(self.too_large()),
-            _ => Err(ErrorResponse::new(
-                StatusCode::BAD_REQUEST,
-                "The body is not compressed by gzip, or damaged",
-            )),
-        }
-    }
-
-    async fn read_raw<B>(&self, body: B) -> Result<Bytes, ErrorResponse>
-    where
-        B: http_body::Body<Data = Bytes> + Unpin,
-        B::Error: Into<BodyError>,
-    {
-        if body.size_hint().lower() > self.most as u64 {
+            _ => false,
+        };
+        if request.body().size_hint().lower() > self.most as u64 {
             return Err(self.too_large());
         }
-        let (mut body, mut bytes) = (Limited::new(body, self.most), BytesMut::new());
+        let mut body = Limited::new(request.into_body(), self.most);
+        let mut bytes = BytesMut::new();
         if !self.take(&mut body, &mut bytes, SMALL_BODY).await? {
             // The semaphore is never closed.
             let _permit = self.permits.acquire().await.ok();
             self.take(&mut body, &mut bytes, usize::MAX).await?;
         }
-        Ok(bytes.freeze())
+        if is_gzip { self.unpack(bytes.freeze()).await } else { Ok(bytes.freeze()) }
+    }
+
+    /// Decompresses on a blocking thread, since a small body may expand to a large one.
+    async fn unpack(&self, compressed: Bytes) -> Result<Bytes, ErrorResponse> {
+        let most = self.most;
+        match tokio::task::spawn_blocking(move || gzip::decompress(&compressed, most)).await {
+            Ok(Ok(bytes)) => bytes.map(Bytes::from).ok_or_else(|| self.too_large()),
+            _ => Err(bad_request("The body is not compressed by gzip, or damaged")),
+        }
     }
 
     fn too_large(&self) -> ErrorResponse {
@@ -180,16 +166,12 @@ impl BodyReader {
     }
 
     /// Reads until there are more than `most` bytes, or the body ends; returns whether it has ended.
-    async fn take<B>(
+    async fn take(
         &self,
-        body: &mut Limited<B>,
+        body: &mut (impl http_body::Body<Data = Bytes, Error = BodyError> + Unpin),
         bytes: &mut BytesMut,
         most: usize,
-    ) -> Result<bool, ErrorResponse>
-    where
-        B: http_body::Body<Data = Bytes> + Unpin,
-        B::Error: Into<BodyError>,
-    {
+    ) -> Result<bool, ErrorResponse> {
         let taking = async {
             while bytes.len() <= most {
                 let Some(frame) = body.frame().await else { return Ok(true) };
@@ -202,9 +184,7 @@ impl BodyReader {
         match tokio::time::timeout(RECEIVE_TIMEOUT, taking).await {
             Ok(Ok(ended)) => Ok(ended),
             Ok(Err(error)) if error.is::<LengthLimitError>() => Err(self.too_large()),
-            Ok(Err(_)) => {
-                Err(ErrorResponse::new(StatusCode::BAD_REQUEST, "The body ended early or is malformed"))
-            }
+            Ok(Err(_)) => Err(bad_request("The body ended early or is malformed")),
             Err(_) => {
                 Err(ErrorResponse::new(StatusCode::REQUEST_TIMEOUT, "The body took too long to arrive"))
             }

@@ -16,13 +16,13 @@ use crate::responses::{ErrorResponse, text};
 model::flags! {
     /// The rate limit of HTTP clients.
     pub struct RateLimitFlags {
-        /// Most HTTP requests of each client as N/duration, such as 600/1mins; further ones get 429. A client is a
-        /// principal, or without a login an IP address. Default: no limit.
+        /// Maximum number of HTTP requests of each client as N/duration, such as 600/1mins; further ones get 429. A
+        /// client is a principal, or an IP address if it is unauthenticated. Default: no limit.
         http_rate_limit: Option<String>,
     }
 }
 
-/// Most clients that are told apart. Further ones share one limit.
+/// Maximum number of clients that are told apart. Further ones share one limit.
 const MAX_CLIENTS: usize = 100_000;
 /// Interval at which clients are forgotten that have their whole limit again.
 const PRUNE_INTERVAL: Duration = Duration::from_secs(10);

@@ -15,7 +15,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior};
 use crate::body::Body;
 use crate::server::ConnectionHandle;
 
-/// Most events that wait for a client. Marathon: 1024, beyond which the client is disconnected.
+/// Maximum number of events that wait for a client. Marathon: 1024, beyond which the client is disconnected.
 const MAX_QUEUED: usize = 1024;
 
 const HEARTBEAT: &[u8] = b"\r\n";

@@ -39,8 +39,7 @@ pub fn compress(body: &[u8]) -> Vec<u8> {
 /// Decompresses a body; none if the result is longer than `most` bytes.
 pub fn decompress(compressed: &[u8], most: usize) -> io::Result<Option<Vec<u8>>> {
     let mut body = Vec::new();
-    let limit = u64::try_from(most).unwrap_or(u64::MAX).saturating_add(1);
-    MultiGzDecoder::new(compressed).take(limit).read_to_end(&mut body)?;
+    MultiGzDecoder::new(compressed).take((most as u64).saturating_add(1)).read_to_end(&mut body)?;
     Ok(Some(body).filter(|body| body.len() <= most))
 }
 

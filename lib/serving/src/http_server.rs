@@ -1,5 +1,5 @@
-//! HTTP server that is configured by flags: address, TLS, logins, limits, compression, errors in JSON, and graceful
-//! shutdown.
+//! HTTP server that is configured by flags: address, TLS, credentials, limits, compression, errors in JSON, and
+//! graceful shutdown.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -53,16 +53,18 @@ model::flags! {
     pub struct HostFlags {
         /// Host name to advertise to clients, other processes and the master. Default: the address.
         hostname: Option<String>,
-        /// Accept the cluster's tokens as logins: the file with their key, as the master has it.
+        /// File with the key that verifies the cluster's tokens, the same as on the master. Enables token
+        /// authentication.
         jwt_secret_key: Option<PathBuf>,
     }
 
     /// Flags of an HTTP server, except for its port, whose default differs between servers.
     pub struct HttpFlags {
         address: HttpAddressFlag,
-        /// Require a login for HTTP requests: user:password, or the path of a file with logins, which may change.
+        /// Require authentication for HTTP requests: user:password, or the path of a file with credentials, which may
+        /// change.
         http_credentials: Option<String>,
-        /// Listen beyond 127.0.0.1 without logins: anyone who can connect can run programs on the agents.
+        /// Listen beyond 127.0.0.1 without authentication: anyone who can connect can run programs on the agents.
         insecure: bool,
         host: HostFlags,
         rate_limit: RateLimitFlags,
@@ -82,7 +84,7 @@ pub struct HttpSettings {
     pub guard: GuardSettings,
     /// Realm of authentication, which browsers display.
     pub realm: &'static str,
-    /// Paths that need no login, such as `/ping`; a `*` at the end matches all paths with that prefix.
+    /// Paths that need no credentials, such as `/ping`; a `*` at the end matches all paths with that prefix.
     pub public_paths: &'static [&'static str],
     /// Limits of connections, and their timeouts.
     pub limits: ServerLimits,
@@ -153,7 +155,7 @@ pub struct HttpServer {
 }
 
 impl HttpServer {
-    /// Starts a server that answers requests with `router`. Certificates and logins are reloaded when their files
+    /// Starts a server that answers requests with `router`. Certificates and credentials are reloaded when their files
     /// change.
     pub fn start(settings: HttpSettings, router: Router) -> Result<HttpServer, ServerError> {
         let tls = settings.tls.clone().map(ServerTls::load).transpose()?;
@@ -178,7 +180,7 @@ impl HttpServer {
         let (end, ended) = oneshot::channel();
         let handler = move |request, connection| answer(app.clone(), request, connection);
         let ended = async {
-            // It ends by a message, or when its sender is dropped with the server.
+            // It is stopped by a message, or when its sender is dropped with the server.
             let _ = ended.await;
         };
         let mut server = JoinSet::new();
@@ -194,7 +196,7 @@ impl HttpServer {
     /// Stops the server: it accepts no new connections, ends all event streams, and gives running requests some seconds
     /// to finish.
     pub async fn stop(mut self) {
-        // This fails only if the server has ended already.
+        // This fails only if the server has stopped already.
         let _ = self.end.send(());
         while self.server.join_next().await.is_some() {}
     }
@@ -247,10 +249,8 @@ pub async fn answer_by(
     request.extensions_mut().insert(connection.clone());
     request.extensions_mut().insert(guard.clone());
     let request = request.map(|body| TimedBody { body, limit: None });
-    match router.clone().call(request).await {
-        Ok(response) => buffer(response).await,
-        Err(never) => match never {},
-    }
+    let Ok(response) = router.clone().call(request).await;
+    buffer(response).await
 }
 
 impl App {
@@ -295,7 +295,7 @@ async fn buffer(response: Response<axum::body::Body>) -> Response<Body> {
         return Response::from_parts(head, Body::new(body));
     }
     let Ok(body) = body.collect().await else {
-        return responses::text(StatusCode::INTERNAL_SERVER_ERROR, "The answer could not be made");
+        return responses::text(StatusCode::INTERNAL_SERVER_ERROR, "Failed to build the response");
     };
     let bytes = body.to_bytes();
     // The length is set anew, since compression may change it. The response to HEAD has no body, and keeps the length

@@ -9,7 +9,7 @@ use crate::responses::with_type;
 /// Content type of JSONP responses.
 pub const SCRIPT: &str = "text/javascript";
 
-/// Longest name of a callback function.
+/// Maximum length of the name of a callback function.
 const MAX_NAME: usize = 128;
 
 /// Error: the name of the callback function is invalid; 400.
@@ -20,7 +20,7 @@ pub struct CallbackError;
 /// The callback function that the client requests, if any.
 ///
 /// # Errors
-/// The text is no valid name: any other text would be executed by the page that loads the script.
+/// The text is not a valid name: any other text would be executed by the page that loads the script.
 pub fn callback(query: &Query) -> Result<Option<String>, CallbackError> {
     let Some(name) = query.get("jsonp") else { return Ok(None) };
     let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '$' | '.');

@@ -2,6 +2,7 @@
 //!
 //! There is one level for the whole process. The program installs the function that applies it.
 
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,7 +18,7 @@ type Apply = Box<dyn Fn(u32) -> Result<(), String> + Send>;
 
 struct Log {
     level: u32,
-    /// Number of changes: a temporary level ends only if no other was set since.
+    /// Number of changes: a temporary level expires only if no other was set since.
     changes: u64,
     apply: Option<Apply>,
 }
@@ -31,7 +32,7 @@ pub enum LevelError {
     #[error("{0}")]
     Bad(String),
     /// The log doesn't support it; 500.
-    #[error("the log's level can't be changed: {0}")]
+    #[error("failed to change the log level: {0}")]
     Failed(String),
 }
 
@@ -44,7 +45,7 @@ impl LevelError {
     }
 }
 
-/// A panic in another thread leaves the level unchanged, so a poisoned lock is no problem.
+/// A panic in another thread leaves the level unchanged, so a poisoned lock is not a problem.
 fn log() -> MutexGuard<'static, Log> {
     LOG.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -62,12 +63,12 @@ pub fn level() -> u32 {
 /// Sets a level. After `duration` it returns to [`START`], unless another level is set before. Needs a tokio runtime.
 pub fn set(level: u32, duration: Duration) -> Result<(), LevelError> {
     let change = change_to(level)?;
-    tracing::info!(level, ?duration, "the log's level was changed");
+    tracing::info!(level, ?duration, "log level changed");
     tokio::spawn(async move {
         tokio::time::sleep(duration).await;
         let still = log().changes == change;
         if still && change_to(START).is_ok() {
-            tracing::info!("the log's level is back to {START}");
+            tracing::info!("log level reset to {START}");
         }
     });
     Ok(())
@@ -87,7 +88,7 @@ fn change_to(level: u32) -> Result<u64, LevelError> {
 /// `/logging/toggle?level=N&duration=D`. Returns the response's text: without parameters, the current level.
 ///
 /// # Errors
-/// Mesos: 400 when only one of both is given, for a level that is no number or below the one at the start, and for an
+/// Mesos: 400 when only one of both is given, for a level that is not a number or below the one at the start, and for an
 /// invalid duration.
 pub fn toggle(query: &Query) -> Result<String, LevelError> {
     let bad = |why: String| Err(LevelError::Bad(why));
@@ -118,6 +119,15 @@ pub fn set_by_call(level: u32, nanoseconds: i64) -> Result<(), LevelError> {
         return Err(LevelError::Bad("'set_logging_level.duration' must not be negative".to_owned()));
     };
     set(level, Duration::from_nanos(nanoseconds))
+}
+
+/// Logs a warning unless this process has logged it before: periodic repairs, and the agents of `tepui dev`, would
+/// repeat it.
+pub fn warn_once(warning: &str) {
+    static LOGGED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    if LOGGED.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.to_owned()) {
+        tracing::warn!("{warning}");
+    }
 }
 
 #[cfg(test)]

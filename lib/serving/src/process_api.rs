@@ -153,7 +153,8 @@ macro_rules! operator_calls {
                 Type::ReadFile => {
                     let call = required(call.read_file.clone(), "read_file")?;
                     let attached = process.attached_paths(Some(&call.path)).await?;
-                    let read = move || files::read_file(&attached, &call.path, call.offset, call.length);
+                    let read =
+                        move || files::find(&attached, &call.path)?.chunk(Some(call.offset), call.length);
                     let chunk = blocking(read).await??;
                     message.read_file =
                         Some(response::ReadFile { size: chunk.size, data: chunk.data.into() });

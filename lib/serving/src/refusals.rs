@@ -41,7 +41,7 @@ impl ProcessPage {
     }
 }
 
-/// The response to a request that lacks a permission: 401 if a login might help, else as [`forbidden`].
+/// The response to a request that lacks a permission: 401 if authenticating might help, else as [`forbidden`].
 pub fn refusal(guard: &RequestGuard, denied: &Denied, realm: &str) -> ErrorResponse {
     match guard.refusal(denied, realm) {
         error @ AccessError::Unauthorized(_) => unauthenticated(error),

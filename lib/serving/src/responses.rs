@@ -127,7 +127,7 @@ pub fn not_implemented() -> ErrorResponse {
 pub async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ErrorResponse> {
-    let failed = |_| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "The answer could not be made");
+    let failed = |_| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "Failed to build the response");
     tokio::task::spawn_blocking(work).await.map_err(failed)
 }
 

@@ -1,4 +1,4 @@
-//! Ends running requests whose client has lost its credentials: shells, event streams and subscriptions outlive the
+//! Aborts running requests whose client has lost its credentials: shells, event streams and subscriptions outlive the
 //! check at their start.
 
 use std::pin::Pin;
@@ -56,12 +56,14 @@ impl Revocation {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             if !is_valid() {
-                return tracing::info!("ending a request whose client has lost its credentials or its role");
+                return tracing::info!(
+                    "aborting a request whose client has lost its credentials or its role"
+                );
             }
         }
     }
 
-    /// Runs a handler, and breaks off the handler or its streaming response when the request is revoked.
+    /// Runs a handler, and cancels the handler or its streaming response when the request is revoked.
     pub async fn guard(self, handler: Pin<&mut impl Future<Output = Response<Body>>>) -> Response<Body> {
         if self.0.is_none() {
             return handler.await;

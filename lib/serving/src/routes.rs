@@ -2,7 +2,7 @@
 
 use wire::query::decode;
 
-/// Most path segments that are compared with routes, since a hostile path may have many.
+/// Maximum number of path segments that are compared with routes, since a hostile path may have many.
 const MAX_SEGMENTS: usize = 4;
 
 /// Reason why there is no route.

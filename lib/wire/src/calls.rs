@@ -4,7 +4,7 @@ use crate::json::{JsonError, V1Message};
 use crate::media::{self, BodyError, ContentType};
 use crate::proto::DecodeError;
 
-/// Most characters of an invalid body that an error shows.
+/// Maximum number of characters of an invalid body that an error shows.
 const MAX_SHOWN: usize = 200;
 
 /// Decodes the call in a request body. The caller has to limit its size.

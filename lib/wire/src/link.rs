@@ -68,8 +68,7 @@ pub const PROTOCOL_VERSION: u32 = 1;
 /// Error: the other side of a link uses another version of the protocol.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error(
-    "the peer speaks version {0} of the agent link, this one version {PROTOCOL_VERSION}; run releases of tepui \
-     that belong together"
+    "the peer speaks version {0} of the agent link, this one version {PROTOCOL_VERSION}; run compatible releases of tepui"
 )]
 pub struct ProtocolVersionError(pub u32);
 
@@ -111,9 +110,9 @@ pub const MAX_FROM_AGENT: usize = 64 << 20;
 /// Largest message from a master, in bytes: a [`RunTask`] carries a task and its framework.
 pub const MAX_FROM_MASTER: usize = 16 << 20;
 
-/// Most ended tasks that an agent reports in one message.
+/// Maximum number of terminated tasks that an agent reports in one message.
 pub const MAX_COMPLETED: usize = 200;
-/// Largest total size in bytes of the ended tasks in one message.
+/// Largest total size in bytes of the terminated tasks in one message.
 pub const MAX_COMPLETED_BYTES: usize = 256 << 10;
 
 impl FromMaster {

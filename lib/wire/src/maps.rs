@@ -6,7 +6,7 @@
 
 use crate::raw::{Wire, field};
 use crate::required::{Kind, MAP_VALUE, MessageSchema};
-use prost::encoding::{WireType, encode_key, encode_varint};
+use prost::encoding::bytes::encode as encode_field;
 
 /// Deepest nesting of messages; prost has the same limit for decoding.
 const MAX_DEPTH: u32 = 100;
@@ -36,7 +36,7 @@ fn complete_entry(bytes: &[u8], table: &MessageSchema, empty: fn() -> Vec<u8>) -
         return rewritten;
     }
     let mut out = bytes.to_vec();
-    put(MAP_VALUE, &empty(), &mut out);
+    encode_field(MAP_VALUE, &empty(), &mut out);
     Some(out)
 }
 
@@ -52,16 +52,12 @@ fn rewrite(bytes: &[u8], mut replace: impl FnMut(u32, &[u8]) -> Option<Vec<u8>>)
             Wire::Varint(_) | Wire::Other => None,
         };
         match (replacement, &mut out) {
-            (Some(inner), out) => put(number, &inner, out.get_or_insert_with(|| bytes[..start].to_vec())),
+            (Some(inner), out) => {
+                encode_field(number, &inner, out.get_or_insert_with(|| bytes[..start].to_vec()));
+            }
             (None, Some(out)) => out.extend_from_slice(&bytes[start..bytes.len() - rest.len()]),
             (None, None) => {}
         }
     }
     out
-}
-
-fn put(number: u32, inner: &[u8], out: &mut Vec<u8>) {
-    encode_key(number, WireType::LengthDelimited, out);
-    encode_varint(u64::try_from(inner.len()).expect("a length fits 64 bits"), out);
-    out.extend_from_slice(inner);
 }

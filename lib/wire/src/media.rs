@@ -299,7 +299,8 @@ fn matches(text: &str, range: &str) -> bool {
     name.trim().eq_ignore_ascii_case(range)
 }
 
-/// Whether a range has `q=0`. A q that is no number forbids it as well; the parameter counts only when it appears once.
+/// Whether a range has `q=0`. A q that is not a number forbids it as well; the parameter counts only when it appears
+/// once.
 fn forbidden(range: &str) -> bool {
     let mut weights = range.split(';').skip(1).filter_map(|parameter| {
         let (name, value) = parameter.split_once('=')?;

@@ -4,7 +4,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 /// Everything but the unreserved characters of RFC 3986.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-/// Most pairs that are read.
+/// Maximum number of pairs that are read.
 const MAX_PAIRS: usize = 1000;
 
 /// Decoded name-value pairs in their order.

@@ -52,17 +52,7 @@ fn take<'a>(bytes: &mut &'a [u8], length: usize) -> Result<&'a [u8], DecodeError
 }
 
 fn varint(bytes: &mut &[u8]) -> Result<u64, DecodeError> {
-    let mut value = 0;
-    for (index, byte) in bytes.iter().take(10).enumerate() {
-        value |= u64::from(byte & 0x7f) << (7 * index);
-        if *byte < 0x80 {
-            // The tenth byte may only hold one bit.
-            let fits = index < 9 || *byte < 2;
-            *bytes = &bytes[index + 1..];
-            return if fits { Ok(value) } else { Err(MALFORMED) };
-        }
-    }
-    Err(MALFORMED)
+    prost::encoding::decode_varint(bytes).map_err(|_| MALFORMED)
 }
 
 /// The lower 32 bits, as protobuf reads enums.

@@ -9,11 +9,7 @@ const MAX_DIGITS: usize = 20;
 
 /// Encodes `record` with its length prefix.
 pub fn encode(record: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(record.len() + MAX_DIGITS + 1);
-    out.extend_from_slice(record.len().to_string().as_bytes());
-    out.extend_from_slice(b"\n");
-    out.extend_from_slice(record);
-    out.freeze()
+    [itoa::Buffer::new().format(record.len()).as_bytes(), b"\n", record].concat().into()
 }
 
 /// Error of decoding a RecordIO stream. The rest of the stream can't be read.
@@ -22,7 +18,7 @@ pub enum RecordError {
     /// The length is not a decimal number.
     #[error("Failed to decode a record: its length has the byte {0:#04x}")]
     NotDecimal(
-        /// The first byte that is no digit.
+        /// The first byte that is not a digit.
         u8,
     ),
     /// The length line is empty.

@@ -8,7 +8,7 @@ use crate::raw::{Wire, field, truncate};
 
 /// Field number of the value in a map entry.
 pub const MAP_VALUE: u32 = 2;
-/// Most missing fields in one error; then the pass stops.
+/// Maximum number of missing fields in one error; then the pass stops.
 const MAX_MISSING: usize = 10;
 /// Deepest nesting of messages, as in prost.
 const MAX_DEPTH: u32 = 100;
@@ -111,7 +111,11 @@ impl Checker {
                 _ => *count = 1,
             }
         }
-        let absent = table.fields.iter().zip(counts).filter(|(entry, count)| *count == 0 && entry.required());
+        let absent = table
+            .fields
+            .iter()
+            .zip(counts)
+            .filter(|(entry, count)| *count == 0 && entry.label == Label::Required);
         self.missing
             .extend(absent.map(|(entry, _)| path_text(&Path { up: path, name: entry.name, index: None })));
         if self.missing.len() >= MAX_MISSING {
@@ -145,12 +149,6 @@ impl Checker {
 
 fn decrement(depth: u32) -> Result<u32, DecodeError> {
     depth.checked_sub(1).ok_or(DecodeError::TooDeep)
-}
-
-impl FieldSchema {
-    fn required(&self) -> bool {
-        self.label == Label::Required
-    }
 }
 
 fn path_text(path: &Path<'_>) -> String {

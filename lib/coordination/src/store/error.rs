@@ -10,20 +10,13 @@ use super::{MAX_KEY, MAX_VALUE};
 pub enum FencedStoreError {
     /// This process doesn't lead, or no longer does.
     #[error("can't write {store}: {why}; only the current leader can write it")]
-    Fenced {
-        /// The file or node.
-        store: String,
-        /// The reason.
-        why: &'static str,
-    },
+    Fenced { store: String, why: &'static str },
     /// The store was written by a newer version.
     #[error(
         "{store} has format {found}, but this version reads only up to {reads}; start the newer version again"
     )]
     NewerFormat {
-        /// The file or node.
         store: String,
-        /// The format of the store.
         found: u64,
         /// The newest format that this version supports.
         reads: u64,
@@ -32,30 +25,19 @@ pub enum FencedStoreError {
     #[error(
         "{place} is damaged or was written by another program; remove it if you don't need it, or choose another path"
     )]
-    Damaged {
-        /// The file or node.
-        place: String,
-    },
+    Damaged { place: String },
     /// The key is empty or too long.
     #[error("'{}' can't be the key of a record; it must have 1 to {MAX_KEY} bytes", .key.escape_default())]
     InvalidKey { key: String },
     /// The value is too large for any store.
     #[error("the record '{}' has {bytes} bytes; at most {MAX_VALUE} can be stored", .key.escape_default())]
-    TooLarge {
-        key: String,
-        /// The value's length.
-        bytes: usize,
-    },
-    /// The directory can't be created.
+    TooLarge { key: String, bytes: usize },
     #[error("can't create the directory {}; choose a --work_dir that this user can write", .path.display())]
     Directory { path: PathBuf, source: std::io::Error },
-    /// Another process uses the file.
     #[error("{} is in use by another process; stop that process, or choose another --work_dir", .path.display())]
     InUse { path: PathBuf },
-    /// The file can't be opened.
     #[error("can't open {}; if it is damaged, restore a backup, or move it away to start without it", .path.display())]
     Open { path: PathBuf, source: Box<redb::Error> },
-    /// The file can't be read or written.
     #[error("can't {doing} {}; check the free space and the health of its disk", .path.display())]
     File {
         /// `read` or `write`.
@@ -73,7 +55,6 @@ pub enum FencedStoreError {
         path: String,
         source: zookeeper_client::Error,
     },
-    /// A thread of this process ended unexpectedly.
     #[error("the thread that uses {} exited unexpectedly; restart this process", .path.display())]
     Ended { path: PathBuf },
 }

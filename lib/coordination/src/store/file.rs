@@ -64,7 +64,7 @@ impl FileStore {
             })?;
         let file = File { path: path.to_owned(), database, old_tables };
         // Changes nothing, so that read-only commands leave the file usable for the version that wrote it.
-        file.transaction(|transaction| file.format(transaction), false)??;
+        file.check_format()?;
         Ok(FileStore { file: Arc::new(file), epoch: None })
     }
 
@@ -113,6 +113,11 @@ impl FencedStore for FileStore {
     }
 }
 
+/// The format of the file; none if it is new.
+fn stored_format(transaction: &WriteTransaction) -> Result<Option<u64>, redb::Error> {
+    Ok(transaction.open_table(META)?.get("format")?.map(|format| format.value()))
+}
+
 impl File {
     /// Runs one transaction. It is on disk when this returns, or rolled back.
     fn transaction<T>(
@@ -136,22 +141,17 @@ impl File {
         all().map_err(failed)
     }
 
-    /// The format of the file; none if it is new.
-    fn format(
-        &self,
-        transaction: &WriteTransaction,
-    ) -> Result<Result<Option<u64>, FencedStoreError>, redb::Error> {
-        let found = transaction.open_table(META)?.get("format")?.map(|format| format.value());
+    /// Refuses a file whose format this version can't read.
+    fn check_format(&self) -> Result<(), FencedStoreError> {
         let store = self.path.display().to_string();
-        Ok(match found {
+        match self.transaction(stored_format, false)? {
+            None | Some(FORMAT) => Ok(()),
+            Some(OLD_FORMAT) if self.old_tables.is_some() => Ok(()),
             Some(found) if found > FORMAT => {
                 Err(FencedStoreError::NewerFormat { store, found, reads: FORMAT })
             }
-            Some(found) if found < FORMAT && (found != OLD_FORMAT || self.old_tables.is_none()) => {
-                Err(FencedStoreError::Damaged { place: store })
-            }
-            found => Ok(found),
-        })
+            Some(_) => Err(FencedStoreError::Damaged { place: store }),
+        }
     }
 
     fn lead(&self, least_epoch: u64) -> Result<StoreContents, FencedStoreError> {
@@ -176,17 +176,15 @@ impl File {
     fn read(&self) -> Result<Option<StoreContents>, FencedStoreError> {
         let contents = |transaction: &WriteTransaction| {
             let found = self.contents(transaction)?;
-            let led = transaction.open_table(META)?.get("format")?.is_some();
-            Ok(led.then_some(found))
+            Ok(stored_format(transaction)?.and(Some(found)))
         };
         self.transaction(contents, false)
     }
 
     /// All records and the epoch, from the tables of any supported version.
     fn contents(&self, transaction: &WriteTransaction) -> Result<StoreContents, redb::Error> {
-        let meta = transaction.open_table(META)?;
-        let number = |name: &str| Ok::<_, redb::Error>(meta.get(name)?.map(|value| value.value()));
-        let (format, epoch) = (number("format")?, number("epoch")?.unwrap_or(0));
+        let format = stored_format(transaction)?;
+        let epoch = transaction.open_table(META)?.get("epoch")?.map_or(0, |epoch| epoch.value());
         let records = match self.old_tables {
             Some(old_tables) if format == Some(OLD_FORMAT) => old_tables(transaction)?,
             _ => {

@@ -1,4 +1,4 @@
-//! Keeps records in memory, until the process ends.
+//! Keeps records in memory, until the process exits.
 
 use std::future::ready;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

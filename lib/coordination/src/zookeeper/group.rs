@@ -71,8 +71,8 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Takes part until the session ends, and returns the reason. Returns none if the [`ZooKeeper`](super::ZooKeeper)
-    /// handle was dropped.
+    /// Takes part until the session expires, and returns the reason. Returns none if the
+    /// [`ZooKeeper`](super::ZooKeeper) handle was dropped.
     pub(super) async fn run(mut self) -> Option<Error> {
         loop {
             let pause = match self.read_within_lease().await {
@@ -95,7 +95,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Reads the nodes, but ends the lease on time if it expires meanwhile.
+    /// Reads the nodes, but steps down on time if the lease expires meanwhile.
     async fn read_within_lease(&mut self) -> Result<(), Error> {
         let Some(lease) = self.lease.clone() else { return self.read_nodes().await };
         let left = lease.left(BootInstant::now());
@@ -112,21 +112,11 @@ impl<'a> Group<'a> {
     /// Waits for the next reason to read the nodes, and handles requests. Returns `false` if the
     /// [`ZooKeeper`](super::ZooKeeper) handle was dropped.
     async fn wait(&mut self, pause: Duration) -> bool {
-        let pause = match &self.lease {
-            Some(lease) => pause.min(lease.left(BootInstant::now())),
-            None => pause,
-        };
+        let pause = self.lease.as_ref().map_or(pause, |lease| pause.min(lease.left(BootInstant::now())));
         let mut state = self.session.client.state_watcher();
         // Only changes from now on count.
         let reads_on_change = !state.state().is_terminated() && self.failures <= MAX_QUICK_RETRIES;
-        let changed = async {
-            match &mut self.watch {
-                Some(watch) => {
-                    watch.await;
-                }
-                None => std::future::pending().await,
-            }
-        };
+        let changed = async { Some(self.watch.as_mut()?.await) };
         tokio::select! {
             request = self.requests.changed() => {
                 if request.is_err() {
@@ -134,7 +124,7 @@ impl<'a> Group<'a> {
                 }
                 self.handle_request().await;
             }
-            () = changed => self.watch = None,
+            Some(_) = changed => self.watch = None,
             _ = state.changed(), if reads_on_change => {}
             () = tokio::time::sleep(pause) => {}
         }
@@ -203,7 +193,7 @@ impl<'a> Group<'a> {
 
     /// Makes sure that the next reading is as new as the state that a majority of the servers has. ZooKeeper: only the
     /// ensemble's leader answers a `sync`, and one that has lost the other servers still believes that it leads until
-    /// it notices; they may have ended this session by then. A transaction needs a majority, so a candidate sends one
+    /// it notices; they may have expired this session by then. A transaction needs a majority, so a candidate sends one
     /// that only checks that the masters' path exists. Without a candidate, `sync` is enough.
     fn sync_with_quorum<'c>(&self, client: &'c Client, path: &'c str) -> Result<PendingRequest<'c>, Error> {
         if !matches!(&*self.requests.borrow(), ElectionRequest::Contend(_)) {
@@ -272,7 +262,7 @@ impl<'a> Group<'a> {
         Ok(())
     }
 
-    /// Creates the masters' path, and warns if any client can create nodes there in spite of the login.
+    /// Creates the masters' path, and warns if any client can create nodes there despite the credentials.
     async fn make_path(&mut self) -> Result<(), Error> {
         let session = self.session.clone();
         session.make_node().await?;
@@ -305,7 +295,7 @@ impl<'a> Group<'a> {
         };
         tracing::info!(node = name, "contending for leadership");
         let own = format!("{}/{name}", self.session.path());
-        // Set first: if the session ends now, the next one removes the node.
+        // Set first: if the session expires now, the next one removes the node.
         *self.former_node = Some(own.clone());
         if self.session.has_login() {
             self.session.share_path(&own).await?;
@@ -346,15 +336,13 @@ impl<'a> Group<'a> {
 
     /// Handles a new request of this process. A new candidate joins with the next reading of the nodes.
     async fn handle_request(&mut self) {
-        let withdraw = match &*self.requests.borrow() {
-            ElectionRequest::Withdraw(done) => Some(done.clone()),
-            _ => None,
+        let done = match &*self.requests.borrow() {
+            ElectionRequest::Withdraw(done) => done.clone(),
+            _ => return,
         };
-        if let Some(done) = withdraw {
-            self.step_down("it withdraws");
-            self.leave().await;
-            done.notify_one();
-        }
+        self.step_down("it withdraws");
+        self.leave().await;
+        done.notify_one();
     }
 
     /// Removes this process's node.
@@ -362,7 +350,7 @@ impl<'a> Group<'a> {
         if let Some(own) = self.election.own() {
             let node = format!("{}/{own}", self.session.path());
             if let Err(error) = self.session.client.delete(&node, None).await {
-                tracing::warn!(node, %error, "the own node could not be removed; it goes with the session");
+                tracing::warn!(node, %error, "failed to remove this candidate's node; it expires with the session");
             }
         }
     }

@@ -2,7 +2,7 @@
 //! keeps a node of its own while this process contends, and publishes the result of
 //! [`Election`](crate::election::Election).
 //!
-//! The ensemble alone decides; there is no other consensus protocol here. When a session ends, a new one follows, in
+//! The ensemble alone decides; there is no other consensus protocol here. When a session expires, a new one follows, in
 //! which this process is a new candidate.
 
 mod group;
@@ -98,12 +98,10 @@ impl Session {
 
     /// Creates that node if it doesn't exist.
     async fn make_node(&self) -> Result<(), Error> {
-        match self.client.check_stat(self.path()).await? {
-            None => {
-                self.client.mkdir(self.path(), &CreateMode::Persistent.with_acls(self.election_acls())).await
-            }
-            Some(_) => Ok(()),
+        if self.client.check_stat(self.path()).await?.is_some() {
+            return Ok(());
         }
+        self.client.mkdir(self.path(), &CreateMode::Persistent.with_acls(self.election_acls())).await
     }
 
     /// The names of the candidates' nodes, the leader's first.
@@ -138,7 +136,7 @@ impl Session {
 /// The ensemble can't be reached, or refused a request.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "ZooKeeper at {url} can't be used; look whether a majority of its servers runs and can be reached from here"
+    "ZooKeeper at {url} can't be used; check that a majority of its servers runs and can be reached from here"
 )]
 pub struct NoSession {
     url: ZooKeeperUrl,
@@ -240,7 +238,7 @@ impl LeadershipPublisher {
         });
     }
 
-    /// Ends the lease and publishes that this process doesn't lead.
+    /// Revokes the lease and publishes that this process doesn't lead.
     fn stand_by(&self) {
         self.leadership.send_if_modified(|now| match now.term() {
             None => false,

@@ -1,5 +1,5 @@
-//! Sets ACLs of nodes in ZooKeeper. Nodes keep the ACL that they were created with, so it is set again when the logins
-//! in `--zk` have changed, and for records that earlier versions left readable.
+//! Sets ACLs of nodes in ZooKeeper. Nodes keep the ACL that they were created with, so it is set again when the
+//! credentials in `--zk` have changed, and for records that earlier versions left readable.
 
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 use zookeeper_client::{Acl, Acls, Error, Permission};
@@ -10,16 +10,16 @@ use super::Session;
 /// before tens of thousands of records are done.
 const MAX_REQUESTS: usize = 512;
 
-/// All clients can read the nodes of the election, so agents and commands need no login. ZooKeeper: `auth` stands for
-/// all logins of the session.
+/// All clients can read the nodes of the election, so agents and commands need no credentials. ZooKeeper: `auth` stands
+/// for all credentials of the session.
 const ELECTION_ACL: &[Acl] = &[OWN, Acl::new_const(Permission::READ, "world", "anyone")];
-/// Only the session's logins have access, because records may contain passwords.
+/// Only the session's credentials have access, because records may contain passwords.
 const RECORD_ACL: &[Acl] = &[OWN];
 const OWN: Acl = Acl::new_const(Permission::ALL, "auth", "");
 const OPEN_ACL: &[Acl] = &[Acl::new_const(Permission::ALL, "world", "anyone")];
 
 impl Session {
-    /// ACL for nodes of the election. Mesos: the same; without a login, all clients have all rights.
+    /// ACL for nodes of the election. Mesos: the same; without credentials, all clients have all rights.
     pub(super) fn election_acls(&self) -> Acls<'static> {
         Acls::new(if self.has_login() { ELECTION_ACL } else { OPEN_ACL })
     }
@@ -33,15 +33,15 @@ impl Session {
         self.url.login().is_some()
     }
 
-    /// The ACL entries of this session's logins as ZooKeeper stores them, read from this process's candidate node.
+    /// The ACL entries of this session's credentials as ZooKeeper stores them, read from this process's candidate node.
     async fn own_rights(&self, candidate: &str) -> Result<Vec<Acl>, Error> {
         let (mut acls, _) = self.client.get_acl(candidate).await?;
         acls.retain(|acl| acl.scheme() != "world");
         Ok(acls)
     }
 
-    /// Gives all logins of this session access to the masters' path, in place of former passwords of the same users.
-    /// Entries of other users stay.
+    /// Gives all credentials of this session access to the masters' path, in place of former passwords of the same
+    /// users. Entries of other users stay.
     pub(super) async fn share_path(&self, candidate: &str) -> Result<(), Error> {
         let own = self.own_rights(candidate).await?;
         let (before, _) = self.client.get_acl(self.path()).await?;
@@ -62,9 +62,9 @@ impl Session {
         }
     }
 
-    /// Restricts the node, its children and theirs to the logins of this session. If `all_private` is set, no record
-    /// below was ever left readable; then the ACL of the node itself shows whether there is anything to do, because it
-    /// is set last. Returns whether the nodes are private now.
+    /// Restricts the node, its children and theirs to the credentials of this session. If `all_private` is set, no
+    /// record below was ever left readable; then the ACL of the node itself shows whether there is anything to do,
+    /// because it is set last. Returns whether the nodes are private now.
     pub(super) async fn protect(&self, root: &str, all_private: bool) -> Result<bool, Error> {
         if !self.has_login() {
             return Ok(false);

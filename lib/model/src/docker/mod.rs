@@ -193,11 +193,9 @@ fn megabytes(text: &str) -> Option<u32> {
 fn bytes(text: &str) -> Option<u64> {
     let text = text.to_ascii_lowercase();
     let text = text.strip_suffix('b').unwrap_or(&text);
-    let (number, unit) = match text.strip_suffix(['k', 'm', 'g']) {
-        Some(number) => (number, &text[number.len()..]),
-        None => (text, ""),
-    };
-    let shift = [("", 0), ("k", 10), ("m", 20), ("g", 30)].iter().find(|(name, _)| *name == unit)?.1;
+    let units = [('k', 10), ('m', 20), ('g', 30)];
+    let with_unit = units.into_iter().find_map(|(unit, shift)| Some((text.strip_suffix(unit)?, shift)));
+    let (number, shift) = with_unit.unwrap_or((text, 0));
     number.parse::<u64>().ok()?.checked_mul(1 << shift)
 }
 

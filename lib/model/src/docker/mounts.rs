@@ -46,7 +46,7 @@ pub(super) fn volume(text: &str) -> Option<Volume> {
             _ => return None,
         }
     }
-    // In Docker, a source that is no path is the name of a Docker volume.
+    // In Docker, a source that is not a path is the name of a Docker volume.
     (host.starts_with('/') && !container.is_empty()).then(|| Volume {
         mode: mode.into(),
         container_path: container.to_owned(),

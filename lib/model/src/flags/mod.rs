@@ -130,7 +130,7 @@ impl FlagValues {
     /// A number.
     ///
     /// # Errors
-    /// The value is no number of that type.
+    /// The value is not a number of that type.
     pub fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, BadFlag> {
         self.text(name)
             .map(|text| text.parse().map_err(|_| invalid_flag(name, text, "expected a number in range")))

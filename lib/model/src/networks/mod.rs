@@ -1,4 +1,4 @@
-//! Named networks: what a container asks for, and what can't work on any agent.
+//! Overlay and CNI networks: the interfaces that a container requests, and their validation.
 
 mod address;
 
@@ -15,25 +15,25 @@ use crate::overview::{NamedNetwork, Networks};
 
 /// Label of a NetworkInfo with the name of the interface in the container.
 pub const INTERFACE_NAME: &str = "interfaceName";
-/// Name of the network that each agent has without an operator. Mesos: that of its example for CNI.
+/// Name of the bridge network, which every agent has by default. Mesos: that of its example for CNI.
 pub const BUILT_IN_NETWORK: &str = "mesos-bridge";
-/// Most interfaces of one container.
+/// Maximum number of interfaces of one container.
 pub const MAX_INTERFACES: usize = 8;
 
 /// Names with another meaning in Docker's options or Mesos' messages.
 const RESERVED_NAMES: [&str; 4] = [BUILT_IN_NETWORK, "bridge", "host", "none"];
-/// Longest name of a network.
+/// Maximum length of the name of a network.
 const MAX_NAME: usize = 63;
-/// Longest name of an interface in bytes. Linux: IFNAMSIZ without the last byte.
+/// Maximum length of the name of an interface in bytes. Linux: IFNAMSIZ without the last byte.
 const MAX_INTERFACE_NAME: usize = 15;
 /// Interface names that the kernel refuses or has already.
 const RESERVED_INTERFACES: [&str; 5] = [".", "..", "all", "default", "lo"];
-/// Most existing networks that an error lists.
+/// Maximum number of existing networks that an error lists.
 const MAX_LISTED: usize = 10;
 
 /// Route of the master that takes [`IngressPorts`].
 pub const INGRESS_PATH: &str = "/isolation/ingress";
-/// Most addresses of one host that network isolation takes into account.
+/// Maximum number of addresses of one host that network isolation takes into account.
 pub const MAX_HOST_ADDRESSES: usize = 256;
 
 /// The TCP ports at which a gateway serves apps. Isolated containers may reach them.
@@ -50,7 +50,7 @@ pub struct IngressPorts {
 /// An interface that a task asks for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WantedInterface {
-    /// Name of the network; empty if the task asks for a named network without a name.
+    /// Name of the network; empty if the task asks for an overlay network without naming one.
     pub network: String,
     /// Name of the interface in the container, if the task chose one.
     pub interface: Option<String>,
@@ -70,7 +70,8 @@ impl WantedInterface {
     }
 }
 
-/// The named networks that a container asks for, in order; empty if it asks for none (host, none, built-in network).
+/// The overlay and CNI networks that a container asks for, in order; empty if it asks for none (host, none, bridge
+/// network).
 pub fn wanted(container: Option<&v1::ContainerInfo>) -> Vec<WantedInterface> {
     let Some(container) = container else { return Vec::new() };
     let infos = container.network_infos.iter();
@@ -110,8 +111,8 @@ pub fn check_name(name: &str) -> Result<(), String> {
     Ok(())
 }
 
-/// Refuses what can't work on any agent: unknown networks, invalid names of interfaces, overlapping subnets, and chosen
-/// addresses that no container can have. Addresses in CNI networks are left to their plugins.
+/// Refuses requests that can't work on any agent: unknown networks, invalid names of interfaces, overlapping subnets,
+/// and chosen addresses that no container can have. Addresses in CNI networks are left to their plugins.
 ///
 /// # Errors
 /// The reason, for users.

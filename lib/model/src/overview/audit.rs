@@ -31,7 +31,7 @@ answers! {
         /// The ids or names of the changed objects, if the path doesn't have them.
         #[serde(skip_serializing_if = "Option::is_none")]
         target: Option<String>,
-        /// False if the client lacks a login or a permission, or exceeds its rate limit.
+        /// False if the client lacks credentials or a permission, or exceeds its rate limit.
         allowed: bool,
         /// Status of the answer; none if the client didn't wait for it, or if it was an event.
         status: Option<u16>,

@@ -1,4 +1,4 @@
-//! The answer of an agent's `/network`.
+//! The response of an agent's `/network`.
 
 use super::or_default;
 

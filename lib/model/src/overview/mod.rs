@@ -57,7 +57,7 @@ pub struct ListQuery {
     pub state: String,
     /// Number of rows before the first one in the answer.
     pub offset: usize,
-    /// Most rows in the answer.
+    /// Maximum number of rows in the answer.
     pub limit: usize,
 }
 

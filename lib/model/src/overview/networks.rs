@@ -1,9 +1,9 @@
-//! The answer of the master's `/networks`.
+//! The response of the master's `/networks`.
 
 use super::or_default;
 
 answers! {
-    /// All named networks of a cluster.
+    /// All overlay and CNI networks of a cluster.
     struct Networks {
         /// Networks that operators created, by name.
         networks: Vec<NamedNetwork>,
@@ -11,7 +11,7 @@ answers! {
         cni: Vec<String>,
     }
 
-    /// A named network across agents.
+    /// An overlay network across agents.
     struct NamedNetwork {
         name: String,
         /// Such as `10.0.0.0/24`.
@@ -25,7 +25,7 @@ answers! {
         agents: Vec<NetworkAgent>,
     }
 
-    /// An agent with containers in a named network.
+    /// An agent with containers in an overlay network.
     struct NetworkAgent {
         id: String,
         hostname: String,

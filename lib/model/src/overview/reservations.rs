@@ -1,4 +1,4 @@
-//! The answer of the master's `/overview/reservations`.
+//! The response of the master's `/overview/reservations`.
 
 use super::or_default;
 

@@ -1,17 +1,17 @@
-//! The answer of the master's `/virtual_addresses`.
+//! The response of the master's `/virtual_addresses`.
 
 use super::or_default;
 
 answers! {
-    /// All virtual addresses of a cluster.
+    /// All VIPs of a cluster.
     struct VirtualAddresses {
-        /// Range of the addresses that the master chooses, such as `11.0.0.0/8`; empty if virtual addresses are off.
+        /// Range of the addresses that the master chooses, such as `11.0.0.0/8`; empty if VIPs are off.
         range: String,
         /// A row for each port of each address.
         addresses: Vec<VirtualAddress>,
     }
 
-    /// A port of a virtual address, with the instances behind it.
+    /// A port of a VIP, with the instances behind it.
     struct VirtualAddress {
         /// Such as `web.marathon`; empty for addresses that labels name.
         name: String,

@@ -11,7 +11,7 @@ use wire::v1::value::{Range as WireRange, Ranges as WireRanges, Scalar, Set, Typ
 use super::{Amount, Milli, Ranges, Reservation, Resource, ResourceKind, Resources};
 use crate::role::{BadRole, Role};
 
-/// Most ranges of one resource.
+/// Maximum number of ranges of one resource.
 const MAX_RANGES: usize = 10_000;
 
 /// Error: a resource is invalid.
@@ -23,7 +23,7 @@ pub enum BadResource {
     /// The value doesn't match the type.
     #[error("Resource '{0}' has no value of its type, or more than one")]
     Value(String),
-    /// The amount is no number, negative, or too large.
+    /// The amount is not a number, negative, or too large.
     #[error("Resource '{0}' has an invalid amount: {1}")]
     Amount(String, f64),
     /// A range ends before it begins or overlaps another, or there are too many.
@@ -35,10 +35,10 @@ pub enum BadResource {
     /// The reservation is contradictory.
     #[error("Resource '{0}' has an invalid reservation: {1}")]
     Reservation(String, String),
-    /// DiskInfo is set on a resource that is no disk.
+    /// DiskInfo is set on a resource that is not a disk.
     #[error("DiskInfo should not be set for {0} resource")]
     Disk(String),
-    /// A shared resource that is no persistent volume, or a revocable one.
+    /// A shared resource that is not a persistent volume, or a revocable one.
     #[error("Resource '{0}' can't be shared")]
     Shared(String),
 }

@@ -219,9 +219,7 @@ impl Resources {
         if !self.contains(other) {
             return false;
         }
-        for resource in &other.0 {
-            self.subtract_one(resource);
-        }
+        self.subtract_up_to(other);
         true
     }
 
@@ -305,11 +303,7 @@ impl Resources {
 
     /// Sum of a scalar over all kinds; zero when absent.
     pub fn scalar(&self, name: &str) -> Milli {
-        let amounts = self.iter().filter(|r| &*r.name == name).filter_map(|r| match r.amount {
-            Amount::Scalar(amount) => Some(amount),
-            _ => None,
-        });
-        amounts.fold(Milli::ZERO, |a, b| a + b)
+        self.iter().filter(|r| &*r.name == name).fold(Milli::ZERO, |sum, r| sum + r.size())
     }
 
     /// CPUs, in thousandths.
@@ -360,12 +354,7 @@ impl Resources {
     /// The resources that frameworks of `role` may get: unreserved, or reserved for the role or an ancestor of it.
     #[must_use]
     pub fn usable_by(&self, role: &Role) -> Resources {
-        self.filter(|r| {
-            r.kind.reservations.is_empty() || {
-                let owner = r.reserved_for();
-                owner == *role || role.is_below(&owner)
-            }
-        })
+        self.filter(|r| r.kind.reservations.is_empty() || role.is_within(&r.reserved_for()))
     }
 }
 

@@ -53,16 +53,13 @@ pub fn parse(text: &str, default_role: &Role) -> Result<Resources, ParseResource
 }
 
 fn name_and_role<'a>(head: &'a str, default_role: &Role) -> Result<(&'a str, Role), String> {
-    let Some((name, rest)) = head.split_once('(') else {
-        return if head.is_empty() {
-            Err("has no name".to_owned())
-        } else {
-            Ok((head, default_role.clone()))
-        };
+    let (name, role) = match head.split_once('(') {
+        Some((name, rest)) => {
+            let role = rest.strip_suffix(')').ok_or("has an unclosed '('")?;
+            (name.trim(), Role::new(role.trim()).map_err(|bad| bad.to_string())?)
+        }
+        None => (head, default_role.clone()),
     };
-    let role = rest.strip_suffix(')').ok_or("has an unclosed '('")?;
-    let role = Role::new(role.trim()).map_err(|bad| bad.to_string())?;
-    let name = name.trim();
     if name.is_empty() { Err("has no name".to_owned()) } else { Ok((name, role)) }
 }
 

@@ -87,14 +87,8 @@ impl Ranges {
 
 impl fmt::Display for Ranges {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("[")?;
-        for (i, (begin, end)) in self.0.iter().enumerate() {
-            if i > 0 {
-                f.write_str(", ")?;
-            }
-            write!(f, "{begin}-{end}")?;
-        }
-        f.write_str("]")
+        let ranges: Vec<String> = self.0.iter().map(|(begin, end)| format!("{begin}-{end}")).collect();
+        write!(f, "[{}]", ranges.join(", "))
     }
 }
 

@@ -24,7 +24,7 @@ impl Milli {
         self.0
     }
 
-    /// Converts a double, rounded to three decimals; none when it is no number, infinite or beyond 10^15.
+    /// Converts a double, rounded to three decimals; none when it is not a number, infinite or beyond 10^15.
     #[allow(clippy::cast_possible_truncation)]
     pub fn from_f64(value: f64) -> Option<Milli> {
         // 10^15 units are a thousand times Mesos' own limit (an exabyte in MB is 10^12), and still exact in an i64.

@@ -202,14 +202,11 @@ impl Reader {
             } else if row.kind == ObjectKind::Whole {
                 self.error(&at, "only {\"type\": \"ANY\"} or {\"type\": \"NONE\"} is allowed here");
             }
-            for path in values
-                .iter()
-                .filter(|path| action == Action::GetEndpoint && !ENDPOINTS.contains(&path.as_str()))
-            {
-                self.error(
-                    &at,
-                    format!("{path} can't be protected by this list, only {}", ENDPOINTS.join(", ")),
-                );
+            let is_unknown =
+                |path: &&String| action == Action::GetEndpoint && !ENDPOINTS.contains(&path.as_str());
+            for path in values.iter().filter(is_unknown) {
+                let known = ENDPOINTS.join(", ");
+                self.error(&at, format!("{path} can't be protected by this list, only {known}"));
             }
         }
         Some(Rule { principals, objects })

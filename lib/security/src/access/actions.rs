@@ -2,7 +2,7 @@
 
 use super::Role;
 
-/// What the second half of an ACL rule names, and how a request is compared with it.
+/// The kind of objects that an ACL rule names, which decides how a request is matched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ObjectKind {
     /// Users, principals or endpoints, compared literally.
@@ -18,7 +18,7 @@ pub enum ObjectKind {
 /// The grant that an action needs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Needs {
-    /// None: agents register with logins of their own.
+    /// None: agents register with credentials of their own.
     Nothing,
     /// This role at the path of the object.
     AtPath(Role),
@@ -41,7 +41,7 @@ pub struct ActionRow {
 
 macro_rules! actions {
     ($($action:ident $name:literal $objects:literal $kind:ident $needs:ident$(($role:ident))?;)*) => {
-        /// What a client wants to do or see.
+        /// An action that a client requests.
         #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
         pub enum Action { $($action),* }
 
@@ -147,9 +147,9 @@ impl Action {
 /// The permission that a route or a call needs. Each has one, by a `match` without a default arm.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Check {
-    /// None, not even a login: the response contains nothing about the cluster.
+    /// None, not even authentication: the response contains nothing about the cluster.
     Open,
-    /// None besides the login.
+    /// Authentication only.
     Login,
     /// All of these actions for the cluster as a whole, checked before the handler runs.
     Gate(&'static [Action]),

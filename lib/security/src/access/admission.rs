@@ -42,7 +42,7 @@ const MIN_MEMORY: f64 = 1.0;
 /// Maximum number of characters of a name or path that a message repeats.
 const MAX_QUOTED: usize = 200;
 
-/// Whose network and IPC namespace a container shares if it has none of its own.
+/// The owner of the network and IPC namespaces that a container shares if it has none of its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Parent {
     Host,

@@ -7,7 +7,7 @@ use super::AccessRecord;
 const MAX_VERSION: u64 = 1 << 53;
 
 impl AccessRecord {
-    /// What to do after the loss of a registry, for log messages.
+    /// Advice after the loss of a registry, for log messages.
     pub const LOSS_REMEDY: &str = "Restore the registry from a backup (tepui registry import). To open the cluster on \
                                    purpose, stop the masters and run: tepui registry reset-access";
 

@@ -1,6 +1,5 @@
 //! The function that makes all decisions: [`allows`].
 
-use std::fmt;
 use std::sync::Arc;
 
 use super::{AccessRecord, Acls, Action, Check, Grants, Needs, Path, Role, Subject};
@@ -19,7 +18,7 @@ pub type AccessPolicy = PolicyOf<AccessRecord>;
 /// The ACL file with grants and teams, but without workload policies.
 pub type Policy = PolicyOf<Grants>;
 
-/// The one thing that an action is about. A request about several things needs a decision for each.
+/// The object of an action. A request about several objects needs a decision for each.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Object {
     /// For the ACL file: a user, role, principal or endpoint; none for all of them.
@@ -111,11 +110,12 @@ pub fn allows<G: AsRef<Grants>>(
 }
 
 /// Error: an action isn't allowed. The text names the client, the action and the rule that decided.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+#[error("{text}")]
 pub struct Denied {
     pub action: Action,
     pub reason: Reason,
-    /// Whether a login might help: a role is missing, and the client has no name.
+    /// Whether authenticating might help: a role is missing, and the client has no name.
     pub needs_login: bool,
     text: String,
 }
@@ -134,14 +134,6 @@ impl Denied {
         matches!(self.reason, Reason::Rule(_) | Reason::NotPermissive)
     }
 }
-
-impl fmt::Display for Denied {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl std::error::Error for Denied {}
 
 impl<G: AsRef<Grants>> PolicyOf<G> {
     pub(super) fn grants(&self) -> &Grants {

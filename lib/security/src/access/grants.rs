@@ -19,7 +19,7 @@ const MAX_NAME: usize = 256;
 pub enum Role {
     /// See apps, jobs, tasks and their files.
     View,
-    /// Change, start and end them, and run commands in them.
+    /// Change, start and stop them, and run commands in them.
     Edit,
     /// Grant roles. For the whole cluster also manage agents, quotas and servers.
     Admin,
@@ -58,7 +58,7 @@ impl fmt::Display for Role {
 pub enum Who {
     /// Every client that passes authentication.
     Everyone,
-    /// A login, or the subject of a token.
+    /// A user, or the subject of a token.
     Name(String),
     /// The members of a team.
     Team(String),

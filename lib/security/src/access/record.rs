@@ -109,7 +109,7 @@ impl AccessRecord {
     /// The record after a change by `author`. `logins` are the names that can log in.
     ///
     /// # Errors
-    /// The change is invalid, or can't be undone: neither a login nor its author would be admin of the whole cluster.
+    /// The change is invalid, or can't be undone: neither a user nor its author would be admin of the whole cluster.
     pub fn change(
         &self,
         change: &AccessChange,

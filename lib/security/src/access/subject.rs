@@ -12,7 +12,7 @@ use super::{Path, Role};
 pub struct Subject {
     /// Authenticated principal, if any.
     pub name: Option<String>,
-    /// Principal that a framework states without a login. Mesos: the ACL file accepts it. Grants don't.
+    /// Principal that a framework states without credentials. Mesos: the ACL file accepts it. Grants don't.
     pub claimed: Option<String>,
     /// Groups and limits of the client's token, if it has any.
     pub scope: Option<Arc<TokenScope>>,
@@ -55,7 +55,7 @@ impl TokenScope {
 }
 
 impl Subject {
-    /// A client with a login.
+    /// An authenticated client.
     pub fn named(name: &str) -> Subject {
         Subject { name: Some(name.to_owned()), ..Subject::default() }
     }

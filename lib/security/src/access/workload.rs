@@ -35,7 +35,7 @@ pub enum Rule {
     AgentLoopback,
     /// Connections to other teams' containers, and to the ports of agents and masters.
     ClusterAccess,
-    /// What no quota covers: memory beyond the request, and most ports of an agent.
+    /// Usage that no quota covers: memory beyond the request, and most ports of an agent.
     BeyondQuota,
 }
 
@@ -173,7 +173,7 @@ pub struct Violation {
     pub rule: Rule,
     /// Where the policy is set.
     pub path: Path,
-    /// What the workload does, as a clause: `the container uses the host's network`.
+    /// The offending behaviour, as a clause: `the container uses the host's network`.
     pub what: String,
 }
 

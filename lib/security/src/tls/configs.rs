@@ -53,7 +53,7 @@ fn client_verifier(settings: &TlsSettings) -> Result<Arc<dyn ClientCertVerifier>
     let authorities = Arc::new(pem::authorities(settings)?);
     let builder = WebPkiClientVerifier::builder_with_provider(authorities, provider());
     let builder = if settings.require_client_cert { builder } else { builder.allow_unauthenticated() };
-    builder.build().map_err(|_| TlsError::Missing("--ssl_ca_file holds no authority that can be used"))
+    builder.build().map_err(|_| TlsError::Missing("--ssl_ca_file contains no usable CA certificate"))
 }
 
 /// Warns if the process' own certificate can't be verified with its own CA, since other processes with the same CA will
@@ -92,7 +92,7 @@ pub(super) fn client(settings: &TlsSettings) -> Result<Arc<ClientConfig>, TlsErr
     let authorities = Arc::new(pem::authorities(settings)?);
     let verifier = WebPkiServerVerifier::builder_with_provider(authorities, provider()).build();
     let verifier =
-        verifier.map_err(|_| TlsError::Missing("--ssl_ca_file holds no authority that can be used"))?;
+        verifier.map_err(|_| TlsError::Missing("--ssl_ca_file contains no usable CA certificate"))?;
     let builder = ClientConfig::builder_with_provider(provider());
     let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
     let builder = builder.with_webpki_verifier(verifier);

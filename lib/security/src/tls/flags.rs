@@ -14,10 +14,10 @@ pub const PREFIX: &str = "LIBPROCESS_";
 model::flags! {
     /// TLS flags of clients and servers.
     pub struct TlsFlags {
-        /// Speak TLS 1.2 or 1.3, and nothing else. [default: false]
+        /// Use TLS 1.2 or 1.3 for all connections. [default: false]
         ssl_enabled: Option<bool>,
-        /// Directory that `tepui ca` has filled, such as /etc/tepui/tls. It turns TLS on, stands for the three files,
-        /// and is renewed.
+        /// Directory that `tepui ca` has filled, such as /etc/tepui/tls. It enables TLS, replaces the flags for the
+        /// three files, and is renewed automatically.
         ssl_dir: Option<PathBuf>,
         /// This process's certificate in PEM, followed by any intermediate certificates.
         ssl_cert_file: Option<PathBuf>,
@@ -25,7 +25,7 @@ model::flags! {
         ssl_key_file: Option<PathBuf>,
         /// CA certificates in PEM, used to verify the certificates of others.
         ssl_ca_file: Option<PathBuf>,
-        /// Directory with such files.
+        /// Directory with CA certificates in PEM.
         ssl_ca_dir: Option<PathBuf>,
         /// Always true: server certificates and their host name or address are verified. Default in Mesos: false.
         ssl_verify_server_cert | ssl_verify_cert: Option<bool>,
@@ -34,7 +34,7 @@ model::flags! {
     /// TLS flags of servers.
     pub struct ServerTlsFlags {
         client: TlsFlags,
-        /// Nobody may connect without a certificate signed by the CA, not even browsers. [default: false]
+        /// Require mTLS: every client, browsers included, needs a certificate signed by the CA. [default: false]
         ssl_require_client_cert | ssl_require_cert: Option<bool>,
         /// Also accept unencrypted connections on the same port. [default: false]
         ssl_support_downgrade: Option<bool>,

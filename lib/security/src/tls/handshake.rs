@@ -20,16 +20,16 @@ use super::revoked::{self, RevokedKeys};
 use super::{Stream, TlsError, TlsPeer, TlsSettings, configs, pem, unverified, validity};
 use crate::hot_reload::{HotReload, await_optional};
 
-/// Time-out for a client's first message. Until then the client costs only a socket.
+/// Timeout for a client's first message. Until then the client costs only a socket.
 const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time-out for the rest of the handshake.
+/// Timeout for the rest of the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a refused connection stays open, so that the client can receive the alert.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of handshakes that run after the client's first message: each may take some 30 KB. Others wait, and
 /// cost only a socket.
 const MAX_HANDSHAKES: usize = 1024;
-/// Time-out of handshakes with other servers.
+/// Timeout of handshakes with other servers.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// First byte of a TLS connection: the type of a handshake record. No HTTP method begins with it.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -45,12 +45,11 @@ fn hot_reload<T: Send + Sync + 'static>(
         let made = make(&settings)?;
         // At its start a process may use an expired certificate and wait for a new one. Later a valid certificate is
         // never replaced by an expired one.
-        if started.swap(true, Ordering::Relaxed)
-            && let Some(cert) = &settings.cert
-        {
-            validity::check(cert)?;
-        }
+        let is_reload = started.swap(true, Ordering::Relaxed);
         if let Some(cert) = &settings.cert {
+            if is_reload {
+                validity::check(cert)?;
+            }
             validity::record_expiry(cert);
         }
         Ok(made)
@@ -71,16 +70,12 @@ pub struct ServerTls {
 impl ServerTls {
     /// Loads certificates and keys.
     pub fn load(settings: TlsSettings) -> Result<ServerTls, TlsError> {
-        let (cert, downgrade) = (settings.cert.clone(), settings.downgrade);
+        let cert = settings.cert.clone();
+        let downgrade = settings.downgrade;
         let hot_reload = hot_reload(settings, configs::server)?;
         let revoked = Arc::new(revoked::load(cert.as_deref())?);
-        Ok(ServerTls {
-            hot_reload,
-            revoked,
-            cert,
-            downgrade,
-            permits: Arc::new(Semaphore::new(MAX_HANDSHAKES)),
-        })
+        let permits = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+        Ok(ServerTls { hot_reload, revoked, cert, downgrade, permits })
     }
 
     /// TLS with a configuration that never changes, such as one that finds its certificates by host name.
@@ -123,7 +118,7 @@ impl ServerTls {
         match Box::pin(self.handshake(stream)).await {
             Ok(accepted) => Some(accepted),
             Err(error) => {
-                tracing::debug!(%peer, %error, "no TLS with a client");
+                tracing::debug!(%peer, %error, "TLS handshake with a client failed");
                 None
             }
         }
@@ -174,7 +169,7 @@ async fn close_after_alert(mut stream: TcpStream) {
         while stream.read(&mut rest).await? > 0 {}
         io::Result::Ok(())
     };
-    // A client that doesn't wait for the alert is no problem.
+    // A client that doesn't wait for the alert is not a problem.
     let _ = tokio::time::timeout(LINGER_TIMEOUT, close).await;
 }
 

@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use http::{Method, Request, Response, StatusCode};
-use model::Timestamp;
 use model::flags::BadFlag;
 use model::overview::{AuditEntry, ListQuery};
 use model::size::parse_bytes;
+use model::time::format_millis;
 use security::Caller;
 use wire::query::Query;
 
@@ -40,9 +40,9 @@ model::flags! {
 /// Name of the file in `--work_dir`.
 pub const FILE_NAME: &str = "audit.log";
 const MIN_SIZE: u64 = 64 << 10;
-/// Most characters of one text in an entry.
+/// Maximum number of characters of one text in an entry.
 const MAX_TEXT: usize = 1000;
-/// Most names in the target of an entry.
+/// Maximum number of names in the target of an entry.
 const MAX_NAMES: usize = 10;
 
 /// Settings of an audit log. By default it is off.
@@ -174,8 +174,7 @@ impl AuditLog {
     fn write(&self, mut entry: AuditEntry) {
         let Some(storage) = &self.storage else { return };
         let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let seconds = (Timestamp::ZERO + since_epoch).to_string();
-        entry.time = format!("{}.{:03}Z", seconds.trim_end_matches('Z'), since_epoch.subsec_millis());
+        entry.time = format_millis(since_epoch.as_millis().try_into().unwrap_or(i64::MAX));
         entry.server = self.server.to_string();
         for text in [Some(&mut entry.action), entry.target.as_mut(), entry.who.as_mut()].into_iter().flatten()
         {

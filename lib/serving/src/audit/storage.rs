@@ -15,11 +15,11 @@ use model::overview::{AuditEntries, AuditEntry, ListQuery};
 
 use crate::client_limits::Bucket;
 
-/// Most entries that wait for the disk.
+/// Maximum number of entries that wait for the disk.
 const MAX_QUEUED: usize = 10_000;
-/// Most entries of a log without a file.
+/// Maximum number of entries of a log without a file.
 const MAX_IN_MEMORY: usize = 1000;
-/// Refusals of clients without a login get 100 entries at once, and then one a second. Otherwise any client
+/// Refusals of unauthenticated clients get 100 entries at once, and then one a second. Otherwise any client
 /// could quickly push all other entries out of the log.
 const ANONYMOUS_REFUSALS: (u32, Duration) = (100, Duration::from_secs(100));
 /// Number of bytes that a search reads at a time.
@@ -108,7 +108,7 @@ impl Storage {
         });
         match (&*problem, &now) {
             (None, Some(now)) => tracing::error!("{now}"),
-            (Some(_), None) => tracing::info!("the audit log is written again"),
+            (Some(_), None) => tracing::info!("the audit log is writable again"),
             _ => {}
         }
         *problem = now;
@@ -195,7 +195,7 @@ impl Storage {
     }
 }
 
-/// Writes what is left when the server ends.
+/// Flushes the remaining entries when the server shuts down.
 impl Drop for Storage {
     fn drop(&mut self) {
         drop(self.flush());

@@ -23,7 +23,7 @@ use crate::body::Body;
 pub use names::AccountNames;
 pub use resolved_path::{AttachedPaths, Entry, FilesError, ResolvedPath, find, mode_text, segments};
 
-/// Most bytes that one call returns. Mesos: at most 16 pages.
+/// Maximum number of bytes that one call returns. Mesos: at most 16 pages.
 pub const MAX_READ: u64 = 16 * 4096;
 /// Chunk size of a download.
 const CHUNK_SIZE: usize = 64 << 10;
@@ -69,21 +69,20 @@ fn resolve(attached: &AttachedPaths, query: &Query) -> Result<ResolvedPath, File
 /// # Errors
 /// 400, 404 or 500, as in [`FilesError::status`]; the same holds for the other functions here.
 pub fn browse(attached: &AttachedPaths, query: &Query) -> Result<Value, FilesError> {
-    let (entries, names) = (resolve(attached, query)?.list()?, AccountNames::read());
-    Ok(entries.iter().map(|entry| describe(entry, &names)).collect())
-}
-
-fn describe(entry: &Entry, names: &AccountNames) -> Value {
-    let stat = &entry.stat;
-    json!({
-        "path": entry.path,
-        "nlink": stat.st_nlink,
-        "size": stat.st_size,
-        "mtime": stat.st_mtime,
-        "mode": mode_text(stat.st_mode),
-        "uid": names.user(stat.st_uid),
-        "gid": names.group(stat.st_gid),
-    })
+    let entries = resolve(attached, query)?.list()?;
+    let names = AccountNames::read();
+    let describe = |Entry { path, stat }| {
+        json!({
+            "path": path,
+            "nlink": stat.st_nlink,
+            "size": stat.st_size,
+            "mtime": stat.st_mtime,
+            "mode": mode_text(stat.st_mode),
+            "uid": names.user(stat.st_uid),
+            "gid": names.group(stat.st_gid),
+        })
+    };
+    Ok(entries.into_iter().map(describe).collect())
 }
 
 /// `/files/read?path=&offset=&length=`
@@ -123,29 +122,16 @@ pub fn debug(attached: &AttachedPaths) -> Value {
 /// LIST_FILES
 pub fn list_files(attached: &AttachedPaths, path: &str) -> Result<Vec<v1::FileInfo>, FilesError> {
     let (entries, names) = (find(attached, path)?.list()?, AccountNames::read());
-    let info = |entry: Entry| {
-        let stat = &entry.stat;
-        v1::FileInfo {
-            nlink: i32::try_from(stat.st_nlink).ok(),
-            size: u64::try_from(stat.st_size).ok(),
-            mtime: Some(v1::TimeInfo { nanoseconds: stat.st_mtime.saturating_mul(1_000_000_000) }),
-            mode: Some(stat.st_mode),
-            uid: Some(names.user(stat.st_uid)),
-            gid: Some(names.group(stat.st_gid)),
-            path: entry.path,
-        }
+    let info = |Entry { path, stat }| v1::FileInfo {
+        path,
+        nlink: i32::try_from(stat.st_nlink).ok(),
+        size: u64::try_from(stat.st_size).ok(),
+        mtime: Some(v1::TimeInfo { nanoseconds: stat.st_mtime.saturating_mul(1_000_000_000) }),
+        mode: Some(stat.st_mode),
+        uid: Some(names.user(stat.st_uid)),
+        gid: Some(names.group(stat.st_gid)),
     };
     Ok(entries.into_iter().map(info).collect())
-}
-
-/// READ_FILE
-pub fn read_file(
-    attached: &AttachedPaths,
-    path: &str,
-    offset: u64,
-    length: Option<u64>,
-) -> Result<Chunk, FilesError> {
-    find(attached, path)?.chunk(Some(offset), length)
 }
 
 /// A download that is being sent.

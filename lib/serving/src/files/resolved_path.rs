@@ -15,7 +15,7 @@ use http::StatusCode;
 use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
-/// Most entries of one directory that are listed.
+/// Maximum number of entries of one directory that are listed.
 const MAX_ENTRIES: usize = 50_000;
 /// Longest accepted path in bytes.
 const MAX_PATH: usize = 4096;
@@ -87,7 +87,7 @@ pub fn find(attached: &AttachedPaths, path: &str) -> Result<ResolvedPath, FilesE
     }
     let segments = segments(path);
     if segments.contains(&"..") {
-        return Err(FilesError::Bad(format!("'{path}' leads out of what is shown")));
+        return Err(FilesError::Bad(format!("'{path}' leads outside the shared directory")));
     }
     for length in (1..=segments.len()).rev() {
         let prefix = format!("/{}", segments[..length].join("/"));
@@ -129,7 +129,7 @@ impl ResolvedPath {
         Ok((file, u64::try_from(stat.st_size).unwrap_or(0)))
     }
 
-    /// Lists the directory, sorted by path; nothing if it is no directory.
+    /// Lists the directory, sorted by path; nothing if it is not a directory.
     pub fn list(&self) -> Result<Vec<Entry>, FilesError> {
         let handle = self.open()?;
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
@@ -178,7 +178,7 @@ impl ResolvedPath {
         match error {
             Errno::NOENT | Errno::NOTDIR => FilesError::Missing(self.path.clone()),
             Errno::XDEV | Errno::LOOP => {
-                FilesError::Bad(format!("'{}' leads out of what is shown", self.path))
+                FilesError::Bad(format!("'{}' leads outside the shared directory", self.path))
             }
             Errno::NAMETOOLONG | Errno::INVAL => {
                 FilesError::Bad(format!("'{}' is not a valid path", self.path))

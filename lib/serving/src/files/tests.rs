@@ -63,7 +63,7 @@ fn read_finds_the_end_and_cuts_at_sixteen_pages() {
     assert_eq!(read("path=/master/log&offset=6").unwrap()["data"], "second\n");
     let big = read("path=/box/sub/big&offset=0").unwrap();
     assert_eq!(big["data"].as_str().unwrap().len(), 65_536);
-    let chunk = read_file(&shown.attached, "/box/sub/big", 199_990, None).unwrap();
+    let chunk = find(&shown.attached, "/box/sub/big").unwrap().chunk(Some(199_990), None).unwrap();
     assert_eq!((chunk.size, chunk.data.len()), (200_000, 10));
 }
 

@@ -4,7 +4,7 @@
 mod layout;
 
 use serde::Serialize;
-use wire::json::write_string;
+use wire::json::{write_array, write_string};
 
 /// A JSON object being written.
 pub struct Object<'a> {
@@ -26,7 +26,7 @@ pub fn object_in(mut out: Vec<u8>, fields: impl FnOnce(&mut Object<'_>)) -> Vec<
 /// Builds an array of objects.
 pub fn objects<T>(items: impl IntoIterator<Item = T>, mut fields: impl FnMut(&mut Object<'_>, T)) -> Vec<u8> {
     let mut out = Vec::new();
-    write_array(&mut out, items, |out, item| write_object(out, |o| fields(o, item)));
+    write_array(items, &mut out, |item, out| write_object(out, |o| fields(o, item)));
     out
 }
 
@@ -34,21 +34,6 @@ fn write_object(out: &mut Vec<u8>, fields: impl FnOnce(&mut Object<'_>)) {
     out.push(b'{');
     fields(&mut Object { out, first: true });
     out.push(b'}');
-}
-
-fn write_array<T>(
-    out: &mut Vec<u8>,
-    items: impl IntoIterator<Item = T>,
-    mut write: impl FnMut(&mut Vec<u8>, T),
-) {
-    out.push(b'[');
-    for (at, item) in items.into_iter().enumerate() {
-        if at > 0 {
-            out.push(b',');
-        }
-        write(out, item);
-    }
-    out.push(b']');
 }
 
 fn write_value<T: Serialize + ?Sized>(out: &mut Vec<u8>, value: &T) {
@@ -103,12 +88,12 @@ impl Object<'_> {
         items: impl IntoIterator<Item = T>,
         mut fields: impl FnMut(&mut Object<'_>, T),
     ) {
-        write_array(self.key(name), items, |out, item| write_object(out, |o| fields(o, item)));
+        write_array(items, self.key(name), |item, out| write_object(out, |o| fields(o, item)));
     }
 
     /// Writes an array of strings.
     pub fn texts<T: AsRef<str>>(&mut self, name: &str, items: impl IntoIterator<Item = T>) {
-        write_array(self.key(name), items, |out, text| write_string(text.as_ref(), out));
+        write_array(items, self.key(name), |text, out| write_string(text.as_ref(), out));
     }
 
     /// Writes a message of the v1 schema, or nothing if there is none.

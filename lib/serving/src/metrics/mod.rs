@@ -16,7 +16,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::time::parse_duration;
-use serde_json::Value;
 use wire::query::Query;
 use wire::v1;
 
@@ -30,7 +29,7 @@ pub use timer::Timer;
 /// Prometheus' type of a metric.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MetricKind {
-    /// Only ever grows until the process ends.
+    /// Only ever grows until the process exits.
     Counter,
     /// Goes up and down.
     Gauge,
@@ -111,18 +110,8 @@ impl Snapshot {
 
     /// `/metrics/snapshot`: one object, sorted by key.
     pub fn json(&self) -> Vec<u8> {
-        let mut out = vec![b'{'];
-        for (at, (key, metric)) in self.0.iter().enumerate() {
-            if at > 0 {
-                out.push(b',');
-            }
-            let key = Value::from(key.as_str());
-            serde_json::to_writer(&mut out, &key).expect("writing to memory doesn't fail");
-            out.push(b':');
-            serde_json::to_writer(&mut out, &metric.value).expect("writing to memory doesn't fail");
-        }
-        out.push(b'}');
-        out
+        let values: BTreeMap<_, _> = self.0.iter().map(|(key, metric)| (key, metric.value)).collect();
+        serde_json::to_vec(&values).expect("the keys are strings")
     }
 
     /// The response to GET_METRICS.

@@ -32,10 +32,7 @@ impl RateLimiter {
     /// Reads Mesos' environment variable for `/metrics/snapshot`. Without it there is no limit: Mesos has one because
     /// its metrics are slow to collect.
     pub fn from_environment() -> Result<RateLimiter, String> {
-        match std::env::var(VARIABLE) {
-            Ok(text) => RateLimiter::parse(&text),
-            Err(_) => Ok(RateLimiter::every(Duration::ZERO)),
-        }
+        RateLimiter::parse(&std::env::var(VARIABLE).unwrap_or_default())
     }
 
     /// Parses `N/duration`.

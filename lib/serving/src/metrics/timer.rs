@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::Timestamp;
 
-/// Most measurements that are kept. Mesos: a time series of 1000.
+/// Maximum number of measurements that are kept. Mesos: a time series of 1000.
 const MAX_MEASUREMENTS: usize = 1000;
 
 /// Durations of an operation in milliseconds, over a sliding time window.

@@ -34,7 +34,8 @@ const MAX_HEAD: usize = 64 << 10;
 /// within [`KEEP_ALIVE_TIMEOUT`].
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Most concurrent streams of an HTTP/2 connection. An agent may have 144 tunnels to its master on one connection.
+/// Maximum number of concurrent streams of an HTTP/2 connection. An agent may have 144 tunnels to its master on one
+/// connection.
 const MAX_STREAMS: u32 = 160;
 /// Flow-control window of a stream. It is small, because a master has one connection for each of 50,000 agents, and so
 /// that a small response doesn't wait long behind the data of large ones.
@@ -244,7 +245,7 @@ impl<B: Body + Unpin> Body for ResponseBody<B> {
 }
 
 /// Delays a response until the rest of the request has been read. Meanwhile the connection may count as idle: otherwise
-/// clients without a login could occupy all connections with slow bodies.
+/// unauthenticated clients could occupy all connections with slow bodies.
 async fn after<T>(unread: Option<UnreadBody>, connection: ConnectionHandle, answer: T) -> T {
     if let Some(unread) = unread {
         // Boxed, since few requests have an unread rest.

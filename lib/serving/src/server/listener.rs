@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use super::proxy_protocol::ProxyProtocol;
 use super::table::ConnectionTable;
 
-/// Most clients that wait in the kernel's queue.
+/// Maximum number of clients that wait in the kernel's queue.
 const BACKLOG: u32 = 4096;
 /// Send buffer in bytes for a client that doesn't read. By default the kernel would use megabytes (tcp_wmem) for each
 /// of them.
@@ -49,10 +49,7 @@ pub fn listen_for_browsers(ip: IpAddr, port: u16) -> io::Result<TcpListener> {
 }
 
 fn bind(ip: IpAddr, port: u16, send_buffer: Option<u32>) -> io::Result<TcpListener> {
-    let socket = match ip {
-        IpAddr::V4(_) => TcpSocket::new_v4()?,
-        IpAddr::V6(_) => TcpSocket::new_v6()?,
-    };
+    let socket = if ip.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     // A restarted server must not wait for the connections of the former process.
     socket.set_reuseaddr(true)?;
     // Accepted connections inherit these options.
@@ -66,7 +63,8 @@ fn bind(ip: IpAddr, port: u16, send_buffer: Option<u32>) -> io::Result<TcpListen
     socket.listen(BACKLOG)
 }
 
-/// Makes the kernel check now and then whether the other end of a connection still exists, for connections without time-outs.
+/// Makes the kernel check now and then whether the other end of a connection still exists, for connections without
+/// timeouts.
 pub fn notice_lost_peer(stream: &TcpStream) {
     // Failures don't matter: without these options a lost host is noticed later.
     let _ = sockopt::set_socket_keepalive(stream, true);

@@ -38,8 +38,8 @@ pub use workers::Workers;
 /// Limit and timeouts of a server's connections.
 #[derive(Clone, Copy, Debug)]
 pub struct ServerLimits {
-    /// Most connections at a time. Beyond that, the connections that have been idle for longest are closed. If none is
-    /// idle, further clients wait in the kernel's queue.
+    /// Maximum number of connections at a time. Beyond that, the connections that have been idle for longest are
+    /// closed. If none is idle, further clients wait in the kernel's queue.
     pub connections: usize,
     /// Timeout for the first request of a connection. Later it may be idle without limit: Mesos' scheduler library
     /// treats the end of either of its two connections as the end of the master.
@@ -189,7 +189,7 @@ async fn accept_tls(
     runtime: Option<Handle>,
 ) -> Option<(Stream, TlsPeer)> {
     let Some(runtime) = runtime else { return tls.accept(stream, peer).await };
-    // Dropping the set ends the handshake.
+    // Dropping the set cancels the handshake.
     let mut handshake = JoinSet::new();
     handshake.spawn_on(async move { tls.accept(stream, peer).await }, &runtime);
     handshake.join_next().await?.ok()?
@@ -206,7 +206,7 @@ where
 {
     let table = ConnectionTable::new(1);
     let connection = table.open(table.permit().await, peer, TlsPeer::Unknown);
-    // It is never triggered, but dropping it would end the connection.
+    // It is never triggered, but dropping it would close the connection.
     let graceful = GracefulShutdown::new();
     let settings = ServerLimits::default().into();
     serve_connection(stream, connection, Arc::new(handler), graceful.watcher(), settings).await;

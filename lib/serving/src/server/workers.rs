@@ -12,8 +12,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-/// Threads that serve the connections of one or more ports. Clones are the same threads, which end with the last clone. By
-/// default there are none, and connections are served in the runtime that accepts them.
+/// Threads that serve the connections of one or more ports. Clones are the same threads, which exit when the last clone
+/// is dropped. By default there are none, and connections are served in the runtime that accepts them.
 #[derive(Clone, Debug, Default)]
 pub struct Workers(Arc<[Worker]>);
 
@@ -21,7 +21,7 @@ pub struct Workers(Arc<[Worker]>);
 struct Worker {
     runtime: Handle,
     connections: Arc<AtomicUsize>,
-    /// Dropping it ends the thread.
+    /// Dropping it stops the thread.
     _end: oneshot::Sender<()>,
 }
 
@@ -97,7 +97,7 @@ impl Worker {
             if let Some(affinity) = affinity {
                 run_on(&affinity.own);
             }
-            // It ends when the sender is dropped.
+            // The thread exits when the sender is dropped.
             let _ = runtime.block_on(ended);
         })?;
         Ok(Worker { runtime: handle, connections: Arc::default(), _end: end })

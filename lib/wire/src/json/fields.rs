@@ -117,10 +117,10 @@ impl Value for f64 {
 }
 
 macro_rules! integer {
-    ($type:ty, $write:path, $wide:ty) => {
+    ($type:ty) => {
         impl Value for $type {
             fn write(&self, out: &mut Vec<u8>) {
-                $write(<$wide>::from(*self), out);
+                number::write_integer(*self, out);
             }
 
             fn read(reader: &mut Reader<'_>) -> Result<Self, JsonError> {
@@ -130,10 +130,10 @@ macro_rules! integer {
     };
 }
 
-integer!(i32, number::write_signed, i64);
-integer!(i64, number::write_signed, i64);
-integer!(u32, number::write_unsigned, u64);
-integer!(u64, number::write_unsigned, u64);
+integer!(i32);
+integer!(i64);
+integer!(u32);
+integer!(u64);
 
 impl<'a> Reader<'a> {
     /// An error for a value that doesn't have the type `expected`, or for invalid JSON.
@@ -165,10 +165,7 @@ impl<'a> Reader<'a> {
         if number::token(token.as_bytes()) != Some(token.len()) {
             return self.field_error("expected a number");
         }
-        match number::integer(&token) {
-            Some(integer) => Ok(integer),
-            None => self.field_error("out of range or not whole"),
-        }
+        number::integer(&token).map_or_else(|| self.field_error("out of range or not whole"), Ok)
     }
 
     pub fn message<M: V1Message>(&mut self) -> Result<M, JsonError> {

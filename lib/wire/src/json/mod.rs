@@ -17,6 +17,7 @@ pub(crate) mod writer;
 use crate::required::MessageSchema;
 use reader::Reader;
 use writer::Object;
+pub use writer::{list as write_array, message as write, string as write_string};
 
 /// Any message of the v1 schema, in JSON and in protobuf. The required fields of both forms can be checked.
 ///
@@ -84,7 +85,7 @@ pub enum JsonError {
     Type {
         /// Path of the field; empty for the body itself.
         path: String,
-        /// What the field takes.
+        /// The type that the field expects.
         expected: &'static str,
         /// JSON's name for the type of the value, such as `number`.
         found: &'static str,
@@ -118,16 +119,6 @@ pub fn to_vec<T: V1Message>(message: &T) -> Vec<u8> {
 /// Converts a message to JSON as a `String`.
 pub fn to_string<T: V1Message>(message: &T) -> String {
     String::from_utf8(to_vec(message)).expect("strings and names are UTF-8 and the rest is ASCII")
-}
-
-/// Appends the JSON of a message to `out`.
-pub fn write<T: V1Message>(message: &T, out: &mut Vec<u8>) {
-    writer::message(message, out);
-}
-
-/// Appends a JSON string to `out`.
-pub fn write_string(text: &str, out: &mut Vec<u8>) {
-    writer::string(text, out);
 }
 
 /// Appends a JSON array of messages to `out`.

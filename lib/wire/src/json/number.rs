@@ -14,61 +14,17 @@ pub fn write_double(value: f64, out: &mut Vec<u8>) {
         // In this range the library has the same format.
         return out.extend_from_slice(zmij::Buffer::new().format_finite(value).as_bytes());
     }
-    let scientific = format!("{value:e}");
-    let (mantissa, exponent) = scientific.split_once('e').expect("the format has an exponent");
-    let exponent: i32 = exponent.parse().expect("the exponent is a number");
-    let (sign, mantissa) = match mantissa.strip_prefix('-') {
-        Some(rest) => ("-", rest),
-        None => ("", mantissa),
+    let text = match value {
+        _ if !(1e-6..1e21).contains(&value.abs()) => format!("{value:e}"),
+        _ if value.fract() == 0.0 => format!("{value}.0"),
+        _ => value.to_string(),
     };
-    out.extend_from_slice(sign.as_bytes());
-    if (-6..21).contains(&exponent) {
-        plain(&mantissa.replace('.', ""), exponent + 1, out);
-    } else {
-        out.extend_from_slice(&scientific.as_bytes()[sign.len()..]);
-    }
-}
-
-/// Appends `digits` with a decimal point after the first `point` of them.
-fn plain(digits: &str, point: i32, out: &mut Vec<u8>) {
-    let digits = digits.as_bytes();
-    let whole = usize::try_from(point).unwrap_or(0);
-    let zeros = usize::try_from(-point).unwrap_or(0);
-    if whole == 0 {
-        out.push(b'0');
-    } else {
-        out.extend_from_slice(&digits[..whole.min(digits.len())]);
-        out.resize(out.len() + whole.saturating_sub(digits.len()), b'0');
-    }
-    out.push(b'.');
-    out.resize(out.len() + zeros, b'0');
-    match digits.get(whole..) {
-        Some(rest) if !rest.is_empty() => out.extend_from_slice(rest),
-        _ => out.push(b'0'),
-    }
+    out.extend_from_slice(text.as_bytes());
 }
 
 /// Appends an integer.
-pub fn write_unsigned(mut value: u64, out: &mut Vec<u8>) {
-    let mut digits = [0; 20];
-    let mut at = digits.len();
-    loop {
-        at -= 1;
-        digits[at] = b'0' + u8::try_from(value % 10).expect("a digit");
-        value /= 10;
-        if value == 0 {
-            break;
-        }
-    }
-    out.extend_from_slice(&digits[at..]);
-}
-
-/// Appends an integer.
-pub fn write_signed(value: i64, out: &mut Vec<u8>) {
-    if value < 0 {
-        out.push(b'-');
-    }
-    write_unsigned(value.unsigned_abs(), out);
+pub fn write_integer(value: impl itoa::Integer, out: &mut Vec<u8>) {
+    out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
 }
 
 /// Length of the JSON number at the beginning of `text`.
@@ -159,10 +115,10 @@ mod tests {
     fn integers_print_as_numbers() {
         let mut out = Vec::new();
         for value in [0, 7, -1, i64::MAX, i64::MIN] {
-            write_signed(value, &mut out);
+            write_integer(value, &mut out);
             out.push(b' ');
         }
-        write_unsigned(u64::MAX, &mut out);
+        write_integer(u64::MAX, &mut out);
         assert_eq!(out, b"0 7 -1 9223372036854775807 -9223372036854775808 18446744073709551615");
     }
 

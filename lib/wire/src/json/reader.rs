@@ -4,9 +4,9 @@
 use super::{JsonError, number};
 use std::borrow::Cow;
 
-/// Most nested arrays and objects.
+/// Maximum number of nested arrays and objects.
 pub const MAX_DEPTH: u32 = 128;
-/// Most missing fields in one error; then reading stops.
+/// Maximum number of missing fields in one error; then reading stops.
 const MAX_MISSING: usize = 10;
 
 /// Reads one body from its beginning to its end.
@@ -117,18 +117,16 @@ impl<'a> Reader<'a> {
     }
 
     fn escape(&mut self) -> Result<char, JsonError> {
-        let byte = self.text.as_bytes().get(self.at + 1).copied();
-        let plain = match byte {
-            Some(b'"' | b'\\' | b'/') => byte.map(char::from),
-            Some(b'b') => Some('\u{8}'),
-            Some(b'f') => Some('\u{c}'),
-            Some(b'n') => Some('\n'),
-            Some(b'r') => Some('\r'),
-            Some(b't') => Some('\t'),
+        let plain = match self.text.as_bytes().get(self.at + 1) {
+            Some(byte @ (b'"' | b'\\' | b'/')) => char::from(*byte),
+            Some(b'b') => '\u{8}',
+            Some(b'f') => '\u{c}',
+            Some(b'n') => '\n',
+            Some(b'r') => '\r',
+            Some(b't') => '\t',
             Some(b'u') => return self.unicode_escape(),
-            _ => None,
+            _ => return self.syntax("unknown escape in a string"),
         };
-        let Some(plain) = plain else { return self.syntax("unknown escape in a string") };
         self.at += 2;
         Ok(plain)
     }

@@ -11,13 +11,19 @@ pub struct Object<'a> {
     first: bool,
 }
 
+/// Appends the JSON of a message to `out`.
 pub fn message<M: V1Message>(message: &M, out: &mut Vec<u8>) {
     out.push(b'{');
     message.write_fields(&mut Object { out, first: true });
     out.push(b'}');
 }
 
-pub fn list<T>(items: impl IntoIterator<Item = T>, out: &mut Vec<u8>, write: impl Fn(T, &mut Vec<u8>)) {
+/// Appends a JSON array to `out`; `write` appends one item.
+pub fn list<T>(
+    items: impl IntoIterator<Item = T>,
+    out: &mut Vec<u8>,
+    mut write: impl FnMut(T, &mut Vec<u8>),
+) {
     out.push(b'[');
     for (index, item) in items.into_iter().enumerate() {
         if index > 0 {

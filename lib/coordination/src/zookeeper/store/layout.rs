@@ -14,7 +14,7 @@ pub(crate) struct Head {
     pub(super) serial: u64,
     /// Identifies the writer, so that two writers never mistake each other's writes for their own.
     writer: String,
-    /// Whether only the writer's login can read all records. Versions that left them readable remove this mark.
+    /// Whether only the writer's user can read all records. Versions that left them readable remove this mark.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) private: bool,
 }

@@ -117,7 +117,7 @@ impl ZooKeeperStore {
         Err(self.fenced("others write all the time"))
     }
 
-    /// Restricts the records to this login. Returns whether they are restricted.
+    /// Restricts the records to this session's users. Returns whether they are restricted.
     async fn protect(&self, all_private: bool) -> Result<bool, FencedStoreError> {
         let mut is_private = true;
         for root in [parts_root(&self.root), self.root.clone()] {

@@ -2,7 +2,7 @@
 //!
 //! Their parts are nodes of their own below `<root>_parts`, which older versions ignore. The record's node then
 //! contains a list of them. Parts are written before that list and never changed, so a reader of the list finds the
-//! whole value. Parts that are in no list were left by a leader that ended in between, and the next leader removes
+//! whole value. Parts that are in no list were left by a leader that failed in between, and the next leader removes
 //! them.
 
 /// Maximum size of a value, or part of one, in one node. ZooKeeper accepts requests of up to 1 MB.

@@ -127,7 +127,7 @@ impl<'a> Transaction<'a> {
             match self.write(session, head, expected, false).await {
                 // ZooKeeper 3.4: the response to a transaction with an unknown operation.
                 Err(TransactionError::Failed(Error::MarshallingError)) => {
-                    tracing::info!(ensemble = %session.url, "the ZooKeeper servers are older than 3.5; making nodes one by one");
+                    tracing::info!(ensemble = %session.url, "the ZooKeeper servers are older than 3.5; creating nodes one by one");
                     session.makes_nodes_apart.store(true, Ordering::Relaxed);
                 }
                 other => return other,
