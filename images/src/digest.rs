@@ -133,7 +133,6 @@ impl Hasher {
         Self { algorithm, context: digest::Context::new(algorithm.ring()), bytes: 0 }
     }
 
-    /// Adds the next bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         self.context.update(bytes);
         self.bytes += bytes.len() as u64;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use reqwest::header::{CONTENT_RANGE, ETAG, HeaderName, HeaderValue, IF_RANGE, LAST_MODIFIED, RANGE};
-use reqwest::{Client, Response, StatusCode, Url, redirect};
+use reqwest::{Client, Response, StatusCode, Url};
 use tokio::io::{AsyncSeekExt as _, AsyncWriteExt as _, BufWriter};
 use tokio::time::timeout;
 
@@ -18,8 +18,8 @@ use crate::BUFFER_SIZE;
 use crate::fence::{Fence, Fenced};
 use crate::limits::Limits;
 use crate::registry::{
-    Backoff, GuardedResolver, RETRY_RESET_BYTES, RateWindow, SLOW_FAILURE_COST, ip_literal, is_forbidden,
-    is_loopback_host, is_rest, is_temporary, next_url, retry_after, tls_config,
+    Backoff, GuardedResolver, RETRY_RESET_BYTES, RateWindow, SLOW_FAILURE_COST, client_builder, ip_literal,
+    is_forbidden, is_loopback_host, is_rest, is_temporary, next_url, retry_after, tls_config,
 };
 
 /// Redirects that are followed; browsers follow as many.
@@ -28,20 +28,14 @@ const MAX_REDIRECTS: usize = 20;
 /// Why a file could not be downloaded. Messages show only host and port of its URL.
 #[derive(Debug, thiserror::Error)]
 pub enum DownloadError {
-    /// The URL is malformed or not HTTP.
     #[error("the URL can't be used: {0}")]
     Url(String),
     /// The HTTP client can't be created, for example without a TLS provider.
-    #[error("can't make requests")]
+    #[error("failed to create the HTTP client")]
     Client(#[source] reqwest::Error),
     /// No connection, or no response.
     #[error("can't reach {host}")]
-    Unreachable {
-        host: String,
-        #[source]
-        source: reqwest::Error,
-    },
-    /// The server responds with an error status.
+    Unreachable { host: String, source: reqwest::Error },
     #[error("{host} answers {status}")]
     Status {
         host: String,
@@ -49,7 +43,6 @@ pub enum DownloadError {
         /// `Retry-After` of the response.
         after: Option<Duration>,
     },
-    /// A redirect that is not followed.
     #[error("{host} redirects to {to}, which is not followed: {why}")]
     Redirect {
         host: String,
@@ -64,21 +57,13 @@ pub enum DownloadError {
     /// The server sends too slowly or not at all.
     #[error("{host} sent nothing more for {seconds} s after {got} bytes")]
     Stalled { host: String, seconds: u64, got: u64 },
-    /// The connection broke in the middle of the file.
     #[error("the connection to {host} broke after {got} bytes")]
-    Broken {
-        host: String,
-        got: u64,
-        #[source]
-        source: Option<reqwest::Error>,
-    },
+    Broken { host: String, got: u64, source: Option<reqwest::Error> },
     /// The file changed during the download, on each attempt.
     #[error("the file on {host} keeps changing")]
     Changed { host: String },
-    /// The file is larger than the limit.
     #[error("it is larger than the {limit} bytes of available space")]
     TooLarge { limit: u64 },
-    /// Writing to the disk failed.
     #[error("can't write it")]
     Write(#[source] io::Error),
 }
@@ -92,13 +77,6 @@ impl DownloadError {
             Self::Stalled { .. } => Some(SLOW_FAILURE_COST),
             Self::Unreachable { .. } | Self::Broken { .. } | Self::Changed { .. } => Some(1),
             Self::Status { status, .. } if is_temporary(*status) => Some(1),
-            _ => None,
-        }
-    }
-
-    fn requested_pause(&self) -> Option<Duration> {
-        match self {
-            Self::Status { after, .. } => *after,
             _ => None,
         }
     }
@@ -151,7 +129,7 @@ impl Downloader {
         Self { fence: Some(fence), ..Self::new(self.limits.clone()) }
     }
 
-    /// Downloads a file of at most `max_size` bytes and returns its size. A login in the URL is sent only to that
+    /// Downloads a file of at most `max_size` bytes and returns its size. Credentials in the URL are sent only to that
     /// server.
     pub async fn download(
         &self,
@@ -177,22 +155,18 @@ impl Downloader {
     fn client(&self, first: &Url, url: &Url) -> Result<&Client, DownloadError> {
         let is_origin = url.host_str() == first.host_str();
         let resolver = GuardedResolver { loopback_allowed: is_origin, fence: self.fence.clone() };
+        let builder = client_builder(&self.limits);
         let (slot, builder) = match (is_local(url), is_origin) {
-            (true, _) => (&self.local_client, Client::builder().no_proxy()),
-            (false, true) if self.fence.is_none() => (&self.origin_client, Client::builder()),
-            (false, true) => (&self.origin_client, Client::builder().dns_resolver(resolver)),
-            (false, false) => (&self.redirect_client, Client::builder().dns_resolver(resolver)),
+            (true, _) => (&self.local_client, builder.no_proxy()),
+            (false, true) if self.fence.is_none() => (&self.origin_client, builder),
+            (false, true) => (&self.origin_client, builder.dns_resolver(resolver)),
+            (false, false) => (&self.redirect_client, builder.dns_resolver(resolver)),
         };
         if let Some(client) = slot.get() {
             return Ok(client);
         }
-        let builder = builder
-            .user_agent(concat!("tepui/", env!("CARGO_PKG_VERSION")))
-            .redirect(redirect::Policy::none())
-            .referer(false)
-            .connect_timeout(self.limits.connect_timeout)
-            .tls_backend_preconfigured(tls_config());
-        let client = builder.build().map_err(DownloadError::Client)?;
+        let client =
+            builder.tls_backend_preconfigured(tls_config()).build().map_err(DownloadError::Client)?;
         Ok(slot.get_or_init(|| client))
     }
 }
@@ -221,7 +195,8 @@ impl Download<'_> {
             if self.got >= retries_reset_at + RETRY_RESET_BYTES {
                 (backoff, retries_reset_at) = (Backoff::new(&self.downloader.limits), self.got);
             }
-            let pause = error.cost().and_then(|cost| backoff.pause(cost, error.requested_pause()));
+            let requested = if let DownloadError::Status { after, .. } = error { after } else { None };
+            let pause = error.cost().and_then(|cost| backoff.pause(cost, requested));
             let Some(pause) = pause else { return Err(error) };
             listener(DownloadEvent::Retry { error: &error, pause });
             tokio::time::sleep(pause).await;
@@ -344,7 +319,7 @@ impl Download<'_> {
     }
 }
 
-/// The target of a redirect. A login in the URL is sent to the first server only.
+/// The target of a redirect. Credentials in the URL are sent to the first server only.
 fn follow(first: &Url, from: &Url, next: Option<Url>) -> Result<Url, DownloadError> {
     let mut next = next.ok_or_else(|| refused(from, from, "the response has no valid Location header"))?;
     if !is_http(&next) {
@@ -357,7 +332,7 @@ fn follow(first: &Url, from: &Url, next: Option<Url>) -> Result<Url, DownloadErr
         // Neither can fail for a URL with a host.
         let _ = next.set_username("").and_then(|()| next.set_password(None));
     } else if next.origin() == from.origin() && next.username().is_empty() && next.password().is_none() {
-        // A server that redirects to itself leaves the login out of the URL but still requires it.
+        // A server that redirects to itself leaves the credentials out of the URL but still requires them.
         let _ = next.set_username(from.username()).and_then(|()| next.set_password(from.password()));
     }
     Ok(next)

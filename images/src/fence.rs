@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use std::{fmt, io};
 
 use reqwest::Url;
 
+use crate::lock;
 use crate::registry::{ip_literal, is_forbidden, is_loopback_host};
 
 /// Timeout of the lookup in [`Fence::check`]. The connection has its own.
@@ -47,10 +48,6 @@ impl Fence {
         &self.name
     }
 
-    fn ports(&self) -> MutexGuard<'_, BTreeMap<String, BTreeSet<u16>>> {
-        self.ports.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Checks the server of a URL, before each request. A name is checked again when the client resolves it, but a proxy
     /// resolves it itself.
     pub(crate) async fn check(&self, url: &Url) -> Result<(), Fenced> {
@@ -61,7 +58,7 @@ impl Fence {
         if let Some(address) = ip_literal(host).or(localhost) {
             return (self.check)((address.to_canonical(), port).into());
         }
-        self.ports().entry(host.to_owned()).or_default().insert(port);
+        lock(&self.ports).entry(host.to_owned()).or_default().insert(port);
         let found = tokio::time::timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host, 0))).await;
         self.allowed(host, found.into_iter().flatten().flatten().collect()).map(drop)
     }
@@ -72,7 +69,7 @@ impl Fence {
         host: &str,
         mut addresses: Vec<SocketAddr>,
     ) -> Result<Vec<SocketAddr>, Fenced> {
-        let ports = self.ports().get(host).cloned().unwrap_or_else(|| [0].into());
+        let ports = lock(&self.ports).get(host).cloned().unwrap_or_else(|| [0].into());
         let mut refusal = None;
         addresses.retain(|address| {
             let checked =

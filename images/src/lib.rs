@@ -43,6 +43,8 @@ mod store;
 mod tree;
 mod unpack;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
 pub use digest::{Algorithm, Digest, DigestError, Hasher};
 pub use download::{DownloadError, DownloadEvent, DownloadListener, Downloader};
 pub use fence::{Fence, Fenced, is_host_address};
@@ -50,7 +52,7 @@ pub use limits::Limits;
 pub use local::{LocalError, LocalPath, host_files};
 pub use manifest::{ConfigError, HistoryEntry, ImageConfig, ManifestError};
 pub use progress::{LayerEvent, NoProgress, Progress};
-pub use pull::{LayerError, PullError, PullOptions};
+pub use pull::{PullError, PullOptions};
 pub use push::{PushError, Pushed, push};
 pub use reference::{ArchiveRef, DEFAULT_REGISTRY, ImageName, LayoutRef, NameError, RegistryRef};
 pub use registry::{DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError, list_tags};
@@ -67,6 +69,11 @@ pub use unpack::{
 
 /// Size of buffers for files and streams, in bytes.
 const BUFFER_SIZE: usize = 256 << 10;
+
+/// Locks a mutex. No code of this crate panics while it holds one, so poisoning is ignored.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Shortens untrusted text and removes its control characters, for messages.
 fn printable(text: &str, limit: usize) -> String {

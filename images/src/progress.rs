@@ -1,9 +1,10 @@
 //! Progress events of a pull.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use crate::digest::Digest;
+use crate::lock;
 
 /// Progress of one layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -57,11 +58,11 @@ pub(crate) struct Fanout {
 
 impl Fanout {
     pub(crate) fn join(&self, listener: Arc<dyn Progress>) {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).push(listener);
+        lock(&self.listeners).push(listener);
     }
 
     fn all(&self) -> Vec<Arc<dyn Progress>> {
-        self.listeners.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.listeners).clone()
     }
 }
 

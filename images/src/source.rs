@@ -15,7 +15,6 @@ use crate::registry::RegistryError;
 /// Why a source could not provide a document or blob.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum SourceError {
-    /// A registry failed.
     #[error(transparent)]
     Registry(Arc<RegistryError>),
     /// An OCI layout or image archive on this host can't be used.

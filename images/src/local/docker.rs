@@ -8,10 +8,8 @@ use serde::Deserialize;
 pub(crate) struct Entry {
     /// Path of the configuration.
     pub(crate) config: String,
-    #[serde(default)]
     pub(crate) repo_tags: Option<Vec<String>>,
     /// Paths of the layers, the lowest first.
-    #[serde(default)]
     pub(crate) layers: Option<Vec<String>>,
 }
 

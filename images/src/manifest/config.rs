@@ -49,9 +49,7 @@ pub(crate) struct ConfigFile {
     architecture: String,
     #[serde(default)]
     os: String,
-    #[serde(default)]
     variant: Option<String>,
-    #[serde(default)]
     config: Option<RunConfig>,
     rootfs: Rootfs,
 }
@@ -73,7 +71,6 @@ struct RunConfig {
 struct Rootfs {
     #[serde(rename = "type")]
     kind: String,
-    #[serde(default)]
     diff_ids: Option<Vec<Digest>>,
 }
 
@@ -156,10 +153,7 @@ fn refuse_nul(config: &ImageConfig) -> Result<(), ConfigError> {
         (optional(&config.stop_signal), "StopSignal"),
         (config.volumes.iter().any(nul), "Volumes"),
     ];
-    match checks.iter().find(|(bad, _)| *bad) {
-        Some((_, field)) => Err(ConfigError::Nul(field)),
-        None => Ok(()),
-    }
+    checks.iter().find(|(has_nul, _)| *has_nul).map_or(Ok(()), |(_, field)| Err(ConfigError::Nul(field)))
 }
 
 #[cfg(test)]

@@ -1,19 +1,14 @@
 //! Chooses the entry of an index that fits this host.
 
-use std::cmp::Reverse;
-
-use serde::Deserialize;
-
 use super::document::Descriptor;
 
 /// Operating system and processor, with Go's names as in the image specification.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Platform {
-    #[serde(default)]
     pub(crate) os: String,
-    #[serde(default)]
+
     pub(crate) architecture: String,
-    #[serde(default)]
+
     pub(crate) variant: Option<String>,
 }
 
@@ -37,20 +32,19 @@ impl Platform {
         let (own, wanted) = (go_architecture(&self.architecture), host.architecture.as_str());
         match (own, wanted) {
             _ if own == wanted => variant_fit(own, self.variant.as_deref(), host.variant.as_deref()),
-            ("386", "amd64") => Some(100),
-            ("arm", "arm64") => Some(100),
+            ("386", "amd64") | ("arm", "arm64") => Some(100),
             _ => None,
         }
     }
 
     /// The best entry. Entries without a platform come after every entry that names a fitting one.
     pub(crate) fn choose<'a>(&self, entries: &'a [Descriptor]) -> Option<&'a Descriptor> {
-        let rank = |entry: &&Descriptor| match &entry.platform {
+        let rank = |entry: &Descriptor| match &entry.platform {
             Some(platform) => platform.fit(self),
             None => Some(u8::MAX),
         };
-        let fitting = entries.iter().enumerate().filter_map(|(i, e)| rank(&e).map(|r| (r, i, e)));
-        fitting.max_by_key(|(rank, index, _)| Reverse((*rank, *index))).map(|(_, _, entry)| entry)
+        let fitting = entries.iter().filter_map(|entry| Some((rank(entry)?, entry)));
+        fitting.min_by_key(|(rank, _)| *rank).map(|(_, entry)| entry)
     }
 }
 

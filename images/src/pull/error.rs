@@ -6,86 +6,49 @@ use std::sync::Arc;
 
 use crate::digest::Digest;
 use crate::manifest::{ConfigError, ManifestError};
-use crate::reference::ImageName;
 use crate::source::SourceError;
 use crate::store::StoreError;
 use crate::unpack::UnpackError;
 
 /// A failed pull of the image with this canonical name. Cheap to clone, because callers of a merged pull all get it.
 #[derive(Debug, Clone, thiserror::Error)]
-pub enum PullError {
-    /// The registry or local image can't be read.
-    #[error("cannot pull {name}")]
-    Source {
-        name: String,
-        #[source]
-        source: SourceError,
-    },
-    /// The manifest or index is refused.
-    #[error("cannot pull {name}")]
-    Manifest {
-        name: String,
-        #[source]
-        source: ManifestError,
-    },
-    /// The image configuration is refused.
-    #[error("cannot pull {name}")]
-    Config {
-        name: String,
-        #[source]
-        source: ConfigError,
-    },
-    /// A document does not have its digest.
+#[error("cannot pull {name}")]
+pub struct PullError {
+    pub(super) name: String,
+    pub(super) source: Arc<PullFailure>,
+}
+
+/// The cause of a [`PullError`].
+#[derive(Debug, thiserror::Error)]
+pub(super) enum PullFailure {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error(transparent)]
+    Manifest(#[from] ManifestError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    #[error(transparent)]
+    Store(#[from] StoreError),
     #[error(
-        "cannot pull {name}: its {what} has digest {actual} instead of {expected}, so the data is damaged or forged; \
+        "its {what} has digest {actual} instead of {expected}, so the data is damaged or forged; \
          push the image again, or pull it from elsewhere"
     )]
-    WrongDigest {
-        name: String,
-        /// `manifest` or `configuration`.
-        what: &'static str,
-        expected: Digest,
-        actual: Digest,
-    },
-    /// A document has another size than its descriptor says, or exceeds the limit.
-    #[error("cannot pull {name}: its {what} has {actual} bytes, {expected} were expected")]
-    WrongSize {
-        name: String,
-        /// `manifest` or `configuration`.
-        what: &'static str,
-        /// The size in the descriptor, or the limit.
-        expected: u64,
-        /// The size received, or the size in the descriptor.
-        actual: u64,
-    },
-    /// A layer can't be downloaded or unpacked.
-    #[error("cannot pull {name}: layer {digest}")]
-    Layer {
-        name: String,
-        /// Digest of the compressed blob.
-        digest: Digest,
-        #[source]
-        source: Arc<LayerError>,
-    },
-    /// The whole pull took too long.
-    #[error("cannot pull {name} within {seconds} s; partial downloads are kept, so the next pull resumes")]
-    TimedOut { name: String, seconds: u64 },
-    /// The store can't be read or written.
-    #[error("cannot pull {name}")]
-    Store {
-        name: String,
-        #[source]
-        source: Arc<StoreError>,
-    },
+    WrongDigest { what: &'static str, expected: Digest, actual: Digest },
+    /// A document has another size than its descriptor says, or a descriptor exceeds the limit.
+    #[error("its {what} has {actual} bytes, {expected} were expected")]
+    WrongSize { what: &'static str, expected: u64, actual: u64 },
+    /// `digest` is that of the compressed blob.
+    #[error("layer {digest}")]
+    Layer { digest: Digest, source: Arc<LayerError> },
+    #[error("it did not finish within {seconds} s; partial downloads are kept, so the next pull resumes")]
+    TimedOut { seconds: u64 },
 }
 
 /// Why a layer was not stored.
 #[derive(Debug, thiserror::Error)]
-pub enum LayerError {
-    /// The registry or local image can't be read.
+pub(super) enum LayerError {
     #[error(transparent)]
-    Source(SourceError),
-    /// The blob does not have the digest in the manifest.
+    Source(#[from] SourceError),
     #[error(
         "its content has digest {actual}, so the data is damaged or forged; push the image again, or pull it from elsewhere"
     )]
@@ -100,7 +63,6 @@ pub enum LayerError {
         expected: Digest,
         actual: Digest,
     },
-    /// The compressed stream is broken.
     #[error("it could not be decompressed; the blob is damaged: push the image again")]
     Decompress(#[source] io::Error),
     /// The uncompressed layer exceeds a limit.
@@ -113,13 +75,10 @@ pub enum LayerError {
     /// The tar is refused or can't be unpacked.
     #[error(transparent)]
     Unpack(UnpackError),
-    /// The disk is full.
     #[error("no space left while unpacking it; free some space, e.g. with `tepui image prune`")]
     NoSpace(#[source] UnpackError),
-    /// The store can't be read or written.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// The unpacker panicked.
     #[error("the unpacker panicked; please report this bug")]
     Panicked,
     /// A later stage stopped; its own error is reported.
@@ -128,10 +87,6 @@ pub enum LayerError {
 }
 
 impl PullError {
-    pub(super) fn store(name: &ImageName, source: StoreError) -> Self {
-        Self::Store { name: name.to_string(), source: Arc::new(source) }
-    }
-
     /// This error and its causes in one line.
     pub fn report(&self) -> String {
         let mut text = self.to_string();

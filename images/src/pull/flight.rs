@@ -2,15 +2,16 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use futures_util::future::{BoxFuture, Shared, WeakShared};
 
 use super::error::{LayerError, PullError};
 use crate::digest::Digest;
+use crate::lock;
 use crate::progress::{Fanout, Progress};
 use crate::reference::ImageName;
-use crate::store::{Image, LayerLease, LoginFingerprint};
+use crate::store::{CredentialFingerprint, Image, LayerLease};
 
 /// All pulls in progress of one store.
 #[derive(Default)]
@@ -24,7 +25,7 @@ pub(crate) struct InFlightPulls {
 pub(super) struct ImageKey {
     pub(super) name: ImageName,
     pub(super) force: bool,
-    pub(super) grant: Option<LoginFingerprint>,
+    pub(super) grant: Option<CredentialFingerprint>,
     pub(super) fence: Option<String>,
     pub(super) excluded_dirs: Vec<std::path::PathBuf>,
 }
@@ -64,7 +65,7 @@ impl<K: Eq + Hash, T: Clone> SingleFlight<K, T> {
         start: impl FnOnce(Arc<Fanout>) -> Work<T>,
     ) -> Shared<Work<T>> {
         use futures_util::FutureExt as _;
-        let mut flights = self.flights.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut flights = lock(&self.flights);
         if let Some(flight) = flights.get(&key)
             && let Some(work) = flight.work.upgrade()
             && work.peek().is_none()

@@ -24,7 +24,7 @@ pub(crate) fn inflated(blob: &[u8], piece: usize) -> Option<Vec<u8>> {
     let done = inflate::inflate(&mut compressed, &Pool::default(), &mut |buffer, length, consumed| {
         assert!(consumed <= blob.len() as u64, "no more is taken than there is");
         out.extend_from_slice(&buffer[..length]);
-        if out.len() > MAX_OUTPUT { Err(super::LayerError::Aborted) } else { Ok(()) }
+        if out.len() > MAX_OUTPUT { Err(super::error::LayerError::Aborted) } else { Ok(()) }
     });
     done.ok().map(|()| out)
 }

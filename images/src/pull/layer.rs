@@ -13,7 +13,7 @@ use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use tokio::sync::mpsc;
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::blocking;
 use super::error::LayerError;
@@ -80,7 +80,7 @@ async fn lease_stored(
 
 /// Downloads the layer, at most twice: wrong content may come from the saved part or from a mirror.
 async fn fetch<S: BlobSource>(job: Arc<LayerPull>, source: Arc<S>) -> Result<Arc<LayerLease>, LayerError> {
-    let digest = job_digest(&job);
+    let digest = job.layer.blob.digest.clone();
     // A saved part may be the whole blob, so only its own repository continues a private one.
     let saved_as = match source.is_private() {
         true => Digest::of(Algorithm::Sha256, format!("{:?}", job.origin).as_bytes()),
@@ -107,10 +107,6 @@ async fn fetch<S: BlobSource>(job: Arc<LayerPull>, source: Arc<S>) -> Result<Arc
     }
     tracing::warn!(layer = %digest, %error, "fetching the layer once more, in one piece");
     Attempt::new(&job, &saved_as, false).run(&*origin.unwrap_or(source), None).await
-}
-
-fn job_digest(job: &LayerPull) -> Digest {
-    job.layer.blob.digest.clone()
 }
 
 /// One attempt to download and unpack the layer.
@@ -159,25 +155,32 @@ impl Attempt {
         let job = &self.job;
         let blob = &job.layer.blob;
         let from = partial.as_ref().map_or(0, Partial::len);
-        let start = FetchOptions { from, waiting: waiting(job) };
+        let fanout = job.fanout.clone();
+        let digest = blob.digest.clone();
+        let waiting = Arc::new(move |_: &str, pause| fanout.layer(&digest, LayerEvent::Waiting { pause }));
         let body = match from == blob.size && from > 0 {
             true => None,
-            false => Some(source.blob(blob, start).await.map_err(LayerError::Source)?),
+            false => Some(source.blob(blob, FetchOptions { from, waiting }).await?),
         };
-        let stages = Stages::start(job, partial, &self.spent);
-        let sent = self.send(body, from, stages.network).await;
-        let inflated = join(stages.inflate).await.flatten();
-        let hashed = join(stages.hash).await?;
-        let unpacked = join(stages.unpack).await.flatten();
+        let (network, pieces) = mpsc::channel(pipe::MAX_QUEUED_READS);
+        let (to_hash, hash_input) = sync_channel(pipe::MAX_QUEUED_CHUNKS);
+        let (to_unpack, unpack_input) = sync_channel(pipe::MAX_QUEUED_CHUNKS);
+        let inflater = Inflater::new(job, &self.spent, [to_hash, to_unpack]);
+        let hasher = Hasher::new(job.layer.diff_id.algorithm());
+        let own = job.clone();
+        let inflating = spawn_blocking(move || inflater.run(partial, pieces));
+        let hashing = spawn_blocking(move || pipe::hash_all(&hash_input, hasher));
+        let unpacking = spawn_blocking(move || unpack(&own, TarReader::new(unpack_input)));
+        let sent = self.send(body, from, network).await;
+        let inflated = join(inflating).await.flatten();
+        let hashed = join(hashing).await?;
+        let unpacked = join(unpacking).await.flatten();
 
         let (digest, staged) = match (sent, inflated, unpacked) {
             (Ok(()), Ok(digest), Ok(staged)) => (digest, staged),
             (sent, inflated, unpacked) => {
-                let (failed, staged) = match unpacked {
-                    Ok(staged) => (None, Some(staged)),
-                    Err(error) => (Some(error), None),
-                };
-                remove_staged(staged).await;
+                // Removing the staged directory takes time.
+                let failed = blocking(move || unpacked.err()).await;
                 // Stages whose neighbour stopped return `Aborted`; the other error is the cause.
                 let errors = [sent.err(), inflated.err(), failed].into_iter().flatten();
                 let first = errors
@@ -204,7 +207,7 @@ impl Attempt {
             None => Some(LayerError::Aborted),
         };
         if let Some(wrong) = wrong {
-            remove_staged(Some(staged)).await;
+            blocking(move || drop(staged)).await;
             return Err(wrong);
         }
         let (staged, unpacked) = staged;
@@ -235,7 +238,7 @@ impl Attempt {
             loop {
                 let piece = body.next().await;
                 self.is_resumed.fetch_or(body.is_resumed(), Ordering::Relaxed);
-                let Some(piece) = piece.map_err(LayerError::Source)? else { break };
+                let Some(piece) = piece? else { break };
                 done += piece.len() as u64;
                 if to.send(Flow::Data(piece)).await.is_err() {
                     return Err(LayerError::Aborted);
@@ -248,42 +251,6 @@ impl Attempt {
         }
         job.fanout.layer(digest, LayerEvent::Unpacking);
         to.send(Flow::End).await.map_err(|_| LayerError::Aborted)
-    }
-}
-
-/// Reports pauses between attempts to the callers that wait for the layer.
-fn waiting(job: &Arc<LayerPull>) -> crate::source::RetryListener {
-    let (fanout, digest) = (job.fanout.clone(), job_digest(job));
-    Arc::new(move |_, pause| fanout.layer(&digest, LayerEvent::Waiting { pause }))
-}
-
-/// Removes the staged layer on a thread that may block: removing a directory tree takes time.
-async fn remove_staged(staged: Option<(StagedLayer, Unpacked)>) {
-    blocking(move || drop(staged)).await;
-}
-
-/// The threads of one layer, and the channel into the first.
-struct Stages {
-    network: mpsc::Sender<Flow<Bytes>>,
-    inflate: JoinHandle<Result<Digest, LayerError>>,
-    hash: JoinHandle<Option<Hasher>>,
-    unpack: JoinHandle<Result<(StagedLayer, Unpacked), LayerError>>,
-}
-
-impl Stages {
-    fn start(job: &Arc<LayerPull>, partial: Option<Partial>, spent: &Arc<AtomicU64>) -> Self {
-        let (network, pieces) = mpsc::channel(pipe::MAX_QUEUED_READS);
-        let (to_hash, hashing) = sync_channel(pipe::MAX_QUEUED_CHUNKS);
-        let (to_unpack, unpacking) = sync_channel(pipe::MAX_QUEUED_CHUNKS);
-        let hasher = Hasher::new(job.layer.diff_id.algorithm());
-        let inflater = Inflater::new(job, spent, [to_hash, to_unpack]);
-        let unpacker = job.clone();
-        Self {
-            network,
-            inflate: tokio::task::spawn_blocking(move || inflater.run(partial, pieces)),
-            hash: tokio::task::spawn_blocking(move || pipe::hash_all(&hashing, hasher)),
-            unpack: tokio::task::spawn_blocking(move || unpack(&unpacker, TarReader::new(unpacking))),
-        }
     }
 }
 
@@ -301,6 +268,7 @@ fn unpack(job: &LayerPull, mut tar: TarReader) -> Result<(StagedLayer, Unpacked)
     if unpacked.inherits {
         staged.keep_inherited(&inherited)?;
     }
-    tar.drain().map_err(|_| LayerError::Aborted)?;
+    // The earlier stages can finish only if the rest is read.
+    std::io::copy(&mut tar, &mut std::io::sink()).map_err(|_| LayerError::Aborted)?;
     Ok((staged, unpacked))
 }

@@ -12,12 +12,11 @@ mod layer;
 mod pipe;
 mod plan;
 
-pub use error::{LayerError, PullError};
+pub use error::PullError;
 pub(crate) use flight::InFlightPulls;
 
-use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, MutexGuard, PoisonError};
 
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _, stream};
 use tokio::sync::mpsc;
@@ -25,12 +24,14 @@ use tokio::sync::mpsc;
 use crate::fence::Fence;
 use crate::local::host_files::AllowedDirs;
 use crate::local::{ArchiveSource, DecompressOptions, FileIdentity, LayoutSource, LocalError};
+use crate::lock;
 use crate::progress::{Fanout, LayerEvent, Progress};
 use crate::reference::{ArchiveRef, ImageName};
 use crate::registry::DockerConfig;
 use crate::source::{BlobSource, RetryListener, SourceError};
-use crate::store::{Image, ImageRecord, Layer, LayerLease, LayerOrigin, LoginFingerprint, StoreState};
+use crate::store::{CredentialFingerprint, Image, ImageRecord, Layer, LayerLease, LayerOrigin, StoreState};
 
+use error::PullFailure;
 use flight::{ImageKey, LayerKey};
 use plan::{Plan, PlannedLayer};
 
@@ -42,10 +43,10 @@ const MAX_KNOWN_ARCHIVES: usize = 1000;
 pub struct PullOptions {
     /// Look the name up again even if the image is in the store (Mesos: `cached=false`).
     pub force: bool,
-    /// Logins for this pull only, in the form of Docker's `config.json` (Mesos: `Image.Docker.config`). They take
+    /// Credentials for this pull only, in the form of Docker's `config.json` (Mesos: `Image.Docker.config`). They take
     /// precedence over those of the store; credential helpers named in it are not run. An image that a registry gave
-    /// for such a login is served from the store only to pulls with the same credentials; other pulls must be authorized by
-    /// the registry again.
+    /// for such credentials is served from the store only to pulls with the same credentials; other pulls must be
+    /// authorized by the registry again.
     pub secret: Option<DockerConfig>,
     /// Limits the addresses of registries that the operator hasn't configured, also if the image is in the store.
     pub fence: Option<Fence>,
@@ -89,8 +90,8 @@ struct Pull {
     store: Arc<StoreState>,
     name: ImageName,
     options: PullOptions,
-    /// Identifies the logins of this pull.
-    grant: Option<LoginFingerprint>,
+    /// Identifies the credentials of this pull.
+    grant: Option<CredentialFingerprint>,
     fanout: Arc<Fanout>,
 }
 
@@ -101,59 +102,53 @@ impl Pull {
 }
 
 async fn run_with_timeout(pull: Pull) -> Result<Image, PullError> {
-    let (name, limit) = (pull.name.to_string(), pull.store.limits.pull_timeout);
-    let outcome = tokio::time::timeout(limit, run(pull)).await;
-    outcome.unwrap_or(Err(PullError::TimedOut { name, seconds: limit.as_secs() }))
+    let limit = pull.store.limits.pull_timeout;
+    let outcome = tokio::time::timeout(limit, run(&pull)).await;
+    let outcome = outcome.unwrap_or(Err(PullFailure::TimedOut { seconds: limit.as_secs() }));
+    outcome.map_err(|failure| PullError { name: pull.name.to_string(), source: Arc::new(failure) })
 }
 
-async fn run(pull: Pull) -> Result<Image, PullError> {
-    let Pull { store, name, options, .. } = &pull;
-    let failed = |e: SourceError| PullError::Source { name: name.to_string(), source: e };
+async fn run(pull: &Pull) -> Result<Image, PullFailure> {
+    let Pull { store, name, options, .. } = pull;
     match name {
         ImageName::Registry(reference) => {
             let tokens =
                 options.secret.as_ref().map(|secret| store.registries.tokens.with_secret(secret.clone()));
             let tokens = tokens.map(Arc::new);
-            let source =
-                store.registries.source(reference, tokens, options.fence.as_ref(), waiting(&pull.fanout));
-            let source = source.map_err(|e| failed(e.into()))?;
-            source.check_fence().await.map_err(|e| failed(e.into()))?;
+            let fanout = pull.fanout.clone();
+            let waiting: RetryListener = Arc::new(move |why, pause| fanout.waiting(why, pause));
+            let source = store.registries.source(reference, tokens, options.fence.as_ref(), waiting);
+            let source = source.map_err(SourceError::from)?;
+            source.check_fence().await.map_err(SourceError::from)?;
             if !options.force
-                && let Some(image) = cached(&pull).await?
+                && let Some(image) = cached(pull).await?
             {
                 return Ok(image);
             }
-            fetch(&pull, source).await
+            fetch(pull, source).await
         }
         // A local layout is cheap to read, so its present content counts.
         ImageName::Layout(layout) => {
-            let (layout, store) = (layout.clone(), store.clone());
+            let layout = layout.clone();
             let dirs = pull.allowed_dirs();
-            let open = move || LayoutSource::open(&layout, &store.limits, &dirs);
-            let source = blocking(open).await;
-            fetch(&pull, source.map_err(|e| failed(e.into()))?).await
+            let source = store.blocking(move |store| LayoutSource::open(&layout, &store.limits, &dirs)).await;
+            fetch(pull, source.map_err(SourceError::from)?).await
         }
         ImageName::Archive(archive) => {
-            let known = known_archives(store).get(&name.to_string()).copied();
+            let known = lock(&store.known_archives).get(&name.to_string()).copied();
             let mut known = known.filter(|_| !options.force);
             loop {
-                let opened = open_archive(&pull, archive, known.take()).await;
-                if let Some(source) = opened.map_err(|e| failed(e.into()))? {
-                    return fetch_archive(&pull, source).await;
+                let opened = open_archive(pull, archive, known.take()).await;
+                if let Some(source) = opened.map_err(SourceError::from)? {
+                    return fetch_archive(pull, source).await;
                 }
                 // If the image was removed from the store meanwhile, the archive is opened again.
-                if let Some(image) = cached(&pull).await? {
+                if let Some(image) = cached(pull).await? {
                     return Ok(image);
                 }
             }
         }
     }
-}
-
-type KnownArchives = HashMap<String, FileIdentity>;
-
-fn known_archives(store: &StoreState) -> MutexGuard<'_, KnownArchives> {
-    store.known_archives.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn open_archive(
@@ -162,20 +157,20 @@ async fn open_archive(
     known: Option<FileIdentity>,
 ) -> Result<Option<ArchiveSource>, LocalError> {
     let dirs = pull.allowed_dirs();
-    let (archive, store) = (archive.clone(), pull.store.clone());
-    blocking(move || {
+    let archive = archive.clone();
+    let open = move |store: &StoreState| {
         let options = DecompressOptions { scratch: &|| store.staging.scratch(), known };
         ArchiveSource::open(&archive, &store.limits, &dirs, &options)
-    })
-    .await
+    };
+    pull.store.blocking(open).await
 }
 
 /// Stores the image and remembers the compressed archive, which would otherwise be decompressed for each container.
-async fn fetch_archive(pull: &Pull, source: ArchiveSource) -> Result<Image, PullError> {
+async fn fetch_archive(pull: &Pull, source: ArchiveSource) -> Result<Image, PullFailure> {
     let compressed = source.compressed;
     let image = fetch(pull, source).await?;
     if let Some(identity) = compressed {
-        let mut known = known_archives(&pull.store);
+        let mut known = lock(&pull.store.known_archives);
         if known.len() >= MAX_KNOWN_ARCHIVES {
             known.clear();
         }
@@ -184,34 +179,28 @@ async fn fetch_archive(pull: &Pull, source: ArchiveSource) -> Result<Image, Pull
     Ok(image)
 }
 
-/// Reports pauses to the callers before the layers are known.
-fn waiting(fanout: &Arc<Fanout>) -> RetryListener {
-    let fanout = fanout.clone();
-    Arc::new(move |why, pause| fanout.waiting(why, pause))
-}
-
 /// The image from the store, if it is complete and this pull may use it.
-async fn cached(pull: &Pull) -> Result<Option<Image>, PullError> {
-    let (store, wanted, grant) = (pull.store.clone(), pull.name.clone(), pull.grant.clone());
-    let found = blocking(move || store.load(&wanted, grant.as_ref())).await;
-    let found = found.map_err(|e| PullError::store(&pull.name, e))?;
+async fn cached(pull: &Pull) -> Result<Option<Image>, PullFailure> {
+    let name = pull.name.clone();
+    let grant = pull.grant.clone();
+    let found = pull.store.blocking(move |store| store.load(&name, grant.as_ref())).await?;
     for layer in found.iter().flat_map(|image| &image.layers) {
         pull.fanout.layer(&layer.digest, LayerEvent::Cached);
     }
     Ok(found)
 }
 
-async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullError> {
+async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullFailure> {
     let Pull { store, name, fanout, .. } = pull;
     let plan = plan::resolve(&source, &name.to_string(), store).await?;
     for layer in &plan.layers {
         fanout.layer(&layer.blob.digest, LayerEvent::Planned { total: layer.blob.size });
     }
     let source = Arc::new(source);
-    let leases = fetch_layers(store, name, source.clone(), &plan.layers, fanout).await?;
+    let leases = fetch_layers(store, source.clone(), &plan.layers, fanout).await?;
     let image = plan.image(name, leases);
     let (store, canonical) = (store.clone(), name.to_string());
-    // Images that the registry gave without a login of this pull are available to every pull.
+    // Images that the registry gave without credentials of this pull are available to every pull.
     let grant = pull.grant.clone().filter(|_| matches!(name, ImageName::Registry(_)) && source.is_private());
     let layers = image.leases.clone();
     blocking(move || {
@@ -230,8 +219,7 @@ async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullError
         };
         store.save_image(record, grant, &manifest_bytes, &config_bytes)
     })
-    .await
-    .map_err(|e| PullError::store(name, e))?;
+    .await?;
     tracing::info!(image = %name, manifest = %image.manifest_digest, layers = image.layers.len(), "image pulled");
     Ok(image)
 }
@@ -240,11 +228,10 @@ async fn fetch<S: BlobSource>(pull: &Pull, source: S) -> Result<Image, PullError
 /// error is reported.
 async fn fetch_layers<S: BlobSource>(
     store: &Arc<StoreState>,
-    name: &ImageName,
     source: Arc<S>,
     layers: &[PlannedLayer],
     fanout: &Arc<Fanout>,
-) -> Result<Vec<Arc<LayerLease>>, PullError> {
+) -> Result<Vec<Arc<LayerLease>>, PullFailure> {
     let budget = Arc::new(AtomicU64::new(store.limits.image_bytes));
     let (working, mut ended) = mpsc::channel::<()>(1);
     let one = |layer: &PlannedLayer| {
@@ -270,12 +257,12 @@ async fn fetch_layers<S: BlobSource>(
         let source = source.clone();
         async move {
             let mut outcome = flight.await;
-            // What another pull has got shows neither that this one may have the layer, nor that it can't.
+            // The result of another pull says nothing about this pull's access to the layer.
             if let Some(own) = own {
-                // The other's lease keeps the layer in the store meanwhile.
+                // The other pull's lease keeps the layer in the store meanwhile.
                 outcome = Box::pin(layer::pull_layer(own, source)).await;
             }
-            outcome.map_err(|source| PullError::Layer { name: name.to_string(), digest, source })
+            outcome.map_err(|source| PullFailure::Layer { digest, source })
         }
     };
     let jobs: Vec<_> = layers.iter().map(one).collect();

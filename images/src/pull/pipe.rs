@@ -4,12 +4,13 @@
 use std::io::{self, BufRead, Read};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::{Buf as _, Bytes};
 use tokio::sync::mpsc;
 
 use crate::digest::Hasher;
+use crate::lock;
 use crate::store::Partial;
 
 /// Size of an uncompressed chunk.
@@ -33,7 +34,7 @@ pub(super) struct Pool {
 
 impl Pool {
     pub(super) fn take(&self) -> Vec<u8> {
-        let free = self.free.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let free = lock(&self.free).pop();
         free.unwrap_or_else(|| vec![0; CHUNK_SIZE])
     }
 }
@@ -58,7 +59,7 @@ impl Chunk {
 impl Drop for Chunk {
     fn drop(&mut self) {
         let data = std::mem::take(&mut self.data);
-        self.pool.free.lock().unwrap_or_else(PoisonError::into_inner).push(data);
+        lock(&self.pool.free).push(data);
     }
 }
 
@@ -154,17 +155,6 @@ impl TarReader {
     pub(super) fn new(incoming: Receiver<Flow<Arc<Chunk>>>) -> Self {
         Self { incoming, current: None, at: 0, ended: false }
     }
-
-    /// Reads the rest, so that the earlier stages can finish.
-    pub(super) fn drain(&mut self) -> io::Result<()> {
-        loop {
-            let count = self.fill_buf()?.len();
-            if count == 0 {
-                return Ok(());
-            }
-            self.consume(count);
-        }
-    }
 }
 
 impl BufRead for TarReader {
@@ -192,9 +182,7 @@ impl Read for TarReader {
 }
 
 fn read_buffered(from: &mut impl BufRead, into: &mut [u8]) -> io::Result<usize> {
-    let bytes = from.fill_buf()?;
-    let count = bytes.len().min(into.len());
-    into[..count].copy_from_slice(&bytes[..count]);
+    let count = from.fill_buf()?.read(into)?;
     from.consume(count);
     Ok(count)
 }

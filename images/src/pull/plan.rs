@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::error::PullError;
+use super::error::PullFailure;
 use crate::digest::{Algorithm, Digest};
 use crate::limits::Limits;
 use crate::manifest::{
@@ -46,28 +46,27 @@ struct ResolvedManifest {
     manifest: Manifest,
 }
 
-pub(super) async fn resolve<S: BlobSource>(
-    source: &S,
+pub(super) async fn resolve(
+    source: &impl BlobSource,
     name: &str,
     store: &Arc<StoreState>,
-) -> Result<Plan, PullError> {
+) -> Result<Plan, PullFailure> {
     let (host, limits) = (Platform::host(), &store.limits);
     let ResolvedManifest { top, digest, raw, manifest } = find_manifest(source, name, store, &host).await?;
     let config_bytes = match stored_document(store, source, "configs", &manifest.config.digest).await {
         Some(bytes) => bytes,
-        None => fetch_config(source, name, limits, &manifest.config).await?,
+        None => fetch_config(source, limits, &manifest.config).await?,
     };
-    let refuse = |source| PullError::Config { name: name.to_owned(), source };
-    let config = ConfigFile::parse(&config_bytes).map_err(refuse)?;
-    config.check_platform(&host).map_err(refuse)?;
-    let image_config = config.image_config().map_err(refuse)?;
+    let config = ConfigFile::parse(&config_bytes)?;
+    config.check_platform(&host)?;
+    let image_config = config.image_config()?;
     let (layers, diff_ids) = (manifest.layers.len(), config.diff_ids().len());
     if layers != diff_ids {
-        return Err(manifest_error(name, ManifestError::LayerCount { layers, diff_ids }));
+        return Err(ManifestError::LayerCount { layers, diff_ids }.into());
     }
     if let Some(blob) = manifest.layers.iter().find(|blob| blob.size > limits.layer_bytes) {
         let (expected, actual) = (limits.layer_bytes, blob.size);
-        return Err(PullError::WrongSize { name: name.to_owned(), what: "layer", expected, actual });
+        return Err(PullFailure::WrongSize { what: "layer", expected, actual });
     }
     let layers = manifest.layers.into_iter().zip(config.diff_ids());
     let layers = layers.map(|(blob, diff_id)| PlannedLayer { blob, diff_id: diff_id.clone() });
@@ -83,52 +82,50 @@ pub(super) async fn resolve<S: BlobSource>(
     })
 }
 
-async fn find_manifest<S: BlobSource>(
-    source: &S,
+async fn find_manifest(
+    source: &impl BlobSource,
     name: &str,
     store: &Arc<StoreState>,
     host: &Platform,
-) -> Result<ResolvedManifest, PullError> {
+) -> Result<ResolvedManifest, PullFailure> {
     let limits = &store.limits;
-    let failed = |source| PullError::Source { name: name.to_owned(), source };
     if let Some(found) = unchanged_manifest(source, name, store).await {
         return Ok(found);
     }
-    let mut raw = source.root_document().await.map_err(failed)?;
+    let mut raw = source.root_document().await?;
     let demanded = source.expected_digest().cloned();
-    let top = verify(name, "manifest", &raw.bytes, demanded)?;
+    let top = verify("manifest", &raw.bytes, demanded)?;
     let mut digest = top.clone();
     for _ in 0..=MAX_NESTED_INDEXES {
         let document = Document::parse(&raw.bytes, raw.content_type.as_deref(), limits);
-        let index = match document.map_err(|e| manifest_error(name, e))? {
+        let index = match document? {
             Document::Manifest(manifest) => return Ok(ResolvedManifest { top, digest, raw, manifest }),
             Document::Index(index) => index,
         };
-        let entry = index.choose(host).map_err(|e| manifest_error(name, e))?;
-        check_size(name, "manifest", entry.size, limits)?;
+        let entry = index.choose(host)?;
+        check_size("manifest", entry.size, limits)?;
         raw = match stored_document(store, source, "manifests", &entry.digest).await {
             Some(bytes) => RawDocument { bytes, content_type: Some(entry.media_type.clone()) },
-            None => source.manifest(entry).await.map_err(failed)?,
+            None => source.manifest(entry).await?,
         };
-        same_size(name, "manifest", entry.size, &raw.bytes)?;
-        digest = verify(name, "manifest", &raw.bytes, Some(entry.digest.clone()))?;
-        check_media_type(name, entry, &mut raw)?;
+        same_size("manifest", entry.size, &raw.bytes)?;
+        digest = verify("manifest", &raw.bytes, Some(entry.digest.clone()))?;
+        check_media_type(entry, &mut raw)?;
     }
-    Err(manifest_error(name, ManifestError::TooDeep))
+    Err(ManifestError::TooDeep.into())
 }
 
 /// The stored manifest, if the source confirms that the name still refers to it. Registries count how often manifests
 /// are fetched, but not how often their digests are requested.
-async fn unchanged_manifest<S: BlobSource>(
-    source: &S,
+async fn unchanged_manifest(
+    source: &impl BlobSource,
     name: &str,
     store: &Arc<StoreState>,
 ) -> Option<ResolvedManifest> {
-    let (shared, own) = (store.clone(), name.to_owned());
-    let record = super::blocking(move || shared.read_image_record(&own)).await.ok().flatten()?;
-    let shared = store.clone();
+    let name = name.to_owned();
+    let record = store.blocking(move |store| store.read_image_record(&name)).await.ok()??;
     let digest = record.manifest.clone();
-    let bytes = Bytes::from(super::blocking(move || shared.document("manifests", &digest)).await.ok()??);
+    let bytes = Bytes::from(store.blocking(move |store| store.document("manifests", &digest)).await.ok()??);
     let document = Document::parse(&bytes, record.media_type.as_deref(), &store.limits);
     let Ok(Document::Manifest(manifest)) = document else { return None };
     if source.root_digest().await? != record.top {
@@ -146,70 +143,52 @@ async fn stored_document(
     digest: &Digest,
 ) -> Option<Bytes> {
     let origin = source.repository();
-    let (store, digest) = (store.clone(), digest.clone());
-    let read = super::blocking(move || store.document_for(&origin, kind, &digest)).await;
+    let digest = digest.clone();
+    let read = store.blocking(move |store| store.document_for(&origin, kind, &digest)).await;
     read.ok().flatten().map(Bytes::from)
 }
 
 /// Requires the index and the transport to state the same media type.
-fn check_media_type(name: &str, entry: &Descriptor, raw: &mut RawDocument) -> Result<(), PullError> {
+fn check_media_type(entry: &Descriptor, raw: &mut RawDocument) -> Result<(), PullFailure> {
     let stated = raw.content_type.as_deref().map(essence);
     if let Some(stated) = stated.filter(|stated| !is_generic(stated) && *stated != entry.media_type) {
         let why = format!("the index calls it {:?}, it is sent as {stated:.200?}", entry.media_type);
-        return Err(manifest_error(name, ManifestError::Ambiguous(why)));
+        return Err(ManifestError::Ambiguous(why).into());
     }
     raw.content_type = Some(entry.media_type.clone());
     Ok(())
 }
 
-async fn fetch_config<S: BlobSource>(
-    source: &S,
-    name: &str,
+async fn fetch_config(
+    source: &impl BlobSource,
     limits: &Limits,
     config: &Descriptor,
-) -> Result<Bytes, PullError> {
-    check_size(name, "configuration", config.size, limits)?;
-    let bytes = read_whole(source, config)
-        .await
-        .map_err(|source| PullError::Source { name: name.to_owned(), source })?;
-    same_size(name, "configuration", config.size, &bytes)?;
-    verify(name, "configuration", &bytes, Some(config.digest.clone()))?;
+) -> Result<Bytes, PullFailure> {
+    check_size("configuration", config.size, limits)?;
+    let bytes = read_whole(source, config).await?;
+    same_size("configuration", config.size, &bytes)?;
+    verify("configuration", &bytes, Some(config.digest.clone()))?;
     Ok(bytes)
 }
 
 /// Computes the digest of the bytes and compares it with the expected one, if there is one.
-fn verify(
-    name: &str,
-    what: &'static str,
-    bytes: &[u8],
-    expected: Option<Digest>,
-) -> Result<Digest, PullError> {
+fn verify(what: &'static str, bytes: &[u8], expected: Option<Digest>) -> Result<Digest, PullFailure> {
     let algorithm = expected.as_ref().map_or(Algorithm::Sha256, Digest::algorithm);
     let actual = Digest::of(algorithm, bytes);
     match expected {
-        Some(expected) if expected != actual => {
-            Err(PullError::WrongDigest { name: name.to_owned(), what, expected, actual })
-        }
+        Some(expected) if expected != actual => Err(PullFailure::WrongDigest { what, expected, actual }),
         _ => Ok(actual),
     }
 }
 
-fn check_size(name: &str, what: &'static str, size: u64, limits: &Limits) -> Result<(), PullError> {
+fn check_size(what: &'static str, size: u64, limits: &Limits) -> Result<(), PullFailure> {
     if size <= limits.manifest_bytes {
         return Ok(());
     }
-    Err(PullError::WrongSize { name: name.to_owned(), what, expected: limits.manifest_bytes, actual: size })
+    Err(PullFailure::WrongSize { what, expected: limits.manifest_bytes, actual: size })
 }
 
-fn same_size(name: &str, what: &'static str, expected: u64, bytes: &[u8]) -> Result<(), PullError> {
+fn same_size(what: &'static str, expected: u64, bytes: &[u8]) -> Result<(), PullFailure> {
     let actual = bytes.len() as u64;
-    if actual == expected {
-        Ok(())
-    } else {
-        Err(PullError::WrongSize { name: name.to_owned(), what, expected, actual })
-    }
-}
-
-fn manifest_error(name: &str, source: ManifestError) -> PullError {
-    PullError::Manifest { name: name.to_owned(), source }
+    if actual == expected { Ok(()) } else { Err(PullFailure::WrongSize { what, expected, actual }) }
 }

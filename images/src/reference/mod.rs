@@ -68,7 +68,7 @@ impl ImageName {
                 return ArchiveRef::parse(rest, is_layout).map(Self::Archive).map_err(refuse);
             }
         }
-        if text.starts_with("docker://") || text.contains("://") {
+        if text.contains("://") {
             return Err(refuse("write it without a scheme, as in registry.example.com/repository:tag"));
         }
         RegistryRef::parse(text, default_registry).map(Self::Registry).map_err(refuse)
@@ -198,24 +198,11 @@ fn is_tag(tag: &str) -> bool {
 
 /// `[a-z0-9]+` joined by `.`, `_`, `__` or any number of `-`.
 fn is_component(component: &str) -> bool {
-    let mut rest = component;
-    loop {
-        let word = rest.bytes().take_while(|b| b.is_ascii_lowercase() || b.is_ascii_digit()).count();
-        rest = &rest[word..];
-        if word == 0 || rest.is_empty() {
-            return word > 0;
-        }
-        let separator = match rest.as_bytes() {
-            [b'.', ..] => 1,
-            [b'_', b'_', ..] => 2,
-            [b'_', ..] => 1,
-            _ => rest.bytes().take_while(|b| *b == b'-').count(),
-        };
-        if separator == 0 {
-            return false;
-        }
-        rest = &rest[separator..];
-    }
+    let is_word = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
+    let is_separator = |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|b| b == b'-');
+    component.starts_with(is_word)
+        && component.ends_with(is_word)
+        && component.split(is_word).all(is_separator)
 }
 
 /// Host with an optional port.

@@ -1,4 +1,4 @@
-//! Parses `WWW-Authenticate`, and decides whether a registry's token service may receive the login.
+//! Parses `WWW-Authenticate`, and decides whether a registry's token service may receive the credentials.
 
 use std::collections::BTreeMap;
 
@@ -81,8 +81,8 @@ fn take_value(text: &str) -> (String, &str) {
     (value, "")
 }
 
-/// The URL of a registry's token service, and whether it may receive the login: only the registry's own host and known
-/// or listed token services may (CVE-2020-15157 and similar). Others are requested without a login.
+/// The URL of a registry's token service, and whether it may receive the credentials: only the registry's own host and
+/// known or listed token services may (CVE-2020-15157 and similar). Others are requested without credentials.
 pub(super) fn token_service(peer: &RegistryHost, realm: &str) -> Result<(Url, bool), &'static str> {
     let url = Url::parse(realm).map_err(|_| "it is not a valid URL")?;
     let (own, host) = (peer.base.host_str(), url.host_str());
@@ -153,7 +153,7 @@ mod tests {
             (&plain, "http://127.0.0.1:5001/token", Some(true)),
             (&host("registry.gitlab.com"), "https://gitlab.com/jwt/auth", Some(true)),
             (&listed, "https://gitlab.own.example/jwt/auth", Some(true)),
-            // Any service may be requested, but without the login.
+            // Any service may be requested, but without the credentials.
             (&other, "https://gitlab.own.example/jwt/auth", Some(false)),
             (&hub, "https://auth.docker.io.evil.example/token", Some(false)),
             (&own, "https://auth.docker.io/token", Some(false)),

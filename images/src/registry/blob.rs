@@ -65,22 +65,18 @@ impl RegistryBody {
             let mut backoff = endpoint.backoff();
             match blob.request(&endpoint, &start, &mut backoff).await {
                 Ok(current) => {
-                    let backoff = endpoint.backoff();
-                    let (got, window, waiting) = (start.from, RateWindow::default(), start.waiting);
-                    let (is_resumed, retries_reset_at) = (got > 0, got);
-                    let body = Self {
+                    return Ok(Self {
                         source,
                         server,
                         blob,
-                        got,
+                        got: start.from,
                         current,
-                        is_resumed,
-                        backoff,
-                        retries_reset_at,
-                        window,
-                        waiting,
-                    };
-                    return Ok(body);
+                        is_resumed: start.from > 0,
+                        backoff: endpoint.backoff(),
+                        retries_reset_at: start.from,
+                        window: RateWindow::default(),
+                        waiting: start.waiting,
+                    });
                 }
                 Err(error) if server == last => return Err(with_mirrors(&endpoint, &failed, error)),
                 Err(error) => {

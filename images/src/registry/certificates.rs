@@ -1,8 +1,8 @@
-//! Reads certificates that an operator provides for registries: authorities for all of them, and Docker's directories for
-//! single ones.
+//! Reads certificates that an operator provides for registries: CA certificates for all of them, and Docker's
+//! directories for single ones.
 //!
 //! ```text
-//! /etc/docker/certs.d/registry.example:5000/ca.crt        authorities: all files that end so
+//! /etc/docker/certs.d/registry.example:5000/ca.crt        CA certificates: all *.crt files
 //!                                           client.cert   client certificate, with its key beside it
 //!                                           client.key
 //! ```
@@ -26,7 +26,7 @@ pub(crate) const CERTS_DIR: &str = "/etc/docker/certs.d";
 pub(crate) struct CertificateFiles {
     /// [`CERTS_DIR`], except in tests.
     pub(crate) dir: PathBuf,
-    /// Authorities for all registries.
+    /// CA certificates for all registries.
     pub(crate) authorities: Option<PathBuf>,
 }
 

@@ -57,7 +57,7 @@ impl Registries {
         }
     }
 
-    /// The source for one image. `tokens` are set if the pull has logins of its own. The fence doesn't apply to
+    /// The source for one image. `tokens` are set if the pull has credentials of its own. The fence doesn't apply to
     /// servers that the operator has configured.
     pub(crate) fn source(
         &self,

@@ -1,7 +1,7 @@
 //! HTTP clients, one for each combination of trust rules, and which registries support TLS.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use reqwest::{Client, ClientBuilder, Url, redirect};
 
@@ -12,6 +12,7 @@ use super::host::RegistryHost;
 use super::verifier;
 use crate::fence::Fence;
 use crate::limits::Limits;
+use crate::lock;
 
 /// HTTP clients for all registries of one store.
 pub(super) struct Clients {
@@ -19,18 +20,19 @@ pub(super) struct Clients {
     pub(super) fence: Option<Fence>,
     /// For registries with certificates of their own, by name and whether the host is the registry itself.
     own_clients: Mutex<HashMap<(String, bool), (Certificates, Client)>>,
-    /// For registries on this machine: uses no proxy.
-    loopback_client: OnceLock<Client>,
-    /// As [`Self::loopback_client`], accepts any certificate.
-    insecure_loopback_client: OnceLock<Client>,
-    /// For a registry's own host.
-    registry_client: OnceLock<Client>,
-    /// For a registry's own host, accepts any certificate.
-    insecure_client: OnceLock<Client>,
-    /// For other hosts that a registry on the network redirects to: never connects to this machine.
-    redirect_client: OnceLock<Client>,
+    /// For all other registries.
+    shared_clients: Mutex<HashMap<Rules, Client>>,
     /// `http` or `https`, as detected for registries that may be used without TLS.
     schemes: Mutex<HashMap<String, &'static str>>,
+}
+
+/// The rules that a client enforces.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Rules {
+    uses_proxy: bool,
+    /// False for other hosts that a remote registry redirects to.
+    allows_loopback: bool,
+    verifies_certificates: bool,
 }
 
 impl Clients {
@@ -39,11 +41,7 @@ impl Clients {
             certificates,
             fence,
             own_clients: Mutex::default(),
-            loopback_client: OnceLock::new(),
-            insecure_loopback_client: OnceLock::new(),
-            registry_client: OnceLock::new(),
-            insecure_client: OnceLock::new(),
-            redirect_client: OnceLock::new(),
+            shared_clients: Mutex::default(),
             schemes: Mutex::default(),
         }
     }
@@ -56,51 +54,45 @@ impl Clients {
         url: &Url,
     ) -> Result<Client, RegistryError> {
         let is_own_host = peer.is_own_host(url);
-        let any_certificate = peer.allows_http && is_own_host;
+        let rules = Rules {
+            uses_proxy: !peer.loopback,
+            allows_loopback: peer.loopback || is_own_host,
+            verifies_certificates: !(peer.allows_http && is_own_host),
+        };
+        let builder = || {
+            let resolver =
+                GuardedResolver { loopback_allowed: rules.allows_loopback, fence: self.fence.clone() };
+            let builder = client_builder(limits).dns_resolver(resolver);
+            if rules.uses_proxy { builder } else { builder.no_proxy() }
+        };
         // Docker ignores these files, too, if any certificate will do.
-        if !any_certificate {
+        if rules.verifies_certificates {
             let certificates = self.certificates.read(&peer.registry)?;
             if !certificates.is_empty() {
-                return self.with_certificates(limits, peer, is_own_host, certificates);
+                return self.with_certificates(builder(), peer, is_own_host, certificates);
             }
         }
-        let slot = match (peer.loopback, is_own_host, any_certificate) {
-            (true, _, false) => &self.loopback_client,
-            (true, _, true) => &self.insecure_loopback_client,
-            (false, true, false) => &self.registry_client,
-            (false, true, true) => &self.insecure_client,
-            (false, false, _) => &self.redirect_client,
-        };
-        if let Some(client) = slot.get() {
+        let mut clients = lock(&self.shared_clients);
+        if let Some(client) = clients.get(&rules) {
             return Ok(client.clone());
         }
-        let tls = (!any_certificate).then(verifier::config);
-        let client = build(self.builder(limits, peer, is_own_host), peer, tls)?;
-        Ok(slot.get_or_init(|| client).clone())
-    }
-
-    fn builder(&self, limits: &Limits, peer: &RegistryHost, is_own_host: bool) -> ClientBuilder {
-        let builder = Client::builder()
-            .user_agent(concat!("tepui/", env!("CARGO_PKG_VERSION")))
-            .redirect(redirect::Policy::none())
-            .referer(false)
-            .connect_timeout(limits.connect_timeout);
-        builder.dns_resolver(GuardedResolver {
-            loopback_allowed: peer.loopback || is_own_host,
-            fence: self.fence.clone(),
-        })
+        let builder = match rules.verifies_certificates {
+            true => builder().tls_backend_preconfigured(verifier::config()),
+            false => builder().tls_danger_accept_invalid_certs(true),
+        };
+        Ok(clients.entry(rules).or_insert(build(builder, peer)?).clone())
     }
 
     /// The client for a registry with certificates of its own; replaced when these have changed.
     fn with_certificates(
         &self,
-        limits: &Limits,
+        builder: ClientBuilder,
         peer: &RegistryHost,
         is_own_host: bool,
         certificates: Certificates,
     ) -> Result<Client, RegistryError> {
         let key = (peer.registry.clone(), is_own_host);
-        let mut clients = self.own_clients.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = lock(&self.own_clients);
         if let Some((_, client)) = clients.get(&key).filter(|(known, _)| *known == certificates) {
             return Ok(client.clone());
         }
@@ -109,13 +101,13 @@ impl Clients {
             path: self.certificates.dir.join(&peer.registry),
             why: error.to_string(),
         })?;
-        let client = build(self.builder(limits, peer, is_own_host), peer, Some(tls))?;
+        let client = build(builder.tls_backend_preconfigured(tls), peer)?;
         clients.insert(key, (certificates, client.clone()));
         Ok(client)
     }
 
     /// The registry's base URL, with `http` or `https`. For a registry that may be used without TLS, TLS is tried
-    /// first, as in Docker: being on the list is no reason to send a login in plain text.
+    /// first, as in Docker: being on the list is no reason to send credentials in plain text.
     pub(super) async fn base(&self, limits: &Limits, peer: &RegistryHost) -> Url {
         if let Some(url) = self.detected_url(peer) {
             return url;
@@ -146,27 +138,26 @@ impl Clients {
 
     /// Remembers the scheme of a registry that may be used without TLS.
     pub(super) fn remember(&self, peer: &RegistryHost, scheme: &'static str) {
-        let mut schemes = self.schemes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut schemes = lock(&self.schemes);
         schemes.insert(peer.registry.clone(), scheme);
     }
 
     fn detected_url(&self, peer: &RegistryHost) -> Option<Url> {
-        let schemes = self.schemes.lock().unwrap_or_else(PoisonError::into_inner);
+        let schemes = lock(&self.schemes);
         schemes.get(&peer.registry).map(|scheme| with_scheme(&peer.base, scheme))
     }
 }
 
-/// Builds a client. Without `tls` it accepts any certificate.
-fn build(
-    builder: ClientBuilder,
-    peer: &RegistryHost,
-    tls: Option<rustls::ClientConfig>,
-) -> Result<Client, RegistryError> {
-    let builder = match tls {
-        None => builder.tls_danger_accept_invalid_certs(true),
-        Some(tls) => builder.tls_backend_preconfigured(tls),
-    };
-    let builder = if peer.loopback { builder.no_proxy() } else { builder };
+/// The settings of all clients. They follow no redirects, because the callers check each target first.
+pub(crate) fn client_builder(limits: &Limits) -> ClientBuilder {
+    Client::builder()
+        .user_agent(concat!("tepui/", env!("CARGO_PKG_VERSION")))
+        .redirect(redirect::Policy::none())
+        .referer(false)
+        .connect_timeout(limits.connect_timeout)
+}
+
+fn build(builder: ClientBuilder, peer: &RegistryHost) -> Result<Client, RegistryError> {
     builder
         .build()
         .map_err(|source| RegistryError::Client { registry: peer.registry.clone(), source: Arc::new(source) })

@@ -41,7 +41,7 @@ impl ConfigJson {
         let file: Option<File> =
             serde_json::from_str(text).map_err(|e| DockerConfigError::Parse { line: e.line() })?;
         let file = file.unwrap_or_default();
-        // Mesos: docker_spec_tests.cpp, ParseDockercfg: the older `.dockercfg` has the logins at the top level.
+        // Mesos: docker_spec_tests.cpp, ParseDockercfg: the older `.dockercfg` has the credentials at the top level.
         let entries = file.auths.unwrap_or_else(|| serde_json::from_str(text).unwrap_or_default());
         let mut auths = Vec::new();
         for (key, entry) in entries {
@@ -68,10 +68,10 @@ impl AuthEntry {
             let raw = STANDARD.decode(auth.trim()).map_err(|_| refuse())?;
             let text = String::from_utf8(raw).map_err(|_| refuse())?;
             let (user, password) = text.trim_end_matches('\0').split_once(':').ok_or_else(refuse)?;
-            return Ok(Some(Credential::Login { user: user.into(), password: password.into() }));
+            return Ok(Some(Credential::Password { user: user.into(), password: password.into() }));
         }
         let password = self.password.unwrap_or_default();
-        Ok(filled(self.username).map(|user| Credential::Login { user, password }))
+        Ok(filled(self.username).map(|user| Credential::Password { user, password }))
     }
 }
 

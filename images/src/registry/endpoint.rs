@@ -31,7 +31,7 @@ pub(super) struct Endpoint {
     pub(super) http: Arc<Http>,
     pub(super) tokens: Arc<TokenCache>,
     pub(super) peer: RegistryHost,
-    /// The image's name on this server; logins are looked up by it.
+    /// The image's name on this server; credentials are looked up by it.
     pub(super) reference: RegistryRef,
     pub(super) is_mirror: bool,
     /// Set when a mirror can't be reached; it is then skipped for the rest of the pull.
@@ -104,8 +104,8 @@ impl Endpoint {
             && self.http.clients.supports_tls(&self.http.limits, &self.peer).await
     }
 
-    /// Gets the authorization that the registry requires and repeats the request. If a login that worked before is
-    /// refused, it may have expired: it is looked up once more, even if the response has no challenge.
+    /// Gets the authorization that the registry requires and repeats the request. If credentials that worked before are
+    /// refused, they may have expired: they are looked up once more, even if the response has no challenge.
     async fn authenticate(
         &self,
         mut request: HttpRequest,
@@ -129,7 +129,7 @@ impl Endpoint {
             challenge = auth::challenge(repeated.headers()).filter(|_| is_own_response(&repeated));
         }
         let Some(challenge) = challenge else {
-            // Without a login, 403 is final, and the registry's own message says more.
+            // Without credentials, 403 is final, and the registry's own message says more.
             let is_last = status == StatusCode::FORBIDDEN && refused.is_none();
             return if is_last { Ok(first) } else { Err(self.unauthorized(status, refused.as_deref())) };
         };

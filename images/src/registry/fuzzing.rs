@@ -17,9 +17,9 @@ pub(crate) fn error_message(body: &[u8]) {
     assert!(message.chars().count() <= 300 && !message.chars().any(char::is_control), "{message:?}");
 }
 
-/// Output of a credential helper; an accepted login is valid in a header.
+/// Output of a credential helper; accepted credentials are valid in a header.
 pub(crate) fn helper(output: &[u8]) {
-    if let Ok(login) = helper::parse_login(output)
+    if let Ok(login) = helper::parse_credential(output)
         && let Some(header) = login.header()
     {
         assert!(header.starts_with("Basic ") && !header.contains(char::is_control));

@@ -16,7 +16,7 @@ use crate::reference::DEFAULT_REGISTRY;
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of the output; tokens of clouds have a few KiB.
 const MAX_OUTPUT: u64 = 64 << 10;
-/// Output of every helper that has no login for a registry. The exit status is 1 then, as for any failure.
+/// Output of every helper that has no credentials for a registry. The exit status is 1 then, as for any failure.
 const NOTHING_FOUND: &[u8] = b"credentials not found";
 
 #[derive(Deserialize)]
@@ -32,7 +32,7 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && name.len() <= 100 && name.bytes().all(allowed)
 }
 
-/// Requests the login for a registry from the helper. Its output is never logged and never part of a message.
+/// Requests the credentials for a registry from the helper. Its output is never logged and never part of a message.
 pub(super) async fn get_credential(name: &str, registry: &str) -> Result<Option<Credential>, RegistryError> {
     let refused =
         |program: String, why: String| RegistryError::Helper { registry: registry.to_owned(), program, why };
@@ -71,17 +71,17 @@ async fn run(program: &OsStr, registry: &str, time: Duration) -> Result<Option<C
         let nothing = output.windows(NOTHING_FOUND.len()).any(|part| part == NOTHING_FOUND);
         return if nothing { Ok(None) } else { Err("it failed; run it by hand to see why".into()) };
     }
-    parse_login(&output).map(Some).map_err(str::to_owned)
+    parse_credential(&output).map(Some).map_err(str::to_owned)
 }
 
-/// Parses the login in a helper's output.
-pub(super) fn parse_login(output: &[u8]) -> Result<Credential, &'static str> {
+/// Parses the credentials in a helper's output.
+pub(super) fn parse_credential(output: &[u8]) -> Result<Credential, &'static str> {
     let login: HelperOutput =
         serde_json::from_slice(output).map_err(|_| "its answer is not JSON with Username and Secret")?;
     Ok(match login.username.as_str() {
         // Docker's convention for an OAuth2 refresh token.
         "<token>" => Credential::IdentityToken(login.secret),
-        _ => Credential::Login { user: login.username, password: login.secret },
+        _ => Credential::Password { user: login.username, password: login.secret },
     })
 }
 
@@ -152,7 +152,7 @@ mod tests {
     async fn helpers_are_asked_as_docker_does() {
         let answer = r#"echo '{"ServerURL":"x","Username":"u","Secret":"p"}'"#;
         let (found, place) = scripted(&format!(r#"echo "$1 $(cat)" > asked; {answer}"#)).await;
-        assert_eq!(found, Ok(Some(Credential::Login { user: "u".into(), password: "p".into() })));
+        assert_eq!(found, Ok(Some(Credential::Password { user: "u".into(), password: "p".into() })));
         assert_eq!(std::fs::read_to_string(place.path().join("asked")).unwrap(), "get r.example:5000\n");
         let token = r#"echo '{"Username":"<token>","Secret":"t"}'"#;
         assert_eq!(scripted(token).await.0, Ok(Some(Credential::IdentityToken("t".into()))));

@@ -24,7 +24,7 @@ pub(crate) struct RegistryHost {
     pub(super) base: Url,
     /// Whether TLS is optional: the registry is on the loopback or listed by the operator.
     pub(super) allows_http: bool,
-    /// Other hosts that may receive its login.
+    /// Other hosts that may receive its credentials.
     pub(super) token_services: Vec<String>,
     pub(super) loopback: bool,
     /// Whether the operator has listed it as insecure.

@@ -232,7 +232,7 @@ impl Http {
     }
 }
 
-/// The target of a redirect; none if the response is no redirect, `Some(None)` if it is one without a valid target.
+/// The target of a redirect; none if the response is not a redirect, `Some(None)` if it is one without a valid target.
 pub(crate) fn next_url(url: &Url, response: &Response) -> Option<Option<Url>> {
     let is_redirect = matches!(response.status().as_u16(), 301 | 302 | 303 | 307 | 308);
     is_redirect.then(|| url.join(response.headers().get(LOCATION)?.to_str().ok()?).ok())

@@ -33,6 +33,7 @@ pub(crate) use backoff::{Backoff, RETRY_RESET_BYTES, SLOW_FAILURE_COST};
 pub(crate) use blob::is_rest;
 pub(crate) use certificates::CERTS_DIR;
 pub(crate) use client::Registries;
+pub(crate) use clients::client_builder;
 pub(crate) use guard::{GuardedResolver, ip_literal, is_forbidden, is_loopback_host};
 pub(crate) use http::{RateWindow, is_temporary, next_url, retry_after};
 pub(crate) use repository::Repository;

@@ -1,8 +1,8 @@
-//! Gets tokens and logins for registries: once per repository, cached until they expire.
+//! Gets tokens and credentials for registries: once per repository, cached until they expire.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use reqwest::{Method, Url};
@@ -14,6 +14,7 @@ use super::docker_config::{Credential, DockerConfig};
 use super::error::RegistryError;
 use super::host::{RegistryHost, refused};
 use super::http::{Http, HttpRequest};
+use crate::lock;
 use crate::reference::RegistryRef;
 use crate::source::RetryListener;
 
@@ -37,7 +38,7 @@ impl CachedToken {
     }
 }
 
-/// What a token must allow.
+/// The access that a token must allow.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Access {
     #[default]
@@ -51,13 +52,13 @@ type Slot = Arc<tokio::sync::Mutex<Option<CachedToken>>>;
 #[derive(Default)]
 pub(crate) struct TokenCache {
     access: Access,
-    /// Logins of a single pull; they take precedence over the operator's.
+    /// Credentials of a single pull; they take precedence over the operator's.
     secret: Option<DockerConfig>,
-    /// The operator's logins, as last read.
+    /// The operator's credentials, as last read.
     docker_config: Mutex<Option<DockerConfig>>,
     secret_used: AtomicBool,
-    /// Token services that did not receive the login because they are on another host, by registry.
-    without_login: Mutex<HashMap<String, String>>,
+    /// Token services that did not receive the credentials because they are on another host, by registry.
+    without_credentials: Mutex<HashMap<String, String>>,
     slots: Mutex<HashMap<(String, String), Slot>>,
 }
 
@@ -86,22 +87,22 @@ impl TokenCache {
     }
 
     fn docker_config(&self) -> Option<DockerConfig> {
-        self.docker_config.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.docker_config).clone()
     }
 
-    /// A new cache with the same logins and those of `secret`; it shares no tokens.
+    /// A new cache with the same credentials and those of `secret`; it shares no tokens.
     pub(crate) fn with_secret(&self, secret: DockerConfig) -> Self {
         let (secret, docker_config) = (Some(secret.without_helpers()), Mutex::new(self.docker_config()));
         Self { secret, docker_config, ..Self::default() }
     }
 
-    /// Whether a login of this pull was sent to a registry that required one.
+    /// Whether credentials of this pull were sent to a registry that required some.
     pub(crate) fn is_secret_used(&self) -> bool {
         self.secret_used.load(Ordering::Relaxed)
     }
 
     fn slot(&self, of: &RegistryRef) -> Slot {
-        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slots = lock(&self.slots);
         if slots.len() >= MAX_SLOTS {
             slots.retain(|_, slot| Arc::strong_count(slot) > 1);
         }
@@ -113,10 +114,10 @@ impl TokenCache {
             self.secret_used.store(true, Ordering::Relaxed);
             return Ok(Some(own.clone()));
         }
-        // Read again each time: logins of clouds last for hours, and agents run for months.
+        // Read again each time: credentials of clouds last for hours, and agents run for months.
         let Some(config) = self.docker_config() else { return Ok(None) };
         let config = config.reload().await;
-        *self.docker_config.lock().unwrap_or_else(PoisonError::into_inner) = Some(config.clone());
+        *lock(&self.docker_config) = Some(config.clone());
         config.credential(of).await
     }
 
@@ -150,7 +151,7 @@ impl TokenCache {
                 Some(request.token(self, realm, service.as_deref(), credential, backoff).await?)
             }
         };
-        // If this login was refused already, don't try it again.
+        // Credentials that were refused already are not tried again.
         cached.clone_from(&fresh);
         Ok(fresh.map(|token| token.header).filter(|header| !is_refused(header)))
     }
@@ -158,10 +159,9 @@ impl TokenCache {
     /// Advice for a user whose access was refused.
     pub(super) fn hint(&self, of: &RegistryRef, tried: Option<&str>) -> String {
         let registry = &of.registry;
-        let without_login =
-            self.without_login.lock().unwrap_or_else(PoisonError::into_inner).get(registry).cloned();
-        if let Some(host) = without_login {
-            return without_login_hint(registry, &host);
+        let without_credentials = lock(&self.without_credentials).get(registry).cloned();
+        if let Some(host) = without_credentials {
+            return without_credentials_hint(registry, &host);
         }
         let docker_config = self.docker_config();
         let action = if self.access == Access::Push { "push" } else { "pull" };
@@ -175,20 +175,22 @@ impl TokenCache {
                  store these (or an access token) in \"auth\""
             );
         }
-        let has_login =
+        let has_credentials =
             |config: &Option<DockerConfig>| config.as_ref().is_some_and(|config| config.stored(of).is_some());
-        if has_login(&self.secret) {
+        if has_credentials(&self.secret) {
             return wrong("the secret of this pull");
         }
-        if has_login(&docker_config) || tried.is_some_and(|header| header.starts_with("Basic ")) {
+        if has_credentials(&docker_config) || tried.is_some_and(|header| header.starts_with("Basic ")) {
             return wrong("the Docker configuration");
         }
-        docker_config.unwrap_or_default().hint(of)
+        let hint = docker_config.unwrap_or_default().hint(of);
+        // Registries refuse an anonymous pull in the same way if the repository doesn't exist. A push would create it.
+        if self.access == Access::Push { hint } else { format!("{hint}, or the image does not exist") }
     }
 }
 
-/// Advice for a user whose login was not sent to a token service.
-fn without_login_hint(registry: &str, host: &str) -> String {
+/// Advice for a user whose credentials were not sent to a token service.
+fn without_credentials_hint(registry: &str, host: &str) -> String {
     format!(
         "its token service {host} is on another host and was contacted without credentials; to allow it to receive them, list \
          {registry}={host} in --registry_token_services"
@@ -239,11 +241,11 @@ impl AuthRequest<'_> {
             })?;
         let (registry, host) = (self.peer.registry.clone(), url.host_str().unwrap_or_default().to_owned());
         let login = if !is_trusted && credential.take().is_some() {
-            let hint = format!("without credentials: {}", without_login_hint(&registry, &host));
-            cache.without_login.lock().unwrap_or_else(PoisonError::into_inner).insert(registry, host);
+            let hint = format!("without credentials: {}", without_credentials_hint(&registry, &host));
+            lock(&cache.without_credentials).insert(registry, host);
             hint
         } else {
-            cache.without_login.lock().unwrap_or_else(PoisonError::into_inner).remove(&registry);
+            lock(&cache.without_credentials).remove(&registry);
             let is_known = credential.is_some();
             if is_known { "with the configured credentials" } else { "without credentials" }.to_owned()
         };
@@ -279,7 +281,7 @@ impl AuthRequest<'_> {
         Ok(CachedToken { header: format!("Bearer {token}"), until })
     }
 
-    /// A GET with the login; for an identity token a POST as in OAuth2.
+    /// A GET with the credentials; for an identity token a POST as in OAuth2.
     fn token_request(
         &self,
         mut url: Url,

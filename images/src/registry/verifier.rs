@@ -1,4 +1,4 @@
-//! Verifies certificates of registries: they are trusted by their authority, or because the host trusts them directly.
+//! Verifies certificates of registries: they are trusted through their CA, or because the host trusts them directly.
 
 use std::sync::{Arc, OnceLock};
 
@@ -39,7 +39,7 @@ pub(super) fn config_builder(
 }
 
 /// Verifies certificates as usual, and also accepts a server certificate that is itself in the host's trust store. The
-/// usual recipe for self-signed registry certificates marks them as an authority's, which is otherwise refused.
+/// usual recipe for self-signed registry certificates marks them as CA certificates, which is otherwise refused.
 #[derive(Debug)]
 struct Verifier {
     /// None if the host trusts no certificates.
@@ -105,7 +105,7 @@ impl ServerCertVerifier for Verifier {
     }
 }
 
-/// Whether the only fault is that the certificate is marked as an authority's.
+/// Whether the only fault is that the certificate is marked as a CA certificate.
 fn is_authority(error: &Error) -> bool {
     let Error::InvalidCertificate(CertificateError::Other(other)) = error else { return false };
     matches!(other.0.downcast_ref::<webpki::Error>(), Some(webpki::Error::CaUsedAsEndEntity))

@@ -42,7 +42,6 @@ pub struct Snapshot {
 pub struct SnapshotError {
     operation: &'static str,
     path: PathBuf,
-    #[source]
     source: io::Error,
 }
 
@@ -83,13 +82,9 @@ impl Snapshot {
         mut self,
         fill: impl FnOnce(&mut Self) -> Result<(), SnapshotError>,
     ) -> Result<Self, SnapshotError> {
-        match fill(&mut self) {
-            Ok(()) => Ok(self),
-            Err(error) => {
-                let _ = self.remove();
-                Err(error)
-            }
-        }
+        let Err(error) = fill(&mut self) else { return Ok(self) };
+        let _ = self.remove();
+        Err(error)
     }
 
     /// Whether `dir` holds a snapshot.
@@ -121,16 +116,11 @@ impl Snapshot {
     /// Removes the directories and releases the layers. Unmount everything that uses them first. Blocks on the disk.
     pub fn remove(self) -> Result<(), SnapshotError> {
         // `upper` and `work` identify a snapshot and go last, so that an interrupted removal can be finished.
-        for path in [&self.dir.join(INHERITED), &self.dir.join("lower"), &self.upper, &self.work] {
-            crate::tree::remove_tree(path).map_err(|e| SnapshotError::new("remove", path, e))?;
+        let directories = [self.dir.join(INHERITED), self.dir.join("lower"), self.upper, self.work];
+        for path in directories.into_iter().chain(self.record) {
+            crate::tree::remove_tree(&path).map_err(|e| SnapshotError::new("remove", &path, e))?;
         }
-        let Some(record) = &self.record else { return Ok(()) };
-        match std::fs::remove_file(record) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(SnapshotError::new("remove", record, error))
-            }
-            _ => Ok(()),
-        }
+        Ok(())
     }
 }
 

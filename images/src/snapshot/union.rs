@@ -71,7 +71,9 @@ impl Union {
                 let failed = |e: io::Error| SnapshotError::new("read", path, e);
                 bytes += path.metadata().map_err(failed)?.len();
                 if bytes > MAX_INHERITED_BYTES {
-                    return Err(failed(io::Error::other("the layers leave too many directories open")));
+                    return Err(failed(io::Error::other(
+                        "the layers have too many directories without a tar entry",
+                    )));
                 }
                 let read = Inherited::decode(&std::fs::read(path).map_err(failed)?);
                 inherited = read.ok_or_else(|| failed(io::ErrorKind::InvalidData.into()))?;
@@ -187,7 +189,7 @@ impl Union {
         if self.lookups <= MAX_LOOKUPS {
             return Ok(());
         }
-        let many = io::Error::other("the image's layers leave too many directories open");
+        let many = io::Error::other("the image's layers have too many directories without a tar entry");
         Err(SnapshotError::new("find the owner of", as_path(path), many))
     }
 

@@ -46,68 +46,42 @@ pub(super) struct GcPlan {
 
 /// Keeps what names, root file systems and leases need and removes the rest.
 pub(super) fn choose(input: &GcInput, target: GcTarget, now: u64) -> GcPlan {
-    let mut counts = LayerCounts::new(input);
+    // The number of names that need each layer.
+    let mut needed: BTreeMap<&Digest, usize> = BTreeMap::new();
+    for layer in input.names.iter().flat_map(|named| &named.layers) {
+        *needed.entry(layer).or_default() += 1;
+    }
+    let used: BTreeSet<&Digest> = input.uses.iter().flatten().collect();
+    let free = |plan: &mut GcPlan, layer: &Digest| {
+        if let Some(bytes) = input.layers.get(layer).filter(|_| !used.contains(layer)) {
+            plan.layers.insert(layer.clone());
+            plan.bytes += bytes;
+        }
+    };
     let mut plan = GcPlan::default();
+    for orphan in input.layers.keys().filter(|layer| !needed.contains_key(layer)) {
+        free(&mut plan, orphan);
+    }
     let mut candidates: Vec<&GcCandidate> = input.names.iter().filter(|named| !named.kept).collect();
     candidates.sort_by_key(|named| (named.used_at, &named.name));
     for named in candidates {
         let old = target.unused_for.is_some_and(|least| now.saturating_sub(named.used_at) >= least);
-        if !old && counts.freed >= target.bytes {
+        if !old && plan.bytes >= target.bytes {
             continue;
         }
         let is_used = !named.layers.is_empty() && input.uses.iter().any(|uses| named.layers.is_subset(uses));
         if is_used {
             plan.in_use.push(named.name.clone());
-        } else {
-            counts.release_layers(named);
-            plan.names.push(named.name.clone());
+            continue;
         }
-    }
-    (plan.layers, plan.bytes) = (counts.gone, counts.freed);
-    plan
-}
-
-/// Counts how many names need each layer.
-struct LayerCounts<'a> {
-    input: &'a GcInput,
-    needed: BTreeMap<&'a Digest, usize>,
-    used: BTreeSet<&'a Digest>,
-    gone: BTreeSet<Digest>,
-    freed: u64,
-}
-
-impl<'a> LayerCounts<'a> {
-    fn new(input: &'a GcInput) -> Self {
-        let mut needed: BTreeMap<&Digest, usize> = input.layers.keys().map(|layer| (layer, 0)).collect();
-        for layer in input.names.iter().flat_map(|named| &named.layers) {
-            *needed.entry(layer).or_default() += 1;
-        }
-        let used = input.uses.iter().flatten().collect();
-        let mut counts = Self { input, needed, used, gone: BTreeSet::new(), freed: 0 };
-        let orphans: Vec<&Digest> =
-            counts.needed.iter().filter(|(_, n)| **n == 0).map(|(layer, _)| *layer).collect();
-        orphans.into_iter().for_each(|layer| counts.drop_layer(layer));
-        counts
-    }
-
-    fn release_layers(&mut self, named: &'a GcCandidate) {
         for layer in &named.layers {
-            let left = self.needed.get_mut(layer).map_or(0, |count| {
-                *count -= 1;
-                *count
-            });
-            if left == 0 {
-                self.drop_layer(layer);
+            if *needed.entry(layer).and_modify(|count| *count -= 1).or_default() == 0 {
+                free(&mut plan, layer);
             }
         }
+        plan.names.push(named.name.clone());
     }
-
-    fn drop_layer(&mut self, layer: &Digest) {
-        if let Some(bytes) = self.input.layers.get(layer).filter(|_| !self.used.contains(layer)) {
-            self.gone.insert(layer.clone());
-            self.freed += bytes;
-        }
-    }
+    plan
 }
 
 #[cfg(test)]

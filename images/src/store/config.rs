@@ -11,21 +11,21 @@ use crate::registry::{CERTS_DIR, DockerConfig, Mirrors};
 pub struct StoreConfig {
     /// Directory of the store, created if missing. No other user may write to it.
     pub root: PathBuf,
-    /// Logins for registries.
+    /// Credentials for registries.
     pub docker_config: Option<DockerConfig>,
     /// Registry of names that have none: `host[:port]`, or a URL as in Mesos' `--docker_registry`. One with `http://`
     /// counts as listed in `insecure_registries`.
     pub default_registry: String,
     /// Registries (`host[:port]`) that may be used without TLS, besides those on the loopback.
     pub insecure_registries: Vec<String>,
-    /// A PEM file with authorities for certificates of registries, besides those that the host trusts.
+    /// A PEM file with CA certificates for certificates of registries, besides those that the host trusts.
     pub registry_ca_file: Option<PathBuf>,
     /// Docker's directory with certificates for single registries.
     pub registry_certs_dir: PathBuf,
     /// Mirrors that are tried before the registries themselves.
     pub mirrors: Mirrors,
-    /// Registries (`host[:port]`) and the hosts of their token services that may receive their logins, if these are not
-    /// the registries' own hosts: (`registry.example.com`, `gitlab.example.com`).
+    /// Registries (`host[:port]`) and the hosts of their token services that may receive their credentials, if these
+    /// are not the registries' own hosts: (`registry.example.com`, `gitlab.example.com`).
     pub token_services: Vec<(String, String)>,
     /// Directories that must contain local images; none to allow any place.
     pub local_dirs: Option<Vec<PathBuf>>,

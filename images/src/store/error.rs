@@ -10,21 +10,14 @@ use crate::snapshot::SnapshotError;
 pub enum StoreError {
     /// A file or directory of the store can't be read or written.
     #[error("cannot {operation} {path}")]
-    Io {
-        operation: &'static str,
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Io { operation: &'static str, path: PathBuf, source: io::Error },
     /// The disk is full or a quota is used up.
     #[error("no space left for {path}; free some space, e.g. with `tepui image prune`")]
     NoSpace {
         /// The file that was being written.
         path: PathBuf,
-        #[source]
         source: io::Error,
     },
-    /// The name is not in the store.
     #[error("there is no image {name} in the store; `tepui image list` shows what is there")]
     NotFound { name: String },
     /// Layers that the removal would delete are in use.
@@ -34,13 +27,10 @@ pub enum StoreError {
         /// The root file system or process that uses it.
         by: String,
     },
-    /// A snapshot could not be made or removed.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// The snapshot directory is already in use.
     #[error("{dir} already holds a snapshot; remove it first")]
     SnapshotExists { dir: PathBuf },
-    /// The process has no TLS provider.
     #[error(
         "no TLS provider is installed in this process; install rustls' ring provider at the start of main"
     )]

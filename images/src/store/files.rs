@@ -173,18 +173,12 @@ pub(super) fn make_dir(path: &Path) -> Result<(), StoreError> {
 }
 
 pub(super) fn open_dir(path: &Path) -> io::Result<File> {
-    let flags = rustix::fs::OFlags::DIRECTORY.bits() | rustix::fs::OFlags::NOFOLLOW.bits();
-    OpenOptions::new().read(true).custom_flags(flags.cast_signed()).open(path)
+    Ok(crate::tree::open_dir(rustix::fs::CWD, path)?.into())
 }
 
 /// Locks a file; repeats the call if a signal interrupts it.
 pub(super) fn flock(file: &File, operation: FlockOperation) -> io::Result<()> {
-    loop {
-        match rustix::fs::flock(file, operation) {
-            Err(rustix::io::Errno::INTR) => {}
-            other => return other.map_err(io::Error::from),
-        }
-    }
+    Ok(rustix::io::retry_on_intr(|| rustix::fs::flock(file, operation))?)
 }
 
 pub(super) fn is_absent(error: &io::Error) -> bool {

@@ -1,15 +1,16 @@
 //! Complete images: their configuration, their layers, and the leases that protect them from removal.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::StoreState;
 use super::error::StoreError;
 use super::layers::LayerLease;
-use super::names::{ImageRecord, LoginFingerprint};
+use super::names::{CredentialFingerprint, ImageRecord};
 use crate::digest::Digest;
+use crate::lock;
 use crate::manifest::{ConfigFile, Document, ImageConfig};
 use crate::reference::ImageName;
 use crate::snapshot::{Inheritance, LayerDir, Snapshot, Snapshotter};
@@ -48,7 +49,6 @@ pub struct ImageSummary {
     pub name: String,
     /// Digest of the manifest for this platform.
     pub manifest_digest: Digest,
-    /// Number of layers.
     pub layers: usize,
     /// Compressed bytes of its layers.
     pub size: u64,
@@ -60,12 +60,10 @@ pub struct ImageSummary {
     pub pinned: bool,
 }
 
-/// What a removal has freed.
+/// The space that a removal has freed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Removed {
-    /// Number of names removed.
     pub names: usize,
-    /// Number of layers removed.
     pub layers: usize,
     /// Bytes of files in them.
     pub bytes: u64,
@@ -78,11 +76,11 @@ pub(super) struct Parts {
 }
 
 impl StoreState {
-    /// Loads the image if every part of it is in the store and a pull with these logins may use it.
+    /// Loads the image if every part of it is in the store and a pull with these credentials may use it.
     pub(crate) fn load(
         &self,
         name: &ImageName,
-        grant: Option<&LoginFingerprint>,
+        grant: Option<&CredentialFingerprint>,
     ) -> Result<Option<Image>, StoreError> {
         let Some(record) = self.find_image_record(name)?.filter(|record| record.is_open_to(grant)) else {
             return Ok(None);
@@ -90,10 +88,8 @@ impl StoreState {
         let Some(parts) = self.parts(&record)? else { return Ok(None) };
         let mut leases = Vec::new();
         for layer in &parts.layers {
-            match self.lease(&layer.diff_id)? {
-                Some(lease) => leases.push(lease),
-                None => return Ok(None),
-            }
+            let Some(lease) = self.lease(&layer.diff_id)? else { return Ok(None) };
+            leases.push(lease);
         }
         if record.name != name.to_string() {
             let _locked = self.root.lock()?;
@@ -118,7 +114,7 @@ impl StoreState {
     pub(crate) fn save_image(
         &self,
         mut record: ImageRecord,
-        grant: Option<LoginFingerprint>,
+        grant: Option<CredentialFingerprint>,
         manifest: &[u8],
         config: &[u8],
     ) -> Result<(), StoreError> {
@@ -214,12 +210,11 @@ impl StoreState {
             return Ok(Arc::default());
         }
         let key: Vec<PathBuf> = layers.iter().map(|layer| layer.fs.clone()).collect();
-        let known = |all: &HashMap<Vec<PathBuf>, Arc<Inheritance>>| all.get(&key).cloned();
-        if let Some(found) = known(&self.inheritances.lock().unwrap_or_else(PoisonError::into_inner)) {
-            return Ok(found);
+        if let Some(found) = lock(&self.inheritances).get(&key) {
+            return Ok(found.clone());
         }
         let found = Arc::new(Inheritance::of(layers)?);
-        let mut all = self.inheritances.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = lock(&self.inheritances);
         if all.len() >= MAX_INHERITANCES {
             all.clear();
         }

@@ -40,7 +40,7 @@ pub struct Inspection {
     pub used_at: SystemTime,
     /// Whether it is protected from pruning.
     pub pinned: bool,
-    /// Whether the store provides it only to pulls with certain logins.
+    /// Whether the store provides it only to pulls with certain credentials.
     pub is_private: bool,
     /// Directories of root file systems that use all of its layers.
     pub used_by: Vec<PathBuf>,

@@ -1,10 +1,9 @@
 //! Unpacked layers: added to the store by a rename, leased while in use, and synced to the disk in the background.
 
-use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use atomic_file::{AtomicFile, Durability};
 use rustix::fs::{CWD, FlockOperation, Mode, OFlags, RenameFlags};
@@ -15,6 +14,7 @@ use super::error::StoreError;
 use super::files::{self, Root};
 use super::staging::StagedLayer;
 use crate::digest::Digest;
+use crate::lock;
 use crate::snapshot::LayerDir;
 use crate::unpack::{Inherited, Unpacked};
 
@@ -66,16 +66,10 @@ impl LayerLease {
     }
 }
 
-/// Leases that this process holds, shared by all images that need the layer.
-#[derive(Default)]
-pub(crate) struct Leases {
-    held: Mutex<HashMap<Digest, Weak<LayerLease>>>,
-}
-
 impl StoreState {
     /// Leases a layer; `None` if it is not in the store.
     pub(crate) fn lease(&self, diff_id: &Digest) -> Result<Option<Arc<LayerLease>>, StoreError> {
-        let mut held = self.leases.held.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut held = lock(&self.leases);
         if let Some(lease) = held.get(diff_id).and_then(Weak::upgrade) {
             return Ok(Some(lease));
         }
@@ -130,7 +124,7 @@ impl StoreState {
         seal_all(&self.root, &self.sync_locks)
     }
 
-    /// Seals new layers and syncs them to the disk on a thread in the background. If the process ends before, the next
+    /// Seals new layers and syncs them to the disk on a thread in the background. If the process exits first, the next
     /// one that opens the store continues; until then a power failure would lose the layers.
     pub(crate) fn sync_in_background(&self) {
         let (root, locks) = (self.root.clone(), self.sync_locks.clone());
@@ -233,12 +227,12 @@ fn layers_without(root: &Root, file: &str) -> Result<Vec<PathBuf>, StoreError> {
 }
 
 fn seal_all(root: &Root, locks: &SyncLocks) -> Result<(), StoreError> {
-    let _locked = locks.sealing.lock().unwrap_or_else(PoisonError::into_inner);
+    let _locked = lock(&locks.sealing);
     layers_without(root, SEAL)?.iter().try_for_each(|dir| seal(dir))
 }
 
 fn sync_layers(root: &Root, locks: &SyncLocks) -> Result<(), StoreError> {
-    let _locked = locks.syncing.lock().unwrap_or_else(PoisonError::into_inner);
+    let _locked = lock(&locks.syncing);
     let unsynced = layers_without(root, "settled")?;
     if unsynced.is_empty() {
         return Ok(());
@@ -257,14 +251,13 @@ fn sync_layers(root: &Root, locks: &SyncLocks) -> Result<(), StoreError> {
 
 /// Writes the seal of a layer. No error if the layer is removed meanwhile.
 fn seal(dir: &Path) -> Result<(), StoreError> {
-    let failed = |e: std::io::Error| StoreError::io("seal the layer", dir, e);
     let seal = super::seal::new_seal(&dir.join("fs")).map_err(std::io::Error::from);
     let sealed = seal.and_then(|seal| {
         // Needs no sync of its own: the layer is synced later, and until then a power failure loses the layer anyway.
         AtomicFile::new(&dir.join(SEAL)).durability(Durability::None).write(seal.as_ref())
     });
     match sealed {
-        Err(error) if dir.join("fs").exists() => Err(failed(error)),
+        Err(error) if dir.join("fs").exists() => Err(StoreError::io("seal the layer", dir, error)),
         _ => Ok(()),
     }
 }

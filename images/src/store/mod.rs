@@ -9,7 +9,7 @@
 //! configs/<algo>/<hex>
 //! partial/<algo>/<hex>      blobs that did not arrive completely
 //! names/<hash>.json         the manifest of a name; the file's time is that of the last use
-//! key                       HMAC key for fingerprints of the logins of pulls, which are not stored themselves
+//! key                       HMAC key for fingerprints of the credentials of pulls, which are not stored themselves
 //! snapshots/<hash>.json     which layers a container's root file system uses
 //! l/<short>                 links to layers' fs, short enough for mount options
 //! ```
@@ -47,18 +47,19 @@ pub use verify::{Problem, Verification};
 pub(crate) use error::is_no_space;
 pub(crate) use files::Root;
 pub(crate) use layers::{LayerLease, LayerRecord};
-pub(crate) use names::{ImageRecord, LoginFingerprint};
+pub(crate) use names::{CredentialFingerprint, ImageRecord};
 pub(crate) use origins::{LayerAccess, LayerOrigin};
 pub(crate) use partial::Partial;
 pub(crate) use staging::StagedLayer;
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 
-use layers::{Leases, SyncLocks};
+use layers::SyncLocks;
 use staging::StagingArea;
 
+use crate::digest::Digest;
 use crate::limits::Limits;
 use crate::local::FileIdentity;
 use crate::progress::Progress;
@@ -81,14 +82,26 @@ pub(crate) struct StoreState {
     pub(crate) registries: Registries,
     pub(crate) flights: InFlightPulls,
     pub(crate) staging: StagingArea,
-    pub(crate) leases: Leases,
-    /// HMAC key for fingerprints of logins.
+    /// Leases that this process holds, shared by all images that need the layer.
+    leases: Mutex<HashMap<Digest, Weak<LayerLease>>>,
+    /// HMAC key for fingerprints of credentials.
     fingerprint_key: [u8; 32],
     sync_locks: Arc<SyncLocks>,
     /// Extra top layers of images, by the directories of their layers.
     inheritances: Mutex<HashMap<Vec<PathBuf>, Arc<Inheritance>>>,
     /// Compressed archives that were read, by image name.
     pub(crate) known_archives: Mutex<HashMap<String, FileIdentity>>,
+}
+
+impl StoreState {
+    /// Runs `work` on a thread that may block.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        work: impl FnOnce(&Self) -> T + Send + 'static,
+    ) -> T {
+        let store = self.clone();
+        crate::pull::blocking(move || work(&store)).await
+    }
 }
 
 impl ImageStore {
@@ -120,7 +133,7 @@ impl ImageStore {
         };
         let state = StoreState {
             flights: InFlightPulls::default(),
-            leases: Leases::default(),
+            leases: Mutex::default(),
             sync_locks: Arc::default(),
             inheritances: Mutex::default(),
             known_archives: Mutex::default(),
@@ -154,8 +167,8 @@ impl ImageStore {
         crate::pull::pull(self.state.clone(), name.clone(), options, progress).await
     }
 
-    /// The image, if it is completely in the store and available to pulls with any login; sends no request. Blocks on
-    /// the disk.
+    /// The image, if it is completely in the store and available to pulls with any credentials; sends no request.
+    /// Blocks on the disk.
     pub fn cached(&self, name: &ImageName) -> Result<Option<Image>, StoreError> {
         self.state.load(name, None)
     }
@@ -171,18 +184,17 @@ impl ImageStore {
     /// [`StoreError::NotFound`]; [`StoreError::InUse`] while an [`Image`] handle (of any process) or a snapshot
     /// still needs a layer that would be removed.
     pub async fn remove(&self, name: &ImageName) -> Result<Removed, StoreError> {
-        let (state, name) = (self.state.clone(), name.clone());
-        crate::pull::blocking(move || state.remove(&name)).await
+        let name = name.clone();
+        self.state.blocking(move |state| state.remove(&name)).await
     }
 
     /// Removes layers and documents that no name needs and that aren't in use, for example after a failed pull, and
     /// names according to the policy. Safe at any time: images that containers are being started from stay.
     pub async fn prune(&self, policy: PrunePolicy) -> Result<PruneReport, StoreError> {
-        let state = self.state.clone();
-        crate::pull::blocking(move || state.prune(&policy)).await
+        self.state.blocking(move |state| state.prune(&policy)).await
     }
 
-    /// Protects a name from pruning (`pinned`), or ends that protection. Blocks on the disk.
+    /// Protects a name from pruning (`pinned`), or removes that protection. Blocks on the disk.
     pub fn pin(&self, name: &ImageName, pinned: bool) -> Result<(), StoreError> {
         self.state.pin(name, pinned)
     }
@@ -201,15 +213,13 @@ impl ImageStore {
     /// # Errors
     /// The store can't be read at all; damage is part of the result instead.
     pub async fn verify(&self, repair: bool) -> Result<Verification, StoreError> {
-        let state = self.state.clone();
-        crate::pull::blocking(move || state.verify(repair)).await
+        self.state.blocking(move |state| state.verify(repair)).await
     }
 
     /// Waits until every layer has the seal that [`ImageStore::verify`] compares with. Seals are also written in the
     /// background, but a process that pulls and exits should not leave that to the next one.
     pub async fn seal(&self) -> Result<(), StoreError> {
-        let state = self.state.clone();
-        crate::pull::blocking(move || state.seal()).await
+        self.state.blocking(StoreState::seal).await
     }
 
     /// Prepares directories for a root file system of the image in `dir`, which must be on a file system that overlayfs

@@ -25,24 +25,24 @@ pub(crate) struct ImageRecord {
     pub(crate) config: Digest,
     /// Seconds since 1970.
     pub(crate) pulled_at: u64,
-    /// Fingerprints of the logins with which pulls get it from the store; none if it is available to every pull.
-    #[serde(default)]
-    pub(crate) grants: Option<Vec<LoginFingerprint>>,
+    /// Fingerprints of the credentials with which pulls get it from the store; none if it is available to every pull.
+    pub(crate) grants: Option<Vec<CredentialFingerprint>>,
     /// Protected from pruning.
     #[serde(default)]
     pub(crate) pinned: bool,
 }
 
-/// HMAC of the logins of a pull; reveals nothing about them without the store's key.
+/// HMAC of the credentials of a pull; reveals nothing about them without the store's key.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub(crate) struct LoginFingerprint(String);
+pub(crate) struct CredentialFingerprint(String);
 
 /// Seconds during which a record is not written again if only its time would change: a local image is read again for
 /// each container.
 const MIN_REWRITE_INTERVAL: u64 = 60;
 
-/// Maximum number of logins remembered for one name; pulls with older ones must be authorized by the registry again.
+/// Maximum number of fingerprints remembered for one name; pulls with older ones must be authorized by the registry
+/// again.
 const MAX_GRANTS: usize = 64;
 
 impl ImageRecord {
@@ -50,18 +50,18 @@ impl ImageRecord {
         SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
     }
 
-    /// Whether a pull with these logins may use the stored image without a request to the registry.
-    pub(super) fn is_open_to(&self, grant: Option<&LoginFingerprint>) -> bool {
+    /// Whether a pull with these credentials may use the stored image without a request to the registry.
+    pub(super) fn is_open_to(&self, grant: Option<&CredentialFingerprint>) -> bool {
         let Some(grants) = &self.grants else { return true };
         grant.is_some_and(|grant| grants.contains(grant))
     }
 
-    /// Takes over from the previous record of this name its pin and, if the image is the same, its logins.
-    pub(super) fn inherit(&mut self, before: Option<Self>, grant: Option<LoginFingerprint>) {
+    /// Takes over from the previous record of this name its pin and, if the image is the same, its credentials.
+    pub(super) fn inherit(&mut self, before: Option<Self>, grant: Option<CredentialFingerprint>) {
         self.pinned = before.as_ref().is_some_and(|before| before.pinned);
         self.grants = grant.map(|grant| {
             let others = before.filter(|before| before.manifest == self.manifest).and_then(|p| p.grants);
-            let mut all: Vec<LoginFingerprint> = others.unwrap_or_default();
+            let mut all: Vec<CredentialFingerprint> = others.unwrap_or_default();
             all.retain(|other| *other != grant);
             all.push(grant);
             all.split_off(all.len().saturating_sub(MAX_GRANTS))
@@ -81,11 +81,11 @@ impl ImageRecord {
 }
 
 impl StoreState {
-    /// The fingerprint of the logins of a pull.
-    pub(crate) fn fingerprint(&self, secret: &DockerConfig) -> LoginFingerprint {
+    /// The fingerprint of the credentials of a pull.
+    pub(crate) fn fingerprint(&self, secret: &DockerConfig) -> CredentialFingerprint {
         let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, &self.fingerprint_key);
         let tag = ring::hmac::sign(&key, &secret.identity());
-        LoginFingerprint(hex::encode(tag))
+        CredentialFingerprint(hex::encode(tag))
     }
 
     /// When the name was last pulled or used, in seconds since 1970.
@@ -113,8 +113,8 @@ impl StoreState {
     }
 
     /// The record for a name. A name with a digest may also use the record of another name in the same repository that
-    /// refers to that digest. Records of other repositories are not used: a permission to pull an image there is none
-    /// to pull it here.
+    /// refers to that digest. Records of other repositories are not used: the permission to pull an image there doesn't
+    /// apply here.
     pub(super) fn find_image_record(&self, name: &ImageName) -> Result<Option<ImageRecord>, StoreError> {
         let own = self.read_image_record(&name.to_string())?;
         let ImageName::Registry(wanted) = name else { return Ok(own) };
@@ -143,7 +143,7 @@ impl StoreState {
     }
 }
 
-/// Reads or creates the key for fingerprints of logins.
+/// Reads or creates the key for fingerprints of credentials.
 pub(super) fn fingerprint_key(root: &files::Root) -> Result<[u8; 32], StoreError> {
     let path = root.dir("key");
     if let Some(key) = files::read_small(&path, 32)?.and_then(|bytes| bytes.try_into().ok()) {

@@ -1,5 +1,5 @@
-//! Who may use a stored layer or document. Any image can name any digest, so a name proves nothing: a private layer
-//! belongs to the repositories that have shown to have it. Layers without the file `origins` are public.
+//! Access control for stored layers and documents. Any image can name any digest, so a name proves nothing: a private
+//! layer belongs to the repositories that have shown to have it. Layers without the file `origins` are public.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ pub(crate) struct LayerOrigin {
     pub(crate) blob: Digest,
 }
 
-/// What a repository must do to get a stored layer.
+/// The proof that a repository must give to use a stored layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LayerAccess {
     Granted,

@@ -36,13 +36,10 @@ impl StoreState {
             return None;
         }
         let path = self.root.by_digest("partial", digest);
-        match open(&path, size) {
-            Ok(found) => found,
-            Err(error) => {
-                tracing::warn!(path = %path.display(), %error, "failed to save the partial blob for resuming");
-                None
-            }
-        }
+        open(&path, size).unwrap_or_else(|error| {
+            tracing::warn!(path = %path.display(), %error, "failed to save the partial blob for resuming");
+            None
+        })
     }
 
     /// Removes the partial blob, because it is complete or wrong.

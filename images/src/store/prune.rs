@@ -2,7 +2,7 @@
 //!
 //! It never removes what a starting container needs: a pull holds a lease (a shared lock) of every layer from before
 //! the layer is visible until the image's handle is dropped, and the record of a root file system is written before
-//! that. Both work across processes, and a lock ends with its process.
+//! that. Both work across processes, and a lock is released when its process exits.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::reference::ImageName;
 /// Minimum age of partial blobs that are removed; pulls may still resume younger ones.
 const MIN_PARTIAL_AGE: Duration = Duration::from_secs(86_400);
 
-/// What to remove. The default keeps every name.
+/// The names that pruning removes. The default keeps every name.
 #[derive(Debug, Clone, Default)]
 pub struct PrunePolicy {
     /// Remove names that were last used at least this long ago; zero removes all that aren't in use.
@@ -32,14 +32,13 @@ pub struct PrunePolicy {
     pub dry_run: bool,
 }
 
-/// What was removed, or would be.
+/// The result of pruning, or of a dry run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PruneReport {
     /// Names removed, least recently used first.
     pub names: Vec<String>,
     /// Names that match the policy but are in use.
     pub in_use: Vec<String>,
-    /// Layers removed.
     pub layers: usize,
     /// Bytes of files in them.
     pub bytes: u64,
@@ -124,7 +123,7 @@ impl StoreState {
         Ok(blocks_to_free(space.f_blocks, space.f_bavail, headroom).saturating_mul(space.f_frsize))
     }
 
-    /// Protects a name from pruning, or ends that protection.
+    /// Protects a name from pruning, or removes that protection.
     pub(super) fn pin(&self, name: &ImageName, pinned: bool) -> Result<(), StoreError> {
         let _locked = self.root.lock()?;
         let name = name.to_string();

@@ -5,13 +5,14 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::error::StoreError;
 use super::files::{self, Root};
+use crate::lock;
 
 /// Numbers the staging areas of this process.
 static SESSIONS: AtomicU64 = AtomicU64::new(0);
@@ -69,12 +70,12 @@ impl StagingArea {
     }
 
     fn handle(&self) -> Arc<File> {
-        self.handle.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        lock(&self.handle).clone()
     }
 
     /// Creates the deleted directory again, unless another thread has done so.
     fn recreate(&self, removed: &Arc<File>) -> Result<Arc<File>, StoreError> {
-        let mut handle = self.handle.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut handle = lock(&self.handle);
         if Arc::ptr_eq(&handle, removed) {
             *handle = create_session(&self.dir)?;
         }
@@ -95,19 +96,16 @@ impl StagingArea {
 impl Drop for StagingArea {
     fn drop(&mut self) {
         if let Err(error) = crate::tree::remove_tree(&self.dir) {
-            tracing::warn!(dir = %self.dir.display(), %error, "staging area not removed; the next start will");
+            tracing::warn!(dir = %self.dir.display(), %error, "failed to remove the staging area; the next start removes it");
         }
     }
 }
 
 /// Removes what no living process owns: a session that can be locked, or a temporary file.
 fn sweep(path: &Path) -> Result<(), StoreError> {
-    let owned = match files::open_dir(path) {
-        Ok(dir) => files::flock(&dir, FlockOperation::NonBlockingLockExclusive).is_err(),
-        // Files are written under the store's lock, which the caller holds, so this one was abandoned.
-        Err(_) => false,
-    };
-    if owned {
+    // Files are written under the store's lock, which the caller holds, so any that is left was abandoned.
+    let is_locked = |dir| files::flock(&dir, FlockOperation::NonBlockingLockExclusive).is_err();
+    if files::open_dir(path).is_ok_and(is_locked) {
         return Ok(());
     }
     crate::tree::remove_tree(path).map_err(|e| StoreError::io("clear", path, e))
@@ -152,7 +150,7 @@ impl StagedLayer {
 impl Drop for StagedLayer {
     fn drop(&mut self) {
         if let Err(error) = crate::tree::remove_tree(&self.dir) {
-            tracing::warn!(dir = %self.dir.display(), %error, "incomplete layer not removed; the next start will");
+            tracing::warn!(dir = %self.dir.display(), %error, "failed to remove an incomplete layer; the next start removes it");
         }
     }
 }

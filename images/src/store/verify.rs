@@ -11,11 +11,9 @@ use crate::digest::Digest;
 /// Result of a verification.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Verification {
-    /// Names checked.
     pub names: usize,
     /// Manifests and configurations checked.
     pub documents: usize,
-    /// Layers checked.
     pub layers: usize,
     /// Bytes of layers' files that were read.
     pub bytes: u64,

@@ -17,10 +17,8 @@ pub enum UnpackError {
         /// The rule that forbids it.
         reason: &'static str,
     },
-    /// A limit was exceeded.
     #[error("the layer has more than {limit} {what}")]
     TooMuch { what: &'static str, limit: u64 },
-    /// The tar could not be read.
     #[error("the layer's tar could not be read")]
     Read(#[source] io::Error),
     /// The file system reported an error.
@@ -32,7 +30,6 @@ pub enum UnpackError {
         path: String,
         /// The directory to which the layer is unpacked.
         into: PathBuf,
-        #[source]
         source: io::Error,
     },
 }
@@ -61,10 +58,7 @@ impl UnpackError {
 
     /// Whether the disk is full or the quota used up.
     pub(crate) fn is_no_space(&self) -> bool {
-        match self {
-            Self::Write { source, .. } => crate::store::is_no_space(source),
-            _ => false,
-        }
+        matches!(self, Self::Write { source, .. } if crate::store::is_no_space(source))
     }
 
     /// Whether the tar ended early because the previous stage failed.

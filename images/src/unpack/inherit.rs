@@ -57,12 +57,8 @@ impl Inherited {
         for record in records.split(|b| *b == 0) {
             let (kind, path) = record.split_first()?;
             match kind {
-                b'd' => {
-                    inherited.directories.insert(path.to_vec());
-                }
-                b'w' => {
-                    inherited.whiteouts.insert(path.to_vec());
-                }
+                b'd' => _ = inherited.directories.insert(path.to_vec()),
+                b'w' => _ = inherited.whiteouts.insert(path.to_vec()),
                 b't' => target = Some(path.to_vec()),
                 b'l' => inherited.links.push((target.take()?, path.to_vec())),
                 _ => return None,

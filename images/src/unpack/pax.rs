@@ -25,10 +25,10 @@ pub(super) const MAX_XATTR_SIZE: usize = 64 << 10;
 
 impl Pax {
     /// Parses the records before an entry.
-    pub(super) fn parse(data: &[u8]) -> Result<Self, UnpackError> {
+    pub(super) fn parse(mut data: &[u8]) -> Result<Self, UnpackError> {
         let mut pax = Self::default();
-        for record in Records(data) {
-            let (key, value) = record?;
+        while !data.is_empty() {
+            let (key, value) = take_record(&mut data)?;
             pax.set(key, value)?;
         }
         Ok(pax)
@@ -36,10 +36,10 @@ impl Pax {
 
     /// Checks a global header, which is otherwise ignored, as in Go's reader. Other readers apply it, so records that
     /// would change later entries are refused: two readers could see two different archives.
-    pub(super) fn check_global(data: &[u8]) -> Result<(), UnpackError> {
+    pub(super) fn check_global(mut data: &[u8]) -> Result<(), UnpackError> {
         const CHANGING: [&[u8]; 5] = [b"path", b"linkpath", b"size", b"uid", b"gid"];
-        for record in Records(data) {
-            let (key, _) = record?;
+        while !data.is_empty() {
+            let (key, _) = take_record(&mut data)?;
             if CHANGING.contains(&key) || key.starts_with(XATTR_PREFIX) || key.starts_with(SPARSE_PREFIX) {
                 let key = String::from_utf8_lossy(key).chars().take(60).collect::<String>();
                 return Err(UnpackError::malformed(format!(
@@ -128,24 +128,12 @@ fn time(value: &[u8]) -> Result<Option<Mtime>, UnpackError> {
     }))
 }
 
-/// Splits records by their stated lengths, so that a value may contain any byte.
-struct Records<'a>(&'a [u8]);
-
-impl<'a> Iterator for Records<'a> {
-    type Item = Result<(&'a [u8], &'a [u8]), UnpackError>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        if self.0.is_empty() {
-            return None;
-        }
-        let found = split_record(self.0);
-        self.0 = found.as_ref().map_or(&[], |(_, rest)| rest);
-        Some(
-            found
-                .map(|(record, _)| record)
-                .ok_or_else(|| UnpackError::malformed("an extended header is garbled")),
-        )
-    }
+/// Takes the next record by its stated length, so that a value may contain any byte.
+fn take_record<'a>(data: &mut &'a [u8]) -> Result<Record<'a>, UnpackError> {
+    let (record, rest) =
+        split_record(data).ok_or_else(|| UnpackError::malformed("an extended header is garbled"))?;
+    *data = rest;
+    Ok(record)
 }
 
 type Record<'a> = (&'a [u8], &'a [u8]);

@@ -245,9 +245,8 @@ enum Created {
 /// Opens a directory below the root; also returns whether links were followed.
 fn open_in(root: &OwnedFd, path: &[u8], resolve: ResolveFlags) -> Result<(OwnedFd, bool), Errno> {
     match openat2(root, path, resolve | ResolveFlags::NO_SYMLINKS) {
-        Err(Errno::LOOP) => openat2(root, path, resolve).map(|dir| (dir, true)),
         // If links may not be followed, a link as the last component gives ENOTDIR.
-        Err(Errno::NOTDIR) => openat2(root, path, resolve).map(|dir| (dir, true)),
+        Err(Errno::LOOP | Errno::NOTDIR) => openat2(root, path, resolve).map(|dir| (dir, true)),
         other => other.map(|dir| (dir, false)),
     }
 }

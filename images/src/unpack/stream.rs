@@ -180,17 +180,9 @@ impl<R: BufRead> TarStream<R> {
             let count = self.content()?.len();
             self.consume(count);
         }
-        while self.padding > 0 {
-            let rest = fill(&mut self.reader)?.len();
-            // umoci ends its tars directly after the last file, without padding.
-            let count = u64::try_from(rest).unwrap_or(u64::MAX).min(self.padding);
-            if count == 0 {
-                break;
-            }
-            self.reader.consume(usize::try_from(count).unwrap_or(rest));
-            self.padding -= count;
-        }
-        self.padding = 0;
+        // umoci ends its tars directly after the last file, without padding.
+        let mut padding = self.reader.by_ref().take(std::mem::take(&mut self.padding));
+        std::io::copy(&mut padding, &mut std::io::sink()).map_err(UnpackError::Read)?;
         Ok(())
     }
 
@@ -351,20 +343,15 @@ fn kind_of(header: &Header, flag: u8, path: &[u8]) -> Result<Kind, UnpackError> 
         0 | b'0' | b'7' | b'S' => Kind::Regular,
         b'1' => Kind::Hardlink,
         b'2' => Kind::Symlink,
-        b'3' => {
-            let (major, minor) = device(header)?;
-            Kind::Character { major, minor }
-        }
+        // Both dialects have the device numbers in the same place.
+        b'3' => Kind::Character {
+            major: number(&header.as_bytes()[329..337])?,
+            minor: number(&header.as_bytes()[337..345])?,
+        },
         b'4' => Kind::Block,
         b'5' => Kind::Directory,
         b'6' => Kind::Fifo,
         b'V' => Kind::Label,
         _ => return Err(UnpackError::refuse(path, "its type is unknown")),
     })
-}
-
-/// Major and minor device number, which both dialects have in the same place.
-fn device(header: &Header) -> Result<(u64, u64), UnpackError> {
-    let (major, minor) = (&header.as_bytes()[329..337], &header.as_bytes()[337..345]);
-    Ok((number(major)?, number(minor)?))
 }

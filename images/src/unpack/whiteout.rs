@@ -34,7 +34,7 @@ pub(super) enum Whiteout<'a> {
     Ignored,
 }
 
-/// Parses the name of an entry of any type; none if it is no whiteout.
+/// Parses the name of an entry of any type; none if it is not a whiteout.
 pub(super) fn parse(name: &EntryPath) -> Result<Option<Whiteout<'_>>, UnpackError> {
     let refuse = |reason| UnpackError::refuse(name.path(), reason);
     if !name.path().windows(PREFIX.len()).any(|window| window == PREFIX) {

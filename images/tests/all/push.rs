@@ -99,6 +99,8 @@ async fn wrong_credentials_and_damaged_blobs_are_reported() {
     let error = push_as("dXNlcjp3cm9uZw==", &layout, &registry.image("app")).await.unwrap_err();
     assert!(error.contains("refuses access to app (401)") && error.contains("right to push"), "{error}");
     assert!(tags(&registry.image("app")).await.unwrap_err().contains("no credentials"));
+    let error = push_as("", &layout, &registry.image("app")).await.unwrap_err();
+    assert!(error.contains("no credentials") && !error.contains("does not exist"), "{error}");
     assert_eq!(push(&layout, &registry.image("app")).await.unwrap().digest, image.digest());
 
     let layer = sha256(&image.layers[0]).to_string();

@@ -28,7 +28,6 @@ pub enum ManifestError {
         what: &'static str,
         media_type: String,
     },
-    /// A list is longer than allowed.
     #[error("the manifest has {count} {what}, more than the {limit} allowed")]
     TooMany { what: &'static str, count: usize, limit: usize },
     /// No entry of the index fits this host.
@@ -37,7 +36,6 @@ pub enum ManifestError {
     /// An index inside an index inside an index.
     #[error("indexes are nested deeper than 2")]
     TooDeep,
-    /// The manifest and the configuration have different numbers of layers.
     #[error("the manifest has {layers} layers, the configuration names {diff_ids}")]
     LayerCount {
         layers: usize,

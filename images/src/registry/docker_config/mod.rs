@@ -28,21 +28,13 @@ pub struct DockerConfig {
 /// Why a Docker configuration could not be read.
 #[derive(Debug, thiserror::Error)]
 pub enum DockerConfigError {
-    /// The file can't be read.
     #[error("cannot read the Docker configuration {path}")]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Read { path: PathBuf, source: std::io::Error },
     /// The content is not valid JSON. The message doesn't show it, because it holds secrets.
     #[error(
         "the Docker configuration is not JSON of the form {{\"auths\": {{\"host\": {{\"auth\": \"…\"}}}}}} (line {line})"
     )]
-    Parse {
-        /// Line of the error, from 1.
-        line: usize,
-    },
+    Parse { line: usize },
     /// `auth` is not base64 of `user:password`.
     #[error("the Docker configuration's \"auth\" for {registry} is not base64 of user:password")]
     Auth {
@@ -55,7 +47,7 @@ pub enum DockerConfigError {
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum Credential {
     /// User and password, for the registry itself or its token service.
-    Login { user: String, password: String },
+    Password { user: String, password: String },
     /// An OAuth2 refresh token, for the token service.
     IdentityToken(String),
     /// A token that is sent to the registry unchanged.
@@ -66,7 +58,7 @@ impl Credential {
     /// The value of an `Authorization` header, if no request to a token service is needed.
     pub(super) fn header(&self) -> Option<String> {
         match self {
-            Self::Login { user, password } => {
+            Self::Password { user, password } => {
                 Some(format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))))
             }
             Self::RegistryToken(token) => Some(format!("Bearer {token}")),
@@ -77,7 +69,7 @@ impl Credential {
     /// Identifies the credential; holds the secret, so never print it.
     fn bytes(&self) -> String {
         match self {
-            Self::Login { user, password } => format!("l\0{user}\0{password}"),
+            Self::Password { user, password } => format!("l\0{user}\0{password}"),
             Self::IdentityToken(token) => format!("i\0{token}"),
             Self::RegistryToken(token) => format!("r\0{token}"),
         }
@@ -111,7 +103,7 @@ impl DockerConfig {
         })
     }
 
-    /// Reads a `config.json`. The file is read again whenever a registry requires a login.
+    /// Reads a `config.json`. The file is read again whenever a registry requires credentials.
     pub fn load(path: &Path) -> Result<Self, DockerConfigError> {
         Ok(Self { file: Some(path.into()), ..Self::parse(&read(path)?)? })
     }
@@ -134,7 +126,7 @@ impl DockerConfig {
     }
 
     /// Reads the file again; keeps the previous content if that fails. A missing or blank file is taken for one that is
-    /// being written; a file without logins has `{}`.
+    /// being written; a file without credentials has `{}`.
     pub(super) async fn reload(self) -> Self {
         let Some(path) = self.file.clone() else { return self };
         match crate::pull::blocking(move || Self::load_unless_blank(&path)).await {
@@ -165,7 +157,7 @@ impl DockerConfig {
     }
 
     /// The helper program for this repository. Docker: a registry's own helper takes precedence over `credsStore`. The
-    /// latter knows only hosts, so a login for the repository's path takes precedence over it.
+    /// latter knows only hosts, so credentials for the repository's path take precedence over it.
     fn helper_program(&self, of: &RegistryRef) -> Option<&String> {
         let own = self.helpers.get(&of.registry);
         own.or_else(|| self.store.as_ref().filter(|_| self.stored_for_path(of).is_none()))
@@ -194,19 +186,17 @@ impl DockerConfig {
         lines.collect::<String>().into_bytes()
     }
 
-    /// Advice for a user whose anonymous pull was refused.
+    /// Advice for a user whose anonymous request was refused.
     pub(super) fn hint(&self, of: &RegistryRef) -> String {
         let registry = &of.registry;
         if let Some(helper_program) = self.helper_program(of) {
             return format!(
                 "docker-credential-{} has no credentials for {registry}, nor does the Docker configuration in \
-                 \"auths\"; or the image does not exist",
+                 \"auths\"",
                 helper_program.escape_default()
             );
         }
-        format!(
-            "no credentials for {registry} are configured (add them to \"auths\" in --docker_config), or the image does not exist"
-        )
+        format!("no credentials for {registry} are configured (add them to \"auths\" in --docker_config)")
     }
 }
 

@@ -60,7 +60,7 @@ fn the_longest_path_of_a_login_wins() {
     );
     let config = DockerConfig::parse(&text).unwrap();
     let user = |name: &str| match config.stored(&reference(name)) {
-        Some(Credential::Login { user, .. }) => user.clone(),
+        Some(Credential::Password { user, .. }) => user.clone(),
         _ => String::new(),
     };
     for (image, expected) in [
@@ -101,7 +101,7 @@ fn the_key_of_the_registry_s_api_counts() {
         DockerConfig::parse(&format!(r#"{{"auths":{{{all}}}}}"#)).unwrap()
     };
     let user = |config: &DockerConfig, name: &str| match config.stored(&reference(name)) {
-        Some(Credential::Login { user, .. }) => user.clone(),
+        Some(Credential::Password { user, .. }) => user.clone(),
         _ => String::new(),
     };
     assert_eq!(user(&of("index.docker.io"), "busybox"), "me");
@@ -141,7 +141,7 @@ async fn a_file_is_read_again() {
         std::fs::write(&path, text).unwrap();
     };
     let password = |config: &DockerConfig| match config.stored(&reference("h.example/a")) {
-        Some(Credential::Login { password, .. }) => password.clone(),
+        Some(Credential::Password { password, .. }) => password.clone(),
         _ => String::new(),
     };
     write("one");

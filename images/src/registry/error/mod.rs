@@ -14,12 +14,7 @@ use super::guard::NoAddress;
 pub enum RegistryError {
     /// No connection, or it broke, and retries did not help.
     #[error("cannot reach registry {registry} for {what}; {}", advice(registry, source))]
-    Unreachable {
-        registry: String,
-        what: String,
-        #[source]
-        source: Arc<reqwest::Error>,
-    },
+    Unreachable { registry: String, what: String, source: Arc<reqwest::Error> },
     /// 404 for a manifest.
     #[error("registry {registry} has no image {repository}:{target}; check the name and the tag")]
     UnknownImage {
@@ -48,7 +43,7 @@ pub enum RegistryError {
         registry: String,
         repository: String,
         status: u16,
-        /// The login that was used, and advice.
+        /// The credentials that were used, and advice.
         hint: String,
     },
     /// Any other status.
@@ -71,38 +66,22 @@ pub enum RegistryError {
         total: u64,
         /// Minimum number of bytes in that time.
         least: u64,
-        /// The time in seconds.
         seconds: u64,
     },
     /// The connection ended inside a body, and retries did not help.
     #[error("the connection to registry {registry} broke after {got} of {total} bytes of {what}")]
-    Broken {
-        registry: String,
-        what: String,
-        got: u64,
-        total: u64,
-        #[source]
-        source: Arc<reqwest::Error>,
-    },
+    Broken { registry: String, what: String, got: u64, total: u64, source: Arc<reqwest::Error> },
     /// The body or its `Content-Length` is shorter or longer than the descriptor says.
     #[error("registry {registry} sends {got} bytes of {what}, its manifest says {expected}")]
     WrongLength { registry: String, what: String, got: u64, expected: u64 },
     /// The body ended too early without an error, also on each retry.
     #[error("registry {registry} sends {got} bytes of {what} and no more, its manifest says {expected}")]
     Short { registry: String, what: String, got: u64, expected: u64 },
-    /// A document exceeds its size limit.
     #[error("registry {registry} sends more than {limit} bytes for {what}")]
     TooLarge { registry: String, what: String, limit: u64 },
     /// `Docker-Content-Digest` does not match the body.
     #[error("registry {registry} sends {what} with digest {actual} but calls it {stated}")]
-    WrongDigestHeader {
-        registry: String,
-        what: String,
-        /// The digest in the header.
-        stated: String,
-        /// The digest of the body.
-        actual: String,
-    },
+    WrongDigestHeader { registry: String, what: String, stated: String, actual: String },
     /// The registry refers to a redirect target, token service or address that is not allowed.
     #[error("registry {registry} refers to {to}, which tepui does not contact: {why}")]
     Refused {
@@ -116,12 +95,7 @@ pub enum RegistryError {
     #[error(
         "registry {registry} is not among the agent's --insecure_registries, --docker_registry or mirrors"
     )]
-    Fenced {
-        registry: String,
-        #[source]
-        source: crate::Fenced,
-    },
-    /// The token service returned no token.
+    Fenced { registry: String, source: crate::Fenced },
     #[error("the token service {realm} of registry {registry} returned no token: {why}")]
     Token {
         registry: String,
@@ -129,12 +103,11 @@ pub enum RegistryError {
         realm: String,
         why: String,
     },
-    /// A credential helper of the Docker configuration failed.
     #[error("the credential helper {program} returned no credentials for registry {registry}: {why}")]
     Helper {
         registry: String,
         program: String,
-        /// What went wrong, without the helper's output.
+        /// The failure, without the helper's output.
         why: String,
     },
     /// Neither the mirrors nor the registry could provide it.
@@ -146,20 +119,12 @@ pub enum RegistryError {
         /// Each mirror with its error.
         mirrors: String,
         /// The registry's own error.
-        #[source]
         source: Box<RegistryError>,
     },
-    /// A file with certificates for the registry can't be used.
     #[error("cannot use {path} for registry {registry}: {why}")]
     Certificate { registry: String, path: PathBuf, why: String },
-    /// The HTTP client can't be created.
     #[error("cannot set up HTTP for registry {registry}")]
-    Client {
-        registry: String,
-        #[source]
-        source: Arc<reqwest::Error>,
-    },
-    /// The registry's host and the repository don't form a valid URL.
+    Client { registry: String, source: Arc<reqwest::Error> },
     #[error("registry {registry} and path {path:?} don't form a valid URL")]
     Url {
         registry: String,
