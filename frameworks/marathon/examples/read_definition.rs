@@ -37,7 +37,7 @@ fn answer(body: &[u8], is_group: bool) -> Result<Value, Refusal> {
     let cluster = Cluster { role: "*".to_owned(), gpus: true, ..Cluster::default() };
     let mut state = State::new(Settings::default(), 1);
     let (view, body) = (state.view(), read_body(body)?);
-    let (_, change) = match is_group {
+    let change = match is_group {
         true => create_group(&view, &cluster, None, &body)?,
         false => create_app(&view, &cluster, &body)?,
     };

@@ -19,9 +19,8 @@ use crate::flags::ServiceFlags;
 /// Configuration of a scheduler with records and an HTTP API.
 #[derive(Clone, Debug)]
 pub struct ServiceConfig {
-    /// Address, TLS and logins of the HTTP API.
+    /// Address, TLS and authentication of the HTTP API.
     pub http: HttpSettings,
-    /// How to find the masters.
     pub master: MasterLocator,
     /// Connects to the masters, with TLS and credentials if they need that.
     pub client: HttpClient,
@@ -29,7 +28,6 @@ pub struct ServiceConfig {
     pub principal: Option<String>,
     /// The ZooKeeper ensemble for the leader election and the records; `None` if there is only one process.
     pub zk: Option<ZooKeeperUrl>,
-    /// ZooKeeper session timeout.
     pub zk_session_timeout: Duration,
     /// The directory for the records if there is no ZooKeeper.
     pub work_dir: Option<PathBuf>,
@@ -49,9 +47,9 @@ pub struct ServiceConfig {
 /// Properties that differ between schedulers.
 #[derive(Clone, Copy, Debug)]
 pub struct ServiceDefaults {
-    /// The realm of the HTTP login, which browsers show.
+    /// The HTTP authentication realm, which browsers show.
     pub realm: &'static str,
-    /// The content of its records, for messages.
+    /// What the scheduler stores, such as `jobs`, for messages.
     pub records: &'static str,
 }
 
@@ -64,7 +62,7 @@ impl ServiceConfig {
         principal: Option<String>,
         defaults: ServiceDefaults,
     ) -> Result<ServiceConfig, BadFlag> {
-        let key_store = "Java's key stores can't be read; give --ssl_cert_file and --ssl_key_file";
+        let key_store = "Java key stores are not supported; give --ssl_cert_file and --ssl_key_file";
         flags.ssl_keystore_path.refuse(key_store)?;
         let work_dir = flags.work_dir.path();
         let audit = AuditSettings::from_flags(flags.audit, work_dir.as_deref(), defaults.realm)?;

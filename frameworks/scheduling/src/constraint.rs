@@ -3,7 +3,7 @@
 use regex::{Regex, RegexBuilder};
 
 /// Memory limit of an expression in bytes: a short text such as `(\w{99}){99}` can need a lot.
-const MAX_EXPRESSION: usize = 1 << 20;
+const MAX_EXPRESSION_SIZE: usize = 1 << 20;
 /// Backtracking limit of one comparison, after which the value doesn't match: `(a+)+(?!b)` could take forever.
 const MAX_STEPS: usize = 10_000;
 
@@ -20,7 +20,6 @@ enum Engine {
 }
 
 impl Expression {
-    /// Compiles an expression.
     pub fn new(text: &str) -> Result<Expression, String> {
         let text = without_quotations(text);
         let refused = |why: regex::Error| {
@@ -28,13 +27,13 @@ impl Expression {
             why.lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
         };
         let whole = format!("^(?:{text})$");
-        let linear = |text: &str| RegexBuilder::new(text).size_limit(MAX_EXPRESSION).build();
+        let linear = |text: &str| RegexBuilder::new(text).size_limit(MAX_EXPRESSION_SIZE).build();
         let backtracking = |text: &str| {
             let mut builder = fancy_regex::RegexBuilder::new(text);
             builder
                 .backtrack_limit(MAX_STEPS)
-                .delegate_size_limit(MAX_EXPRESSION)
-                .max_prog_size(MAX_EXPRESSION);
+                .delegate_size_limit(MAX_EXPRESSION_SIZE)
+                .max_prog_size(MAX_EXPRESSION_SIZE);
             builder.build()
         };
         // The expression is compiled by itself first: `a)|(b` must not become valid by the group around it.

@@ -10,8 +10,8 @@ use crate::reservation::Operation;
 pub const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// How often the state of all tasks is requested from the master.
 pub const FULL_RECONCILIATION_INTERVAL: Duration = Duration::from_secs(600);
-/// Most launches in one ACCEPT: otherwise tasks that need almost no resources would fill an offer without limit. The
-/// master offers the remaining resources again.
+/// Maximum launches in one ACCEPT: otherwise tiny tasks could fill an offer without limit. The master offers the
+/// remaining resources again.
 pub const MAX_LAUNCHES: usize = 100;
 /// Approximate size limit of an ACCEPT in bytes: a master refuses calls of more than 8 MB.
 pub const MAX_ACCEPT_SIZE: usize = 4 << 20;
@@ -19,7 +19,7 @@ pub const MAX_ACCEPT_SIZE: usize = 4 << 20;
 const REFUSE_WHILE_WAITING: Duration = Duration::from_secs(5);
 /// How long the master withholds declined resources while no task waits.
 const REFUSE_WHILE_IDLE: Duration = Duration::from_secs(120);
-/// Most tasks in one RECONCILE: the master refuses messages of more than 8 MB.
+/// Maximum number of tasks in one RECONCILE: the master refuses messages of more than 8 MB.
 const MAX_RECONCILED_TASKS: usize = 10_000;
 
 /// The service executes effects in order: each waits until all records before it are on disk, and the master gets one
@@ -28,9 +28,12 @@ const MAX_RECONCILED_TASKS: usize = 10_000;
 pub enum Effect<Launch, Record, Answer, Notice> {
     /// Write or remove a record.
     Store(Record),
-    /// Make operations on an offer, and launch tasks on it. The master offers the remaining resources again.
-    Accept { offer: OfferId, operations: Vec<Operation>, launches: Vec<Launch> },
-    /// Decline offers.
+    /// Apply operations to an offer, and launch tasks on it. The master offers the remaining resources again.
+    Accept {
+        offer: OfferId,
+        operations: Vec<Operation>,
+        launches: Vec<Launch>,
+    },
     Decline {
         offers: Vec<OfferId>,
         /// The master doesn't offer these resources again for this long.
@@ -38,7 +41,6 @@ pub enum Effect<Launch, Record, Answer, Notice> {
     },
     /// Subscribe with these roles from now on.
     UseRoles(Vec<String>),
-    /// Request offers.
     Revive,
     /// Request offers for these roles only.
     ReviveRoles(Vec<String>),
@@ -52,10 +54,17 @@ pub enum Effect<Launch, Record, Answer, Notice> {
         /// Time between SIGTERM and SIGKILL; `None` uses the agent's default.
         grace: Option<Duration>,
     },
-    /// Acknowledge a status update.
-    Acknowledge { task: TaskId, agent: AgentId, uuid: Vec<u8> },
+    Acknowledge {
+        task: TaskId,
+        agent: AgentId,
+        uuid: Vec<u8>,
+    },
     /// Tell the master whether a task with a readiness gate may get traffic.
-    ReportReadiness { task: TaskId, agent: AgentId, is_ready: bool },
+    ReportReadiness {
+        task: TaskId,
+        agent: AgentId,
+        is_ready: bool,
+    },
     /// Request the state of these tasks from the master, or of all tasks that it knows if the list is empty.
     Reconcile(Vec<(TaskId, AgentId)>),
     /// Respond to the API request with this number.

@@ -15,24 +15,22 @@ pub enum Event<Stored, Request, Check> {
     Connected(String),
     /// The session with the master is lost.
     Disconnected,
-    /// The master offers resources.
     Offers(Vec<Offer>),
-    /// The master requests that tasks leave agents.
+    /// The master asks for tasks to be moved off agents.
     InverseOffers(Vec<InverseOffer>),
-    /// Such a request is over.
+    /// The master withdrew an inverse offer.
     InverseOfferRescinded(OfferId),
-    /// The master removed an agent.
     AgentLost(AgentId),
     /// A status update, or the answer to a reconciliation.
     Status(Status),
     /// A launch was not sent, because its latest start had passed when its record was on disk.
     TooLate(TaskId),
-    /// The result of a check that the scheduler itself makes.
+    /// The result of a check that the scheduler itself runs.
     Check(Check),
     /// An API request. The number identifies the response.
     Request(u64, Request),
-    /// The cluster is shutting down: from now on nothing is launched, but the ends of tasks are still recorded. The
-    /// next leader continues.
+    /// The cluster is shutting down: no more launches, but terminal statuses are still recorded. The next leader
+    /// continues.
     ClusterEnds,
     /// A timer is due, or the clock was set.
     Tick,

@@ -2,7 +2,6 @@
 //! once, publishes a new view, and passes the effects on.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,19 +11,16 @@ use crate::master_connection::MasterConnection;
 use crate::outbox::Outgoing;
 use crate::{Effect, EffectOf, Event, EventOf, SchedulerClock, SchedulerLogic, TermEnd};
 
-/// Most inputs that are applied before the next reconciliation.
+/// Maximum number of inputs that are applied before the next reconciliation.
 const MAX_INPUTS: usize = 256;
-/// Batches of effects that may wait for a slow disk or ensemble. Beyond that the loop waits, and with it all senders of
-/// inputs.
+/// Capacity of the queue of effect batches in front of a slow store. When it is full, the loop and its senders block.
 pub const MAX_WAITING_BATCHES: usize = 64;
 
 /// Channel for the response to a request.
 pub type Reply<L> = oneshot::Sender<<L as SchedulerLogic>::Answer>;
 
-/// An input of the event loop.
 pub enum Input<L: SchedulerLogic> {
     Event(EventOf<L>),
-    /// An API request.
     Request(Box<L::Request>, Reply<L>),
     /// A request to give up leadership.
     Abdicate,
@@ -46,11 +42,12 @@ pub enum NoLongerLeading {
 }
 
 impl NoLongerLeading {
-    /// Advice for the client.
     pub fn advice(self) -> &'static str {
         match self {
             NoLongerLeading::NotApplied => "try again",
-            NoLongerLeading::Unknown => "the change may have been made: look, and try again if it was not",
+            NoLongerLeading::Unknown => {
+                "the change may have been applied: check, and try again if it was not"
+            }
         }
     }
 }
@@ -65,12 +62,6 @@ impl<L: SchedulerLogic> Clone for LoopHandle<L> {
     }
 }
 
-impl<L: SchedulerLogic> fmt::Debug for LoopHandle<L> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LoopHandle").finish_non_exhaustive()
-    }
-}
-
 impl<L: SchedulerLogic> LoopHandle<L> {
     pub(crate) fn new(
         inputs: mpsc::Sender<Input<L>>,
@@ -80,12 +71,11 @@ impl<L: SchedulerLogic> LoopHandle<L> {
         LoopHandle { inputs, view, connection }
     }
 
-    /// A sentence about the missing connection to the master, if there is none.
+    /// Why there is no connection to the master; `None` if there is one.
     pub fn problem(&self) -> Option<String> {
         self.connection.problem()
     }
 
-    /// The current state.
     pub fn view(&self) -> Arc<L::View> {
         self.view.borrow().clone()
     }
@@ -95,12 +85,11 @@ impl<L: SchedulerLogic> LoopHandle<L> {
         self.view.clone()
     }
 
-    /// The channel for inputs.
     pub fn inputs(&self) -> mpsc::Sender<Input<L>> {
         self.inputs.clone()
     }
 
-    /// Waits until the state is as `wanted`; `None` if it isn't within this time.
+    /// Waits until the state satisfies `wanted`; `None` on timeout.
     pub async fn view_once(
         &self,
         limit: Duration,
@@ -119,10 +108,9 @@ impl<L: SchedulerLogic> LoopHandle<L> {
         answer.await.map_err(|_| NoLongerLeading::Unknown)
     }
 
-    /// Informs the logic that the cluster is shutting down.
-    pub async fn cluster_ends(&self) {
-        // Without a loop the term is over.
-        let _ = self.inputs.send(Input::Event(Event::ClusterEnds)).await;
+    /// Sends an event to the logic. It is dropped if the term is over.
+    pub async fn send_event(&self, event: EventOf<L>) {
+        let _ = self.inputs.send(Input::Event(event)).await;
     }
 
     /// Gives up leadership, after all earlier decisions were executed.
@@ -132,7 +120,6 @@ impl<L: SchedulerLogic> LoopHandle<L> {
     }
 }
 
-/// The loop of one term.
 pub struct EventLoop<L: SchedulerLogic> {
     logic: L,
     clock: SchedulerClock,
@@ -160,14 +147,14 @@ impl<L: SchedulerLogic> EventLoop<L> {
         (this, seen)
     }
 
-    /// Runs until the term is to end.
+    /// Runs until the term ends.
     pub async fn run(mut self, mut inputs: mpsc::Receiver<Input<L>>) -> TermEnd {
         let mut arrived = Vec::new();
         loop {
             let time = self.clock.sleep(self.logic.next_wakeup());
             tokio::select! {
                 count = inputs.recv_many(&mut arrived, MAX_INPUTS) => if count == 0 {
-                    return TermEnd::Lost("nothing can arrive any more".to_owned());
+                    return TermEnd::Lost("the event loop's input channel is closed".to_owned());
                 },
                 () = tokio::time::sleep(time.unwrap_or_default()), if time.is_some() => {}
             }
@@ -204,7 +191,7 @@ impl<L: SchedulerLogic> EventLoop<L> {
         self.view.send_replace(Arc::new(self.logic.view()));
         let outgoing = self.outgoing(effects);
         if !outgoing.is_empty() {
-            // Without an outbox the term is over.
+            // The outbox is only closed when the term is over.
             let _ = self.outbox.send(outgoing).await;
         }
     }

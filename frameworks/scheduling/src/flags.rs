@@ -8,14 +8,14 @@ use serving::HttpFlags;
 use serving::audit::AuditFlags;
 
 model::shared_flags! {
-    /// ZooKeeper session timeout. Another process takes over if the leader loses contact for this long. A number alone
-    /// is in milliseconds.
+    /// ZooKeeper session timeout. Another process takes over if the leader loses contact for this long. Plain numbers
+    /// are milliseconds.
     pub ZkSessionTimeout: Duration = "10secs",
-    /// How long tasks run on while no process leads. A number alone is in seconds.
+    /// How long the master keeps tasks running while there is no leader. Plain numbers are seconds.
     pub FailoverTimeout: Duration = "1weeks",
-    /// Refused: give --ssl_cert_file and --ssl_key_file.
+    /// Not supported: use --ssl_cert_file and --ssl_key_file.
     pub SslKeystorePath: Option<String>,
-    /// URL of this framework's page, as the master shows it. Default: that of the API.
+    /// URL of this framework's web page, as the master shows it. Default: the API's URL.
     pub WebuiUrl: Option<String>,
 }
 

@@ -50,10 +50,9 @@ pub trait Service: Send + Sync + 'static {
     /// The scheduler's name, which is also that of its records.
     const NAME: &'static str;
 
-    /// Starts all parts that run while this process leads. They end with the set.
+    /// Starts the leader's background tasks. Dropping the set aborts them.
     fn start_term(&self, term: Term) -> Result<(Self::Handle, JoinSet<TermEnd>), TermEnd>;
 
-    /// The event loop of that scheduler.
     fn event_loop(handle: &Self::Handle) -> &LoopHandle<Self::Logic>;
 }
 
@@ -75,7 +74,7 @@ pub(crate) async fn lead<S: Service>(
     context: LeaderContext<S>,
     mut stop: oneshot::Receiver<()>,
 ) -> Result<(), SchedulerError> {
-    // Reloads certificates, logins and grants when they change. The tasks end with this function.
+    // Reloads certificates, credentials and grants when they change, until this function returns.
     let mut files = JoinSet::new();
     files.spawn(context.client.follow_files());
     let mut grants = JoinSet::new();
@@ -123,7 +122,7 @@ async fn next_term<S: Service>(
 ) -> TermEnd {
     let holds = |now: &Leadership| now.term().is_some_and(|term| term.lease.holds());
     let won = leadership.wait_for(holds).await.ok().and_then(|won| won.term().cloned());
-    let Some(term) = won else { return TermEnd::Failed(SchedulerError::Ended("leader election")) };
+    let Some(term) = won else { return TermEnd::Failed(SchedulerError::Stopped("leader election")) };
     context.state.send_replace(LeadershipState::Elected);
     let lost = async {
         let is_over = |now: &Leadership| now.term().is_none_or(|now| !now.lease.is(&term.lease));
@@ -147,7 +146,7 @@ async fn run_term<S: Service>(context: &LeaderContext<S>, term: &LeaderTerm) -> 
     // The other parts are aborted when this returns.
     match parts.join_next().await {
         Some(Ok(end)) => end,
-        _ => TermEnd::Failed(SchedulerError::Ended("main loop")),
+        _ => TermEnd::Failed(SchedulerError::Stopped("main loop")),
     }
 }
 
@@ -178,6 +177,6 @@ fn open<S: Service>(context: &LeaderContext<S>, term: &LeaderTerm) -> Result<Box
         (None, Some(session)) => {
             Ok(Box::new(ZooKeeperStore::new(session.clone(), &format!("tepui_{}", S::NAME))))
         }
-        (None, None) => Err(TermEnd::Failed(SchedulerError::Ended("session with the ensemble"))),
+        (None, None) => Err(TermEnd::Failed(SchedulerError::Stopped("session with the ensemble"))),
     }
 }

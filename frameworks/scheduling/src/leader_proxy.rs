@@ -13,6 +13,8 @@ use http::{HeaderMap, HeaderName, StatusCode};
 use sdk::http::{HttpClient, HttpError, HttpRequest, StreamedBody};
 use serving::server::ConnectionHandle;
 
+use crate::ApiError;
+
 /// Header with the addresses of the client and of each proxy.
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 /// Header with the host that the client used, which the leader compares with the request's origin.
@@ -33,21 +35,8 @@ const CONNECTION_HEADERS: [&str; 9] = [
     "upgrade",
 ];
 
-/// Why a request was not forwarded, or got no response.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ProxyError {
-    pub status: StatusCode,
-    pub message: String,
-}
-
-impl ProxyError {
-    fn new(status: StatusCode, message: &str) -> ProxyError {
-        ProxyError { status, message: message.to_owned() }
-    }
-}
-
 #[derive(Clone, Debug)]
-pub struct LeaderProxy {
+pub(crate) struct LeaderProxy {
     pub client: HttpClient,
     /// The header with each process that has forwarded a request.
     pub via: HeaderName,
@@ -56,16 +45,16 @@ pub struct LeaderProxy {
 impl LeaderProxy {
     /// Forwards a request to the leader, and returns its response. Statuses and messages of failures are Marathon's.
     /// Fails if the leader doesn't respond, or if processes forward the request in a loop.
-    pub async fn forward(
+    pub(crate) async fn forward(
         &self,
         own: Option<&Leader>,
         leader: &Leader,
         client: &ConnectionHandle,
         request: Request,
-    ) -> Result<Response, ProxyError> {
+    ) -> Result<Response, ApiError> {
         let via = via(own);
         if request.headers().get_all(&self.via).iter().any(|passed| *passed == via) {
-            return Err(ProxyError::new(StatusCode::BAD_GATEWAY, "Detected proxying loop."));
+            return Err(ApiError::new(StatusCode::BAD_GATEWAY, "Detected proxying loop."));
         }
         let (head, body) = with_body(request).await?.into_parts();
         let request = HttpRequest {
@@ -77,13 +66,12 @@ impl LeaderProxy {
         };
         let answer = self.client.forward_streaming(&leader.address, &request).await.map_err(|error| {
             let why = model::error_chain(&error);
-            tracing::warn!(leader = %leader.address, why, "can't pass a request on to the leader");
+            tracing::warn!(leader = %leader.address, why, "failed to proxy a request to the leader");
             refusal(&error)
         })?;
         Ok(self.response(answer, via))
     }
 
-    /// The headers of the forwarded request.
     fn forwarded_headers(
         &self,
         given: &HeaderMap,
@@ -123,15 +111,13 @@ fn via(own: Option<&Leader>) -> HeaderValue {
     HeaderValue::try_from(format!("1.1 {own}")).unwrap_or(HeaderValue::from_static("1.1"))
 }
 
-fn refusal(error: &HttpError) -> ProxyError {
+fn refusal(error: &HttpError) -> ApiError {
     match error {
         error if error.is_timeout() => {
-            ProxyError::new(StatusCode::GATEWAY_TIMEOUT, "Connection to leader timed out.")
+            ApiError::new(StatusCode::GATEWAY_TIMEOUT, "Connection to leader timed out.")
         }
-        HttpError::Connect { .. } => {
-            ProxyError::new(StatusCode::BAD_GATEWAY, "Connection to leader refused.")
-        }
-        _ => ProxyError::new(
+        HttpError::Connect { .. } => ApiError::new(StatusCode::BAD_GATEWAY, "Connection to leader refused."),
+        _ => ApiError::new(
             StatusCode::BAD_GATEWAY,
             "Failed to successfully establish a connection to the leader.",
         ),
@@ -139,10 +125,10 @@ fn refusal(error: &HttpError) -> ProxyError {
 }
 
 /// Reads a request's body. Fails if it is too large or too slow.
-pub async fn with_body(request: Request) -> Result<http::Request<Bytes>, ProxyError> {
+pub async fn with_body(request: Request) -> Result<http::Request<Bytes>, ApiError> {
     let (head, body) = request.into_parts();
     let body = Bytes::from_request(Request::from_parts(head.clone(), body), &()).await;
-    let body = body.map_err(|bad| ProxyError { status: bad.status(), message: bad.body_text() })?;
+    let body = body.map_err(|bad| ApiError { status: bad.status(), message: bad.body_text() })?;
     Ok(http::Request::from_parts(head, body))
 }
 

@@ -15,14 +15,12 @@ pub enum LeadershipState<H> {
     Standby,
     /// This process was elected, and is reading the records.
     Elected,
-    /// This process leads.
     Leading(H),
 }
 
 /// The process that handles a request.
 #[derive(Clone, Debug)]
 pub enum RequestTarget<H> {
-    /// This process.
     Local(H),
     Remote(Leader),
 }
@@ -32,7 +30,6 @@ pub enum RequestTarget<H> {
 pub struct LeadershipHandle<H> {
     state: watch::Receiver<LeadershipState<H>>,
     leader: watch::Receiver<Option<Leader>>,
-    master: watch::Receiver<Option<Leader>>,
     own: Arc<OnceLock<Leader>>,
 }
 
@@ -40,9 +37,8 @@ impl<H: Clone> LeadershipHandle<H> {
     pub(crate) fn new(
         state: watch::Receiver<LeadershipState<H>>,
         leader: watch::Receiver<Option<Leader>>,
-        master: watch::Receiver<Option<Leader>>,
     ) -> LeadershipHandle<H> {
-        LeadershipHandle { state, leader, master, own: Arc::new(OnceLock::new()) }
+        LeadershipHandle { state, leader, own: Arc::new(OnceLock::new()) }
     }
 
     /// Sets the address of this process, as soon as it is known.
@@ -51,18 +47,12 @@ impl<H: Clone> LeadershipHandle<H> {
         let _ = self.own.set(own);
     }
 
-    /// The address of this process.
     pub fn own_address(&self) -> Option<&Leader> {
         self.own.get()
     }
 
-    /// The current leader, if known.
     pub fn known_leader(&self) -> Option<Leader> {
         self.leader.borrow().clone()
-    }
-
-    pub fn master(&self) -> Option<Leader> {
-        self.master.borrow().clone()
     }
 
     pub fn state(&self) -> LeadershipState<H> {

@@ -9,11 +9,12 @@
 //!
 //! A scheduler's [`SchedulerLogic`] makes all decisions, without I/O. [`SchedulerProcess`] serves its API and takes
 //! part in the leader election. The leader loads the stored records and runs a [`Term`]. On standby processes, the API
-//! uses [`LeadershipHandle`] to find the leader and [`LeaderProxy`] to forward requests to it. [`json`] reads JSON from
+//! uses its [`ApiContext`] to find the leader and to forward requests to it. [`json`] reads JSON from
 //! users. [`records`] encodes and decodes stored records.
 
 #![forbid(unsafe_code)]
 
+mod api_context;
 mod change_log;
 mod clock;
 mod config;
@@ -28,6 +29,7 @@ mod leader;
 mod leader_proxy;
 mod leadership;
 mod logic;
+mod master_client;
 mod master_connection;
 mod master_link;
 pub mod metrics;
@@ -45,26 +47,27 @@ mod term;
 pub mod time;
 mod warning;
 
+pub use api_context::ApiContext;
 pub use change_log::{ChangedItem, DryRunResponse};
 pub use clock::SchedulerClock;
 pub use config::{ServiceConfig, ServiceDefaults, duration_flag};
 pub use constraint::{Expression, number_text};
 pub use effect::{Effect, FULL_RECONCILIATION_INTERVAL, MAX_ACCEPT_SIZE, MAX_LAUNCHES, SWEEP_INTERVAL};
-pub use error::{BadRecord, SchedulerError};
+pub use error::{ApiError, BadRecord, SchedulerError};
 pub use event::Event;
 pub use event_loop::{EventLoop, Input, LoopHandle, MAX_WAITING_BATCHES, NoLongerLeading, Reply};
 pub use leader::{Service, TermEnd};
-pub use leader_proxy::{LeaderProxy, ProxyError, with_body};
+pub use leader_proxy::with_body;
 pub use leadership::{LeadershipHandle, LeadershipState, RequestTarget};
 pub use logic::{EffectOf, EventOf, LaunchInfo, PreparedCall, SchedulerLogic};
+pub use master_client::MasterClient;
 pub use master_link::capabilities;
 pub use offer::{
-    Agent, AgentIdText, InverseOffer, NetworkAddresses, Offer, Status, Text, read_inverse_offer, read_offer,
-    read_status,
+    Agent, InverseOffer, NetworkAddresses, Offer, Status, read_inverse_offer, read_offer, read_status,
 };
 pub use offer_demand::OfferDemand;
 pub use outbox::{Outbox, Outgoing};
-pub use permissions::{NotAllowed, Permissions, filtered, subject_of, task_labels};
+pub use permissions::{Permissions, filtered, subject_of, task_labels};
 pub use process::SchedulerProcess;
 pub use term::{Term, TermParts};
 pub use warning::with_warnings;

@@ -16,9 +16,8 @@ use crate::{Effect, Event};
 pub trait SchedulerLogic: Send + Sized + 'static {
     /// All stored records, as a new leader reads them.
     type Stored: Send + 'static;
-    /// An API request.
     type Request: Send + 'static;
-    /// The result of a check that the scheduler itself makes.
+    /// The result of a check that the scheduler itself runs.
     type Check: Send + 'static;
     /// A task to launch, or a group of tasks.
     type Launch: Send + 'static;
@@ -31,11 +30,9 @@ pub trait SchedulerLogic: Send + Sized + 'static {
     /// A read-only snapshot of the state.
     type View: Send + Sync + 'static;
 
-    /// Whether the time matters at which a call is sent: each is then prepared only after the response to the one
-    /// before.
+    /// Whether calls have deadlines. If so, each is prepared only after the previous one was answered.
     const CALLS_IN_TIME: bool = false;
 
-    /// Applies one event.
     fn apply(&mut self, now: Timestamp, event: EventOf<Self>, out: &mut Vec<EffectOf<Self>>);
 
     /// Reconciles the state after one or more events.
@@ -131,7 +128,6 @@ pub trait SchedulerLogic: Send + Sized + 'static {
     }
 }
 
-/// The description of a launch for the master.
 #[derive(Clone, PartialEq, Debug)]
 pub struct LaunchInfo {
     /// The executor of a group of tasks; `None` for a command task.
@@ -146,11 +142,9 @@ impl From<TaskInfo> for LaunchInfo {
     }
 }
 
-/// An input of this logic.
 pub type EventOf<L> =
     Event<<L as SchedulerLogic>::Stored, <L as SchedulerLogic>::Request, <L as SchedulerLogic>::Check>;
 
-/// An effect that this logic requests.
 pub type EffectOf<L> = Effect<
     <L as SchedulerLogic>::Launch,
     <L as SchedulerLogic>::Record,
@@ -158,7 +152,6 @@ pub type EffectOf<L> = Effect<
     <L as SchedulerLogic>::Notice,
 >;
 
-/// A call that is ready to be sent.
 #[derive(Clone, Debug, Default)]
 pub struct PreparedCall {
     /// The call; `None` if the effect doesn't concern the master.

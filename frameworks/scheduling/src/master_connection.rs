@@ -1,4 +1,4 @@
-//! Monitors the connection to the master, and describes its problem in a sentence for people.
+//! Monitors the connection to the master, and describes its problems for operators.
 //!
 //! The master sends a heartbeat every 15 seconds, and the session ends only after five missing ones. So the master is
 //! also polled in between: a network that drops everything is noticed within seconds.
@@ -56,7 +56,7 @@ impl MasterConnection {
         });
     }
 
-    /// Since when there is no connection, and why; `None` if there is one.
+    /// Describes the start and the cause of an outage; `None` while connected.
     pub(crate) fn problem(&self) -> Option<String> {
         let state = self.state.borrow();
         let cause = state.cause.as_ref()?;
@@ -77,7 +77,7 @@ impl MasterConnection {
             master = leader.borrow_and_update().as_ref().map(|leader| leader.address.clone()).or(master);
             let Some(to) = master.as_ref().filter(|_| self.state.borrow().is_subscribed) else { continue };
             let request = HttpRequest { timeout: CHECK_TIMEOUT, ..HttpRequest::get("/health") };
-            // Any response counts, also one that requires a login.
+            // Any response counts, even a 401.
             let cause = client.send_request(to, &request).await.err().map(|error| error_chain(&error));
             self.on_check(cause);
         }

@@ -195,7 +195,7 @@ impl<L: SchedulerLogic> MasterLink<L> {
             }
             event::Type::Failure => {
                 let failure = message.failure.unwrap_or_default();
-                // Mesos: with an executor, only that one ended.
+                // Mesos: a failure with an executor id concerns only that executor.
                 if let (Some(agent), None) = (failure.agent_id, failure.executor_id) {
                     self.send_event(Event::AgentLost((&agent).into())).await;
                 }
@@ -208,7 +208,7 @@ impl<L: SchedulerLogic> MasterLink<L> {
     }
 
     async fn send_event(&self, event: EventOf<L>) {
-        // Without a loop the term is over.
+        // The event loop is only gone when the term is over.
         let _ = self.inputs.send(Input::Event(event)).await;
     }
 }

@@ -11,6 +11,10 @@ pub fn decimal(number: Milli) -> String {
     if text.contains('.') { text } else { format!("{text}.0") }
 }
 
+pub fn to_json(number: Milli) -> serde_json::Value {
+    serialize(&number, serde_json::value::Serializer).unwrap_or_default()
+}
+
 pub fn serialize<S: Serializer>(number: &Milli, to: S) -> Result<S::Ok, S::Error> {
     if number.millis() % 1000 == 0 {
         to.serialize_i64(number.millis() / 1000)

@@ -1,12 +1,11 @@
 //! Offers and statuses as the logic of schedulers uses them, converted from Mesos' messages.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use model::resources::BadResource;
 use model::{AgentId, Milli, OfferId, Resources, TaskId, TaskState, Timestamp};
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde::{Deserialize, Serialize};
 use wire::v1;
 use wire::v1::task_status::Reason;
 use wire::v1::value::Type;
@@ -14,7 +13,7 @@ use wire::v1::value::Type;
 /// An agent, as described in its offers.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Agent {
-    pub id: AgentIdText,
+    pub id: AgentId,
     pub host: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub region: Option<String>,
@@ -26,6 +25,11 @@ pub struct Agent {
 }
 
 impl Agent {
+    /// An agent without a fault domain or attributes.
+    pub fn new(id: AgentId, host: String) -> Agent {
+        Agent { id, host, region: None, zone: None, attributes: BTreeMap::new() }
+    }
+
     /// Its value for the field of a constraint.
     pub fn value(&self, field: &str) -> Option<&str> {
         match field {
@@ -34,37 +38,6 @@ impl Agent {
             "@zone" => self.zone.as_deref(),
             attribute => self.attributes.get(attribute).map(String::as_str),
         }
-    }
-}
-
-/// An [`AgentId`] that can be stored.
-pub type AgentIdText = Text<AgentId>;
-
-/// A serializable wrapper for an id of `model`: its text.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Text<T>(pub T);
-
-impl<T> From<T> for Text<T> {
-    fn from(id: T) -> Self {
-        Text(id)
-    }
-}
-
-impl<T: fmt::Debug> fmt::Debug for Text<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
-    }
-}
-
-impl Serialize for Text<AgentId> {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.serialize_str(self.0.as_str())
-    }
-}
-
-impl<'de> Deserialize<'de> for Text<AgentId> {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        String::deserialize(from).map(|text| Text(AgentId::new(text)))
     }
 }
 
@@ -90,7 +63,6 @@ pub struct InverseOffer {
     pub start: Timestamp,
 }
 
-/// A status update of a task.
 #[derive(Clone, Debug)]
 pub struct Status {
     pub task: TaskId,
@@ -119,7 +91,7 @@ pub struct NetworkAddresses {
 pub fn read_offer(offer: &v1::Offer) -> Result<Offer, BadResource> {
     let zone = offer.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref());
     let agent = Agent {
-        id: AgentIdText::from(AgentId::from(&offer.agent_id)),
+        id: AgentId::from(&offer.agent_id),
         host: offer.hostname.clone(),
         region: zone.map(|domain| domain.region.name.clone()),
         zone: zone.map(|domain| domain.zone.name.clone()),

@@ -7,13 +7,13 @@ use model::Timestamp;
 use crate::Effect;
 
 const MIN_REVIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while a scheduler looks through the agents one by one.
+/// The minimum interval while a scheduler searches the agents one by one.
 const MIN_SEARCH_INTERVAL: Duration = Duration::from_millis(40);
 
 /// A scheduler's need for offers during a session with the master.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OfferDemand {
-    /// Whether it has increased since the last REVIVE.
+    /// Whether demand has increased since the last REVIVE.
     has_increased: bool,
     /// Whether the next REVIVE is for the offer of another agent.
     is_searching: bool,

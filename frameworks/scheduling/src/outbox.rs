@@ -6,17 +6,13 @@ use tokio::sync::mpsc;
 use crate::event_loop::{MAX_WAITING_BATCHES, Reply};
 use crate::{EffectOf, SchedulerLogic, TermEnd};
 
-/// An effect in the outbox.
 pub enum Outgoing<L: SchedulerLogic> {
     /// A record to write or remove.
     Record(L::Record),
     /// The record with the copy of the cluster's grants.
     Grants(RecordChange),
-    /// A call to the master.
     Master(EffectOf<L>),
-    /// A notice to publish.
     Notice(L::Notice),
-    /// A response to a request.
     Answer(Reply<L>, L::Answer),
     /// The end of the term: another process may lead.
     EndOfTerm,
@@ -78,10 +74,10 @@ impl<L: SchedulerLogic> Outbox<L> {
                     // The client may have disconnected.
                     let _ = reply.send(answer);
                 }
-                Outgoing::EndOfTerm => return Err(TermEnd::Lost("another process is to lead".to_owned())),
+                Outgoing::EndOfTerm => return Err(TermEnd::Lost("it gave up leadership".to_owned())),
                 Outgoing::Notice(notice) => (self.publish)(notice),
                 Outgoing::Master(effect) => {
-                    // Without a link the term is over.
+                    // The link is only gone when the term is over.
                     let _ = self.master.send(effect);
                 }
                 // Written already by `execute`.

@@ -14,7 +14,7 @@ use security::access::{AccessPolicy, AccessRecord, Check, Denied, Grants, PATH_L
 use serving::Caller;
 use tokio::sync::mpsc;
 
-use crate::{Outgoing, SchedulerLogic, TermEnd};
+use crate::{ApiError, Outgoing, SchedulerLogic, TermEnd};
 
 /// Key of the record with the grants. Earlier versions ignore it.
 const RECORD_KEY: &str = "grants";
@@ -23,45 +23,35 @@ const RECORD_KEY: &str = "grants";
 #[derive(Clone, Debug)]
 pub struct Permissions {
     pub(crate) grants: GrantsCopy,
-    /// Whether the API requires a login.
-    pub(crate) has_logins: bool,
+    pub(crate) requires_authentication: bool,
 }
 
-/// Error: a request isn't allowed, or the grants are unknown.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NotAllowed {
-    pub status: StatusCode,
-    pub message: String,
-}
-
-impl From<Denied> for NotAllowed {
-    fn from(denied: Denied) -> NotAllowed {
-        // With logins, such a client would have got 401.
+impl From<Denied> for ApiError {
+    fn from(denied: Denied) -> ApiError {
+        // With authentication enabled, this client would have got a 401.
         let hint = if denied.needs_login { "; start this scheduler with --http_credentials" } else { "" };
-        NotAllowed { status: StatusCode::FORBIDDEN, message: format!("{denied}{hint}") }
+        ApiError { status: StatusCode::FORBIDDEN, message: format!("{denied}{hint}") }
     }
 }
 
-/// The client of a request, for decisions.
+/// The RBAC subject of a request.
 pub fn subject_of(request: &Request) -> Subject {
     request.extensions().get::<Caller>().map(Caller::subject).unwrap_or_default()
 }
 
 impl Permissions {
     /// Checks what a route requires before its handler runs, and returns the client's rights for the rest.
-    pub async fn admit(&self, subject: Subject, check: Check) -> Result<Rights, NotAllowed> {
+    pub async fn admit(&self, subject: Subject, check: Check) -> Result<Rights, ApiError> {
         if check.before_handler().is_empty() {
             return Ok(self.current_rights(subject));
         }
-        let policy = self.or_open(self.grants.access_policy().await).map_err(|why| NotAllowed {
-            status: StatusCode::SERVICE_UNAVAILABLE,
-            message: why.to_string(),
-        })?;
+        let policy = self.or_open(self.grants.access_policy().await);
+        let policy = policy.map_err(|why| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.to_string()))?;
         policy.admit(&subject, check, None)?;
         Ok(policy.rights(subject))
     }
 
-    /// The client's rights at this moment; it has none while the grants are unknown.
+    /// The client's rights right now; it has none while the grants are unknown.
     pub fn current_rights(&self, subject: Subject) -> Rights {
         let nothing = |_| {
             let grants = Grants { rows: Vec::new(), ..Grants::default() };
@@ -70,16 +60,16 @@ impl Permissions {
         self.or_open(self.grants.current_access_policy()).unwrap_or_else(nothing).rights(subject)
     }
 
-    /// The grants at this moment, for their workload policies. There are no policies while the grants are unknown.
+    /// The grants right now, for their workload policies. There are no policies while the grants are unknown.
     pub fn current_grants(&self) -> Arc<AccessRecord> {
         self.grants.current_access_policy().unwrap_or_default().grants
     }
 
-    /// A scheduler without logins can't tell its clients apart. It works before it has reached a master for the first
-    /// time.
+    /// Without authentication a scheduler can't tell its clients apart, so it serves them even before it has reached a
+    /// master.
     fn or_open(&self, policy: Result<AccessPolicy, UnknownGrants>) -> Result<AccessPolicy, UnknownGrants> {
         match policy {
-            Err(UnknownGrants::NoAnswer(_)) if !self.has_logins => Ok(AccessPolicy::default()),
+            Err(UnknownGrants::NoAnswer(_)) if !self.requires_authentication => Ok(AccessPolicy::default()),
             other => other,
         }
     }

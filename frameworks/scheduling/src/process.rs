@@ -9,15 +9,24 @@ use axum::Router;
 use coordination::{
     CandidateInfo, FileStore, HostPort, Leader, LeaderContender, LeaderDetector, Standalone, ZooKeeper,
 };
+use http::HeaderName;
 use sdk::grants::GrantsCopy;
 use serde_json::json;
 use serving::HttpServer;
+use serving::responses::Encoders;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::change_log::log_change;
 use crate::leader::{LeaderContext, lead};
-use crate::{LeadershipHandle, LeadershipState, Permissions, SchedulerError, Service, ServiceConfig};
+use crate::leader_proxy::LeaderProxy;
+use crate::{
+    ApiContext, Event, LeadershipHandle, LeadershipState, MasterClient, Permissions, SchedulerError, Service,
+    ServiceConfig,
+};
+
+/// Maximum number of large responses that are built in parallel. Each can take a lot of memory.
+const MAX_ENCODERS: usize = 4;
 
 /// Informs the logic of this process, if it leads, that the cluster is shutting down.
 type EndOfCluster = Box<dyn Fn() -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync>;
@@ -42,16 +51,24 @@ impl SchedulerProcess {
     pub async fn start<S: Service>(
         config: &ServiceConfig,
         service: S,
-        router: impl FnOnce(LeadershipHandle<S::Handle>, Permissions) -> Router + Send,
+        router: impl FnOnce(ApiContext<S::Handle>) -> Router + Send,
     ) -> Result<SchedulerProcess, SchedulerError> {
         let (contender, leader) = election(config);
         let (state, current_state) = watch::channel(LeadershipState::Standby);
         let detector = config.master.detector(config.zk_session_timeout);
-        let leadership = LeadershipHandle::new(current_state.clone(), leader, detector.leader());
+        let leadership = LeadershipHandle::new(current_state.clone(), leader);
         let grants = GrantsCopy::default();
-        let has_logins = config.http.guard.protects(config.http.realm);
-        let permissions = Permissions { grants: grants.clone(), has_logins };
-        let router = router(leadership.clone(), permissions).layer(axum::middleware::from_fn(log_change));
+        let requires_authentication = config.http.guard.protects(config.http.realm);
+        let via =
+            HeaderName::try_from(format!("x-{}-via", S::NAME)).expect("scheduler names are lower-case words");
+        let api = ApiContext {
+            leadership: leadership.clone(),
+            permissions: Permissions { grants: grants.clone(), requires_authentication },
+            master: MasterClient { client: config.client.clone(), leader: detector.leader() },
+            proxy: LeaderProxy { client: config.client.clone(), via },
+            encoders: Encoders::new(MAX_ENCODERS),
+        };
+        let router = router(api).layer(axum::middleware::from_fn(log_change));
         let server = HttpServer::start(config.http.clone(), router)?;
         let own = own_address(config, server.address());
         leadership.set_own_address(own.clone());
@@ -73,14 +90,13 @@ impl SchedulerProcess {
             let state = current_state.borrow().clone();
             Box::pin(async move {
                 if let LeadershipState::Leading(leader) = state {
-                    S::event_loop(&leader).cluster_ends().await;
+                    S::event_loop(&leader).send_event(Event::ClusterEnds).await;
                 }
             })
         });
         Ok(SchedulerProcess { server, cluster_ends, stop, leading })
     }
 
-    /// The address of the API.
     pub fn address(&self) -> SocketAddr {
         self.server.address()
     }
@@ -89,12 +105,12 @@ impl SchedulerProcess {
     pub async fn ended(&mut self) -> Result<(), SchedulerError> {
         match self.leading.join_next().await {
             Some(Ok(result)) => result,
-            _ => Err(SchedulerError::Ended("scheduler")),
+            _ => Err(SchedulerError::Stopped("scheduler")),
         }
     }
 
-    /// Informs the scheduler that the whole cluster is shutting down: nothing is launched any more, but the ends of
-    /// tasks are still recorded. The next start launches them again.
+    /// Informs the scheduler that the whole cluster is shutting down: it stops launching, but still records terminal
+    /// statuses. The next start launches the tasks again.
     pub async fn cluster_ends(&self) {
         (self.cluster_ends)().await;
     }
@@ -149,5 +165,5 @@ async fn open_store<S: Service>(config: &ServiceConfig) -> Result<Option<FileSto
     let Some(directory) = config.work_dir.clone().filter(|_| config.zk.is_none()) else { return Ok(None) };
     let file = directory.join(format!("{}.redb", S::NAME));
     let opened = tokio::task::spawn_blocking(move || FileStore::open(&file)).await;
-    Ok(Some(opened.map_err(|_| SchedulerError::Ended("opening of the records"))??))
+    Ok(Some(opened.map_err(|_| SchedulerError::Stopped("opening of the records"))??))
 }

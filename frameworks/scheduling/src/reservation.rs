@@ -1,6 +1,7 @@
 //! Dynamic reservations and persistent volumes: how they appear in resources, and the operations that make them.
 
 use model::{Milli, Resource, Resources};
+use sdk::operations;
 use wire::v1::offer::{self, operation};
 use wire::v1::resource::disk_info::source;
 
@@ -27,26 +28,19 @@ impl Operation {
 
     pub(crate) fn to_wire(&self) -> offer::Operation {
         let mut message = offer::Operation::default();
-        let kind = match self {
-            Operation::Reserve(resources) => {
-                message.reserve.get_or_insert_default().resources = resources.to_wire();
-                operation::Type::Reserve
-            }
+        match self {
+            Operation::Reserve(resources) => return operations::reserve(resources),
+            Operation::Unreserve(resources) => return operations::unreserve(resources),
+            Operation::Grow(volume, addition) => return operations::grow(volume, *addition),
             Operation::Create(volumes) => {
+                message.set_type(operation::Type::Create);
                 message.create.get_or_insert_default().volumes = volumes.to_wire();
-                operation::Type::Create
             }
-            Operation::Grow(volume, addition) => return sdk::operations::grow(volume, *addition),
             Operation::Destroy(volumes) => {
+                message.set_type(operation::Type::Destroy);
                 message.destroy.get_or_insert_default().volumes = volumes.to_wire();
-                operation::Type::Destroy
             }
-            Operation::Unreserve(resources) => {
-                message.unreserve.get_or_insert_default().resources = resources.to_wire();
-                operation::Type::Unreserve
-            }
-        };
-        message.set_type(kind);
+        }
         message
     }
 }

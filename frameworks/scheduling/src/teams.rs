@@ -1,4 +1,4 @@
-//! What schedulers check when a team submits a workload: its workload policy, and the team's share of the store.
+//! Admission checks for a team's workloads: its workload policy, and its share of the store.
 
 use model::networks::wanted;
 use security::access::{AccessRecord, Action, ForeignNetwork, Path, Rights, Role, Violation};
@@ -40,7 +40,7 @@ impl LaunchInfo {
     }
 }
 
-/// The paths at which a client has the role `edit` or `admin`, without those below others.
+/// The outermost paths at which a client has the role `edit` or `admin`.
 pub fn editable_paths(rights: &Rights) -> Vec<Path> {
     let roles = rights.roles().into_iter();
     let mut paths: Vec<Path> = roles.filter(|(role, _)| *role >= Role::Edit).map(|(_, path)| path).collect();
@@ -57,7 +57,7 @@ pub fn limited_team(grants: &AccessRecord, rights: &Rights, workload: &Path) -> 
     Some(if restrictions.path.is_root() { workload.top_level() } else { restrictions.path.clone() })
 }
 
-/// What a team would have in a scheduler's store after a change.
+/// A team's usage of a scheduler's store after a change.
 #[derive(Clone, Copy, Default, Debug)]
 pub struct TeamUsage {
     pub definitions: usize,

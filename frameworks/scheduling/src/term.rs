@@ -6,7 +6,7 @@ use coordination::{FencedStore, Leader, LeaderDetector, Lease, StoreContents};
 use sdk::Client;
 use sdk::grants::GrantsCopy;
 use sdk::http::HttpClient;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use wire::media::ContentType;
 use wire::v1::FrameworkInfo;
@@ -15,14 +15,14 @@ use crate::master_connection::MasterConnection;
 use crate::master_link::MasterLink;
 use crate::permissions::{store_grants, stored_grants};
 use crate::{
-    Event, EventLoop, LoopHandle, MAX_WAITING_BATCHES, Outbox, SchedulerClock, SchedulerError,
+    Event, EventLoop, LoopHandle, MAX_WAITING_BATCHES, MasterClient, Outbox, SchedulerClock, SchedulerError,
     SchedulerLogic, TermEnd,
 };
 
-/// Events that may wait for the loop. Beyond that their senders wait.
+/// Capacity of the event loop's input queue.
 const MAX_WAITING_INPUTS: usize = 1024;
 
-/// A term that begins: this process was elected, and has taken over the records.
+/// A new term: this process was elected, and has taken over the records.
 pub struct Term {
     /// The stored records, and this term's epoch.
     pub contents: StoreContents,
@@ -48,7 +48,6 @@ pub struct TermParts<L: SchedulerLogic> {
 }
 
 impl Term {
-    /// The copy of the cluster's grants.
     pub fn grants(&self) -> GrantsCopy {
         self.grants.clone()
     }
@@ -58,12 +57,11 @@ impl Term {
         getrandom::u64().map_err(|why| TermEnd::Failed(SchedulerError::Random(why.to_string())))
     }
 
-    /// The leading master, and each change of it.
-    pub fn master(&self) -> watch::Receiver<Option<Leader>> {
-        self.detector.leader()
+    pub fn master(&self) -> MasterClient {
+        MasterClient { client: self.client.clone(), leader: self.detector.leader() }
     }
 
-    /// Starts the event loop, its outbox and the session with the master. They end with the set.
+    /// Starts the event loop, its outbox and the session with the master. Dropping the set aborts them.
     pub fn start<L: SchedulerLogic>(
         self,
         parts: TermParts<L>,

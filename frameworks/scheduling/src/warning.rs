@@ -3,7 +3,7 @@
 use axum::response::Response;
 use http::header::{HeaderValue, WARNING};
 
-/// Most warnings in a response. The last one has the number of the others.
+/// Maximum number of warnings in a response. The last one has the number of the others.
 const MAX_WARNINGS: usize = 10;
 
 /// Adds a header for each warning to a response.

@@ -63,12 +63,13 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The error for a response of the master without success.
+    /// The error for an unsuccessful response of the master.
     pub(crate) fn refused(response: HttpResponse) -> ClientError {
         ClientError::Refused { message: response.message(), status: response.status, from: response.from }
     }
 
-    /// Whether the master refused the login (401). A login that was valid before may have expired and be in renewal.
+    /// Whether the master rejected the credentials (401). Credentials that were valid before may be in the middle of a
+    /// renewal.
     pub fn is_about_login(&self) -> bool {
         matches!(self, ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. })
     }
@@ -105,7 +106,7 @@ impl Client {
         Client { http, media }
     }
 
-    /// Subscribes over a connection of its own, which ends when the [`Subscription`] is dropped.
+    /// Subscribes over a dedicated connection, which closes when the [`Subscription`] is dropped.
     ///
     /// # Errors
     /// No connection, or the master refused the call.
@@ -137,7 +138,7 @@ impl Client {
     }
 }
 
-/// A stream of events. Dropping it ends the connection, which the master takes for a disconnected framework.
+/// A stream of events. Dropping it closes the connection, and the master marks the framework as disconnected.
 #[derive(Debug)]
 pub struct Subscription {
     stream_id: String,
@@ -155,7 +156,7 @@ impl Subscription {
         &self.stream_id
     }
 
-    /// The next event; none when the master ended the stream.
+    /// The next event; none when the master closed the stream.
     ///
     /// # Errors
     /// The connection broke, or a record is not a valid event.

@@ -23,7 +23,7 @@ pub(crate) struct EventStream {
 }
 
 impl EventStream {
-    /// Sends a SUBSCRIBE call over a connection of its own. Other masters redirect to the leader.
+    /// Sends a SUBSCRIBE call over a dedicated connection. Other masters redirect to the leader.
     pub(crate) async fn open(
         http: &HttpClient,
         to: &HostPort,
@@ -57,7 +57,7 @@ impl EventStream {
         Ok(EventStream { response, media, records: Decoder::new(max_record) })
     }
 
-    /// The next event; none when the master ended the stream. Cancelling this future loses no event.
+    /// The next event; none when the master closed the stream. Cancelling this future loses no event.
     pub(crate) async fn next<E: V1Message>(&mut self) -> Result<Option<E>, ClientError> {
         loop {
             let from = || self.response.from.clone();

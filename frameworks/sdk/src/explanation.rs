@@ -12,21 +12,21 @@ pub enum Mismatch {
     Role,
     /// The app runs on all agents, and has an instance on this one.
     Taken,
-    /// The app's constraint at this place, counted from 0.
+    /// The agent violates the app's constraint with this index.
     Constraint(usize),
     /// The agent is in maintenance.
     Maintenance,
-    /// Too few processors.
+    /// Not enough CPUs.
     Cpus,
     /// Too little memory.
     Mem,
     /// Too little disk.
     Disk,
-    /// Too few graphics processors.
+    /// Not enough GPUs.
     Gpus,
     /// Too few ports, or not those that the app needs.
     Ports,
-    /// Launches keep failing on the agent, while the same works elsewhere.
+    /// Launches keep failing on this agent but succeed elsewhere.
     LaunchesFail,
 }
 
@@ -106,7 +106,7 @@ impl Mismatch {
         Words { name, general, now, remedy }
     }
 
-    /// The reason by which Marathon's queue counts it.
+    /// The name of this reason in Marathon's launch queue.
     pub fn name(self) -> &'static str {
         self.words().name
     }
@@ -126,7 +126,7 @@ impl Mismatch {
         self.words().now
     }
 
-    /// Sentence that says how to solve the problem.
+    /// Advice on how to solve the problem.
     pub fn remedy(self) -> &'static str {
         self.words().remedy
     }

@@ -1,4 +1,4 @@
-//! A copy of the cluster's grants (`tepui access`), for servers that decide about permissions themselves.
+//! A local copy of the cluster's RBAC grants (`tepui access`), for servers that authorize requests themselves.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use crate::http::{HttpClient, HttpRequest};
 
-/// Time-out of a request. The master answers at the next change, or after 30 seconds.
+/// Timeout of a request. The master answers at the next change, or after 30 seconds.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// Pause after a failed request.
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
@@ -20,7 +20,7 @@ const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(5);
 /// How long requests wait for the master's first answer.
 const FIRST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The grants as the leading master has last sent them. Clones are the same copy.
+/// The latest grants from the leading master. Clones share the same state.
 #[derive(Clone, Debug, Default)]
 pub struct GrantsCopy(watch::Sender<CopyState>);
 
@@ -51,7 +51,7 @@ pub enum UnknownGrants {
     /// No master has answered so far.
     #[error("Permissions are unknown until a master has answered: {0}")]
     NoAnswer(String),
-    /// The master refuses this server's login.
+    /// The master rejects this server's credentials.
     #[error(
         "The master doesn't send the permissions to this server: {0}. It needs a login there with a role for the whole \
          cluster: tepui access grant NAME edit"
@@ -71,7 +71,7 @@ impl CopyState {
 }
 
 impl GrantsCopy {
-    /// The policy at this moment.
+    /// The policy right now.
     pub fn current_access_policy(&self) -> Result<AccessPolicy, UnknownGrants> {
         self.0.borrow().policy()
     }
@@ -99,7 +99,7 @@ impl GrantsCopy {
         });
     }
 
-    /// Waits until there is another record than this one, and returns it.
+    /// Waits until the record differs from this one, and returns it.
     pub async fn record_changed_from(&self, known: Option<&Arc<AccessRecord>>) -> Arc<AccessRecord> {
         self.wait_for(|record| Some(record) != known).await
     }
@@ -121,7 +121,7 @@ impl GrantsCopy {
         if tokio::time::timeout(FIRST_ANSWER_TIMEOUT, leader.wait_for(Option::is_some)).await.is_err() {
             self.record(RequestResult::Failed("none is known to lead".to_owned()), None);
         }
-        // While ZooKeeper can't be reached, the last known leader goes on.
+        // While ZooKeeper is unreachable, keep using the last known leader.
         let mut master = None;
         loop {
             master = leader.borrow_and_update().as_ref().map(|leader| leader.address.clone()).or(master);
@@ -170,7 +170,7 @@ impl GrantsCopy {
         self.0.send_modify(|state| {
             let was_refused = matches!(state.last_request, RequestResult::Refused(_));
             match &result {
-                // The last answer stands.
+                // Keep the last known grants.
                 RequestResult::Failed(_) if was_refused => return,
                 RequestResult::Refused(why) if !was_refused => {
                     tracing::error!("{}", UnknownGrants::Refused(why.clone()));
@@ -193,7 +193,7 @@ impl GrantsCopy {
     }
 }
 
-/// The same without workload policies, for servers that only need grants and teams. Each call copies them.
+/// Variants without workload policies, for servers that only need grants and teams. Each call copies them.
 impl GrantsCopy {
     /// See [`GrantsCopy::current_access_policy`].
     pub fn current(&self) -> Result<Policy, UnknownGrants> {
@@ -221,7 +221,7 @@ fn grants_only(policy: AccessPolicy) -> Policy {
     Policy { acls: policy.acls, grants: Arc::new(policy.grants.grants.clone()) }
 }
 
-/// Whether a copy stays in force against the master's grants, which is logged.
+/// Whether the local copy takes precedence over the master's grants. Logs it if so.
 fn is_kept(copy: &AccessRecord, of_master: &AccessRecord) -> bool {
     let is_kept = copy.overrides(of_master);
     if is_kept {

@@ -17,9 +17,9 @@ use security::{AuthHeader, ClientTls, await_optional};
 use crate::connect::Connector;
 pub use crate::streamed_body::StreamedBody;
 
-/// Most redirects that are followed. One leads from a standby master to the leader; more than this are a loop.
+/// Maximum number of redirects. One leads from a standby master to the leader; exceeding this limit means a loop.
 pub(crate) const MAX_REDIRECTS: usize = 4;
-/// Time-out for opening a connection.
+/// Timeout for opening a connection.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Error of an HTTP request without a usable response.
@@ -45,14 +45,14 @@ pub enum HttpError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// The time-out has passed.
+    /// The timeout has passed.
     #[error("{path} at {to}: no answer within {} s", .limit.as_secs())]
     Late {
         /// Host and port.
         to: String,
         /// Path of the request.
         path: String,
-        /// The time-out.
+        /// The timeout.
         limit: Duration,
     },
     /// The response is longer than the request's limit.
@@ -140,7 +140,7 @@ pub struct HttpRequest {
     pub body: Bytes,
     /// Largest accepted response body in bytes.
     pub limit: usize,
-    /// Time-out for request and response together.
+    /// Timeout for request and response together.
     pub timeout: Duration,
 }
 
@@ -195,12 +195,12 @@ impl Default for HttpClient {
 }
 
 impl HttpClient {
-    /// A client without TLS and login.
+    /// A client without TLS and credentials.
     pub fn new() -> HttpClient {
         HttpClient::secured(None, None)
     }
 
-    /// A client with TLS and a login. Without `tls` it uses plain HTTP. Both are used for every server, also after a
+    /// A client with TLS and credentials. Without `tls` it uses plain HTTP. Both apply to every server, even after a
     /// redirect.
     pub fn secured(tls: Option<ClientTls>, login: Option<AuthHeader>) -> HttpClient {
         let connector = Connector::new(tls);
@@ -209,8 +209,8 @@ impl HttpClient {
         HttpClient { connector, login, pool }
     }
 
-    /// Reloads changed certificates and logins; never returns. Long-lived clients need this, since some of the files
-    /// may expire.
+    /// Reloads changed certificates and credentials; never returns. Long-lived clients need this, since the files can
+    /// expire.
     pub fn follow_files(&self) -> impl Future<Output = ()> + Send + use<> {
         let (tls, login) = (self.connector.follow(), self.login.as_ref().map(AuthHeader::watch_files));
         async {
@@ -218,7 +218,7 @@ impl HttpClient {
         }
     }
 
-    /// The same client without its login, for requests that have logins of their own.
+    /// The same client without its credentials, for requests that carry their own.
     #[must_use]
     pub fn without_login(&self) -> HttpClient {
         HttpClient { login: None, ..self.clone() }
@@ -246,14 +246,13 @@ impl HttpClient {
         self.send_request(to, request).await
     }
 
-    /// Forwards a client's request: it keeps its own login instead of this client's, and redirects are returned to the
-    /// sender.
+    /// Proxies a client's request: it keeps its own credentials, and redirects are returned to the caller.
     pub async fn forward(&self, to: &HostPort, request: &HttpRequest) -> Result<HttpResponse, HttpError> {
         let plain = self.without_login();
         with_timeout(to, request, plain.send_once(to, &request.path, request)).await
     }
 
-    /// As [`HttpClient::forward`], for a response of any length, whose body is streamed. The time-out applies to its
+    /// As [`HttpClient::forward`], for a response of any length, whose body is streamed. The timeout applies to its
     /// head, and then to each part of the body.
     pub async fn forward_streaming(
         &self,
@@ -331,13 +330,13 @@ impl HttpClient {
         })
     }
 
-    /// Parses the target of a redirect. One from an encrypted connection never leads to a plain one.
+    /// Parses the target of a redirect. HTTPS is never downgraded to HTTP.
     pub(crate) fn target(&self, location: &str) -> Option<(HostPort, String)> {
         target(self.connector.scheme(), location)
     }
 }
 
-/// Runs an exchange with the request's time-out.
+/// Runs an exchange with the request's timeout.
 async fn with_timeout<T>(
     to: &HostPort,
     request: &HttpRequest,

@@ -93,7 +93,7 @@ pub struct TaskDescription {
     pub container: Option<ContainerInfo>,
     /// Labels, in order.
     pub labels: Vec<(String, String)>,
-    /// The health check that the agent makes.
+    /// The health check that the agent runs.
     pub health_check: Option<v1::HealthCheck>,
     /// Name and ports for service discovery.
     pub discovery: Option<v1::DiscoveryInfo>,
@@ -248,7 +248,7 @@ pub fn launch_tasks(tasks: Vec<TaskInfo>) -> Operation {
     }
 }
 
-/// LAUNCH_GROUP of tasks that start together in one executor. If one of them fails or is killed, all end. The session
+/// LAUNCH_GROUP of tasks that start together in one executor. If one fails or is killed, all are killed. The session
 /// adds the framework's id to the executor.
 pub fn launch_group(executor: v1::ExecutorInfo, tasks: Vec<TaskInfo>) -> Operation {
     Operation {

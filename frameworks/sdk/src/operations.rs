@@ -16,8 +16,7 @@ use wire::v1::scheduler::{Call, call};
 
 use crate::http::HttpRequest;
 
-/// The same resources with one more reservation, as [`reserve`] makes them. `principal` must be that of the framework,
-/// if it has one.
+/// Adds a reservation to resources, for [`reserve`]. `principal` must be the framework's, if it has one.
 pub fn reserved(
     resources: &Resources,
     role: &Role,
@@ -50,7 +49,7 @@ pub fn volume(disk: &Resource, id: &str, container_path: &str, principal: Option
     volume
 }
 
-/// The same volume for several tasks at once. Its framework needs the capability SHARED_RESOURCES.
+/// Marks a volume as shared between tasks. The framework needs the capability SHARED_RESOURCES.
 pub fn shared(mut volume: Resource) -> Resource {
     Arc::make_mut(&mut volume.kind).shared = true;
     volume
@@ -96,7 +95,7 @@ pub fn shrink(volume: &Resource, megabytes: Milli) -> Operation {
     Operation { shrink_volume, ..of_type(Type::ShrinkVolume) }
 }
 
-/// The same operation with an id. Its framework gets UPDATE_OPERATION_STATUS for it, and has to [`acknowledge`] that.
+/// Adds an id to an operation. Its framework then receives UPDATE_OPERATION_STATUS, and must [`acknowledge`] it.
 pub fn with_id(operation: Operation, id: &str) -> Operation {
     Operation { id: Some(v1::OperationId { value: id.to_owned() }), ..operation }
 }

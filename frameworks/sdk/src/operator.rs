@@ -24,12 +24,12 @@ pub struct OperatorClient {
 }
 
 impl OperatorClient {
-    /// A client that uses the connections and login of `http`.
+    /// A client that uses the connections and credentials of `http`.
     pub fn new(http: HttpClient) -> OperatorClient {
         OperatorClient { http }
     }
 
-    /// Subscribes to the leading master's events, over a connection of its own. Other masters redirect to the leader.
+    /// Subscribes to the leading master's events, over a dedicated connection. Other masters redirect to the leader.
     ///
     /// # Errors
     /// No connection, or the master refused the call.
@@ -38,7 +38,7 @@ impl OperatorClient {
         self.open(to, "lost_agents=true").await
     }
 
-    /// The same, but each change of a task comes as a TASK_ADDED with the label
+    /// Like `subscribe`, but each change of a task arrives as a TASK_ADDED with the label
     /// [`ENDPOINT_LABEL`](model::endpoints::ENDPOINT_LABEL). Masters without this extension send their usual events.
     ///
     /// # Errors
@@ -85,7 +85,7 @@ impl OperatorEvents {
         &self.0.response.from
     }
 
-    /// The next event; none when the master ended the stream. Cancelling this future loses no event.
+    /// The next event; none when the master closed the stream. Cancelling this future loses no event.
     ///
     /// # Errors
     /// The connection broke, or a record is not a valid event.

@@ -19,10 +19,9 @@ use crate::http::HttpError;
 use crate::launch;
 use crate::session::{Effect, Event, Notification, Session, SessionOptions};
 
-/// Most events that wait for a slow scheduler. Beyond that the stream isn't read, so that the master's connection fills
-/// up.
+/// Capacity of the event queue. When it is full the stream isn't read, which applies backpressure to the master.
 const MAX_WAITING_EVENTS: usize = 256;
-/// Most calls that wait to be sent. Beyond that [`Scheduler::call`] blocks.
+/// Capacity of the call queue. When it is full, [`Scheduler::call`] blocks.
 const MAX_WAITING_CALLS: usize = 1024;
 
 /// Event for a scheduler: a notification of its session, or a call that failed.
@@ -213,11 +212,11 @@ impl Driver {
         }
     }
 
-    /// Handles the end of a call. After a time-out the call may still lie in the socket of a stopped master. A later
-    /// call on another connection would overtake it, and the master might launch a task after reporting that there is
-    /// no such task. So the stream is opened anew, since a master refuses calls of the former one. The same is done if
-    /// a call found no connection: otherwise offers that it was to decline would stay with this framework as long as
-    /// the stream.
+    /// Handles a call's result. After a timeout the call may still sit in the socket buffer of a stalled master. A
+    /// later call on another connection would overtake it, and the master might launch a task after reporting that it
+    /// doesn't exist. So the stream is reopened, which makes the master refuse calls of the old one. The same happens
+    /// if a call couldn't connect: otherwise the offers that it should have declined would stay with this framework for
+    /// the stream's lifetime.
     fn on_call_end(&mut self, failed: Option<SchedulerEvent>) {
         let has_no_answer = |error: &ClientError| {
             error.may_still_arrive() || matches!(error, ClientError::Http(HttpError::Connect { .. }))

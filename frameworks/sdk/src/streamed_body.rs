@@ -15,7 +15,7 @@ use tokio::time::Sleep;
 pub struct StreamedBody {
     body: Incoming,
     timeout: Duration,
-    /// Time-out of the next part.
+    /// Timeout of the next part.
     sleep: Option<Pin<Box<Sleep>>>,
 }
 

@@ -1,4 +1,4 @@
-//! Requests and responses with streamed bodies. Each has a connection of its own, which ends with the response.
+//! Requests and responses with streamed bodies. Each has a dedicated connection, which closes with the response.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -70,8 +70,8 @@ impl Body for Pieces {
 }
 
 impl HttpClient {
-    /// Sends a request, and returns when the head of its response has arrived. The request's time-out and size limit
-    /// are ignored, and redirects are not followed.
+    /// Sends a request, and returns when the head of its response has arrived. The request's timeout and size limit are
+    /// ignored, and redirects are not followed.
     ///
     /// # Errors
     /// No connection, or it broke before the response.

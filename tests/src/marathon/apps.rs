@@ -1,7 +1,5 @@
 //! Generates the apps and pods of the simulation. Their command is a number, which decides how their tasks behave.
 
-use std::time::Duration;
-
 use ::marathon::logic::spec::{
     Constraint, Container, Endpoint, Exec, HealthCheck, Pod, PodCommand, PodContainer, PodResources,
     PortDefinition, PortMapping, ReadinessCheck, Share, UnreachableStrategy, UpgradeStrategy,
@@ -174,9 +172,9 @@ impl Simulation {
     }
 
     fn unreachable_strategy(&mut self) -> UnreachableStrategy {
-        let after = |seconds| {
-            let time = Duration::from_secs(seconds);
-            UnreachableStrategy::Replace { inactive_after: time, expunge_after: time }
+        let after = |seconds| UnreachableStrategy::Replace {
+            inactive_after_seconds: seconds,
+            expunge_after_seconds: seconds,
         };
         self.one_of(&[after(0), after(0), after(60), UnreachableStrategy::Disabled])
     }

@@ -142,7 +142,7 @@ impl Simulation {
         }
         let of_app = || self.store.instances.iter().filter(|(id, _)| id.app == *app);
         let is_known = |(_, instance): &(_, &Instance)| {
-            self.is_connected_for(host_of(instance), Some(&instance.agent.id.0), FAULT_DETECTION)
+            self.is_connected_for(host_of(instance), Some(&instance.agent.id), FAULT_DETECTION)
         };
         let stored = of_app().filter(is_known).map(|(id, _)| id);
         let running = self.tasks.iter().filter(|(id, task)| id.app == *app && self.runs(task));

@@ -83,7 +83,7 @@ impl Simulation {
         let resources = master.agents.values().flat_map(|agent| &agent.total);
         let present: BTreeSet<ReservationId> = resources.filter_map(reservation_of).collect();
         let is_forgotten = |(id, one): &(&ReservationId, &Reservation)| {
-            let agent = &one.agent.id.0;
+            let agent = &one.agent.id;
             let is_known = master.agents.contains(agent)
                 || master.agents.recovered().contains(agent)
                 || master.agents.unreachable().contains(agent);

@@ -2,7 +2,6 @@
 //!
 //! A job that is older than its policy can still be disabled and deleted.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::resources::{Amount, Ranges};
@@ -14,7 +13,7 @@ use security::access::{AccessRecord, Action, Object, Path, Rights};
 use serde_json::Value;
 
 use super::Refusal;
-use crate::logic::spec::{NamedNetwork, Network};
+use crate::logic::spec::{Network, OverlayNetwork};
 use crate::logic::{Definition, JobName, JobState, Launch, RunId, Spec, Time, View};
 use crate::messages::task_info;
 
@@ -25,16 +24,16 @@ const MAX_RUN_ARGUMENTS: usize = 4096;
 /// Maximum number of owners of a team's job. Each gets its own notification, and all teams share their queue.
 const MAX_OWNERS: usize = 20;
 
-/// What the admission of a job depends on.
+/// The inputs of a job's admission.
 pub struct Admission<'a> {
-    /// The whole state, also what the client may not see.
+    /// The unfiltered state, including what the client may not see.
     pub view: &'a View,
     pub grants: &'a AccessRecord,
     pub rights: &'a Rights,
 }
 
 impl Admission<'_> {
-    /// The group of a definition without one: that of the job which it replaces, or else the client's only team.
+    /// The default group of a definition: the group of the job that it replaces, or else the client's only team.
     pub fn default_group(&self, name: &JobName) -> Option<String> {
         let may = |action, path: String| self.rights.may(action, &Object::at(Path::of(&path)));
         if let Some(known) = self.view.jobs.get(name).filter(|job| may(Action::ViewApp, job.spec.path(name)))
@@ -89,7 +88,7 @@ impl Admission<'_> {
             return Ok(());
         }
         if job.record.requested.len() >= MAX_REQUESTED_RUNS {
-            return Err(Refusal::new(403, format!("{MAX_REQUESTED_RUNS} runs of {name} wait already")));
+            return Err(Refusal::new(403, format!("{MAX_REQUESTED_RUNS} runs of {name} are already queued")));
         }
         if encode(&arguments).len() > MAX_RUN_ARGUMENTS {
             return Err(Refusal::bad(format!(
@@ -138,7 +137,7 @@ impl Admission<'_> {
     }
 }
 
-/// Puts a job that names no network, or one without a name, into this one. An explicit HOST or BRIDGE stays.
+/// Attaches a job to this network if it has no network or an unnamed one. An explicit HOST or BRIDGE is kept.
 fn join_by_default(spec: &mut Spec, network: &str, body: &Value) {
     let has_mode = body.pointer("/container/network").is_some_and(|mode| !mode.is_null());
     let container = spec.task.container.get_or_insert_default();
@@ -149,22 +148,16 @@ fn join_by_default(spec: &mut Spec, network: &str, body: &Value) {
     }
     container.network = Network::User;
     if container.networks.is_empty() {
-        container.networks.push(NamedNetwork::default());
+        container.networks.push(OverlayNetwork::default());
     }
     for nameless in container.networks.iter_mut().filter(|one| one.name.is_empty()) {
         network.clone_into(&mut nameless.name);
     }
 }
 
-/// The launch of a job on a made-up agent that has all ports.
+/// A sample launch of a job on a fictitious agent that has all ports.
 fn example_launch(name: &JobName, spec: &Spec) -> LaunchInfo {
-    let agent = Agent {
-        id: AgentId::new("example").into(),
-        host: String::new(),
-        region: None,
-        zone: None,
-        attributes: BTreeMap::new(),
-    };
+    let agent = Agent::new(AgentId::new("example"), String::new());
     let amount = Amount::Ranges(Ranges::one(1, u16::MAX.into()));
     let ports = Resource { name: "ports".into(), amount, kind: Arc::default() };
     let launch = Launch {

@@ -7,7 +7,6 @@ use http::StatusCode;
 use model::overview::{Jobs, ListQuery};
 use model::text::shell_word;
 use scheduling::{ChangedItem, with_warnings};
-use sdk::http::HttpRequest;
 use serde_json::{Value, json};
 
 use super::Refusal;
@@ -20,7 +19,6 @@ use crate::logic::{JobName, JobState, Request, RequestError, View};
 
 /// Default number of jobs that a search returns.
 const SEARCH_LIMIT: usize = 10;
-/// Timeout of the request for the quotas.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn no_method() -> Refusal {
@@ -36,7 +34,6 @@ fn job_name(name: &str) -> Result<JobName, Refusal> {
 }
 
 impl Api {
-    /// Handles requests that change something.
     pub(super) async fn change(&self, request: &ApiRequest, route: Route) -> Result<Response, Refusal> {
         match (request.method.as_str(), &route) {
             ("POST" | "PUT", Route::Create) => return self.put_job(request).await,
@@ -56,7 +53,7 @@ impl Api {
             ("PUT" | "POST", Route::Success(name)) => return request.mark_success(name).await,
             ("DELETE", Route::KillTasks(name)) => request.submit(Request::KillTasks(job_name(name)?)).await?,
             // Only job types that this scheduler refuses report progress.
-            (_, Route::Progress) => return Err(Refusal::bad("the progress of tasks is not kept")),
+            (_, Route::Progress) => return Err(Refusal::bad("task progress is not supported")),
             (_, Route::TaskStatus) => return Err(Refusal::bad("there are no asynchronous tasks")),
             _ => return Err(no_method()),
         }
@@ -93,10 +90,7 @@ impl Api {
 
     /// Whether a role has a quota limit; `None` if the master doesn't say.
     async fn has_quota(&self, role: &str) -> Option<bool> {
-        let master = self.leadership.master()?;
-        let request = HttpRequest { timeout: MASTER_TIMEOUT, ..HttpRequest::get("/roles") };
-        let answer = self.config.service.client.send_request(&master.address, &request).await.ok()?;
-        let answer: Value = serde_json::from_slice(&answer.body).ok()?;
+        let answer: Value = self.context.master.get("/roles", MASTER_TIMEOUT).await?;
         let own = answer["roles"].as_array()?.iter().find(|one| one["name"] == role);
         Some(own.and_then(|own| own["quota"]["limit"].as_object()).is_some_and(|limits| !limits.is_empty()))
     }
@@ -138,7 +132,6 @@ impl ApiRequest {
         Ok(text(format!("marked job {name} as successful: {is_done}")))
     }
 
-    /// Handles read-only requests.
     pub(super) fn show(&self, route: &Route) -> Result<Response, Refusal> {
         let view = self.view();
         let one = |name: &str, show: fn(&View, &JobName, &JobState) -> Value| {

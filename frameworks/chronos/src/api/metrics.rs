@@ -1,18 +1,16 @@
 //! Metrics, as JSON in the format of Chronos' metrics library, and for Prometheus.
 
-use axum::response::Response;
-use scheduling::{LeadershipState, metrics};
-use serde_json::Value;
+use scheduling::LeadershipState;
 
 use super::server::Api;
 use crate::logic::{Time, View};
 
 impl Api {
     /// All gauges; those of the jobs only on the leader.
-    fn gauges(&self) -> Vec<(&'static str, f64)> {
+    pub(super) fn gauges(&self) -> Vec<(&'static str, f64)> {
         let now = self.clock.now();
         let mut all = vec![("chronos.uptime.seconds", now.since(self.started).as_secs_f64())];
-        let LeadershipState::Leading(leader) = self.leadership.state() else {
+        let LeadershipState::Leading(leader) = self.context.leadership.state() else {
             all.push(("chronos.leading", 0.0));
             return all;
         };
@@ -20,16 +18,6 @@ impl Api {
         all.push(("chronos.master.connected", if leader.problem().is_none() { 1.0 } else { 0.0 }));
         all.extend(gauges(&leader.view(), now.into()));
         all
-    }
-
-    /// `GET /metrics`
-    pub(super) fn metrics(&self) -> Value {
-        metrics::to_json("3.0.0", &self.gauges())
-    }
-
-    /// `GET /metrics/prometheus`
-    pub(super) fn prometheus(&self) -> Response {
-        metrics::prometheus(&self.gauges())
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::Method;
 use scheduling::teams::editable_paths;
-use scheduling::{NotAllowed, filtered};
+use scheduling::{ApiError, filtered};
 use security::access::Action::{EditApp, ViewApp, ViewCluster, ViewServers};
 use security::access::{Check, Object, Path, Rights};
 
@@ -41,7 +41,7 @@ fn object(name: &JobName, spec: &Spec) -> Object {
 impl ApiRequest {
     fn require_edit(&self, name: &JobName, spec: &Spec) -> Result<(), Refusal> {
         let Err(denied) = self.rights.require(EditApp, &object(name, spec)) else { return Ok(()) };
-        let mut refusal = NotAllowed::from(denied);
+        let mut refusal = ApiError::from(denied);
         if let Some(own) = editable_paths(&self.rights).first().filter(|_| spec.group.is_empty()) {
             refusal.message =
                 format!("{}; give the job a group that you may edit, as with --group={own}", refusal.message);

@@ -1,12 +1,11 @@
 //! Chronos' error responses: a status and a JSON body that clients parse.
 
 use scheduling::json::Invalid;
-use scheduling::{NoLongerLeading, NotAllowed, ProxyError};
+use scheduling::{ApiError, NoLongerLeading};
 use serde_json::{Value, json};
 
 use crate::logic::RequestError;
 
-/// An error response.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Refusal {
     pub status: u16,
@@ -56,14 +55,8 @@ impl From<NoLongerLeading> for Refusal {
     }
 }
 
-impl From<NotAllowed> for Refusal {
-    fn from(error: NotAllowed) -> Refusal {
-        Refusal::new(error.status.as_u16(), error.message)
-    }
-}
-
-impl From<ProxyError> for Refusal {
-    fn from(error: ProxyError) -> Refusal {
+impl From<ApiError> for Refusal {
+    fn from(error: ApiError) -> Refusal {
         Refusal::new(error.status.as_u16(), error.message)
     }
 }

@@ -18,7 +18,7 @@ pub(super) enum Route {
     Create,
     Jobs,
     Summary,
-    /// The state of all jobs, in short.
+    /// A summary of all jobs for the console.
     Overview,
     Search,
     Job(String),

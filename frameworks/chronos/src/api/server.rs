@@ -7,15 +7,11 @@ use axum::extract::{Request, State as Shared};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header::{CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER};
-use http::{HeaderName, Method, StatusCode};
+use http::{Method, StatusCode};
 use model::Timestamp;
-use scheduling::{
-    LeaderProxy, LeadershipHandle, LoopHandle, Permissions, RequestTarget, SchedulerClock, subject_of,
-    with_body,
-};
+use scheduling::{ApiContext, LoopHandle, RequestTarget, SchedulerClock, metrics, subject_of, with_body};
 use security::access::{AccessRecord, Rights};
 use serde_json::{Value, json};
-use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
 use wire::query::Query;
 
@@ -25,20 +21,11 @@ use super::routes::Route;
 use crate::logic::{self, State, Time, View};
 use crate::service::Config;
 
-/// Header with each process that has forwarded a request.
-const VIA: HeaderName = HeaderName::from_static("x-chronos-via");
-/// Large lists that are written at the same time: each may take a lot of memory.
-const MAX_ENCODERS: usize = 4;
-
-/// Shared state of all request handlers.
 pub(crate) struct Api {
     pub(super) config: Config,
     pub(super) clock: SchedulerClock,
     pub(super) started: Timestamp,
-    pub(super) leadership: LeadershipHandle<LoopHandle<State>>,
-    permissions: Permissions,
-    encoders: Encoders,
-    proxy: LeaderProxy,
+    pub(super) context: ApiContext<LoopHandle<State>>,
 }
 
 /// A request that the leader handles.
@@ -54,51 +41,43 @@ pub(super) struct ApiRequest {
 }
 
 impl Api {
-    pub(crate) fn new(
-        config: &Config,
+    pub(crate) fn router(
+        config: Config,
         clock: SchedulerClock,
-        leadership: LeadershipHandle<LoopHandle<State>>,
-        permissions: Permissions,
-    ) -> Api {
-        let proxy = LeaderProxy { client: config.service.client.clone(), via: VIA };
-        let (config, encoders) = (config.clone(), Encoders::new(MAX_ENCODERS));
-        Api { config, clock, started: clock.now(), leadership, permissions, encoders, proxy }
-    }
-
-    pub(crate) fn router(self: Arc<Self>) -> Router {
-        Router::new().fallback(handle).with_state(self)
+        context: ApiContext<LoopHandle<State>>,
+    ) -> Router {
+        let api = Api { config, clock, started: clock.now(), context };
+        Router::new().fallback(handle).with_state(Arc::new(api))
     }
 
     async fn respond(&self, client: ConnectionHandle, request: Request) -> Result<Response, Refusal> {
-        let Some(route) = Route::read(request.uri().path()) else {
-            return Err(Refusal::new(404, "there is nothing at this path"));
-        };
-        // These concern this process, leader or not.
+        let route = Route::read(request.uri().path())
+            .ok_or_else(|| Refusal::new(404, "there is no endpoint at this path"))?;
+        // Every process answers these routes itself, leader or not.
         let own = match route {
             Route::Ping => Some(Ok(text("pong"))),
-            Route::Metrics => Some(Ok(ok(&self.metrics()))),
-            Route::Prometheus => Some(Ok(self.prometheus())),
+            Route::Metrics => Some(Ok(ok(&metrics::to_json("3.0.0", &self.gauges())))),
+            Route::Prometheus => Some(Ok(metrics::prometheus(&self.gauges()))),
             Route::Leader => Some(self.show_leader()),
             _ => None,
         };
         let (subject, check) = (subject_of(&request), route.check(request.method()));
         if route == Route::Audit {
-            self.permissions.admit(subject, check).await?;
+            self.context.permissions.admit(subject, check).await?;
             return Ok(serving::audit::AuditLog::page_for(request).await);
         }
         if let Some(response) = own {
-            self.permissions.admit(subject, check).await?;
+            self.context.permissions.admit(subject, check).await?;
             return response;
         }
-        let leader = match self.leadership.request_target().await {
+        let leader = match self.context.leadership.request_target().await {
             Some(RequestTarget::Local(leader)) => leader,
             Some(RequestTarget::Remote(leader)) => {
-                let own = self.leadership.own_address();
-                return Ok(self.proxy.forward(own, &leader, &client, request).await?);
+                return Ok(self.context.forward(&leader, &client, request).await?);
             }
-            None => return Err(Refusal::new(503, "no process leads at the moment; try again")),
+            None => return Err(Refusal::new(503, "there is no leader at the moment; try again")),
         };
-        let rights = self.permissions.admit(subject, check).await?;
+        let rights = self.context.permissions.admit(subject, check).await?;
         if route == Route::Info {
             return Ok(self.info(&leader));
         }
@@ -109,7 +88,7 @@ impl Api {
             parameters,
             body,
             rights,
-            grants: self.permissions.current_grants(),
+            grants: self.context.permissions.current_grants(),
             leader,
             now: self.clock.now().into(),
         };
@@ -119,20 +98,14 @@ impl Api {
             }
             return self.change(&request, route).await;
         }
-        // Lists may be large. They are written on threads of their own, a few at a time, so that they don't delay the
-        // scheduler.
-        let permit = self.encoders.permit().await;
-        let writing = tokio::task::spawn_blocking(move || request.show(&route)).await;
-        let mut response = writing.map_err(|_| Refusal::new(500, "failed to build the response"))??;
-        // Held until the response is sent: limits the number of large responses in memory.
-        response.extensions_mut().insert(permit);
-        Ok(response)
+        self.context.build_large_response(move || request.show(&route)).await
     }
 
     /// `GET /leader`
     fn show_leader(&self) -> Result<Response, Refusal> {
-        let leader = self.leadership.known_leader().map(|leader| leader.shown().to_string());
-        let leader = leader.ok_or_else(|| Refusal::new(503, "no process leads at the moment; try again"))?;
+        let leader = self.context.leadership.known_leader().map(|leader| leader.shown().to_string());
+        let leader =
+            leader.ok_or_else(|| Refusal::new(503, "there is no leader at the moment; try again"))?;
         Ok(ok(&json!({"leader": leader})))
     }
 

@@ -21,7 +21,6 @@ use super::zone::Zone;
 const MAX_CLOCK_CHANGE: i64 = 180;
 const DAY: i64 = 24 * 60;
 
-/// Names of common lines.
 const NICKNAMES: [(&str, &str); 7] = [
     ("@yearly", "0 0 1 1 *"),
     ("@annually", "0 0 1 1 *"),
@@ -54,7 +53,6 @@ fn explain(line: &str) -> Option<String> {
     })
 }
 
-/// A line as it is stored.
 #[derive(Serialize, Deserialize)]
 struct Form {
     cron: String,

@@ -15,13 +15,11 @@ use super::time::Time;
 /// An effect of this scheduler. Its notices are for the owners of jobs.
 pub type Effect = scheduling::Effect<Launch, RecordChange, Result<(), RequestError>, Box<Notice>>;
 
-/// A task to launch.
 #[derive(Clone, Debug)]
 pub struct Launch {
     pub task: TaskId,
     pub job: JobName,
     pub run: RunId,
-    /// When the run was due.
     pub due: Time,
     /// How many attempts of the run have failed before.
     pub attempt: u32,
@@ -29,7 +27,7 @@ pub struct Launch {
     /// [`Event::TooLate`](super::Event::TooLate).
     pub latest_start: Time,
     pub spec: Arc<Spec>,
-    /// Replace the job's arguments.
+    /// Arguments that override the job's.
     pub arguments: Option<Vec<String>>,
     pub agent: Arc<Agent>,
     /// The part of the offer that the task uses.
@@ -45,7 +43,6 @@ pub enum RequestError {
     Disabled(JobName),
     #[error("a job that depends on others needs 'parents'")]
     NoParents,
-    /// A parent doesn't exist.
     #[error("unable to find the parents: {0}; create them first")]
     UnknownParents(String),
     #[error("these jobs would wait for each other: {0}")]

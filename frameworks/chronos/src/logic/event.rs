@@ -5,13 +5,11 @@ use super::records::StoredState;
 use super::spec::Spec;
 use super::time::Time;
 
-/// An event of this scheduler, which makes no checks.
+/// An event of this scheduler, which runs no checks.
 pub type Event = scheduling::Event<StoredState, Request, ()>;
 
-/// An API request.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// Create or replace a job.
     Put(JobName, Box<Definition>),
     /// Delete a job and kill its tasks. The jobs that depend on it take over its parents or schedule.
     Delete(JobName),
@@ -23,7 +21,6 @@ pub enum Request {
     KillTasks(JobName),
 }
 
-/// A job's new definition.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Definition {
     pub spec: Spec,
@@ -35,11 +32,8 @@ pub struct Definition {
 /// Counters and times that clients may set.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct GivenCounters {
-    /// Successful runs.
     pub successes: Option<u64>,
-    /// Failed runs.
     pub errors: Option<u64>,
-    /// Failed runs since the last success.
     pub errors_since_success: Option<u64>,
     pub last_success: Option<Time>,
     pub last_error: Option<Time>,

@@ -21,8 +21,8 @@ impl State {
         }
         // For each job that was found, the one that depends on it.
         let mut found: BTreeMap<&JobName, &JobName> = BTreeMap::new();
-        let mut to_see: Vec<(&JobName, &JobName)> = wanted.iter().map(|parent| (parent, name)).collect();
-        while let Some((job, from)) = to_see.pop() {
+        let mut to_visit: Vec<(&JobName, &JobName)> = wanted.iter().map(|parent| (parent, name)).collect();
+        while let Some((job, from)) = to_visit.pop() {
             if job == name {
                 let mut path = vec![name.as_str(), from.as_str()];
                 let mut last = from;
@@ -35,7 +35,7 @@ impl State {
             if found.insert(job, from).is_none()
                 && let Some(known) = self.jobs.get(job)
             {
-                to_see.extend(known.spec.parents().map(|parent| (parent, job)));
+                to_visit.extend(known.spec.parents().map(|parent| (parent, job)));
             }
         }
         Ok(())

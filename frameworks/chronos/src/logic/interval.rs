@@ -42,10 +42,6 @@ impl Period {
         Ok(Period { months, days, elapsed, text })
     }
 
-    pub fn text(&self) -> &str {
-        &self.text
-    }
-
     /// Its length, with months of average length.
     pub fn length(&self) -> Duration {
         Duration::from_millis(u64::try_from(self.average()).unwrap_or(0))
@@ -137,10 +133,6 @@ impl Interval {
     /// The number of runs; `None` if unlimited.
     pub fn count(&self) -> Option<u64> {
         self.count
-    }
-
-    pub fn period(&self) -> &Period {
-        &self.period
     }
 
     pub fn zone(&self) -> &Zone {
@@ -256,7 +248,7 @@ fn full_time(text: &str) -> String {
 fn read_start(text: &str, zone: Option<Zone>, now: Time) -> Result<(DateTime, Zone), String> {
     if text.is_empty() {
         let zone = zone.unwrap_or_else(Zone::utc);
-        let start = zone.local(now).ok_or("the clock shows no time")?;
+        let start = zone.local(now).ok_or("the system time is out of range")?;
         return Ok((start, zone));
     }
     let full = full_time(text);

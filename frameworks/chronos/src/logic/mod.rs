@@ -86,7 +86,7 @@ impl State {
                 out.push(Effect::Respond(id, answer));
             }
             Event::ClusterEnds => self.cluster_ends = true,
-            // Runs end by themselves, or when their agent is drained.
+            // Runs are never moved: they finish, or are killed when their agent is drained.
             Event::InverseOffers(_) | Event::InverseOfferRescinded(_) => {}
             Event::Connected(_) | Event::AgentLost(_) | Event::Check(()) | Event::Tick => {}
         }

@@ -9,7 +9,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// The longest name. Task ids add up to 50 characters, and are limited to 255.
 const MAX_NAME: usize = 200;
 
-/// The name of a job.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct JobName(Arc<str>);
 

@@ -14,7 +14,6 @@ pub struct Notice {
     pub kind: NoticeKind,
 }
 
-/// The reason for a notification.
 #[derive(Clone, PartialEq, Debug)]
 pub enum NoticeKind {
     /// A run failed, and so did all its retries.
@@ -27,7 +26,6 @@ pub enum NoticeKind {
     Disabled(u64),
     /// Its last run has ended.
     Finished,
-    /// It was deleted.
     Deleted,
 }
 

@@ -32,7 +32,6 @@ pub enum RecordChange {
 }
 
 impl RecordChange {
-    /// The key in the store.
     pub fn key(&self) -> String {
         match self {
             RecordChange::Framework(_) => "framework".to_owned(),

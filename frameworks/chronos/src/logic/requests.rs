@@ -184,7 +184,7 @@ impl State {
         }
         for task in deleted.record.runs.iter().filter_map(|run| run.task.as_ref()) {
             self.forget_task(&task.id());
-            out.push(Effect::kill(task.id(), Some(task.agent.0.clone())));
+            out.push(Effect::kill(task.id(), Some(task.agent.clone())));
         }
         let notice = Notice { job: name.clone(), at: now, state: deleted, kind: NoticeKind::Deleted };
         out.push(Effect::Publish(Box::new(notice)));
@@ -205,7 +205,7 @@ impl State {
         let mut tasks = BTreeSet::new();
         for mut run in running {
             run.killed = true;
-            tasks.extend(run.task.as_ref().map(|task| (task.id(), task.agent.0.clone())));
+            tasks.extend(run.task.as_ref().map(|task| (task.id(), task.agent.clone())));
             job.record.runs.push(run);
         }
         self.change(now, name, job, out);

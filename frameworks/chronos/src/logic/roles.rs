@@ -40,8 +40,8 @@ impl State {
         std::iter::once(&self.settings.role).chain(&self.roles)
     }
 
-    /// Requests offers for the roles whose jobs wait. An agent is offered to one role at a time, so the others would
-    /// hold these up. Returns when to try again.
+    /// Requests offers only for roles with waiting jobs: an agent is offered to one role at a time, so idle roles would
+    /// delay the others. Returns when to retry.
     pub(super) fn request_offers(&mut self, now: Timestamp, out: &mut Vec<Effect>) -> Option<Timestamp> {
         let before = out.len();
         let again = self.offer_demand.update(now, !self.waiting.is_empty(), out);

@@ -2,11 +2,11 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Most ranges. Beyond that the smallest gap is filled, so the set may contain a run that was never added, but never
-/// lacks one that was.
+/// Maximum number of ranges. Beyond that the smallest gap is filled, so the set can have false positives, but no false
+/// negatives.
 const MAX_RANGES: usize = 32;
 
-/// A set of runs. Each run covers the numbers up to the next one, so numbers without runs leave no gaps.
+/// A set of runs. Each run covers the numbers up to the next run, so unused numbers leave no gaps.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct RunSet(Vec<(u64, u64)>);
 

@@ -1,7 +1,6 @@
 //! A job's definition, as it is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
 use model::Milli;
@@ -59,7 +58,6 @@ impl Spec {
         format!("{}/{name}", self.group)
     }
 
-    /// The jobs that it depends on.
     pub fn parents(&self) -> impl Iterator<Item = &JobName> {
         let parents = match &self.trigger {
             Trigger::Parents(parents) => Some(parents),
@@ -69,7 +67,7 @@ impl Spec {
     }
 }
 
-/// Information about a job for people.
+/// Descriptive fields of a job.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct About {
@@ -113,7 +111,6 @@ pub struct TaskSpec {
     /// The user that runs it; `None` uses the scheduler's setting.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// Environment variables.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub env: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -130,7 +127,7 @@ pub struct TaskSpec {
     pub max_completion_time: Option<Duration>,
 }
 
-/// A secret of a job, as it is stored and shown. It is a variable, a file or the login for pulling the image.
+/// A secret of a job, as it is stored and shown: a variable, a file or the credentials for pulling the image.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct JobSecret {
@@ -149,7 +146,6 @@ pub struct JobSecret {
 #[serde(rename_all = "camelCase")]
 pub struct Fetch {
     pub uri: String,
-    /// Whether the file is made executable.
     pub executable: bool,
     /// Whether the agent keeps it for other tasks.
     pub cache: bool,
@@ -160,7 +156,6 @@ pub struct Fetch {
     pub output_file: Option<String>,
 }
 
-/// A task's container.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Container {
@@ -173,7 +168,7 @@ pub struct Container {
     pub network: Network,
     /// Overlay networks.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub networks: Vec<NamedNetwork>,
+    pub networks: Vec<OverlayNetwork>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<Volume>,
     /// Options of `docker run`; see [`model::docker`].
@@ -201,11 +196,9 @@ impl Container {
     }
 }
 
-/// The kind of a container's network.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum Network {
-    /// The host's network.
     #[default]
     Host,
     /// A bridge on the host.
@@ -214,10 +207,9 @@ pub enum Network {
     User,
 }
 
-/// An overlay network.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-pub struct NamedNetwork {
+pub struct OverlayNetwork {
     pub name: String,
     /// Labels for the network's plugin.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -250,14 +242,14 @@ pub struct Volume {
 }
 
 /// A placement constraint: `["rack", "EQUALS", "r1"]`.
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 pub struct Constraint {
     field: String,
     rule: Rule,
     value: String,
 }
 
-#[derive(Clone)]
+#[derive(Clone, Debug)]
 enum Rule {
     Equals,
     Like(Expression),
@@ -315,12 +307,6 @@ impl PartialEq for Constraint {
 
 impl Eq for Constraint {}
 
-impl fmt::Debug for Constraint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.items().join(":"))
-    }
-}
-
 impl Serialize for Constraint {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         to.collect_seq(self.items())
@@ -362,7 +348,7 @@ mod tests {
     fn constraints_are_about_values_of_agents() {
         let attributes = [("rack", "r1"), ("level", "2.5")].map(|(k, v)| (k.to_owned(), v.to_owned()));
         let agent = Agent {
-            id: AgentId::new("S1").into(),
+            id: AgentId::new("S1"),
             host: "a1.example.org".to_owned(),
             region: None,
             zone: None,

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::{CowMap, FrameworkId, TaskId, Timestamp};
-use scheduling::{AgentIdText, OfferDemand};
+use model::{AgentId, CowMap, FrameworkId, TaskId, Timestamp};
+use scheduling::OfferDemand;
 use serde::{Deserialize, Serialize};
 
 use super::names::JobName;
@@ -44,7 +44,6 @@ impl Default for Settings {
     }
 }
 
-/// Identifies a run of a job.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum RunId {
@@ -54,11 +53,10 @@ pub enum RunId {
     Requested(u64),
 }
 
-/// A launched task.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Task {
     pub id: String,
-    pub agent: AgentIdText,
+    pub agent: AgentId,
     pub host: String,
     pub launched: Time,
 }
@@ -74,9 +72,8 @@ impl Task {
 #[serde(rename_all = "camelCase")]
 pub struct Run {
     pub id: RunId,
-    /// When it was due.
     pub due: Time,
-    /// Replace the job's arguments.
+    /// Arguments that override the job's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arguments: Option<Vec<String>>,
     /// The task; `None` if it is to be launched again, since it never started or failed.
@@ -84,7 +81,6 @@ pub struct Run {
     /// The previous task, after a failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_task: Option<Task>,
-    /// Number of failed tasks.
     pub failures: u32,
     /// End of the window; [`Time::NEVER`] once the run has started.
     pub latest_start: Time,
@@ -96,7 +92,7 @@ pub struct Run {
     /// Whether a user killed it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub killed: bool,
-    /// Why its last task ended.
+    /// The agent's message about its last task.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -141,12 +137,11 @@ pub enum Reason {
     /// No offer matched, or none arrived.
     NoOffer,
     JobChanged,
-    /// The job was disabled.
     JobDisabled,
 }
 
 impl Reason {
-    /// The reason as a text for people.
+    /// A human-readable description.
     pub fn text(self) -> &'static str {
         match self {
             Reason::NoLeader => "no scheduler was running",
@@ -161,7 +156,6 @@ impl Reason {
     }
 }
 
-/// The result of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Outcome {
@@ -190,7 +184,7 @@ pub struct HistoryEntry {
     pub attempts: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<Task>,
-    /// The agent's message about its end.
+    /// The message of the task's terminal status.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -200,7 +194,7 @@ pub struct HistoryEntry {
 pub struct RequestedRun {
     pub id: u64,
     pub at: Time,
-    /// Replace the job's arguments.
+    /// Arguments that override the job's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arguments: Option<Vec<String>>,
 }
@@ -212,7 +206,6 @@ pub struct Job {
     /// The number of its definition.
     pub config: u64,
     pub disabled: bool,
-    /// The current series of runs.
     pub series: u64,
     /// The cursor: all runs of the series before this one have been launched or reported as missed.
     pub next: u64,
@@ -230,7 +223,6 @@ pub struct Job {
     /// Runs that were launched and haven't ended.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub runs: Vec<Run>,
-    /// When the last run ended.
     pub last_end: Time,
     pub history: VecDeque<HistoryEntry>,
     /// The total number of outcomes.
@@ -265,7 +257,6 @@ pub struct JobState {
     pub older: Arc<BTreeMap<u64, Vec<HistoryEntry>>>,
 }
 
-/// A job that waits for an offer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Waiting {
     pub since: Time,
@@ -323,7 +314,7 @@ pub struct State {
     pub(super) next_sweep: Time,
     pub(super) next_full_reconciliation: Time,
     pub(super) last_step: Time,
-    /// Before this time no process watched the schedules, for this reason.
+    /// The time before which no process was watching the schedules, and the reason.
     pub(super) unwatched: (Time, Reason),
     pub(super) last_number: u64,
     pub(super) offer_demand: OfferDemand,
@@ -339,6 +330,5 @@ pub struct View {
     pub settings: Arc<Settings>,
     pub framework: Option<FrameworkId>,
     pub jobs: CowMap<JobName, JobState>,
-    /// Jobs that wait for an offer.
     pub waiting: CowMap<JobName, Waiting>,
 }

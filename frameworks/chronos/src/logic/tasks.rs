@@ -14,19 +14,18 @@ use super::spec::Trigger;
 use super::state::{HistoryEntry, JobState, Outcome, Reason, State};
 use super::time::Time;
 
-/// Most characters of an agent's message that are stored.
+/// Maximum number of characters of an agent's message that are stored.
 const MAX_MESSAGE: usize = 500;
 
-/// How far a run is, according to its task's state.
+/// A run's progress, derived from its task's state.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RunProgress {
-    /// The task is being launched.
     Starting,
     Running,
-    /// The task may run, or have ended.
+    /// The task may be running or may have terminated.
     Unknown,
-    /// The task certainly never started. An agent forgets a task only after its end was acknowledged, which happens
-    /// after the write: so a task that the agent doesn't know never ran.
+    /// The task never started. An agent forgets a task only after its terminal status was acknowledged, which happens
+    /// after the write, so a task that the agent doesn't know never ran.
     NeverStarted,
     Ended(Outcome),
 }
@@ -55,7 +54,7 @@ impl State {
             if jobs.contains_key(&name) {
                 older.entry(name).or_default().insert(first, part);
             } else {
-                // The job was deleted, but the process ended before it removed its history.
+                // The job was deleted, but the process exited before it removed the history.
                 out.push(Effect::Store(RecordChange::History(name, first, None)));
             }
         }
@@ -105,7 +104,7 @@ impl State {
         let task_and_agent = |(task, name): (&TaskId, &JobName)| {
             let mut tasks = self.jobs.get(name)?.record.runs.iter().filter_map(|run| run.task.as_ref());
             let found = tasks.find(|known| known.id == task.as_str())?;
-            Some((task.clone(), found.agent.0.clone()))
+            Some((task.clone(), found.agent.clone()))
         };
         let missing: Vec<(TaskId, AgentId)> = running.filter_map(task_and_agent).collect();
         out.extend(Effect::reconcile(&missing));

@@ -24,6 +24,11 @@ impl Time {
         self.0
     }
 
+    /// Formats a time as Chronos does, with an empty string for none.
+    pub fn text_or_empty(time: Option<Time>) -> String {
+        time.map(|time| time.to_string()).unwrap_or_default()
+    }
+
     /// Time passed since `earlier`; zero if that is in the future.
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_millis(u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0))

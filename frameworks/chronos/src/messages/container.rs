@@ -7,7 +7,7 @@ use wire::v1::container_info::docker_info::Network as DockerNetwork;
 use wire::v1::container_info::{DockerInfo, Type};
 use wire::v1::network_info::PortMapping;
 
-use crate::logic::spec::{Container, NamedNetwork, Network};
+use crate::logic::spec::{Container, Network, OverlayNetwork};
 
 /// The container, without image and options, of a task that uses these host ports.
 pub(super) fn container(container: &Container, ports: &Ranges) -> v1::ContainerInfo {
@@ -44,7 +44,7 @@ pub(super) fn container(container: &Container, ports: &Ranges) -> v1::ContainerI
     info
 }
 
-fn network(network: &NamedNetwork, port_mappings: Vec<PortMapping>) -> v1::NetworkInfo {
+fn network(network: &OverlayNetwork, port_mappings: Vec<PortMapping>) -> v1::NetworkInfo {
     v1::NetworkInfo {
         name: Some(network.name.clone()).filter(|name| !name.is_empty()),
         labels: labels(&network.labels),

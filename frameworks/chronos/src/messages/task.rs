@@ -49,7 +49,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         labels: task_labels(&BTreeMap::new(), &launch.spec.path(&launch.job)),
         ..TaskDescription::default()
     };
-    let mut info = described.into_task_info(&(&launch.agent.id.0).into(), &launch.resources);
+    let mut info = described.into_task_info(&(&launch.agent.id).into(), &launch.resources);
     task.secrets.iter().for_each(|secret| secret_use(secret).add_to(&mut info));
     info
 }

@@ -16,10 +16,8 @@ const DEFAULTS: ServiceDefaults = ServiceDefaults { realm: "Chronos", records: "
 
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Settings that all schedulers have.
     pub service: ServiceConfig,
     pub defaults: Defaults,
-    /// Settings of the logic.
     pub settings: Settings,
     /// Webhooks for notifications about failures.
     pub webhooks: Webhooks,

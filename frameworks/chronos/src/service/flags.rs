@@ -14,14 +14,14 @@ model::flags! {
     /// Flags of `tepui chronos`, without those for its authentication at the master.
     pub struct Flags {
         master: shared::Master,
-        /// Directory for the jobs and what became of their runs. Required without --zk.
+        /// Directory for jobs and their run history. Required without --zk.
         work_dir: Option<PathBuf>,
-        /// ZooKeeper URL, for several processes that elect their leader and keep the jobs there:
+        /// ZooKeeper URL for high availability, used for leader election and to store jobs:
         /// zk://[user:password@]host1:2181,host2:2181/chronos.
         zk: Option<String>,
-        /// The hosts of --zk alone, as Chronos has them: host1:2181,host2:2181.
+        /// ZooKeeper hosts, Chronos' alternative to --zk: host1:2181,host2:2181.
         zk_hosts: Option<String>,
-        /// The path that belongs to --zk_hosts.
+        /// ZooKeeper path to use with --zk_hosts.
         zk_path: String = "/chronos",
         zk_session_timeout | zk_timeout: ZkSessionTimeout,
         host: HostFlags,
@@ -29,40 +29,40 @@ model::flags! {
         rate_limit: RateLimitFlags,
         /// Name of the framework.
         framework_name | mesos_framework_name: String = "chronos",
-        /// Role whose resources the jobs get.
+        /// Role in which jobs run.
         mesos_role: String = "*",
-        /// User of tasks whose job names none.
+        /// Default user that runs tasks.
         mesos_user | user: String = "root",
         failover_timeout: FailoverTimeout,
         webui_url: WebuiUrl,
-        /// CPUs of tasks whose job doesn't say.
+        /// Default CPUs of a job.
         mesos_task_cpu: String = "0.1",
-        /// Memory of tasks whose job doesn't say, in MB.
+        /// Default memory of a job, in MB.
         mesos_task_mem: String = "128",
-        /// Disk of tasks whose job doesn't say, in MB.
+        /// Default disk space of a job, in MB.
         mesos_task_disk: String = "256",
-        /// Time between a failed run and its next try. A number alone is in milliseconds.
+        /// Delay before a failed run is retried. Plain numbers are milliseconds.
         failure_retry: Duration = "1mins",
-        /// Disable a job after so many failed runs in a row; 0 means never.
+        /// Disable a job after this many consecutive failed runs; 0 means never.
         disable_after_failures: u64 = "0",
-        /// Give up a run if its agent has been unreachable for this long. Jobs change it with lostAfter.
+        /// Mark a run as lost if its agent has been unreachable for this long. Jobs override it with lostAfter.
         lost_after: Duration = "10mins",
-        /// How many outcomes of each job are remembered.
+        /// Number of runs to keep in each job's history.
         job_history_limit: usize = "100",
-        /// URL that gets a POST when runs fail or are missed, and when a job is disabled or deleted.
+        /// Webhook URL that receives a POST when runs fail or are missed, and when a job is disabled or deleted.
         http_notification_url: Option<String>,
-        /// Login for that URL: user:password. file:///path reads it from a file.
+        /// Credentials for --http_notification_url: user:password. file:///path reads them from a file.
         http_notification_credentials: Option<String>,
-        /// Webhook of Slack that gets the same as a message.
+        /// Slack webhook URL for the same notifications.
         slack_url: Option<String>,
-        /// Webhook of Mattermost that gets it, too.
+        /// Mattermost webhook URL for the same notifications.
         mattermost_url: Option<String>,
-        /// Name of the cluster, which these messages begin with.
+        /// Cluster name with which notifications are prefixed.
         cluster_name: Option<String>,
         // Security settings must not be ignored silently.
         ssl_keystore_path: SslKeystorePath,
         address: HttpAddressFlag,
-        /// Port to listen on; 0 takes any free one.
+        /// Port to listen on; 0 picks a free port.
         http_port: u16 = "4400",
         connection: ConnectionFlags,
         http: HttpFlags,
@@ -70,7 +70,6 @@ model::flags! {
 }
 
 impl Flags {
-    /// The flags that all schedulers have.
     pub fn service(&self) -> ServiceFlags<'_> {
         ServiceFlags {
             master: &self.master,

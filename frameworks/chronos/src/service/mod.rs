@@ -5,8 +5,6 @@ mod effects;
 mod flags;
 mod notifier;
 
-use std::sync::Arc;
-
 use scheduling::{
     LoopHandle, SchedulerClock, SchedulerError, SchedulerProcess, Service, Term, TermEnd, TermParts,
 };
@@ -25,8 +23,7 @@ const CLOCK: SchedulerClock = SchedulerClock::Wall;
 /// Starts a scheduler. When this returns, its address is bound; it answers requests as soon as a leader is elected.
 pub async fn start(config: Config) -> Result<SchedulerProcess, SchedulerError> {
     let service = ChronosService { config: config.clone() };
-    let router =
-        |leadership, permissions| Arc::new(Api::new(&config, CLOCK, leadership, permissions)).router();
+    let router = |context| Api::router(config.clone(), CLOCK, context);
     SchedulerProcess::start(&config.service, service, router).await
 }
 
@@ -51,7 +48,7 @@ impl Service for ChronosService {
         let (notices, to_send) = mpsc::channel::<Box<Notice>>(notifier::MAX_WAITING_NOTICES);
         let publish = Box::new(move |notice| {
             if notices.try_send(notice).is_err() {
-                tracing::warn!("too many notifications wait; one was dropped");
+                tracing::warn!("the notification queue is full; dropping a notification");
             }
         });
         let logic = State::new(config.settings.clone());

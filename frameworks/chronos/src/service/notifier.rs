@@ -13,20 +13,17 @@ use tokio::task::JoinSet;
 use super::Flags;
 use crate::logic::{HistoryEntry, Notice, NoticeKind, Time};
 
-/// Notifications that may wait for a slow receiver. Further ones are dropped and logged.
+/// Capacity of a notification queue. Further notifications are dropped and logged.
 pub(super) const MAX_WAITING_NOTICES: usize = 1000;
-/// Request timeout of a webhook.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Delays before the retries.
 const RETRY_DELAYS: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(5), Duration::from_secs(30)];
 
-/// The webhooks that are notified.
 #[derive(Clone, Debug, Default)]
 pub struct Webhooks {
     /// Receives all fields of a notification.
     http: Option<Url>,
-    /// Credentials for `http`.
-    login: Option<(String, String)>,
+    /// User and password for `http`.
+    credentials: Option<(String, String)>,
     /// Chat webhooks, which receive a text.
     chats: Vec<Url>,
     cluster: Option<String>,
@@ -43,15 +40,16 @@ impl Webhooks {
             };
             flag.trimmed().map(read).transpose()
         };
-        let credentials = &flags.http_notification_credentials;
-        let login = |text: &str| {
-            let login = text.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
-            login.ok_or_else(|| credentials.invalid_value("…", "expected user:password"))
+        let flag = &flags.http_notification_credentials;
+        let credentials = |text: &str| {
+            let credentials =
+                text.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()));
+            credentials.ok_or_else(|| flag.invalid_value("…", "expected user:password"))
         };
         let chats = [url(&flags.slack_url)?, url(&flags.mattermost_url)?];
         Ok(Webhooks {
             http: url(&flags.http_notification_url)?,
-            login: credentials.trimmed().map(login).transpose()?,
+            credentials: flag.trimmed().map(credentials).transpose()?,
             chats: chats.into_iter().flatten().collect(),
             cluster: flags.cluster_name.trimmed().map(str::to_owned),
         })
@@ -62,18 +60,18 @@ impl Webhooks {
 /// doesn't delay the others.
 pub(super) async fn run(webhooks: Webhooks, mut notices: mpsc::Receiver<Box<Notice>>) -> TermEnd {
     let mut senders = JoinSet::new();
-    let mut queue_for = |url: &Url, login: Option<(String, String)>| {
+    let mut queue_for = |url: &Url, credentials: Option<(String, String)>| {
         let client = Client::builder().timeout(REQUEST_TIMEOUT).build().ok()?;
         let (queue, mut bodies) = mpsc::channel::<Value>(MAX_WAITING_NOTICES);
         let url = url.clone();
         senders.spawn(async move {
             while let Some(body) = bodies.recv().await {
-                post(&client, &url, login.as_ref(), &body).await;
+                post(&client, &url, credentials.as_ref(), &body).await;
             }
         });
         Some(queue)
     };
-    let http = webhooks.http.as_ref().and_then(|url| queue_for(url, webhooks.login.clone()));
+    let http = webhooks.http.as_ref().and_then(|url| queue_for(url, webhooks.credentials.clone()));
     let chats: Vec<_> = webhooks.chats.iter().filter_map(|url| queue_for(url, None)).collect();
     while let Some(notice) = notices.recv().await {
         let (subject, message) = subject_and_text(&notice, webhooks.cluster.as_deref());
@@ -90,16 +88,16 @@ pub(super) async fn run(webhooks: Webhooks, mut notices: mpsc::Receiver<Box<Noti
 fn enqueue(queue: &mpsc::Sender<Value>, body: Value) {
     if queue.try_send(body).is_err() {
         tracing::warn!(
-            "{MAX_WAITING_NOTICES} notifications wait for one receiver, which doesn't answer; one was dropped"
+            "{MAX_WAITING_NOTICES} notifications are queued for an unresponsive webhook; dropping one"
         );
     }
 }
 
-async fn post(client: &Client, url: &Url, login: Option<&(String, String)>, body: &Value) {
+async fn post(client: &Client, url: &Url, credentials: Option<&(String, String)>, body: &Value) {
     let mut delays = RETRY_DELAYS.iter();
     loop {
         let mut request = client.post(url.clone()).header("content-type", "application/json");
-        if let Some((user, password)) = login {
+        if let Some((user, password)) = credentials {
             request = request.basic_auth(user, Some(password));
         }
         let why = match request.body(body.to_string()).send().await {
@@ -116,10 +114,6 @@ async fn post(client: &Client, url: &Url, login: Option<&(String, String)>, body
     }
 }
 
-fn time(time: Option<Time>) -> String {
-    time.map(|time| time.to_string()).unwrap_or_default()
-}
-
 /// Chronos: all values are strings, and `subject`, `message` and `to` are left out if they are empty.
 fn webhook_body(notice: &Notice, subject: &str, message: &str, owner: &str) -> Value {
     let (record, spec) = (&notice.state.record, &notice.state.spec);
@@ -133,8 +127,8 @@ fn webhook_body(notice: &Notice, subject: &str, message: &str, owner: &str) -> V
         "errorCount": record.errors.to_string(),
         "errorsSinceLastSuccess": record.errors_since_success.to_string(),
         "successCount": record.successes.to_string(),
-        "lastError": time(record.last_error),
-        "lastSuccess": time(record.last_success),
+        "lastError": Time::text_or_empty(record.last_error),
+        "lastSuccess": Time::text_or_empty(record.last_success),
         "retries": spec.retries.to_string(),
         "executor": "",
         "executorFlags": "",

@@ -37,7 +37,7 @@ fn a_failed_run_is_tried_again_on_another_agent() {
         let launched = launches(&chronos.send_offers(&agents, room)).remove(0);
         chronos.report(&launched.task, TaskState::Failed);
         chronos.wait(60);
-        launched.agent.id.0.as_str().to_owned()
+        launched.agent.id.as_str().to_owned()
     });
     assert_eq!(agents, ["S1", "S2", "S2"], "the only agent is better than none");
 }

@@ -151,7 +151,7 @@ impl Scheduler {
     pub fn one_offer(&mut self, agent: &str, resources: &str) -> Offer {
         self.last_id += 1;
         let agent = Agent {
-            id: AgentId::new(agent).into(),
+            id: AgentId::new(agent),
             host: "a1.example.org".to_owned(),
             region: None,
             zone: None,

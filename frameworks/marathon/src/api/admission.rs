@@ -12,9 +12,9 @@ use super::Refusal;
 use crate::logic::{Change, Count, PathId, PortRequest, Quotas, Spec, Target, View};
 use crate::messages::example_launch;
 
-/// What the admission of a change depends on.
+/// The inputs of a change's admission.
 pub struct Admission<'a> {
-    /// The whole state, also what the client may not see.
+    /// The unfiltered state, including what the client may not see.
     pub view: &'a View,
     pub grants: &'a AccessRecord,
     pub rights: &'a Rights,
@@ -86,7 +86,8 @@ impl Admission<'_> {
         })
     }
 
-    /// Roles below the required one are refused too, since Marathon would subscribe to each that a member makes up.
+    /// Sub-roles of the required role are refused too, since Marathon would subscribe to every one that a member
+    /// invents.
     fn check_role(&self, id: &PathId, spec: &Spec) -> Result<(), Refusal> {
         let Some(required) = self.required_role(id) else { return Ok(()) };
         let refuse = |field: &str, given: &str| {
@@ -97,7 +98,8 @@ impl Admission<'_> {
             Err(Refusal::rule(field, why))
         };
         let role = self.view.settings.role_of(spec);
-        // Another role would stop its instances for good: they stay with their reservations, which the master refuses.
+        // A different role would stop its instances permanently: they keep their reservations, which the master then
+        // refuses.
         let resident = self.view.run_spec(id).map(|(_, goal)| &goal.spec).filter(|spec| spec.is_resident());
         if let Some(role) = resident.map(|spec| self.view.settings.role_of(spec))
             && *role != required
@@ -153,7 +155,7 @@ pub fn check_policy(view: &View, grants: &AccessRecord, id: &PathId, spec: &Spec
     let path = Path::of(id.as_str());
     example_launch(id, spec, &view.settings).check_policy(grants, &path)?;
     let Some(restrictions) = grants.restrictions_at(&path) else { return Ok(()) };
-    // The master never sees the checks that Marathon makes. With `port` they go to that port of the agent's host.
+    // The master never sees the checks that Marathon runs. With `port` they go to that port of the agent's host.
     let own_checks = spec.health_checks.iter().filter(|check| !spec.is_checked_by_agent(check));
     for port in own_checks.filter_map(|check| check.port) {
         if spec.host_ports().all(|own| own != PortRequest::Fixed(port)) {
@@ -168,7 +170,7 @@ fn is_admin(rights: &Rights) -> bool {
     rights.may(Action::UpdateQuota, &Object::cluster())
 }
 
-/// Only those who can change quotas may end `enforceRole`, which ties a group to the quota of its role.
+/// Only users who can change quotas may disable `enforceRole`, which ties a group to the quota of its role.
 pub(super) fn check_enforced_roles(view: &View, rights: &Rights, change: &Change) -> Result<(), Refusal> {
     let is_enforced = |id: &PathId| match view.groups.get(id) {
         Some(group) => group.enforce_role,

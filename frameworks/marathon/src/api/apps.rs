@@ -9,23 +9,28 @@ use scheduling::with_warnings;
 use serde_json::{Value, json};
 
 use super::Refusal;
-use super::change::{Update, create_app, delete_app, restart_app, update_app, update_apps};
+use super::change::{Update, create_app, delete_app, update_app, update_apps};
 use super::json::Embed;
+use super::networks::{Applied, MakeChange};
 use super::permissions::visible;
 use super::schema::{APP, ignored_pod_values, ignored_values};
 use super::server::{
     Api, ApiRequest, deployment, json_response, ok, ok_text, with_deployment, with_location,
 };
-use crate::logic::{Accepted, PathId, Version, View};
+use crate::logic::{Accepted, Change, PathId, Version, View};
 
 /// How long a change of an app waits for the offers of new agents.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Api {
-    /// `POST /v2/apps/{id}/restart`
-    pub(super) async fn restart_app(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
-        let make = |view: &_, _: &_| Ok(((), restart_app(view, id)?));
-        let ((), accepted) = self.change(request, make).await?;
+    /// `POST /v2/apps/{id}/restart` and `POST /v2/pods/{id}::restart`
+    pub(super) async fn restart(
+        &self,
+        request: &ApiRequest,
+        id: &PathId,
+        make: fn(&View, &PathId) -> Result<Change, Refusal>,
+    ) -> Result<Response, Refusal> {
+        let accepted = self.change(request, &|view, _| make(view, id)).await?.accepted;
         request.publish_group_change(&id.parent().unwrap_or_else(PathId::root), &accepted);
         Ok(deployment(StatusCode::OK, &accepted))
     }
@@ -33,11 +38,11 @@ impl Api {
     /// `POST /v2/apps`
     pub(super) async fn create_app(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         let body = request.json()?;
-        let make = |view: &_, cluster: &_| create_app(view, cluster, &body);
-        let (id, accepted) = self.change(request, make).await?;
+        let Applied { id, accepted, .. } =
+            self.change(request, &|view, cluster| create_app(view, cluster, &body)).await?;
         request.publish_app_change(&id, &accepted);
         let view = request.view();
-        // It may be gone already.
+        // It may have been deleted already.
         let bare = || json!({"id": id, "version": accepted.version});
         let mut app = view.app_json(request.now, &id, Embed::LIST).unwrap_or_else(bare);
         app["deployments"] = accepted.deployment.iter().map(|id| json!({"id": id})).collect();
@@ -50,25 +55,22 @@ impl Api {
 
     /// `PUT` and `PATCH /v2/apps/{id}`
     pub(super) async fn update_app(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
-        let (body, update) = (request.json()?, request.update());
-        let make = |view: &View, cluster: &_| {
-            let change = update_app(view, cluster, id, &body, update)?;
-            Ok((view.app(id).is_some(), change))
-        };
-        let (existed, accepted) = self.change(request, make).await?;
+        let body = request.json()?;
+        let make: &MakeChange<'_> = &|view, cluster| update_app(view, cluster, id, &body, request.update());
+        let Applied { is_new, accepted, .. } = self.change(request, make).await?;
         request.publish_app_change(id, &accepted);
-        let status = if existed { StatusCode::OK } else { StatusCode::CREATED };
+        let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
         let mut warnings = self.ignored(&request.view(), &APP, &body, std::slice::from_ref(id));
         warnings.extend(request.placement_warning(id).await);
         let response = with_warnings(deployment(status, &accepted), warnings);
-        Ok(if existed { response } else { with_location(response, &format!("/v2/apps{id}")) })
+        Ok(if is_new { with_location(response, &format!("/v2/apps{id}")) } else { response })
     }
 
     /// `PUT` and `PATCH /v2/apps`
     pub(super) async fn update_apps(&self, request: &ApiRequest) -> Result<Response, Refusal> {
-        let (body, update) = (request.json()?, request.update());
-        let make = |view: &_, cluster: &_| Ok(((), update_apps(view, cluster, &body, update)?));
-        let ((), accepted) = self.change(request, make).await?;
+        let body = request.json()?;
+        let make: &MakeChange<'_> = &|view, cluster| update_apps(view, cluster, &body, request.update());
+        let accepted = self.change(request, make).await?.accepted;
         request.publish_group_change(&PathId::root(), &accepted);
         let ids = body.as_array().into_iter().flatten().filter_map(|app| app.get("id")?.as_str());
         let ids: Vec<PathId> = ids.map(PathId::new).collect();
@@ -161,8 +163,8 @@ impl ApiRequest {
         Ok(self.one_app(app))
     }
 
-    /// The response with an app. Commands and console, which treat pods as apps, get the volumes of ended tasks from
-    /// the overview, and would take these tasks for instances.
+    /// The response for one app. The CLI and the console get the volumes of terminated tasks from the overview, and
+    /// would mistake these tasks for instances, so they are omitted for them.
     pub(super) fn one_app(&self, mut app: Value) -> Response {
         if let Some(Value::Array(tasks)) = app.get_mut("tasks").filter(|_| self.treats_pods_as_apps()) {
             tasks.retain(|task| task.get("stagedAt").is_some());
@@ -172,13 +174,11 @@ impl ApiRequest {
 
     /// `GET /v2/apps/{group}/*`: all apps of a group and of those in it.
     pub(super) fn apps_below(&self, group: &PathId) -> Result<Vec<Value>, Refusal> {
-        if !self.view().has_group(group) {
-            return Err(Refusal::no_group(group));
-        }
+        self.view().require_group(group)?;
         Ok(self.apps_in(group, Embed::SINGLE))
     }
 
-    /// `GET /v2/groups/{group}/apps`: the same. Marathon: without that group there are none.
+    /// `GET /v2/groups/{group}/apps`. Marathon: an unknown group yields an empty list.
     pub(super) fn group_apps(&self, group: &PathId) -> Response {
         ok(&self.apps_in(group, Embed::default()))
     }
@@ -188,20 +188,18 @@ impl ApiRequest {
         view.apps_below(group).filter_map(|(id, ..)| view.app_json(self.now, id, embed)).collect()
     }
 
-    /// `DELETE /v2/apps/{id}`. Marathon: other deployments don't hold this up.
+    /// `DELETE /v2/apps/{id}`. Marathon: running deployments don't block a deletion.
     pub(super) async fn delete_app(&self, id: &PathId) -> Result<Response, Refusal> {
-        let make = |view: &_| Ok(((), delete_app(view, id)?));
-        let ((), accepted) = self.change(self.parameters.is_set("force", true), make).await?;
+        let accepted =
+            self.change(self.parameters.is_set("force", true), &|view| delete_app(view, id)).await?;
         self.publish_app_change(id, &accepted);
         Ok(deployment(StatusCode::OK, &accepted))
     }
 
     /// `GET /v2/apps/{id}/versions`, also with `?embed=changes`
     pub(super) fn app_versions(&self, id: &PathId) -> Result<Response, Refusal> {
-        let view = self.view();
-        view.app(id).ok_or_else(|| Refusal::no_app(id, None))?;
-        let versions = || json!({"versions": view.app_versions(id)});
-        Ok(ok(&self.changes(&view, id).unwrap_or_else(versions)))
+        self.view().app(id).ok_or_else(|| Refusal::no_app(id, None))?;
+        Ok(self.versions_as_app(id))
     }
 
     /// The versions of an app or a pod with the changes between them, if the client requests these.

@@ -36,14 +36,14 @@ fn one(view: &View, id: &PathId, target: Option<Target>) -> Change {
     Change { apps: [(id.clone(), change)].into(), ..Change::default() }
 }
 
-/// `POST /v2/apps`: returns the new app's path, and the change that creates it.
-pub fn create_app(view: &View, cluster: &Cluster, body: &Value) -> Result<(PathId, Change), Refusal> {
+/// `POST /v2/apps`.
+pub fn create_app(view: &View, cluster: &Cluster, body: &Value) -> Result<Change, Refusal> {
     let definition = read_app(body, &PathId::root(), cluster)?;
     let id = definition.id.clone();
     if view.app(&id).is_some() {
         return Err(Refusal::new(409, format!("An app with id [{id}] already exists.")));
     }
-    Ok((id.clone(), one(view, &id, target(definition))))
+    Ok(one(view, &id, target(definition)))
 }
 
 /// `PUT` and `PATCH /v2/apps/{id}`.
@@ -61,15 +61,13 @@ pub fn update_app(
         return Ok(one(view, id, target(read_named(body, id, cluster)?)));
     };
     if let Some(version) = requested_version(body, goal.version)? {
-        let Some((spec, count)) = view.past_app(id, version) else {
-            return Err(Refusal::no_app(id, Some(version)));
-        };
+        let (spec, count) = view.past_app(id, version).ok_or_else(|| Refusal::no_app(id, Some(version)))?;
         return Ok(one(view, id, Some(Target { spec: (*spec).clone(), count, restart: false })));
     }
     let definition = match (view.goal_json(id, goal), body) {
         (Value::Object(mut old), Value::Object(new)) => {
             let mut new = new.clone();
-            if update.partial && goal.spec.has_named_networks() && cluster.team_network(id).is_some() {
+            if update.partial && goal.spec.has_overlay_networks() && cluster.team_network(id).is_some() {
                 merge::carry_team_ports(&mut old, &mut new);
             }
             let app = merge::changed(old, new, update.partial);
@@ -115,9 +113,8 @@ fn invalid(path: &str, code: &str, why: &str) -> Refusal {
 
 /// `PUT` and `PATCH /v2/apps` with a list of apps. Fails with the first error of [`update_app`].
 pub fn update_apps(view: &View, cluster: &Cluster, body: &Value, update: Update) -> Result<Change, Refusal> {
-    let Some(apps) = body.as_array() else {
-        return Err(invalid("/", "error.expected.jsarray", "expected a list of apps"));
-    };
+    let apps =
+        body.as_array().ok_or_else(|| invalid("/", "error.expected.jsarray", "expected a list of apps"))?;
     let mut change = Change::default();
     for (i, app) in apps.iter().enumerate() {
         let Some(id) = app.get("id").and_then(Value::as_str).map(PathId::new) else {
@@ -161,14 +158,14 @@ fn restart(view: &View, id: &PathId, goal: &Goal) -> Change {
     one(view, id, Some(Target { spec: (*goal.spec).clone(), count: goal.count, restart: true }))
 }
 
-/// `POST /v2/pods`: returns the new pod's path, and the change that creates it.
-pub fn create_pod(view: &View, cluster: &Cluster, body: &Value) -> Result<(PathId, Change), Refusal> {
+/// `POST /v2/pods`.
+pub fn create_pod(view: &View, cluster: &Cluster, body: &Value) -> Result<Change, Refusal> {
     let definition = read_pod(body, cluster)?;
     let id = definition.id.clone();
     if view.pod(&id).is_some() {
         return Err(Refusal::new(409, format!("A pod with id [{id}] already exists.")));
     }
-    Ok((id.clone(), one(view, &id, target(definition))))
+    Ok(one(view, &id, target(definition)))
 }
 
 /// `PUT /v2/pods/{id}`. Marathon: the new definition replaces the old one as a whole, and a missing pod is created.
@@ -235,13 +232,13 @@ pub fn restart_pod(view: &View, id: &PathId) -> Result<Change, Refusal> {
     Ok(restart(view, id, goal))
 }
 
-/// `POST /v2/groups`, and `POST /v2/groups/{id}`: returns the new group's path, and the change that creates it.
+/// `POST /v2/groups`, and `POST /v2/groups/{id}`.
 pub fn create_group(
     view: &View,
     cluster: &Cluster,
     path: Option<&PathId>,
     body: &Value,
-) -> Result<(PathId, Change), Refusal> {
+) -> Result<Change, Refusal> {
     let definition = read_group(body, path, cluster)?;
     let id = definition.id.clone();
     let taken = |why| Err(Refusal::new(409, why));
@@ -252,7 +249,7 @@ pub fn create_group(
         let kind = if goal.spec.is_pod() { "A pod" } else { "An app" };
         return taken(format!("{kind} with the path {id} already exists."));
     }
-    Ok((id, whole(view, definition)?))
+    whole(view, definition)
 }
 
 /// `PUT /v2/groups` and `PUT /v2/groups/{id}`.
@@ -267,9 +264,7 @@ pub fn update_group(
 
 /// `DELETE /v2/groups/{id}`.
 pub fn delete_group(view: &View, id: &PathId) -> Result<Change, Refusal> {
-    if !view.has_group(id) {
-        return Err(Refusal::no_group(id));
-    }
+    view.require_group(id)?;
     let mut change = Change { whole_group: Some(id.clone()), ..Change::default() };
     delete_below(view, id, &mut change);
     change.groups.extend(view.groups.get(id).map(|_| (id.clone(), None)));
@@ -298,7 +293,7 @@ fn whole(view: &View, definition: GroupDefinition) -> Result<Change, Refusal> {
             .run_specs_below(&id)
             .all(|(_, app, _)| app.record.versions.iter().all(|past| past.version > version))
         {
-            return Err(Refusal::new(404, format!("Group '{id}' does not exist in version {version}")));
+            return Err(Refusal::no_group(&id, Some(version)));
         }
         each_app(view, &id, &mut change, |id, app, target| {
             let Some(past) = app.record.versions.iter().find(|past| past.version <= version) else {
@@ -338,7 +333,7 @@ fn each_app(
     }
 }
 
-/// The listed apps and groups replace the existing ones. Without a list these stay, and so do the group's pods.
+/// Replaces a group's apps and subgroups with the listed ones. Omitted lists change nothing, and pods are always kept.
 fn update_below(view: &View, definition: GroupDefinition, change: &mut Change) {
     let GroupDefinition { id, dependencies, enforce_role, apps, groups, .. } = definition;
     let stays = |path: &PathId| apps.is_none() || path.parent().as_ref() != Some(&id);
@@ -385,9 +380,7 @@ pub fn patch_group(view: &View, cluster: &Cluster, id: &PathId, body: &Value) ->
     if id.segments().count() != 1 {
         return Err(Refusal::rule("/", "Path needs to be top-level"));
     }
-    if !view.has_group(id) {
-        return Err(Refusal::no_group(id));
-    }
+    view.require_group(id)?;
     let definition = json!({"enforceRole": body.get("enforceRole")});
     let known = view.groups.get(id).map(|group| Group::clone(group)).unwrap_or_default();
     let enforce_role = read_group(&definition, Some(id), cluster)?.enforce_role.unwrap_or(known.enforce_role);

@@ -59,17 +59,17 @@ fn dns_warning(view: &View, id: &PathId) -> Option<String> {
     let name = label(id);
     let mut others = view.run_specs_below(&PathId::root()).map(|(other, ..)| other);
     let other = others.find(|other| sum(other) == own_sum && *other != id && label(other) == name)?;
-    Some(format!("{id} and {other} have the same DNS name {name}: it leads to the instances of both"))
+    Some(format!("{id} and {other} have the same DNS name {name}: it resolves to the instances of both"))
 }
 
-/// The reasons why routes of an app are closed.
+/// Explains why the gateway disables routes of an app.
 pub(super) fn closed_routes(view: &View, id: &PathId) -> Vec<String> {
     let tasks = view.run_spec(id).into_iter().flat_map(|(_, goal)| goal.spec.named_tasks());
     let problems = tasks.flat_map(|task| labels::read(&task.labels, "*").problems);
     problems.map(|problem| format!("the gateway closes a route of {id}: {problem}")).collect()
 }
 
-/// Warns about labels of some apps that close a route, and about names that another app in the view has, too.
+/// Warns about labels that disable an ingress route, and about names that another visible app claims, too.
 pub(super) fn warnings(view: &View, apps: &[PathId]) -> Vec<String> {
     let mut warnings = Vec::new();
     if let [id] = apps {

@@ -28,9 +28,10 @@ impl Api {
     pub(super) fn info(&self, request: &ApiRequest) -> Response {
         let Config { service, settings, default_network, .. } = &self.config;
         let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-        let (own, problem) = (self.leadership.own_address(), request.leader.event_loop.problem());
+        let (own, problem) = (self.context.leadership.own_address(), request.leader.event_loop.problem());
         // Marathon reports one port for HTTP and one for HTTPS.
-        let port = |scheme: &str| own.filter(|_| self.scheme() == scheme).map(|own| own.address.port);
+        let port =
+            |scheme: &str| own.filter(|_| self.config.service.scheme() == scheme).map(|own| own.address.port);
         let marathon_config = json!({
             "checkpoint": true,
             "default_network_name": default_network,
@@ -95,7 +96,8 @@ impl Api {
 
     /// The URL of the master's web page, for links from Marathon's.
     fn master_url(&self) -> Option<String> {
-        let found = || Some(format!("{}://{}/", self.scheme(), self.leadership.master()?.shown()));
+        let found =
+            || Some(format!("{}://{}/", self.config.service.scheme(), self.context.master.leader()?.shown()));
         self.config.master_url.clone().or_else(found)
     }
 }

@@ -9,8 +9,10 @@ use serde_json::json;
 use tokio::runtime::Handle;
 
 use super::Refusal;
+use super::change::{restart_app, restart_pod, update_app, update_pod};
 use super::logging::log_level;
 use super::routes::{PodPart, Route};
+use super::schema::{APP, POD};
 use super::server::{Api, ApiRequest, ok, with_location};
 use crate::logic::PathId;
 
@@ -44,14 +46,9 @@ impl Api {
         if !is_long(&request, &route) {
             return self.dispatch(&request, route).await;
         }
-        let permit = self.encoders.permit().await;
-        let (api, runtime) = (self.clone(), Handle::current());
-        let handling =
-            tokio::task::spawn_blocking(move || runtime.block_on(api.dispatch(&request, route))).await;
-        let mut response = handling.map_err(|_| Refusal::new(500, "Failed to build the response"))??;
-        // Held until the response is sent: limits the number of large responses in memory.
-        response.extensions_mut().insert(permit);
-        Ok(response)
+        let api = self.clone();
+        let runtime = Handle::current();
+        self.context.build_large_response(move || runtime.block_on(api.dispatch(&request, route))).await
     }
 
     async fn dispatch(&self, request: &ApiRequest, route: Route) -> Result<Response, Refusal> {
@@ -73,11 +70,15 @@ impl Api {
             ("PUT" | "PATCH", Route::Apps) => self.update_apps(request).await,
             ("GET", Route::App(id)) => request.show_app(id),
             ("PUT" | "PATCH" | "POST", Route::App(id)) if request.is_dry_run() => {
-                self.try_update(request, id).await
+                let update = request.update();
+                self.try_update(request, id, &APP, |view, cluster, body| {
+                    update_app(view, cluster, id, body, update)
+                })
+                .await
             }
             ("PUT" | "PATCH", Route::App(id)) => self.update_app(request, id).await,
             ("DELETE", Route::App(id)) => request.delete_app(id).await,
-            ("POST", Route::Restart(id)) => self.restart_app(request, id).await,
+            ("POST", Route::Restart(id)) => self.restart(request, id, restart_app).await,
             ("GET", Route::AppsBelow(group)) => Ok(ok(&json!({"*": request.apps_below(group)?}))),
             ("GET", Route::AppVersions(id)) => request.app_versions(id),
             ("GET", Route::AppVersion(id, version)) => request.app_version(id, version),
@@ -141,7 +142,8 @@ impl Api {
         match (method, part) {
             ("GET", PodPart::Definition) => request.show_pod(id),
             ("PUT" | "POST", PodPart::Definition) if request.is_dry_run() => {
-                self.try_pod_update(request, id).await
+                self.try_update(request, id, &POD, |view, cluster, body| update_pod(view, cluster, id, body))
+                    .await
             }
             ("PUT", PodPart::Definition) => self.update_pod(request, id).await,
             ("DELETE", PodPart::Definition) => request.delete_pod(id).await,
@@ -150,7 +152,7 @@ impl Api {
             ("GET", PodPart::Version(version)) => request.pod_version(id, version),
             ("DELETE", PodPart::Instances) => request.kill_pod_instances(id).await,
             ("DELETE", PodPart::Instance(instance)) => request.kill_pod_instance(id, instance).await,
-            ("POST", PodPart::Restart) => self.restart_pod(request, id).await,
+            ("POST", PodPart::Restart) => self.restart(request, id, restart_pod).await,
             _ => Err(method_not_allowed()),
         }
     }

@@ -8,10 +8,11 @@ use scheduling::json::ObjectNames;
 use serde_json::{Value, json};
 
 use super::Refusal;
-use super::change::{delete_app, delete_group, delete_pod, update_app, update_apps, update_pod};
+use super::change::{delete_app, delete_group, delete_pod, update_apps};
 use super::json::{goal_changes, steps_json};
+use super::networks::MakeChange;
 use super::routes::{PodPart, Route};
-use super::schema::{APP, POD};
+use super::schema::Cluster;
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{Change, Effect, Event, PathId, Request, State, StoredState, View};
 
@@ -27,7 +28,7 @@ pub(super) struct DryRun {
 impl DryRun {
     /// Makes a change to a copy of the state. Fails as the change itself would.
     pub(super) fn new(view: &View, now: Timestamp, change: Change) -> Result<DryRun, Refusal> {
-        // An app that takes the place of a deleted one ends its volumes, too.
+        // Re-creating a deleted app destroys the old volumes, too.
         let ending =
             change.apps.iter().filter(|(id, app)| app.target.is_none() || view.run_spec(id).is_none());
         let destroyed = ending.flat_map(|(id, _)| view.volumes(id)).collect();
@@ -69,8 +70,8 @@ impl DryRun {
         summary
     }
 
-    /// The difference that the change makes to an app or a pod. `ignored` lists the values that have no effect in its
-    /// definition.
+    /// Describes the change's effect on an app or a pod. `ignored` lists the values of its definition that have no
+    /// effect.
     fn of_app(&self, before: &View, now: Timestamp, id: &PathId, mut ignored: Vec<String>) -> Value {
         let (old, new) =
             (before.run_spec(id).map(|(_, goal)| goal), self.after.run_spec(id).map(|(_, goal)| goal));
@@ -95,8 +96,8 @@ pub(super) fn dry_run_response(body: &Value) -> Response {
 }
 
 impl Api {
-    /// Makes sure that no request with `dryRun` is carried out. None means that it isn't a dry run, or that the route's
-    /// handler makes it.
+    /// Ensures that no request with `dryRun` is applied. Returns `None` if it isn't a dry run, or if the route's
+    /// handler implements the dry run.
     pub(super) async fn try_request(
         &self,
         request: &ApiRequest,
@@ -116,9 +117,9 @@ impl Api {
             | ("PUT", Route::Group(_)) => return Ok(None),
             ("PUT" | "PATCH", Route::Apps) => {
                 let body = request.json()?;
-                let make =
-                    |view: &_, cluster: &_| Ok(((), update_apps(view, cluster, &body, request.update())?));
-                self.make_change(request, &view, &make).await?.1
+                let make: &MakeChange<'_> =
+                    &|view, cluster| update_apps(view, cluster, &body, request.update());
+                self.make_change(request, &view, make).await?
             }
             ("DELETE", Route::App(id)) if request.treats_pods_as_apps() && view.pod(id).is_some() => {
                 delete_pod(&view, id)?
@@ -135,39 +136,30 @@ impl Api {
         Ok(Some(dry_run_response(&dry_run.summary())))
     }
 
-    /// `PUT`, `PATCH` and `POST /v2/apps/{id}?dryRun=true`. Marathons without dry runs of apps would carry out the first two,
-    /// and refuse the third.
-    pub(super) async fn try_update(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
-        let (body, view, update) = (request.json()?, request.view(), request.update());
-        let make = |view: &_, cluster: &_| Ok(((), update_app(view, cluster, id, &body, update)?));
-        let ((), change) = self.make_change(request, &view, &make).await?;
-        self.try_change(request, &view, id, change, (&APP, &body))
-    }
-
-    /// `PUT` and `POST /v2/pods/{id}?dryRun=true`, likewise.
-    pub(super) async fn try_pod_update(
+    /// `PUT`, `PATCH` and `POST` of an app or a pod with `?dryRun=true`. Clients use `POST`, because a Marathon without
+    /// dry runs rejects that and would apply the other two. `names` are the known fields of the body.
+    pub(super) async fn try_update(
         &self,
         request: &ApiRequest,
         id: &PathId,
+        names: &'static ObjectNames,
+        update: impl Fn(&View, &Cluster, &Value) -> Result<Change, Refusal> + Send + Sync,
     ) -> Result<Response, Refusal> {
-        let (body, view) = (request.json()?, request.view());
-        let make = |view: &_, cluster: &_| Ok(((), update_pod(view, cluster, id, &body)?));
-        let ((), change) = self.make_change(request, &view, &make).await?;
-        self.try_change(request, &view, id, change, (&POD, &body))
+        let body = request.json()?;
+        let view = request.view();
+        let dry_run = self.dry_run(request, &view, &|view, cluster| update(view, cluster, &body)).await?;
+        let ignored = self.ignored(&dry_run.after, names, &body, std::slice::from_ref(id));
+        Ok(dry_run_response(&dry_run.of_app(&view, request.now, id, ignored)))
     }
 
-    /// Tries a change that a definition with fields of these names makes to an app or a pod.
-    pub(super) fn try_change(
+    /// Derives and checks a change, and applies it to a copy of the state.
+    pub(super) async fn dry_run(
         &self,
         request: &ApiRequest,
         view: &View,
-        id: &PathId,
-        change: Change,
-        (names, body): (&'static ObjectNames, &Value),
-    ) -> Result<Response, Refusal> {
-        let force = request.parameters.is_set("force", false);
-        let dry_run = DryRun::new(view, request.now, Change { force, ..change })?;
-        let ignored = self.ignored(&dry_run.after, names, body, std::slice::from_ref(id));
-        Ok(dry_run_response(&dry_run.of_app(view, request.now, id, ignored)))
+        make: &MakeChange<'_>,
+    ) -> Result<DryRun, Refusal> {
+        let change = self.make_change(request, view, make).await?;
+        DryRun::new(view, request.now, Change { force: request.parameters.is_set("force", false), ..change })
     }
 }

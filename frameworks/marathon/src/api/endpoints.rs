@@ -1,4 +1,4 @@
-//! Tasks in the form that HAProxy's scripts read: a line for each service port, with the addresses behind it.
+//! Tasks in the text format of the HAProxy scripts: one line per service port, with its backend addresses.
 
 use std::fmt::Write as _;
 use std::sync::Arc;

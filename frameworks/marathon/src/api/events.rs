@@ -93,7 +93,7 @@ impl Api {
         let attached = json!({"remoteAddress": address});
         let is_wanted = filter(&request.parameters);
         let subscriber = Subscriber { events: events.downgrade(), clock: self.clock, address };
-        let (permissions, subject) = (self.permissions.clone(), request.rights.subject().clone());
+        let (permissions, subject) = (self.context.permissions.clone(), request.rights.subject().clone());
         let response = events.subscribe_to(&request.client, move |key| {
             // Dropped at the end of the stream.
             let _ = &subscriber;
@@ -103,7 +103,7 @@ impl Api {
                 && may_see_event(&permissions.current_rights(subject.clone()), lines)
         });
         publish_event(events, request.now, "event_stream_attached", None, attached);
-        let permissions = self.permissions.clone();
+        let permissions = self.context.permissions.clone();
         let subject = request.rights.subject().clone();
         let has_role =
             move || permissions.current_rights(subject.clone()).may(Action::ViewCluster, &Object::cluster());

@@ -9,17 +9,18 @@ use serde_json::{Value, json};
 
 use super::Refusal;
 use super::change::{create_group, delete_group, patch_group, update_group};
-use super::dry_run::{DryRun, dry_run_response};
+use super::dry_run::dry_run_response;
+use super::networks::{Applied, MakeChange};
 use super::schema::GROUP;
 use super::server::{Api, ApiRequest, deployment, ok, with_location};
-use crate::logic::{Accepted, Change, Goal, PathId, Version, View};
+use crate::logic::{Accepted, Goal, PathId, Version, View};
 
 impl Api {
     /// `POST /v2/groups` and `POST /v2/groups/{id}`
     pub(super) async fn create_group(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
         let body = request.json()?;
-        let make = |view: &_, cluster: &_| create_group(view, cluster, Some(id), &body);
-        let (id, accepted) = self.change(request, make).await?;
+        let Applied { id, accepted, .. } =
+            self.change(request, &|view, cluster| create_group(view, cluster, Some(id), &body)).await?;
         request.publish_group_change(&id, &accepted);
         let response =
             with_warnings(deployment(StatusCode::CREATED, &accepted), self.ignored_in(request, &id, &body));
@@ -29,20 +30,13 @@ impl Api {
     /// `PUT /v2/groups` and `PUT /v2/groups/{id}`
     pub(super) async fn update_group(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
         let body = request.json()?;
-        let make = |view: &_, cluster: &_| {
-            let change = update_group(view, cluster, Some(id), &body)?;
-            Ok((change.whole_group.clone(), change))
-        };
+        let make: &MakeChange<'_> = &|view, cluster| update_group(view, cluster, Some(id), &body);
         if request.is_dry_run() {
-            let (view, force) = (request.view(), request.parameters.is_set("force", false));
-            let (_, change) = self.make_change(request, &view, &make).await?;
-            let dry_run = DryRun::new(&view, request.now, Change { force, ..change })?;
-            return Ok(dry_run_response(&dry_run.summary()));
+            return Ok(dry_run_response(&self.dry_run(request, &request.view(), make).await?.summary()));
         }
-        let (changed, accepted) = self.change(request, make).await?;
-        let changed = changed.as_ref().unwrap_or(id);
-        request.publish_group_change(changed, &accepted);
-        Ok(with_warnings(deployment(StatusCode::OK, &accepted), self.ignored_in(request, changed, &body)))
+        let Applied { id, accepted, .. } = self.change(request, make).await?;
+        request.publish_group_change(&id, &accepted);
+        Ok(with_warnings(deployment(StatusCode::OK, &accepted), self.ignored_in(request, &id, &body)))
     }
 
     fn ignored_in(&self, request: &ApiRequest, group: &PathId, body: &Value) -> Vec<String> {
@@ -56,8 +50,7 @@ impl Api {
     /// `PATCH /v2/groups/{id}`: only sets whether the group's name is the role of its apps.
     pub(super) async fn patch_group(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
         let body = request.json()?;
-        let make = |view: &_| Ok(((), patch_group(view, &self.cluster, id, &body)?));
-        request.change(false, make).await?;
+        request.change(false, &|view| patch_group(view, &self.cluster, id, &body)).await?;
         Ok(StatusCode::OK.into_response())
     }
 }
@@ -70,13 +63,13 @@ impl ApiRequest {
     /// `GET /v2/groups/{id}`
     pub(super) fn show_group(&self, id: &PathId) -> Result<Response, Refusal> {
         let group = self.view().group_json(self.now, id, self.parameters.group_embed());
-        Ok(ok(&group.ok_or_else(|| Refusal::no_group(id))?))
+        Ok(ok(&group.ok_or_else(|| Refusal::no_group(id, None))?))
     }
 
     /// `DELETE /v2/groups/{id}`
     pub(super) async fn delete_group(&self, id: &PathId) -> Result<Response, Refusal> {
-        let make = |view: &_| Ok(((), delete_group(view, id)?));
-        let ((), accepted) = self.change(self.parameters.is_set("force", false), make).await?;
+        let accepted =
+            self.change(self.parameters.is_set("force", false), &|view| delete_group(view, id)).await?;
         self.publish_group_change(id, &accepted);
         Ok(deployment(StatusCode::OK, &accepted))
     }
@@ -84,9 +77,7 @@ impl ApiRequest {
     /// `GET /v2/groups/{id}/versions`: the newest first.
     pub(super) fn group_versions(&self, id: &PathId) -> Result<Response, Refusal> {
         let view = self.view();
-        if !view.has_group(id) {
-            return Err(Refusal::no_group(id));
-        }
+        view.require_group(id)?;
         let past = view.run_specs_below(id).flat_map(|(_, app, _)| &app.record.versions);
         let versions: BTreeSet<Version> = past.map(|past| past.version).collect();
         let newest_first: Vec<Version> = versions.into_iter().rev().collect();
@@ -98,8 +89,7 @@ impl ApiRequest {
         let version: Version = version.parse().map_err(|error| Refusal::new(404, format!("{error}")))?;
         let past = as_of(&self.view(), id, version);
         let group = past.group_json(self.now, id, self.parameters.group_embed());
-        let missing = || Refusal::new(404, format!("Group '{id}' does not exist in version {version}"));
-        Ok(ok(&group.ok_or_else(missing)?))
+        Ok(ok(&group.ok_or_else(|| Refusal::no_group(id, Some(version)))?))
     }
 }
 

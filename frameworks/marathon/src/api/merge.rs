@@ -47,7 +47,7 @@ fn without_known_ports(old: &Fields, mut new: Fields, partial: bool) -> Fields {
     new
 }
 
-/// The same for `uris` and `fetch`: clients change the field that they know.
+/// Drops whichever of `uris` and `fetch` is unchanged: clients edit only the field that they know.
 fn without_known_files(old: &Fields, mut new: Fields, partial: bool) -> Fields {
     let is_known = |key: &str| new.get(key) == old.get(key);
     let (uris, fetch) = (is_given(new.get("uris")), is_given(new.get("fetch")));

@@ -1,9 +1,7 @@
 //! Metrics under the names of Marathon 1.7 and later, as JSON and for Prometheus.
 
-use axum::response::Response;
 use model::Timestamp;
-use scheduling::{LeadershipState, metrics};
-use serde_json::Value;
+use scheduling::LeadershipState;
 
 use super::server::Api;
 use crate::logic::{PathId, View};
@@ -11,23 +9,13 @@ use crate::service::LeaderHandle;
 
 impl Api {
     /// All gauges; those of the apps only on the leader.
-    fn gauges(&self) -> Vec<(&'static str, f64)> {
+    pub(super) fn gauges(&self) -> Vec<(&'static str, f64)> {
         let now = self.clock.now();
         let mut all = vec![("marathon.uptime.gauge.seconds", now.since(self.clock.started()).as_secs_f64())];
-        if let LeadershipState::Leading(leader) = self.leadership.state() {
+        if let LeadershipState::Leading(leader) = self.context.leadership.state() {
             all.extend(gauges(&leader, &leader.event_loop.view(), now));
         }
         all
-    }
-
-    /// `GET /metrics`
-    pub(super) fn metrics(&self) -> Value {
-        metrics::to_json("4.0.0", &self.gauges())
-    }
-
-    /// `GET /metrics/prometheus`
-    pub(super) fn prometheus(&self) -> Response {
-        metrics::prometheus(&self.gauges())
     }
 }
 

@@ -1,5 +1,5 @@
-//! Changes from definitions of apps and pods. If they use overlay networks, these are checked against those that the
-//! master knows.
+//! Derives changes from definitions of apps and pods, and validates them: admission, claims, preflight checks and
+//! overlay networks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,70 +15,87 @@ use crate::logic::{Accepted, Change, Goal, PathId, Target, View};
 
 /// How long a change waits for the master's networks. After that it is accepted, and agents check them.
 const NETWORKS_TIMEOUT: Duration = Duration::from_secs(3);
-/// The master may take this long to learn that an address is free again. Refused networks are checked once more then.
+/// Time for the master to learn that an address is free again. Refused networks are checked once more after it.
 const RELEASE_TIME: Duration = Duration::from_millis(500);
 
+/// Derives a change from the current state. It is called again if the state changes concurrently.
+pub(super) type MakeChange<'a> = dyn Fn(&View, &Cluster) -> Result<Change, Refusal> + Sync + 'a;
+
+/// A change that the scheduler has accepted.
+pub(super) struct Applied {
+    /// The changed group, or else the first changed app or pod.
+    pub id: PathId,
+    /// Whether the change created that app or pod.
+    pub is_new: bool,
+    pub accepted: Accepted,
+}
+
 impl Api {
-    /// Makes a change from definitions, based on the current state. If that has changed meanwhile, the change is made
-    /// again.
-    pub(super) async fn change<T: Send>(
+    /// Derives a change from the current state and submits it. Retries if the state changes concurrently.
+    pub(super) async fn change(
         &self,
         request: &ApiRequest,
-        make: impl Fn(&View, &Cluster) -> Result<(T, Change), Refusal> + Send + Sync,
-    ) -> Result<(T, Accepted), Refusal> {
+        make: &MakeChange<'_>,
+    ) -> Result<Applied, Refusal> {
         let force = request.parameters.is_set("force", false);
         let mut tries = 0;
         loop {
             tries += 1;
-            let (made, change) = self.make_change(request, &request.view(), &make).await?;
+            let change = self.make_change(request, &request.view(), make).await?;
+            let id = change
+                .whole_group
+                .as_ref()
+                .or(change.apps.keys().next())
+                .cloned()
+                .unwrap_or_else(PathId::root);
+            let is_new = change.apps.get(&id).is_some_and(|app| app.seen.is_none());
             if let Some(accepted) = request.submit_change(force, change, tries).await? {
                 request.leader.claims.flush().await;
-                return Ok((made, accepted));
+                return Ok(Applied { id, is_new, accepted });
             }
         }
     }
 
-    /// Makes a change from definitions, and checks it. Its networks are accepted if the master doesn't answer.
-    pub(super) async fn make_change<T: Send>(
+    /// Derives a change and validates it. Its networks are accepted unchecked if the master doesn't answer.
+    pub(super) async fn make_change(
         &self,
         request: &ApiRequest,
         view: &View,
-        make: &(impl Fn(&View, &Cluster) -> Result<(T, Change), Refusal> + Send + Sync),
-    ) -> Result<(T, Change), Refusal> {
+        make: &MakeChange<'_>,
+    ) -> Result<Change, Refusal> {
         let cluster = Cluster { grants: request.grants.clone(), ..self.cluster.clone() };
-        let (made, mut change) = make(view, &cluster)?;
+        let mut change = make(view, &cluster)?;
         self.admit(request, &mut change).await?;
         self.check_claims(request, view, &change).await?;
         self.check_successors(view, &change).await?;
-        if !uses_named_networks(view, &change) {
-            return Ok((made, change));
+        if !uses_overlay_networks(view, &change) {
+            return Ok(change);
         }
         // The definitions are read again, so that errors name their fields.
         let check = |networks: Networks| {
             let networks = Arc::new(KnownNetworks::new(networks, view.clone()));
-            let (_, change) = make(view, &Cluster { networks: Some(networks.clone()), ..cluster.clone() })?;
+            let change = make(view, &Cluster { networks: Some(networks.clone()), ..cluster.clone() })?;
             check_networks(view, &change, &networks)
         };
         if let Some(Err(refusal)) = self.networks().await.map(check) {
             tokio::time::sleep(RELEASE_TIME).await;
             self.networks().await.map_or(Err(refusal), check)?;
         }
-        Ok((made, change))
+        Ok(change)
     }
 
     /// The cluster's overlay networks; `None` if the master doesn't answer, or has no such list.
     async fn networks(&self) -> Option<Networks> {
-        let master = self.leadership.master()?;
-        let request = HttpRequest { timeout: NETWORKS_TIMEOUT, ..HttpRequest::get("/networks") };
-        let why = match self.config.service.client.send_request(&master.address, &request).await {
+        self.context.master.leader()?;
+        let why = match self.context.master.send(HttpRequest::get("/networks"), NETWORKS_TIMEOUT).await {
             Ok(response) if response.status.is_success() => match serde_json::from_slice(&response.body) {
                 Ok(networks) => return Some(networks),
                 Err(error) => error.to_string(),
             },
-            // Masters of earlier versions, and Mesos'.
+            // Older masters and Apache Mesos lack this endpoint.
             Ok(response) if response.status == StatusCode::NOT_FOUND => return None,
             Ok(response) => format!("HTTP {}", response.status.as_u16()),
-            Err(error) => model::error_chain(&error),
+            Err(why) => why,
         };
         tracing::warn!(why, "the master doesn't list the overlay networks, so those of apps aren't checked");
         None
@@ -86,7 +103,7 @@ impl Api {
 }
 
 /// Whether a change gives an app or a pod another definition or number of instances, and it has overlay networks.
-fn uses_named_networks(view: &View, change: &Change) -> bool {
+fn uses_overlay_networks(view: &View, change: &Change) -> bool {
     changed_targets(view, change).next().is_some()
 }
 
@@ -95,7 +112,7 @@ fn changed_targets<'a>(view: &'a View, change: &'a Change) -> impl Iterator<Item
     let targets = change.apps.iter().filter_map(|(id, app)| Some((id, app.target.as_ref()?)));
     targets.filter(move |(id, target)| {
         let is_same = |goal: &Goal| *goal.spec == target.spec && goal.count == target.count;
-        target.spec.has_named_networks() && !view.run_spec(id).is_some_and(|(_, goal)| is_same(goal))
+        target.spec.has_overlay_networks() && !view.run_spec(id).is_some_and(|(_, goal)| is_same(goal))
     })
 }
 
@@ -135,11 +152,11 @@ mod tests {
         });
         let group = json!({"id": "/shop", "apps": [app]});
         let change = update_group(&state.view(), &cluster, None, &group).unwrap();
-        assert!(uses_named_networks(&state.view(), &change));
+        assert!(uses_overlay_networks(&state.view(), &change));
         state.step(now, Event::Request(1, Request::Change(change.clone())), &mut effects);
         assert!(effects.iter().any(|effect| matches!(effect, Effect::Respond(1, Ok(_)))));
         let view = state.view();
-        assert!(!uses_named_networks(&view, &change), "it has the same definition already");
+        assert!(!uses_overlay_networks(&view, &change), "it has the same definition already");
 
         let blue = NamedNetwork {
             name: "blue".to_owned(),

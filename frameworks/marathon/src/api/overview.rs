@@ -4,17 +4,16 @@ use std::time::Duration;
 
 use axum::response::Response;
 use model::overview::{Explanation, ListQuery, VirtualAddresses};
-use sdk::http::HttpRequest;
 use security::access::Path;
 use serde_json::json;
 
 use super::Refusal;
 use super::admission::check_policy;
-use super::json::{addresses, virtual_ports};
+use super::json::{addresses, vip_ports};
 use super::server::{Api, ApiRequest, ok};
 use crate::logic::{PathId, View};
 
-/// Time-out for the master's list of VIPs.
+/// Timeout for the master's list of VIPs.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Api {
@@ -24,19 +23,11 @@ impl Api {
         let view = request.view();
         let (_, goal) = view.run_spec(&id).ok_or_else(|| Refusal::no_app(&id, None))?;
         let (framework, gateway) = (&self.config.service.framework_name, self.config.gateway.get().copied());
-        let known = match virtual_ports(&goal.spec, framework).is_empty() {
+        let known = match vip_ports(&goal.spec, framework).is_empty() {
             true => VirtualAddresses::default(),
-            false => self.virtual_addresses().await.unwrap_or_default(),
+            false => self.context.master.get("/virtual_addresses", MASTER_TIMEOUT).await.unwrap_or_default(),
         };
         Ok(ok(&addresses(&goal.spec, framework, gateway, &known)))
-    }
-
-    /// The cluster's VIPs; `None` if the master doesn't answer, or has no such list.
-    async fn virtual_addresses(&self) -> Option<VirtualAddresses> {
-        let master = self.leadership.master()?;
-        let request = HttpRequest { timeout: MASTER_TIMEOUT, ..HttpRequest::get("/virtual_addresses") };
-        let answer = self.config.service.client.send_request(&master.address, &request).await.ok()?;
-        serde_json::from_slice(&answer.body).ok().filter(|_| answer.status.is_success())
     }
 }
 
@@ -72,7 +63,7 @@ impl ApiRequest {
         }
         if let Some(problem) = self.leader.event_loop.problem() {
             explained = Explanation::new(problem).with_remedy(format!(
-                "Tasks run on, but none is started or stopped. The last known state: {}.",
+                "Tasks keep running, but none is started or stopped. The last known state: {}.",
                 explained.headline
             ));
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use http::Method;
 use scheduling::teams::editable_paths;
-use scheduling::{NotAllowed, filtered};
+use scheduling::{ApiError, filtered};
 use security::access::Action::{EditApp, ManageServers, ViewApp, ViewCluster, ViewServers};
 use security::access::{Action, Check, Object, Path, Rights};
 
@@ -47,7 +47,7 @@ impl Route {
     }
 
     /// The app or pod that the path names.
-    fn app(&self) -> Option<&PathId> {
+    pub(super) fn app(&self) -> Option<&PathId> {
         match self {
             Route::App(id) | Route::AppVersions(id) | Route::AppVersion(id, _) | Route::Restart(id) => {
                 Some(id)
@@ -65,8 +65,8 @@ fn object(id: &PathId) -> Object {
 impl ApiRequest {
     pub(super) fn require(&self, action: Action, id: &PathId) -> Result<(), Refusal> {
         let Err(denied) = self.rights.require(action, &object(id)) else { return Ok(()) };
-        let mut refusal = NotAllowed::from(denied);
-        // Most likely the team's path was left out.
+        let mut refusal = ApiError::from(denied);
+        // The user probably omitted the team's path.
         if let (Some(name), None) = (id.segments().next(), id.top())
             && let Some(own) = editable_paths(&self.rights).first()
         {
@@ -111,7 +111,7 @@ impl ApiRequest {
         }
     }
 
-    /// Checks the permission for each app and group that a change makes different.
+    /// Checks the permission for each app and group that a change modifies.
     pub(super) fn check_change(&self, change: &Change) -> Result<(), Refusal> {
         serving::audit::set_target(change.whole_group.iter().chain(change.apps.keys()));
         self.check_edits(change)?;
@@ -131,7 +131,7 @@ impl ApiRequest {
         });
         let mut changed = apps.chain(groups.map(|(id, _)| id)).peekable();
         if changed.peek().is_none() {
-            // It would still start a deployment, and replace others with `force`.
+            // Even a no-op starts a deployment, and replaces others with `force`.
             let mut named = change.whole_group.iter().chain(change.apps.keys()).chain(change.groups.keys());
             return self.require(EditApp, named.next().unwrap_or(&PathId::root()));
         }

@@ -6,25 +6,18 @@ use scheduling::with_warnings;
 use serde_json::{Value, json};
 
 use super::Refusal;
-use super::change::{create_pod, delete_pod, restart_pod, update_pod};
+use super::change::{create_pod, delete_pod, update_pod};
+use super::networks::Applied;
 use super::schema::{POD, read_instance_ids};
-use super::server::{Api, ApiRequest, deployment, json_response, ok, with_deployment, with_location};
+use super::server::{Api, ApiRequest, json_response, ok, with_deployment, with_location};
 use crate::logic::{Accepted, InstanceId, PathId, Version};
 
 impl Api {
-    /// `POST /v2/pods/{id}::restart`
-    pub(super) async fn restart_pod(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
-        let make = |view: &_, _: &_| Ok(((), restart_pod(view, id)?));
-        let ((), accepted) = self.change(request, make).await?;
-        request.publish_group_change(&id.parent().unwrap_or_else(PathId::root), &accepted);
-        Ok(deployment(StatusCode::OK, &accepted))
-    }
-
     /// `POST /v2/pods`
     pub(super) async fn create_pod(&self, request: &ApiRequest) -> Result<Response, Refusal> {
         let body = request.json()?;
-        let make = |view: &_, cluster: &_| create_pod(view, cluster, &body);
-        let (id, accepted) = self.change(request, make).await?;
+        let Applied { id, accepted, .. } =
+            self.change(request, &|view, cluster| create_pod(view, cluster, &body)).await?;
         request.publish_pod_change("pod_created_event", &id, &accepted);
         let response = self.changed_pod(request, StatusCode::CREATED, &id, &accepted, &body).await;
         Ok(with_location(response, &format!("/v2/pods{id}")))
@@ -33,8 +26,8 @@ impl Api {
     /// `PUT /v2/pods/{id}`
     pub(super) async fn update_pod(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
         let body = request.json()?;
-        let make = |view: &_, cluster: &_| Ok(((), update_pod(view, cluster, id, &body)?));
-        let ((), accepted) = self.change(request, make).await?;
+        let accepted =
+            self.change(request, &|view, cluster| update_pod(view, cluster, id, &body)).await?.accepted;
         request.publish_pod_change("pod_updated_event", id, &accepted);
         Ok(self.changed_pod(request, StatusCode::OK, id, &accepted, &body).await)
     }
@@ -49,7 +42,7 @@ impl Api {
         body: &Value,
     ) -> Response {
         let view = request.view();
-        // It may be gone already.
+        // It may have been deleted already.
         let bare = || json!({"id": id, "version": accepted.version});
         let pod = view.pod(id).map_or_else(bare, |(_, goal)| view.pod_json(id, goal));
         let mut warnings = self.ignored(&view, &POD, body, std::slice::from_ref(id));
@@ -107,8 +100,8 @@ impl ApiRequest {
     }
 
     pub(super) async fn remove_pod(&self, id: &PathId) -> Result<Accepted, Refusal> {
-        let make = |view: &_| Ok(((), delete_pod(view, id)?));
-        let ((), accepted) = self.change(self.parameters.is_set("force", false), make).await?;
+        let accepted =
+            self.change(self.parameters.is_set("force", false), &|view| delete_pod(view, id)).await?;
         self.publish_pod_change("pod_deleted_event", id, &accepted);
         Ok(accepted)
     }

@@ -1,5 +1,5 @@
-//! Pods as apps: clients with the header [`PODS_AS_APPS`] find pods in `/v2/apps` and `/v2/tasks`, too, and can do with
-//! them what apps and pods have in common.
+//! Pods as apps: clients that send the header [`PODS_AS_APPS`] also find pods in `/v2/apps` and `/v2/tasks`, and can
+//! use the operations that apps and pods have in common.
 
 use axum::response::Response;
 use http::StatusCode;
@@ -7,21 +7,12 @@ use model::overview::PODS_AS_APPS;
 use serde_json::json;
 
 use super::Refusal;
-use super::change::adjust_pod;
+use super::change::{adjust_pod, restart_pod};
 use super::json::Embed;
 use super::routes::Route;
-use super::schema::{APP, Cluster};
+use super::schema::APP;
 use super::server::{Api, ApiRequest, deployment, ok};
 use crate::logic::{InstanceId, PathId};
-
-/// The id in the path of a request about a single app.
-fn id_of(route: &Route) -> Option<&PathId> {
-    match route {
-        Route::App(id) | Route::Restart(id) | Route::AppTask(id, _) => Some(id),
-        Route::AppVersions(id) | Route::AppVersion(id, _) => Some(id),
-        _ => None,
-    }
-}
 
 impl Api {
     /// Handles a request about an app if its id is that of a pod and the client treats pods as apps.
@@ -31,18 +22,18 @@ impl Api {
         method: &str,
         route: &Route,
     ) -> Option<Result<Response, Refusal>> {
-        let id = id_of(route).filter(|_| request.treats_pods_as_apps())?;
+        let id = route.app().filter(|_| request.treats_pods_as_apps())?;
         request.view().pod(id)?;
         Some(match (method, route) {
             ("GET", Route::App(_)) => Ok(request.show_as_app(id)),
             ("PUT" | "PATCH" | "POST", Route::App(_)) if request.is_dry_run() => {
-                self.try_adjustment(request, id).await
+                self.try_update(request, id, &APP, |view, _, body| adjust_pod(view, id, body)).await
             }
             ("PUT" | "PATCH", Route::App(_)) => self.adjust_pod(request, id).await,
             ("DELETE", Route::App(_)) => {
                 request.remove_pod(id).await.map(|accepted| deployment(StatusCode::OK, &accepted))
             }
-            ("POST", Route::Restart(_)) => self.restart_pod(request, id).await,
+            ("POST", Route::Restart(_)) => self.restart(request, id, restart_pod).await,
             ("GET", Route::AppVersions(_)) => Ok(request.versions_as_app(id)),
             ("GET", Route::AppVersion(_, version)) => request.pod_version(id, version),
             ("DELETE", Route::AppTask(_, instance)) => request.kill_as_app(id, instance).await,
@@ -50,17 +41,9 @@ impl Api {
         })
     }
 
-    async fn try_adjustment(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
-        let (body, view) = (request.json()?, request.view());
-        let make = |view: &_, _: &Cluster| Ok(((), adjust_pod(view, id, &body)?));
-        let ((), change) = self.make_change(request, &view, &make).await?;
-        self.try_change(request, &view, id, change, (&APP, &body))
-    }
-
     async fn adjust_pod(&self, request: &ApiRequest, id: &PathId) -> Result<Response, Refusal> {
         let body = request.json()?;
-        let make = |view: &_, _: &Cluster| Ok(((), adjust_pod(view, id, &body)?));
-        let ((), accepted) = self.change(request, make).await?;
+        let accepted = self.change(request, &|view, _| adjust_pod(view, id, &body)).await?.accepted;
         request.publish_pod_change("pod_updated_event", id, &accepted);
         Ok(deployment(StatusCode::OK, &accepted))
     }
@@ -77,7 +60,7 @@ impl ApiRequest {
         self.one_app(self.view().as_app_json(self.now, id, embed).unwrap_or_default())
     }
 
-    fn versions_as_app(&self, id: &PathId) -> Response {
+    pub(super) fn versions_as_app(&self, id: &PathId) -> Response {
         let view = self.view();
         ok(&self.changes(&view, id).unwrap_or_else(|| json!({"versions": view.app_versions(id)})))
     }

@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use model::secrets::SecretPath;
 use model::{AgentId, Resource, Resources};
-use scheduling::Input;
 use scheduling::reservation::label;
-use sdk::http::HttpRequest;
 use security::access::{AccessRecord, Path};
 use serde_json::Value;
 use wire::query::encode;
@@ -26,7 +24,6 @@ use crate::logic::{
 };
 use crate::service::quotas;
 
-/// Timeout of each request to the master.
 const MASTER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A registered agent, as the master describes it.
@@ -94,7 +91,7 @@ fn secret_obstacle(id: &PathId, spec: &Spec, answer: &Value) -> Option<String> {
     })
 }
 
-/// Whether a change launches instances whose role can have a quota.
+/// Whether a change launches instances in a role that can have a quota.
 fn may_meet_quota(view: &View, grants: &AccessRecord, change: &Change) -> bool {
     let enforces_role = |group: PathId| match change.groups.get(&group) {
         Some(changed) => changed.as_ref().is_some_and(|group| group.enforce_role),
@@ -119,10 +116,7 @@ fn no_master() -> Refusal {
 
 impl Api {
     async fn fetch_from_master(&self, path: &str) -> Option<Value> {
-        let master = self.leadership.master()?;
-        let request = HttpRequest { timeout: MASTER_TIMEOUT, ..HttpRequest::get(path) };
-        let answer = self.config.service.client.send_request(&master.address, &request).await.ok()?;
-        serde_json::from_slice(&answer.body).ok().filter(|_| answer.status.is_success())
+        self.context.master.get(path, MASTER_TIMEOUT).await
     }
 
     /// Asks the master for an agent; none if that isn't registered.
@@ -140,9 +134,7 @@ impl Api {
             && let Some(roles) = self.fetch_from_master("/roles").await
         {
             let quotas = Arc::new(quotas::read(&roles));
-            let event = Event::Check(CheckEvent::Quotas(quotas.clone()));
-            // Without a loop the term is over, and the change fails too.
-            let _ = event_loop.inputs().send(Input::Event(event)).await;
+            event_loop.send_event(Event::Check(CheckEvent::Quotas(quotas.clone()))).await;
             return quotas;
         }
         view.quotas.clone()
@@ -227,7 +219,7 @@ impl Api {
         };
         let reservations: Vec<_> = view.reservations_of(app).filter(|(_, one)| active(one)).collect();
         for (id, reservation) in reservations {
-            let agent = match room.agents.entry(reservation.agent.id.0.clone()) {
+            let agent = match room.agents.entry(reservation.agent.id.clone()) {
                 Entry::Occupied(known) => known.into_mut(),
                 Entry::Vacant(unknown) => match self.fetch_agent(unknown.key()).await {
                     Ok(agent) => unknown.insert(agent),

@@ -1,17 +1,16 @@
 //! Marathon's error responses: a status and a JSON body that clients parse.
 
 use scheduling::json::Invalid;
-use scheduling::{NoLongerLeading, NotAllowed, ProxyError};
+use scheduling::{ApiError, NoLongerLeading};
 use serde_json::{Value, json};
 
-use crate::logic::{PathId, RequestError, Version};
+use crate::logic::{PathId, RequestError, Version, View};
 
 /// Message for values of the wrong type or out of range.
 pub(crate) const INVALID_JSON: &str = "Invalid JSON";
 /// Message for a body that breaks a rule.
 pub(crate) const INVALID_OBJECT: &str = "Object is not valid";
 
-/// An error response.
 #[derive(Clone, PartialEq, Debug)]
 pub struct Refusal {
     pub status: u16,
@@ -58,18 +57,27 @@ impl Refusal {
         self
     }
 
-    pub fn no_app(id: &PathId, version: Option<Version>) -> Refusal {
+    fn not_found(kind: &str, id: &PathId, version: Option<Version>) -> Refusal {
         let version = version.map(|version| format!(" in version {version}")).unwrap_or_default();
-        Refusal::new(404, format!("App '{id}' does not exist{version}"))
+        Refusal::new(404, format!("{kind} '{id}' does not exist{version}"))
+    }
+
+    pub fn no_app(id: &PathId, version: Option<Version>) -> Refusal {
+        Refusal::not_found("App", id, version)
     }
 
     pub fn no_pod(id: &PathId, version: Option<Version>) -> Refusal {
-        let version = version.map(|version| format!(" in version {version}")).unwrap_or_default();
-        Refusal::new(404, format!("Pod '{id}' does not exist{version}"))
+        Refusal::not_found("Pod", id, version)
     }
 
-    pub fn no_group(id: &PathId) -> Refusal {
-        Refusal::new(404, format!("Group '{id}' does not exist"))
+    pub fn no_group(id: &PathId, version: Option<Version>) -> Refusal {
+        Refusal::not_found("Group", id, version)
+    }
+}
+
+impl View {
+    pub(super) fn require_group(&self, id: &PathId) -> Result<(), Refusal> {
+        if self.has_group(id) { Ok(()) } else { Err(Refusal::no_group(id, None)) }
     }
 }
 
@@ -88,14 +96,8 @@ impl From<NoLongerLeading> for Refusal {
     }
 }
 
-impl From<NotAllowed> for Refusal {
-    fn from(error: NotAllowed) -> Refusal {
-        Refusal::new(error.status.as_u16(), error.message)
-    }
-}
-
-impl From<ProxyError> for Refusal {
-    fn from(error: ProxyError) -> Refusal {
+impl From<ApiError> for Refusal {
+    fn from(error: ApiError) -> Refusal {
         Refusal::new(error.status.as_u16(), error.message)
     }
 }
@@ -117,17 +119,17 @@ impl From<RequestError> for Refusal {
                 Refusal::new(404, format!("Application {id} not found in tasks queue."))
             }
             RequestError::Changed(id) => {
-                Refusal::new(409, format!("{id} was changed by somebody else at the same time; try again"))
+                Refusal::new(409, format!("{id} was changed concurrently; try again"))
             }
             RequestError::PathTaken(id) => {
                 let why = format!(
-                    "{id} is the path of an app, a pod or a group already, or lies in an app or a pod"
+                    "{id} is already the path of an app, a pod or a group, or is below an app or a pod"
                 );
                 Refusal::rule_because("Groups and Applications may not have the same identifier.", why)
             }
             RequestError::DependencyCycle(apps) => {
                 let apps: Vec<&str> = apps.iter().map(PathId::as_str).collect();
-                let why = format!("these wait for each other: {}", apps.join(" -> "));
+                let why = format!("dependency cycle: {}", apps.join(" -> "));
                 Refusal::rule_because("Dependency graph has cyclic dependencies.", why)
             }
             RequestError::WrongRole { role, group } => {

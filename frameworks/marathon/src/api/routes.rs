@@ -16,11 +16,9 @@ pub(super) enum Route {
     Info,
     Leader,
     Events,
-    /// The log level.
     Logging,
-    /// The state of all apps, in short.
+    /// A summary of all apps for the console.
     Overview,
-    /// The addresses of an app.
     Addresses,
     Plugins,
     Apps,
@@ -43,19 +41,18 @@ pub(super) enum Route {
     Queue,
     /// An app's delay before its next launch.
     Delay(PathId),
-    /// The instances on an agent, and how far they are with leaving it.
+    /// The drain progress of the instances on an agent.
     Moves(String),
     /// The persistent volumes of all apps.
     Volumes,
     Deployments,
     Deployment(String),
     Pods,
-    /// The state of all pods.
     PodStatuses,
     Pod(PathId, PodPart),
 }
 
-/// What a path names of a pod. Marathon: it follows the pod's path after two colons, as in `/v2/pods/web::status`.
+/// The subresource of a pod. Marathon: it follows the pod's path after two colons, as in `/v2/pods/web::status`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(super) enum PodPart {
     Definition,

@@ -59,20 +59,15 @@ impl Selector {
 /// Parses a condition, and returns the remaining text.
 fn condition(text: &str) -> Option<(Condition, &str)> {
     let (key, rest) = word(text)?;
-    let (values, negated, rest) = if let Some(rest) = rest.strip_prefix("==") {
+    let negated = rest.starts_with("!=") || rest.starts_with("notin");
+    let (values, rest) = if let Some(rest) = rest.strip_prefix("==").or(rest.strip_prefix("!=")) {
         let (value, rest) = word(rest.trim_start())?;
-        (Some(vec![value]), false, rest)
-    } else if let Some(rest) = rest.strip_prefix("!=") {
-        let (value, rest) = word(rest.trim_start())?;
-        (Some(vec![value]), true, rest)
-    } else if let Some(rest) = rest.strip_prefix("notin") {
+        (Some(vec![value]), rest)
+    } else if let Some(rest) = rest.strip_prefix("notin").or(rest.strip_prefix("in")) {
         let (values, rest) = set(rest)?;
-        (Some(values), true, rest)
-    } else if let Some(rest) = rest.strip_prefix("in") {
-        let (values, rest) = set(rest)?;
-        (Some(values), false, rest)
+        (Some(values), rest)
     } else {
-        (None, false, rest)
+        (None, rest)
     };
     Some((Condition { key, values, negated }, rest.trim_start()))
 }

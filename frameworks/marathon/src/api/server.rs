@@ -11,12 +11,11 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderName, StatusCode, Uri};
 use model::Timestamp;
-use scheduling::{LeaderProxy, LeadershipHandle, Permissions, RequestTarget, subject_of, with_body};
+use scheduling::{ApiContext, RequestTarget, metrics, subject_of, with_body};
 use security::access::{AccessRecord, Rights};
 use serde::Serialize;
 use serde_json::{Value, json};
 use serving::clock::Clock;
-use serving::responses::Encoders;
 use serving::server::ConnectionHandle;
 
 use super::Refusal;
@@ -31,23 +30,15 @@ use crate::service::{Config, LeaderHandle};
 /// Response header with the id of the deployment that a request started.
 const DEPLOYMENT: HeaderName = HeaderName::from_static("marathon-deployment-id");
 const LEADER: HeaderName = HeaderName::from_static("x-marathon-leader");
-/// Header with each process that has forwarded a request.
-const VIA: HeaderName = HeaderName::from_static("x-marathon-via");
 const JSON: &str = "application/json";
-/// How often a change is made again if the app has changed meanwhile.
+/// Maximum attempts of a change that conflicts with concurrent ones.
 const MAX_TRIES: usize = 10;
-/// Large lists that are written at the same time: each may take a lot of memory.
-const ENCODERS: usize = 4;
 
-/// Shared state of all request handlers.
 pub(crate) struct Api {
     pub(super) cluster: Cluster,
     pub(super) config: Config,
     pub(super) clock: Clock,
-    pub(super) encoders: Encoders,
-    pub(super) leadership: LeadershipHandle<LeaderHandle>,
-    pub(super) permissions: Permissions,
-    proxy: LeaderProxy,
+    pub(super) context: ApiContext<LeaderHandle>,
 }
 
 /// A request that the leader handles.
@@ -66,35 +57,20 @@ pub(super) struct ApiRequest {
 }
 
 impl Api {
-    pub(crate) fn new(
-        config: &Config,
-        clock: Clock,
-        leadership: LeadershipHandle<LeaderHandle>,
-        permissions: Permissions,
-    ) -> Api {
+    pub(crate) fn router(config: Config, clock: Clock, context: ApiContext<LeaderHandle>) -> Router {
         // Agents don't support the other features yet.
         let cluster = Cluster {
             role: config.service.role.clone(),
             default_network: config.default_network.clone(),
             ..Cluster::default()
         };
-        let proxy = LeaderProxy { client: config.service.client.clone(), via: VIA };
-        let (config, encoders) = (config.clone(), Encoders::new(ENCODERS));
-        Api { cluster, config, clock, encoders, leadership, permissions, proxy }
+        let console = config.console.clone().unwrap_or_default();
+        let api = Api { cluster, config, clock, context };
+        console.merge(Router::new().fallback(handle).with_state(Arc::new(api)))
     }
 
-    pub(crate) fn router(self: Arc<Self>) -> Router {
-        let console = self.config.console.clone().unwrap_or_default();
-        console.merge(Router::new().fallback(handle).with_state(self))
-    }
-
-    /// The leader's address, if known.
     pub(super) fn known_leader(&self) -> Option<String> {
-        self.leadership.known_leader().map(|leader| leader.shown().to_string())
-    }
-
-    pub(super) fn scheme(&self) -> &'static str {
-        self.config.service.scheme()
+        self.context.leadership.known_leader().map(|leader| leader.shown().to_string())
     }
 
     async fn respond(
@@ -102,45 +78,42 @@ impl Api {
         client: ConnectionHandle,
         request: Request,
     ) -> Result<Response, Refusal> {
-        let Some(route) = Route::read(request.uri().path()) else {
-            return Err(Refusal::new(404, "URI not found"));
-        };
-        // These concern this process, leader or not.
+        let route = Route::read(request.uri().path()).ok_or_else(|| Refusal::new(404, "URI not found"))?;
+        // Every process answers these routes itself, leader or not.
         let own = match route {
             Route::Ping => Some(Ok(ping(request.headers()))),
-            Route::Metrics => Some(Ok(ok(&self.metrics()))),
-            Route::Prometheus => Some(Ok(self.prometheus())),
+            Route::Metrics => Some(Ok(ok(&metrics::to_json("4.0.0", &self.gauges())))),
+            Route::Prometheus => Some(Ok(metrics::prometheus(&self.gauges()))),
             Route::Leader if request.method() == http::Method::GET => Some(self.show_leader()),
             _ => None,
         };
         let (subject, check) = (subject_of(&request), route.check(request.method()));
         if route == Route::Audit {
-            self.permissions.admit(subject, check).await?;
+            self.context.permissions.admit(subject, check).await?;
             return Ok(serving::audit::AuditLog::page_for(request).await);
         }
         if let Some(response) = own {
-            self.permissions.admit(subject, check).await?;
+            self.context.permissions.admit(subject, check).await?;
             return response;
         }
-        let leader = match self.leadership.request_target().await {
+        let leader = match self.context.leadership.request_target().await {
             Some(RequestTarget::Local(leader)) => leader,
             // Marathon: event streams are not forwarded.
             Some(RequestTarget::Remote(leader)) if route == Route::Events => {
                 let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-                let location = format!("{}://{}{path}", self.scheme(), leader.shown());
+                let location = format!("{}://{}{path}", self.config.service.scheme(), leader.shown());
                 return Ok(with_location(StatusCode::FOUND.into_response(), &location));
             }
             Some(RequestTarget::Remote(leader)) => {
-                let own = self.leadership.own_address();
-                return Ok(self.proxy.forward(own, &leader, &client, request).await?);
+                return Ok(self.context.forward(&leader, &client, request).await?);
             }
             None => return Err(Refusal::new(502, "Could not determine the current leader")),
         };
-        let rights = self.permissions.admit(subject, check).await?;
+        let rights = self.context.permissions.admit(subject, check).await?;
         let (head, body) = with_body(request).await?.into_parts();
         let parameters = Parameters::parse(head.uri.query().unwrap_or_default());
         let (method, uri, headers, now) = (head.method, head.uri, head.headers, self.clock.now());
-        let grants = self.permissions.current_grants();
+        let grants = self.context.permissions.current_grants();
         let request =
             ApiRequest { method, uri, headers, parameters, body, client, rights, grants, leader, now };
         request.check_path(&route)?;
@@ -158,7 +131,7 @@ async fn handle(State(api): State<Arc<Api>>, client: ConnectionHandle, request: 
     ] {
         headers.entry(name).or_insert(HeaderValue::from_static(value));
     }
-    let leader = api.known_leader().map(|leader| format!("{}://{leader}", api.scheme()));
+    let leader = api.known_leader().map(|leader| format!("{}://{leader}", api.config.service.scheme()));
     if let Some(Ok(leader)) = leader.map(HeaderValue::try_from) {
         headers.insert(LEADER, leader);
     }
@@ -187,7 +160,7 @@ pub(super) fn ok_text(json: Vec<u8>) -> Response {
     (StatusCode::OK, [(CONTENT_TYPE, JSON)], json).into_response()
 }
 
-/// Marathon's response to changes: the deployment that carries them out.
+/// Marathon's response to a change: the id and version of its deployment.
 pub(super) fn deployment(status: StatusCode, accepted: &Accepted) -> Response {
     let response =
         json_response(status, &json!({"version": accepted.version, "deploymentId": accepted.deployment}));
@@ -237,24 +210,23 @@ impl ApiRequest {
         Ok(self.leader.event_loop.request(request).await??)
     }
 
-    /// Makes a change based on the current state. If that has changed meanwhile, the change is made again.
-    pub(super) async fn change<T: Send>(
+    /// Submits a change that needs no admission checks. Retries if the state changes concurrently.
+    pub(super) async fn change(
         &self,
         force: bool,
-        make: impl Fn(&View) -> Result<(T, Change), Refusal> + Send + Sync,
-    ) -> Result<(T, Accepted), Refusal> {
+        make: &(dyn Fn(&View) -> Result<Change, Refusal> + Sync),
+    ) -> Result<Accepted, Refusal> {
         let mut tries = 0;
         loop {
             tries += 1;
-            let (made, change) = make(&self.view())?;
+            let change = make(&self.view())?;
             if let Some(accepted) = self.submit_change(force, change, tries).await? {
-                return Ok((made, accepted));
+                return Ok(accepted);
             }
         }
     }
 
-    /// Sends a change to the scheduler. `None` means that its apps have changed meanwhile, and that it is to be made
-    /// again.
+    /// Sends a change to the scheduler. `None` means that its apps changed concurrently, and the caller must retry.
     pub(super) async fn submit_change(
         &self,
         force: bool,

@@ -1,4 +1,4 @@
-//! Requests about tasks of apps. Marathon: those of pods are shown with their instances only.
+//! Requests about tasks of apps. Marathon: tasks of pods appear only within their instances.
 
 use axum::response::{IntoResponse as _, Response};
 use http::header::{ACCEPT, CONTENT_TYPE};
@@ -48,9 +48,7 @@ impl ApiRequest {
     /// `GET /v2/apps/{group}/*/tasks`
     pub(super) fn tasks_below(&self, group: &PathId) -> Result<Response, Refusal> {
         let view = self.view();
-        if !view.has_group(group) {
-            return Err(Refusal::no_group(group));
-        }
+        view.require_group(group)?;
         let apps: Vec<&PathId> = view.apps_below(group).map(|(id, ..)| id).collect();
         Ok(self.tasks_of(&view, &apps))
     }
@@ -122,10 +120,7 @@ impl ApiRequest {
         for id in read_task_ids(&self.json()?)? {
             // Marathon: every id has its app's name before a dot or an underscore.
             if !id.contains(['.', '_']) {
-                return Err(Refusal::new(
-                    400,
-                    format!("Invalid task id '{id}'. [no id that a task can have]"),
-                ));
+                return Err(Refusal::new(400, format!("Invalid task id '{id}'. [not a valid task id]")));
             }
             let is_of_app = |id: &InstanceId| {
                 view.instances.get(id).map_or_else(|| view.app(&id.app).is_some(), |one| !one.spec.is_pod())
@@ -162,7 +157,7 @@ fn tasks_json(view: &View, instances: &[InstanceId]) -> Vec<Value> {
     instances.iter().filter_map(|id| task_json(view, id)).collect()
 }
 
-/// The task of an instance, also of a resident one that has ended.
+/// The task of an instance, or of a resident instance that has terminated.
 fn task_json(view: &View, id: &InstanceId) -> Option<Value> {
     match view.instances.get(id) {
         Some(instance) => Some(view.task_json(id, instance)),

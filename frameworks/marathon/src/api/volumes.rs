@@ -52,7 +52,7 @@ impl Api {
             spec.is_resident()
                 .then(|| json!({"id": id, "role": role, "names": names, "volumes": view.volumes(id)}))
         });
-        // Also those of deleted apps.
+        // This includes the reservations of deleted apps.
         let whole = request.leader.event_loop.view();
         let labels = whole.reservations.iter().map(|(id, one)| one.record.label(id).name());
         ok(&json!({
@@ -80,13 +80,7 @@ impl Api {
         let state = self.fetch_agent(&id).await?.filter(|agent| !agent.is_deactivated);
         let state = state.ok_or_else(|| Refusal::rule("/agentId", "the agent is away or deactivated"))?;
         // The first offer has the other fields.
-        let agent = Agent {
-            id: id.into(),
-            host: state.host.clone(),
-            region: None,
-            zone: None,
-            attributes: Default::default(),
-        };
+        let agent = Agent::new(id, state.host.clone());
         Ok(Target { app, label, agent: Arc::new(agent), state, replaces, disks: body.disks })
     }
 
@@ -128,8 +122,8 @@ impl Api {
 }
 
 impl Target {
-    /// Checks that the agent has room for an instance on a reservation that holds these resources. The replaced one
-    /// gives up all but its volumes.
+    /// Checks that the agent has room for an instance whose reservation holds these resources. The replaced reservation
+    /// frees everything but its volumes.
     fn check_room(&mut self, request: &ApiRequest, mut held: Resources) -> Result<(), Refusal> {
         let view = request.view();
         let (_, goal) = view.run_spec(&self.app).ok_or_else(|| Refusal::no_app(&self.app, None))?;

@@ -1,7 +1,7 @@
-//! Addresses of instances: those that a status reports, and those that an app chooses in an overlay network.
+//! Addresses of instances: reported by status updates, or chosen by an app in an overlay network.
 //!
-//! An app chooses the address of its first instance. Further ones get the next addresses, each exactly once: an
-//! instance keeps its own until it has ended, also while it is being killed or its agent is lost.
+//! An app chooses the address of its first instance, and further instances get the following addresses. An instance
+//! holds its address until it has terminated, even while it is being killed or its agent is lost.
 
 use core::net::Ipv4Addr;
 use std::collections::BTreeMap;
@@ -15,12 +15,12 @@ use super::state::{Instance, InstanceState, State};
 /// The instances with chosen addresses, by network and address.
 pub type HeldAddresses = CowMap<(String, Ipv4Addr), InstanceId>;
 
-/// The addresses of an app's instances in a network, where this is the first.
+/// The `count` consecutive addresses that start at `first`.
 pub(super) fn addresses_from(first: Ipv4Addr, count: u32) -> impl Iterator<Item = Ipv4Addr> {
     (0..count).map_while(move |i| u32::from(first).checked_add(i)).map(Ipv4Addr::from)
 }
 
-/// The free addresses of an app with so many instances in a network.
+/// The free addresses in a network for an app with `count` instances.
 fn free_addresses(
     held: &HeldAddresses,
     network: &str,
@@ -43,8 +43,8 @@ pub(super) fn free_places(held: &HeldAddresses, spec: &Spec, count: u32) -> Opti
 impl State {
     /// The addresses for the next instance of an app with `count` instances, by network. `None` if all are taken.
     ///
-    /// Each network has its own first free address: if all had to have the same distance from their first ones, two old
-    /// instances could be in the way of each new one.
+    /// The first free address is chosen per network. If the offset had to be equal in all networks, two old instances
+    /// could block every new one.
     pub(super) fn next_addresses(&self, spec: &Spec, count: u32) -> Option<BTreeMap<String, Ipv4Addr>> {
         let next = |(name, first): (&str, Ipv4Addr)| {
             let mut free = free_addresses(&self.held_addresses, name, first, count);
@@ -71,7 +71,7 @@ impl State {
         }
     }
 
-    /// Releases the addresses of an instance that has ended.
+    /// Releases the addresses of an instance that has terminated.
     pub(super) fn release_addresses(&mut self, id: &InstanceId, instance: &Instance) {
         for (network, address) in &instance.chosen_addresses {
             let key = (network.clone(), *address);
@@ -91,8 +91,8 @@ impl InstanceState {
         self.networks.iter().flat_map(|network| &network.addresses)
     }
 
-    /// The same by network. Agents of other versions don't report the networks' names: then they have the order of the
-    /// definition.
+    /// The container's addresses by network. Other agent versions don't report network names; the definition's order is
+    /// assumed then.
     pub fn addresses_by_network(&self) -> impl Iterator<Item = (Option<&str>, &[String])> {
         let names = self.spec.networks.iter().map(|network| network.name.as_deref());
         let names = names.chain(std::iter::repeat(None));

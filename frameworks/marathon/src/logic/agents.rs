@@ -1,4 +1,4 @@
-//! Known agents: how large they are according to their offers, and on which of them an app can run.
+//! Tracks the capacity of agents from their offers, and finds the agents on which an app can run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,14 +11,14 @@ use super::event::{Agent, Offer};
 use super::ids::PathId;
 use super::place::{Mismatch, accepted_roles, has_role};
 use super::spec::Spec;
-use super::state::{Goal, LastOffer, Phase, Settings, State, instances_of};
+use super::state::{Goal, LastOffer, Settings, State, instances_of};
 
 impl State {
     /// Remembers the size of agents. Apps that run on all agents are reconciled when there are new ones.
     pub(super) fn learn_agents<'a>(&mut self, now: Timestamp, offers: impl Iterator<Item = &'a Offer>) {
         let (mut first, mut larger) = (BTreeMap::new(), Vec::new());
         for offer in offers {
-            let (id, size) = (&offer.agent.id.0, AgentSize::of(&offer.resources));
+            let (id, size) = (&offer.agent.id, AgentSize::of(&offer.resources));
             match self.last_offers.get(id) {
                 None => drop(first.insert(id, (offer, size))),
                 Some(known) if known.size.covers(&size) => {}
@@ -31,14 +31,14 @@ impl State {
         if !first.is_empty() {
             // Offers don't include the resources that running instances use.
             for instance in self.instances.values() {
-                if let Some((_, size)) = first.get_mut(&instance.record.agent.id.0) {
+                if let Some((_, size)) = first.get_mut(&instance.record.agent.id) {
                     size.add(&Amounts::used_by(&instance.spec, &instance.record.ports));
                 }
             }
         }
         for (offer, size) in first.into_values().chain(larger) {
             let known = LastOffer { offer: offer.clone(), at: now, size: Arc::new(size) };
-            self.last_offers.insert(offer.agent.id.0.clone(), known);
+            self.last_offers.insert(offer.agent.id.clone(), known);
         }
         self.dirty.extend(self.apps_on_all_agents.iter().cloned());
     }
@@ -53,11 +53,10 @@ impl State {
     pub(super) fn matching_agents(&self, now: Timestamp, app: &PathId, goal: &Goal) -> u32 {
         let fits = |known: &LastOffer| known.unfit(now, &self.settings, &goal.spec).is_none();
         let instances = instances_of(&self.instances, app).map(|(_, instance)| instance);
-        let reachable =
-            instances.filter(|one| !one.is_leaving && !matches!(one.phase, Phase::Unreachable(_)));
+        let reachable = instances.filter(|one| !one.is_leaving && !one.is_unreachable());
         // An agent where the app runs already has enough resources for it. A full agent sends no offers.
         let remaining = reachable.filter(|instance| {
-            let known = self.last_offers.get(&instance.record.agent.id.0);
+            let known = self.last_offers.get(&instance.record.agent.id);
             instance.record.config == goal.config || known.is_none_or(|known| fits(known))
         });
         let offered = self.last_offers.values().filter(|known| fits(known)).map(|known| &known.offer.agent);
@@ -69,7 +68,7 @@ impl State {
 pub(super) fn places<'a>(goal: &Goal, agents: impl Iterator<Item = &'a Arc<Agent>>) -> u32 {
     let (mut spread, mut seen, mut places) = (Spread::empty(goal), BTreeSet::new(), 0);
     for agent in agents {
-        if seen.insert(&agent.id.0) && spread.mismatch(&goal.spec, agent).is_none() {
+        if seen.insert(&agent.id) && spread.mismatch(&goal.spec, agent).is_none() {
             spread.add(&goal.spec, agent, true);
             places += 1;
         }

@@ -98,8 +98,7 @@ pub(super) fn whole(number: u32) -> Milli {
     Milli::from_millis(i64::from(number) * 1000)
 }
 
-/// An agent's size: the most that it ever offered, plus the resources that this scheduler's instances used there
-/// before.
+/// An agent's capacity: its largest offer, plus the resources that this scheduler's instances were using there.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct AgentSize {
     pub unreserved: Amounts,

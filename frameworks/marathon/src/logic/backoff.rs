@@ -13,18 +13,12 @@ use super::{Accepted, RequestError};
 const RESET_AFTER: Duration = Duration::from_secs(60);
 
 /// An app's launch delay. It isn't stored: after a failover there is one early launch.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Backoff {
     pub delay: Duration,
     last_failure: Timestamp,
     /// The app's next launch is at this time or later.
     pub until: Timestamp,
-}
-
-impl Default for Backoff {
-    fn default() -> Backoff {
-        Backoff { delay: Duration::ZERO, last_failure: Timestamp::ZERO, until: Timestamp::ZERO }
-    }
 }
 
 impl Backoff {

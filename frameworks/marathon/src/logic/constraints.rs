@@ -58,7 +58,7 @@ impl Spread {
     }
 
     fn add_to_agent(&mut self, agent: &Agent) {
-        *self.by_agent.entry(agent.id.0.clone()).or_default() += 1;
+        *self.by_agent.entry(agent.id.clone()).or_default() += 1;
     }
 
     /// Counts one more instance. For GROUP_BY, instances that are being stopped don't count.
@@ -107,7 +107,7 @@ impl Spread {
     }
 
     pub(super) fn on_agent(&self, agent: &Agent) -> u32 {
-        self.by_agent.get(&agent.id.0).copied().unwrap_or_default()
+        self.by_agent.get(&agent.id).copied().unwrap_or_default()
     }
 
     /// How many instances have the same values as this agent in the fields of GROUP_BY constraints.
@@ -137,13 +137,12 @@ mod tests {
     use model::AgentId;
 
     use super::*;
-    use crate::logic::records::Text;
     use crate::logic::spec::SharedSpec;
 
     fn agent(name: &str, rack: &str) -> Agent {
         let attributes = if rack.is_empty() { None } else { Some(("rack".to_owned(), rack.to_owned())) };
         Agent {
-            id: Text(AgentId::new(name)),
+            id: AgentId::new(name),
             host: format!("{name}.example.org"),
             region: None,
             zone: None,

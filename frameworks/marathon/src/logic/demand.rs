@@ -11,7 +11,7 @@ use super::spec::Spec;
 use super::state::{PendingLaunch, State, Timer};
 
 /// Offers are not suppressed for this long after a session has begun, to learn which agents there are, nor during a
-/// search for left-over reservations.
+/// search for leftover reservations.
 const SUPPRESS_DELAY: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct OfferDemand {
     pub session_began: Timestamp,
     /// All roles get offers until this time.
     suppress_from: Timestamp,
-    /// Offers are needed until then, to find left-over reservations.
+    /// Whether offers are needed until then, to find leftover reservations.
     is_searching: bool,
     /// Offers have arrived since they were requested. From then on the master offers each new agent.
     answered: bool,
@@ -29,7 +29,6 @@ pub(super) struct OfferDemand {
 }
 
 impl OfferDemand {
-    /// A new session begins.
     pub(super) fn reset(&mut self, now: Timestamp) {
         let requests = scheduling::OfferDemand::new(now);
         let suppress_from = now + SUPPRESS_DELAY;
@@ -63,7 +62,6 @@ impl State {
         }
     }
 
-    /// Whether launches wait for an offer.
     pub(super) fn awaits_offers(&self) -> bool {
         !(self.pending.is_empty()
             && self.reserved_launches.is_empty()
@@ -71,7 +69,7 @@ impl State {
             && self.moves.awaiting_room.is_empty())
     }
 
-    /// Requests the offers of all roles for a moment, since only offers show left-over reservations.
+    /// Requests the offers of all roles for a moment, since only offers show leftover reservations.
     pub(super) fn search_reservations(&mut self, now: Timestamp) {
         if self.all_roles().any(|role| role != "*") {
             self.offer_demand.suppress_from = now + SUPPRESS_DELAY;
@@ -80,8 +78,8 @@ impl State {
         }
     }
 
-    /// The roles that need offers, and the others. An agent is offered to one role at a time, so these would hold up
-    /// the former.
+    /// Splits the roles into those that need offers and idle ones. An agent is offered to one role at a time, so idle
+    /// roles would delay the others.
     fn roles_by_demand(&self) -> (Vec<String>, Vec<String>) {
         let apps = self.pending.keys().chain(&self.apps_on_all_agents).chain(&self.moves.awaiting_room);
         let goals = apps.filter_map(|id| self.apps.get(id)?.record.active.as_ref());

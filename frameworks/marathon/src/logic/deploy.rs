@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{CowMap, Timestamp};
+use model::Timestamp;
 
 use super::event::{AppChange, Change, Limits, Target};
 use super::ids::{DeploymentId, PathId, Version};
@@ -28,7 +28,7 @@ pub(super) struct NewDeployment {
     pub goals: Goals,
     /// The groups' settings before the change.
     pub groups: Groups,
-    /// When to give up. `None`: according to the labels of the apps.
+    /// When to abort the deployment; `None` uses the apps' labels.
     pub limits: Option<Limits>,
     /// The reason given for the deployments that it replaces.
     pub reason: String,
@@ -69,7 +69,7 @@ impl State {
         self.check_locks(goals.keys(), force)?;
         let deleted: Vec<PathId> =
             goals.iter().filter(|(_, goal)| goal.is_none()).map(|(id, _)| id.clone()).collect();
-        // An app that takes the place of a deleted one doesn't get its data.
+        // A re-created app doesn't inherit the data of the deleted one.
         for app in goals.keys().filter(|app| self.desired(app).is_none()).cloned().collect::<Vec<_>>() {
             self.release_reservations(now, &app, out);
         }
@@ -185,7 +185,7 @@ impl State {
             }
             self.set_desired(&app, goal, out);
         }
-        self.deployments.insert(id, Deployment::new(version));
+        self.deployments.insert(id, Deployment { version, ..Deployment::default() });
         // A rollback returns to the groups as they were before the replaced deployments.
         let replaced = apps.iter().filter_map(|app| self.rollout(app));
         groups.extend(replaced.flat_map(|rollout| rollout.groups.clone()));
@@ -243,7 +243,9 @@ impl State {
         }
         let previous = std::mem::replace(&mut app.record.desired, goal.clone());
         self.count_service_ports(previous.as_ref(), goal.as_ref());
-        self.use_role_of(goal.as_ref(), out);
+        if let Some(role) = goal.as_ref().and_then(|goal| goal.spec.role.as_ref()) {
+            self.use_role(role, out);
+        }
     }
 
     pub(super) fn store_app(&self, id: &PathId, out: &mut Vec<Effect>) {
@@ -259,7 +261,7 @@ impl State {
         let Some(rollout) = self.rollout(app).cloned() else { return };
         let id = rollout.deployment;
         if !self.deployments.contains(&id) {
-            self.deployments.insert(id, Deployment::new(rollout.version));
+            self.deployments.insert(id, Deployment { version: rollout.version, ..Deployment::default() });
         }
         let Some(deployment) = self.deployments.get_mut(&id) else { return };
         Arc::make_mut(&mut deployment.apps).insert(app.clone());
@@ -308,13 +310,6 @@ impl State {
         if !is_used && !self.groups.contains(&group) {
             self.set_group(group, Some(Group::default()), out);
         }
-    }
-}
-
-impl Deployment {
-    fn new(version: Version) -> Deployment {
-        let (apps, plan, unfinished) = (Arc::default(), Arc::default(), CowMap::new());
-        Deployment { version, apps, plan, unfinished, current_step: 0 }
     }
 }
 

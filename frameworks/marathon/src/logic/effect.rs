@@ -54,7 +54,7 @@ pub enum RequestError {
         /// The group, which is also the name of its role.
         group: String,
     },
-    /// A change that the reservations of a resident app can't follow.
+    /// The change is incompatible with the reservations of a resident app.
     Resident {
         /// The field of the definition.
         path: String,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use scheduling::{Agent, AgentIdText, InverseOffer, NetworkAddresses, Offer, Status};
+pub use scheduling::{Agent, InverseOffer, NetworkAddresses, Offer, Status};
 
 use super::health::CheckResponse;
 use super::ids::{DeploymentId, InstanceId, PathId, Version};
@@ -14,10 +14,9 @@ use super::roles::Quotas;
 use super::spec::{Count, Spec};
 use super::state::Group;
 
-/// An event of this scheduler.
 pub type Event = scheduling::Event<StoredState, Request, CheckEvent>;
 
-/// A result of the checks that Marathon makes itself.
+/// A result of the checks that Marathon runs itself.
 #[derive(Clone, Debug)]
 pub enum CheckEvent {
     Health {
@@ -49,7 +48,7 @@ pub enum Request {
         force: bool,
     },
     /// Kill some instances and destroy their persistent volumes. They are replaced by instances with empty ones. An
-    /// instance that has ended names the volumes that it had last.
+    /// instance that has terminated names the volumes that it had last.
     Wipe(Vec<InstanceId>),
     /// Create an app's volumes on an agent, which fills them from its trash. No instance gets them yet.
     CreateVolumes(Box<Creation>),
@@ -94,7 +93,7 @@ pub struct Target {
     pub restart: bool,
 }
 
-/// When a deployment is given up.
+/// When a deployment is aborted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Limits {
     /// If it takes longer.

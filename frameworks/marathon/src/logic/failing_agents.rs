@@ -68,7 +68,7 @@ impl InstanceState {
 }
 
 impl FailingAgents {
-    /// An instance ended by itself, or never ran. It counts as a failed launch unless it has run for a while.
+    /// Records that an instance exited or never ran. It counts as a failed launch unless it ran for a while.
     pub(super) fn on_failure(
         &mut self,
         now: Timestamp,
@@ -80,17 +80,18 @@ impl FailingAgents {
             return;
         }
         let (record, key) = (&instance.record, (id.app.clone(), instance.record.config));
-        let mut known = self.0.get(&record.agent.id.0).map_or_else(
+        let mut known = self.0.get(&record.agent.id).map_or_else(
             || FailingAgent { agent: record.agent.clone(), launches: BTreeMap::new(), last_started: None },
             |known| FailingAgent::clone(known),
         );
         let new = || FailedLaunches { first: now, ..FailedLaunches::default() };
         let failed = known.launches.entry(key).or_insert_with(new);
         (failed.count, failed.last, failed.message) = (failed.count + 1, now, message.to_owned());
-        self.0.insert(record.agent.id.0.clone(), known);
+        self.0.insert(record.agent.id.clone(), known);
     }
 
-    /// An instance started. Apps whose launches failed there don't show whether the agent works for others.
+    /// Records that an instance started. Apps whose launches failed on the agent say nothing about whether it works for
+    /// others.
     pub(super) fn on_start(&mut self, id: &InstanceId, agent: &AgentId) {
         if let Some(known) = self.0.get_mut(agent)
             && !known.launches.keys().any(|(app, _)| *app == id.app)
@@ -166,7 +167,7 @@ impl FailingAgents {
         let mut successes: BTreeMap<&AgentId, Version> = BTreeMap::new();
         for (_, instance) in instances_of(instances, &config.0) {
             if instance.record.config == config.1 && instance.runs_well(now) {
-                let last = successes.entry(&instance.record.agent.id.0).or_default();
+                let last = successes.entry(&instance.record.agent.id).or_default();
                 *last = instance.record.launched.max(*last);
             }
         }
@@ -195,7 +196,6 @@ struct AvoidedAgent {
 }
 
 impl AvoidedAgents {
-    /// Whether an app avoids an agent.
     pub(super) fn has(&self, agent: &AgentId, app: &PathId) -> bool {
         self.0.get(agent).is_some_and(|avoided| avoided.concerns(app))
     }
@@ -205,7 +205,7 @@ impl AvoidedAgents {
         self.0.iter().filter(|(_, avoided)| avoided.concerns(app)).map(|(agent, _)| agent.clone()).collect()
     }
 
-    /// A sentence about each agent that an app avoids.
+    /// An explanation for each agent that an app avoids.
     pub(super) fn texts(&self, app: &PathId) -> impl Iterator<Item = &str> {
         self.0.values().filter(move |avoided| avoided.concerns(app)).map(|avoided| avoided.text.as_str())
     }

@@ -48,7 +48,6 @@ pub struct CheckState {
 }
 
 impl CheckState {
-    /// Whether the check has run yet.
     pub fn has_result(&self) -> bool {
         self.last_success.is_some() || self.last_failure.is_some()
     }
@@ -154,7 +153,7 @@ impl State {
 }
 
 impl Instance {
-    /// Whether the agent makes the health check with this index.
+    /// Whether the agent runs the health check with this index.
     pub fn is_checked_by_agent(&self, spec: &Spec, index: usize) -> bool {
         let check = spec.health_checks.get(index);
         self.delegated_check == Some(index) || check.is_some_and(|check| spec.is_checked_by_agent(check))
@@ -162,20 +161,21 @@ impl Instance {
 }
 
 impl InstanceState {
-    /// Whether the agent makes the health check with this index.
+    /// Whether the agent runs the health check with this index.
     pub fn is_checked_by_agent(&self, index: usize) -> bool {
         self.record.is_checked_by_agent(&self.spec, index)
     }
 
-    /// Whether a check is made: not if it has no port, or if its container has finished.
-    fn is_check_made(&self, check: &HealthCheck) -> bool {
+    /// Whether a check runs: it doesn't if it has no port, or if its container has finished.
+    fn is_check_active(&self, check: &HealthCheck) -> bool {
         let container = check.container.as_ref();
         self.spec.has_port_of(check) && !container.is_some_and(|name| self.record.finished.contains(name))
     }
 
     /// The worst health of all checks.
     pub fn health(&self) -> Health {
-        let made = self.spec.health_checks.iter().enumerate().filter(|(_, check)| self.is_check_made(check));
+        let made =
+            self.spec.health_checks.iter().enumerate().filter(|(_, check)| self.is_check_active(check));
         let known = |i| self.checks.get(i).map_or(Health::Unknown, |check: &CheckState| check.health);
         made.map(|(i, _)| known(i)).min().unwrap_or(Health::Healthy)
     }
@@ -191,7 +191,7 @@ impl InstanceState {
     /// Whether all its checks have passed at some time, as far as this process knows.
     pub(super) fn was_healthy(&self) -> bool {
         let mut made =
-            self.checks.iter().zip(&self.spec.health_checks).filter(|(_, check)| self.is_check_made(check));
+            self.checks.iter().zip(&self.spec.health_checks).filter(|(_, check)| self.is_check_active(check));
         self.record.healthy == Some(true) || made.all(|(state, _)| state.first_success.is_some())
     }
 

@@ -216,7 +216,7 @@ impl InstanceId {
     }
 }
 
-/// Stands between the app's path and the UUID in ids of instances.
+/// The separator between the app's path and the UUID in instance ids.
 const INSTANCE_PREFIX: &str = ".instance-";
 
 impl fmt::Display for InstanceId {

@@ -1,5 +1,5 @@
-//! The tasks of an instance. An app's instance has one task, a pod's has one for each container. Everything else treats
-//! an instance as a whole, in the state of the task that counts most.
+//! The tasks of an instance: one for an app, and one per container for a pod. All other modules treat an instance as a
+//! unit, in the state of its most significant task.
 
 use model::{TaskId, TaskState};
 
@@ -7,8 +7,8 @@ use super::ids::InstanceId;
 use super::spec::{PodContainer, Spec};
 use super::state::{Instance, InstanceState};
 
-/// States in the order in which they count for an instance with several tasks: it runs only when all its tasks do, and
-/// ends with the last one. A failure then counts more than the ends that it causes.
+/// Precedence of task states for an instance with several tasks: it is running only when all its tasks are, and
+/// terminates with the last one. A failure then outranks the kills that it causes.
 const PRECEDENCE: [TaskState; 14] = [
     TaskState::Unreachable,
     TaskState::Staging,
@@ -26,7 +26,6 @@ const PRECEDENCE: [TaskState; 14] = [
     TaskState::Finished,
 ];
 
-/// A task of an instance.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InstanceTask {
     /// Its state as last reported.
@@ -46,7 +45,7 @@ impl InstanceTask {
         spec.tasks().map(|one| InstanceTask { state: state(one), confirmed_session: session }).collect()
     }
 
-    /// Whether it is known to have ended.
+    /// Whether it is known to have terminated.
     pub(super) fn has_ended(self) -> bool {
         self.state.is_terminal() || self.state == TaskState::Unknown
     }
@@ -60,7 +59,7 @@ impl Spec {
 }
 
 impl InstanceState {
-    /// The state of the instance: that of its task, or the one that counts most.
+    /// The state of the instance: the task state with the highest precedence.
     pub fn state(&self) -> TaskState {
         let rank = |state: &TaskState| PRECEDENCE.iter().position(|one| one == state);
         self.tasks.iter().map(|task| task.state).min_by_key(rank).unwrap_or(TaskState::Staging)
@@ -71,12 +70,12 @@ impl InstanceState {
         self.tasks.iter().all(|task| task.has_ended() || task.confirmed_session == session)
     }
 
-    /// Whether a task has ended that didn't finish. Mesos: the others of its group are killed.
+    /// Whether a task terminated unsuccessfully. Mesos: the other tasks of its group are killed.
     pub(super) fn has_lost_task(&self) -> bool {
         self.tasks.iter().any(|task| task.has_ended() && task.state != TaskState::Finished)
     }
 
-    /// The ids of its tasks that haven't ended, each with its container if the instance is a pod's.
+    /// The ids of its tasks that haven't terminated, each with its container if the instance is a pod's.
     pub(super) fn open_tasks(
         &self,
         id: &InstanceId,

@@ -11,7 +11,7 @@ use super::ids::{InstanceId, PathId, Version};
 use super::instance_tasks::InstanceTask;
 use super::notice::NoticeKind;
 use super::spec::Count;
-use super::state::{Goal, InstanceState, Phase, State, Timer};
+use super::state::{Goal, InstanceState, State, Timer};
 use super::{Accepted, Effect, RequestError};
 
 /// Minimum time between two KILLs of the same instance.
@@ -90,7 +90,7 @@ impl State {
         }
         out.extend(instance.open_tasks(id).map(|(task, container)| Effect::Kill {
             task,
-            agent: Some(instance.record.agent.id.0.clone()),
+            agent: Some(instance.record.agent.id.clone()),
             grace: instance.spec.kill_grace(container),
         }));
         if let Some(instance) = self.instances.get_mut(id) {
@@ -107,9 +107,12 @@ impl InstanceState {
             Health::Unknown => self.health_unobserved,
             Health::Failing | Health::Unhealthy => false,
         };
-        let is_reachable = !matches!(self.phase, Phase::Unreachable(_));
         let is_complete = !self.has_lost_task();
-        may_serve && is_reachable && is_complete && self.has_started() && !self.record.ports.is_empty()
+        may_serve
+            && !self.is_unreachable()
+            && is_complete
+            && self.has_started()
+            && !self.record.ports.is_empty()
     }
 
     /// Marks its running tasks as being killed. Returns the notices for load balancers.
@@ -123,8 +126,8 @@ impl InstanceState {
         serving.iter().enumerate().map(notice).collect()
     }
 
-    /// Sets when an instance gets its KILL that an earlier leader has begun to drain. That leader's clock may have been
-    /// ahead, so the delay is limited.
+    /// Resumes the drain that an earlier leader began, and returns the time of the KILL. That leader's clock may have
+    /// been ahead, so the delay is capped.
     pub(super) fn resume_drain(&mut self, now: Timestamp, default: Duration) -> Option<Timestamp> {
         let planned = self.record.stopping?;
         let when = planned.min(Version::default().next(now + self.drain_delay(default)));

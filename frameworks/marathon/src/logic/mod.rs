@@ -58,8 +58,8 @@ pub use addresses::HeldAddresses;
 pub use backoff::Backoff;
 pub use effect::{Accepted, Effect, Launch, RequestError};
 pub use event::{
-    Agent, AgentIdText, AppChange, Change, CheckEvent, Event, InverseOffer, Limits, NetworkAddresses, Offer,
-    Request, Status, Target,
+    Agent, AppChange, Change, CheckEvent, Event, InverseOffer, Limits, NetworkAddresses, Offer, Request,
+    Status, Target,
 };
 pub use health::{CheckResponse, CheckState, Health};
 pub use ids::{BadId, DeploymentId, InstanceId, PathId, Uuid, Version};
@@ -79,6 +79,7 @@ pub use state::{
     Phase, Rollout, RolloutLimit, Settings, State, View,
 };
 
+use rollback::Rollback;
 use state::Timer;
 
 impl State {
@@ -236,7 +237,7 @@ impl State {
             Request::CreateVolumes(creation) => self.create_volumes(now, *creation, out),
             Request::AdoptVolumes(adoption) => self.adopt_volumes(now, *adoption, out),
             Request::Cancel(id) => self.cancel(now, id, "It was cancelled", out),
-            Request::RollBack(id) => self.roll_back(now, id, out),
+            Request::RollBack(id) => self.roll_back(now, id, Rollback::Requested, "It was rolled back", out),
             Request::ResetDelay(app) => self.reset_delay(&app),
         }
     }

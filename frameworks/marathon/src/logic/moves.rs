@@ -1,8 +1,8 @@
-//! Moves instances away from agents that are drained or in maintenance, for as long as the master requests it with an
-//! inverse offer. Nothing of this is stored: each session gets the inverse offers again.
+//! Moves instances off agents that are draining or in maintenance, for as long as the master requests it with an
+//! inverse offer. None of this is stored: each session receives the inverse offers again.
 //!
-//! The replacement starts first, and the instance ends once that serves (see [`plan`](mod@super::plan)). An app that
-//! allows no extra instance loses one at a time, and only if another agent has room for it.
+//! The replacement starts first, and the old instance stops once the new one serves (see [`plan`](mod@super::plan)). An
+//! app that allows no extra instance moves one at a time, and only if another agent has room.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,11 +24,11 @@ const MAX_OFFER_AGE: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(super) struct Moves {
     offers: BTreeMap<OfferId, InverseOffer>,
-    /// The agents whose time has come.
+    /// The agents that must be vacated now.
     agents: BTreeSet<AgentId>,
     /// Apps with instances that are being replaced elsewhere.
     pub apps: BTreeSet<PathId>,
-    /// Apps that end an instance as soon as an offer shows room for its replacement.
+    /// Apps that stop an instance as soon as an offer shows room for its replacement.
     pub awaiting_room: BTreeSet<PathId>,
 }
 
@@ -38,8 +38,8 @@ impl Moves {
     }
 }
 
-/// Whether an instance must end before its replacement starts.
-pub(super) fn ends_first(spec: &Spec, count: u32) -> bool {
+/// Whether an instance must stop before its replacement starts.
+pub(super) fn stops_first(spec: &Spec, count: u32) -> bool {
     let (_, ceiling) = capacity_bounds(count, &spec.upgrade_strategy);
     ceiling <= count || spec.has_chosen_addresses() || spec.is_single_instance()
 }
@@ -56,13 +56,13 @@ impl State {
         self.update_leaving(now);
     }
 
-    /// Ends the request of an inverse offer, or all requests.
+    /// Forgets one inverse offer, or all of them.
     pub(super) fn end_inverse_offers(&mut self, now: Timestamp, id: Option<&OfferId>) {
         self.moves.offers.retain(|known, _| id.is_some_and(|id| id != known));
         self.update_leaving(now);
     }
 
-    /// When an agent is left whose maintenance begins at this time.
+    /// When to vacate an agent whose maintenance begins at `start`.
     fn leave_from(&self, start: Timestamp) -> Timestamp {
         let lead = i64::try_from(self.settings.maintenance_lead.as_micros()).unwrap_or(i64::MAX);
         Timestamp::from_micros(start.micros().saturating_sub(lead))
@@ -70,11 +70,11 @@ impl State {
 
     /// Sets from when an offer can't be used. It may have been made before its agent was drained.
     pub(super) fn set_maintenance(&self, offer: &mut Offer) {
-        let is_leaving = self.moves.is_leaving(&offer.agent.id.0).then_some(Timestamp::ZERO);
+        let is_leaving = self.moves.is_leaving(&offer.agent.id).then_some(Timestamp::ZERO);
         offer.maintenance = is_leaving.or(offer.maintenance.map(|start| self.leave_from(start)));
     }
 
-    /// Marks the instances on agents that are to be left now.
+    /// Marks the instances on agents that must be vacated now.
     pub(super) fn update_leaving(&mut self, now: Timestamp) {
         let due = self.moves.offers.values().filter(|offer| offer.start <= now);
         let agents: BTreeSet<AgentId> = due.map(|offer| offer.agent.clone()).collect();
@@ -92,7 +92,7 @@ impl State {
             }
         }
         let changed = self.instances.iter();
-        let changed = changed.filter(|(_, one)| one.is_leaving != agents.contains(&one.record.agent.id.0));
+        let changed = changed.filter(|(_, one)| one.is_leaving != agents.contains(&one.record.agent.id));
         for id in changed.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
             if let Some(instance) = self.instances.get_mut(&id) {
                 instance.is_leaving = !instance.is_leaving;
@@ -103,15 +103,15 @@ impl State {
         self.moves.agents = agents;
     }
 
-    /// Decides how the instances leave that `views` has as moving. Those that end first become outdated, and those that
-    /// stay for now are no longer moving.
+    /// Decides how to move the instances that `views` marks as moving. Instances that must stop first become outdated,
+    /// and instances that stay for now are unmarked.
     pub(super) fn plan_moves(&mut self, now: Timestamp, id: &PathId, app: &App, views: &mut [InstanceView]) {
         let was_waiting = self.moves.awaiting_room.remove(id);
         self.moves.apps.remove(id);
         let leaving: Vec<usize> = (0..views.len()).filter(|i| views[*i].moving).collect();
         let (Some(goal), Some(first)) = (&app.active, leaving.first()) else { return };
         let count = match goal.count {
-            Count::Number(count) if !goal.spec.is_resident() && !ends_first(&goal.spec, count) => {
+            Count::Number(count) if !goal.spec.is_resident() && !stops_first(&goal.spec, count) => {
                 self.moves.apps.insert(id.clone());
                 return;
             }

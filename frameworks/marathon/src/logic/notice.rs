@@ -10,7 +10,6 @@ use super::progress::DeploymentPlan;
 use super::spec::HealthCheck;
 use super::state::ConfigId;
 
-/// A change with its time.
 #[derive(Clone, Debug)]
 pub struct Notice {
     pub at: Timestamp,
@@ -23,12 +22,12 @@ pub enum NoticeKind {
     StepStarted(Arc<DeploymentPlan>, usize),
     /// All apps of a step, counted from 0, have reached their goals.
     StepFinished(Arc<DeploymentPlan>, usize),
-    /// A deployment was given up in this step, counted from 0.
+    /// A deployment was aborted in this step, counted from 0.
     StepFailed(Arc<DeploymentPlan>, usize),
-    /// A deployment has reached its goals, or was given up.
+    /// A deployment has reached its goals, or was aborted.
     DeploymentEnded {
         plan: Arc<DeploymentPlan>,
-        /// The error if it was given up.
+        /// The error if it was aborted.
         result: Result<(), String>,
     },
     /// The last instance of a deleted app is gone.
@@ -45,11 +44,11 @@ pub enum NoticeKind {
         /// Addresses of the container itself.
         addresses: Vec<String>,
     },
-    /// An instance has ended that has no record.
+    /// An instance without a record has terminated.
     UnknownTerminated(InstanceId, TaskState),
     /// A health check begins for the instances of an app's new definition.
     HealthCheckAdded(PathId, ConfigId, Box<HealthCheck>),
-    /// The last instance with an earlier definition of an app has ended, and with it one of its health checks.
+    /// A health check was removed, because the last instance of an earlier definition is gone.
     HealthCheckRemoved(PathId),
     HealthCheckFailed(InstanceInfo, Box<HealthCheck>),
     /// An instance became healthy or unhealthy.

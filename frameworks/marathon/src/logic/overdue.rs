@@ -1,4 +1,4 @@
-//! Gives up and replaces instances that were launched but don't run after some time.
+//! Launch timeout: kills and replaces instances that don't start in time.
 //!
 //! This concerns launches that the master still reports as staging or starting. If it reports nothing, [`State::sweep`]
 //! requests the task's state. If the master doesn't answer either, it waits for the agent, which may come back with the
@@ -37,7 +37,7 @@ impl State {
         }
     }
 
-    /// When an instance must run. The time for pulling its image doesn't count.
+    /// The deadline for an instance to start. The image pull doesn't count.
     fn launch_deadline(&self, instance: &InstanceState) -> Timestamp {
         let pull = if instance.spec.images().next().is_some() { MAX_PULL_TIME } else { Duration::ZERO };
         let prepared = instance.prepared.unwrap_or(instance.record.launched.time() + pull);

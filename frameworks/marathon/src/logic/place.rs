@@ -141,7 +141,6 @@ pub(super) struct Candidate {
     /// The offer without the resources of reservations.
     pub offer: Offer,
     pub reserved: Reserved,
-    /// The remaining resources.
     free: Amounts,
     pub operations: Vec<Operation>,
     pub launches: Vec<Launch>,
@@ -262,7 +261,7 @@ impl State {
             } else {
                 out.push(Effect::Accept { offer: offer.id.clone(), operations, launches });
             }
-            let id = offer.agent.id.0.clone();
+            let id = offer.agent.id.clone();
             let size = self.last_offers.get(&id).map(|known| known.size.clone()).unwrap_or_default();
             self.last_offers.insert(id, LastOffer { offer, at: now, size });
         }
@@ -285,7 +284,7 @@ impl State {
             return false;
         }
         let failing = self.failing_agents.clone();
-        let failures = |agent: &Agent| failing.failures(&agent.id.0, id, goal.config);
+        let failures = |agent: &Agent| failing.failures(&agent.id, id, goal.config);
         let rank = |spread: &Spread, offers: &[Candidate], i: usize| {
             rank(spec, spread, offers, i, failures(&offers[i].offer.agent))
         };
@@ -304,7 +303,7 @@ impl State {
                 && candidate.operations.len() < MAX_LAUNCHES
                 && candidate.free.mismatch(spec).is_none()
                 && mismatch(now, &settings, spec, spread, &candidate.offer).is_none()
-                && !avoided.has(&candidate.offer.agent.id.0, id)
+                && !avoided.has(&candidate.offer.agent.id, id)
         };
         // A choice that depends on the values of all agents must compare all offers.
         let limit =
@@ -395,7 +394,7 @@ impl State {
         out.push(Effect::Store(RecordChange::Instance(id.clone(), Some(Box::new(record.clone())))));
         self.dirty.insert(app.clone());
         let mut instance = InstanceState::new(record.clone(), spec.clone(), self.session, false);
-        instance.is_leaving = self.moves.is_leaving(&offer.agent.id.0);
+        instance.is_leaving = self.moves.is_leaving(&offer.agent.id);
         self.instances.insert(id.clone(), instance);
         self.hold_addresses(&id, &record);
         let enforces_role =

@@ -54,7 +54,7 @@ pub struct Plan {
 pub struct PlanGoal<'a> {
     pub count: u32,
     pub spec: &'a Spec,
-    /// An old instance ends before a new one starts: each agent has one, or instances have chosen addresses.
+    /// An old instance stops before a new one starts: the app runs on every agent, or instances have chosen addresses.
     pub in_place: bool,
 }
 
@@ -65,7 +65,7 @@ impl PlanGoal<'_> {
     }
 }
 
-/// The least number of serving instances, and the most instances while old ones are replaced.
+/// The minimum number of serving instances and the maximum number of instances during a rolling update.
 pub fn capacity_bounds(count: u32, strategy: &UpgradeStrategy) -> (u32, u32) {
     let floor = strategy.minimum_health_capacity.of_rounded_up(count);
     let most = count.saturating_add(strategy.maximum_over_capacity.of_rounded_down(count));

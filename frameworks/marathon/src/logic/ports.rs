@@ -47,7 +47,7 @@ fn endpoint_ports(container: &PodContainer) -> impl Iterator<Item = Option<u16>>
     })
 }
 
-fn fixed_ports(spec: &Spec) -> Ranges {
+pub(super) fn fixed_ports(spec: &Spec) -> Ranges {
     Ranges::from_pairs(spec.fixed_ports().map(|port| (port.into(), port.into())).collect())
 }
 

@@ -21,7 +21,6 @@ pub struct DeploymentPlan {
     pub steps: Vec<Vec<Action>>,
 }
 
-/// The change of one app in a step.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Action {
     pub kind: ActionKind,
@@ -35,7 +34,6 @@ pub enum ActionKind {
     Stop,
     /// The app is new.
     Start,
-    /// The number of its instances changes.
     Scale,
     /// Its instances are replaced.
     Restart,
@@ -104,8 +102,8 @@ impl State {
         self.break_cycle(id, out);
     }
 
-    /// Marks an app as finished, once and for all. If all apps had to be healthy at the same moment, a deployment might
-    /// never end.
+    /// Marks an app as finished, permanently. If all apps had to be healthy at the same moment, a deployment might
+    /// never complete.
     fn finish_app(&mut self, now: Timestamp, id: DeploymentId, app: &PathId, out: &mut Vec<Effect>) {
         let (Some(deployment), Some(progress)) = (self.deployments.get(&id), self.progress.get_mut(&id))
         else {

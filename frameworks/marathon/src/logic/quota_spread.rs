@@ -1,4 +1,4 @@
-//! Spreads instances although their role has a quota limit.
+//! Spreads instances across agents when their role has a quota limit.
 //!
 //! Offers count against the limit, so the first agent of a round usually uses it up, and there is no other offer to
 //! compare with. Marathon compares with the agents that it knows instead, and asks for another offer if one is better.
@@ -16,14 +16,14 @@ use super::state::{PendingLaunch, State, instances_of};
 
 /// How long an app expects agents that were never offered.
 const EXPLORATION_TIME: Duration = Duration::from_secs(1);
-/// Time without a launch after which any offer will do: better agents may be full.
+/// Time without a launch after which any offer is accepted: better agents may be full.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An app's search for the agents with the fewest of its instances.
 pub(super) struct AgentSearch {
     /// Known agents that are large enough.
     agents: Vec<Arc<Agent>>,
-    /// Most instances on one agent.
+    /// Maximum number of instances on one agent.
     share: u32,
     is_exploring: bool,
 }

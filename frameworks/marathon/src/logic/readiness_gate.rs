@@ -60,7 +60,7 @@ impl State {
             && let Some(instance) = self.instances.get_mut(id)
         {
             instance.reported_readiness = Some(is_ready);
-            let agent = instance.record.agent.id.0.clone();
+            let agent = instance.record.agent.id.clone();
             out.push(Effect::ReportReadiness { task: id.task_id_of(None), agent, is_ready });
         }
     }

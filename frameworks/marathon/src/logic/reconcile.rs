@@ -36,8 +36,8 @@ impl State {
         });
         let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
         self.plan_moves(now, id, &app.record, &mut views);
-        let old_ends_first = in_place || spec.has_chosen_addresses() || spec.is_resident();
-        let mut plan = plan(PlanGoal { count, spec, in_place: old_ends_first }, &views);
+        let old_stops_first = in_place || spec.has_chosen_addresses() || spec.is_resident();
+        let mut plan = plan(PlanGoal { count, spec, in_place: old_stops_first }, &views);
         // Before the first offer the number of agents is unknown.
         plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
         let mut failed_start = None;
@@ -54,7 +54,7 @@ impl State {
         let may_launch = possible > 0 && until <= now && !self.cluster_ends;
         let mut possible = if may_launch { possible } else { 0 };
         match goal.filter(|goal| goal.spec.is_resident()) {
-            Some(goal) => possible = self.plan_reservations(id, goal, (count, possible), out),
+            Some(goal) => possible = self.plan_reservations(id, goal, count, possible, out),
             None => drop(self.reserved_launches.remove(id)),
         }
         let launch = goal.filter(|_| possible > 0);
@@ -99,7 +99,7 @@ impl State {
         let (mut ids, mut views, mut wakeup) = (Vec::new(), Vec::new(), None);
         let mut groups: BTreeMap<&str, usize> = BTreeMap::new();
         for (id, instance) in instances_of(&self.instances, id) {
-            let is_reachable = !matches!(instance.phase, Phase::Unreachable(_));
+            let is_reachable = !instance.is_unreachable();
             let is_overdue = instance.inactive_from().is_some_and(|from| {
                 wakeup = wakeup.into_iter().chain(Some(from).filter(|from| *from > now)).min();
                 from <= now
@@ -208,8 +208,9 @@ impl InstanceState {
     /// since it may still run.
     fn inactive_from(&self) -> Option<Timestamp> {
         match (self.phase, self.spec.unreachable_strategy) {
-            (Phase::Unreachable(since), UnreachableStrategy::Replace { inactive_after, .. }) => {
-                Some(if self.record.is_stopping() { since } else { since + inactive_after })
+            (Phase::Unreachable(since), UnreachableStrategy::Replace { inactive_after_seconds, .. }) => {
+                let seconds = if self.record.is_stopping() { 0 } else { inactive_after_seconds };
+                Some(since + Duration::from_secs(seconds))
             }
             _ => None,
         }

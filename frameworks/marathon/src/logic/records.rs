@@ -15,8 +15,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use model::FrameworkId;
+pub use scheduling::BadRecord;
 use scheduling::records::{decode, encode, set};
-pub use scheduling::{BadRecord, Text};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::ids::{InstanceId, PathId, Version};

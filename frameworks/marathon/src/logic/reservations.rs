@@ -1,9 +1,9 @@
 //! Reservations of resident apps: the resources and persistent volumes of one instance on one agent.
 //!
 //! A reservation outlives its instances: each launch on it is another instance, which begins only after the one before
-//! has ended. Its record is written before the RESERVE. An instance is launched only once an offer has shown the
-//! volumes, and after that is on disk. So a reservation that is still [`Stage::Requested`] has no data, and can be given
-//! up whatever became of its operations. Any other is released only by a wipe or with its app.
+//! has terminated. Its record is written before the RESERVE. An instance is launched only once an offer has shown the
+//! volumes, and after that is on disk. So a reservation that is still [`Stage::Requested`] has no data, and can be
+//! given up whatever became of its operations. Any other is released only by a wipe or with its app.
 //!
 //! `reserved_offers` makes the operations and launches, `resize` adapts a reservation to a changed definition, and
 //! `restore` gives existing volumes to an app.
@@ -34,7 +34,7 @@ pub type ReservationId = InstanceId;
 /// later, they are orphans.
 const FORGET_RELEASED_AFTER: Duration = Duration::from_secs(86_400);
 
-/// How far a reservation has come. It only advances.
+/// The lifecycle stage of a reservation. It never goes back.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
@@ -73,7 +73,8 @@ pub struct Reservation {
     /// The app that its labels and persistence ids name, if it was restored to another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<PathId>,
-    /// Since when it is to be destroyed. The record stays until offers no longer have it. Never reset.
+    /// When it was marked for destruction. The record is kept until the reservation disappears from offers. Never
+    /// reset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub released: Option<Version>,
 }
@@ -183,12 +184,11 @@ impl State {
         self.instances.get(&reservation.instance_id(id))
     }
 
-    /// Whether a reservation has an instance.
     pub(super) fn is_in_use(&self, id: &ReservationId) -> bool {
         self.reservations.get(id).is_some_and(|one| self.instance_on(id, &one.record).is_some())
     }
 
-    /// Whether the volumes of an instance are to be destroyed, or are replaced by restored ones.
+    /// Whether an instance's volumes are marked for destruction, or were replaced by restored ones.
     pub(super) fn is_wiped(&self, id: &InstanceId, instance: &Instance) -> bool {
         let is_replaced =
             |id: &ReservationId| self.reservations.get(id).is_some_and(|one| one.record.replaced);
@@ -227,7 +227,6 @@ impl State {
         self.reservations.insert(id, ReservationState::new(record, now, false));
     }
 
-    /// Expects a reservation in offers from now on.
     pub(super) fn expect_in_offers(&mut self, now: Timestamp, id: &ReservationId) {
         if let Some(reservation) = self.reservations.get_mut(id) {
             reservation.since = now;
@@ -243,7 +242,6 @@ impl State {
         }
     }
 
-    /// Releases all reservations of an app.
     pub(super) fn release_reservations(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
         let all: Vec<_> = reservations_of(&self.reservations, app).map(|(id, _)| id.clone()).collect();
         all.iter().for_each(|id| self.release_reservation(now, id, out));
@@ -261,7 +259,7 @@ impl State {
         all.find(|(_, reservation)| reservation.instance == instance.uuid).map(|(id, _)| id.clone())
     }
 
-    /// Kills instances and destroys their volumes, on a user's request. They may have ended already.
+    /// Kills instances and destroys their volumes, on a user's request. They may have terminated already.
     pub(super) fn wipe(
         &mut self,
         now: Timestamp,
@@ -339,7 +337,8 @@ impl State {
         &mut self,
         app: &PathId,
         goal: &Goal,
-        (count, launches): (u32, u32),
+        count: u32,
+        launches: u32,
         out: &mut Vec<Effect>,
     ) -> u32 {
         self.suspend_surplus(app, &goal.spec, count as usize, out);
@@ -381,8 +380,8 @@ impl State {
         }
     }
 
-    /// Learns from the status of a task what became of its reservation. Returns whether it only answers a question
-    /// about the agent of a reservation, see [`State::reserved_agents_to_reconcile`].
+    /// Updates a reservation from a task's status. Returns whether the status only answers a probe for the
+    /// reservation's agent, see [`State::reserved_agents_to_reconcile`].
     pub(super) fn on_resident_status(&mut self, status: &Status, out: &mut Vec<Effect>) -> bool {
         let Some(task) = InstanceId::of_task(status.task.as_str()) else { return false };
         let is_question = self.reservations.contains(&task);
@@ -390,13 +389,13 @@ impl State {
         let Some(id) = is_question.then(|| task.clone()).or_else(of_instance) else { return false };
         self.update_reservation(&id, out, |record| match status.state {
             TaskState::Running | TaskState::Finished if !is_question => record.stage = Stage::Used,
-            TaskState::GoneByOperator => record.lost |= status.agent.as_ref() == Some(&record.agent.id.0),
+            TaskState::GoneByOperator => record.lost |= status.agent.as_ref() == Some(&record.agent.id),
             _ => {}
         });
         is_question
     }
 
-    /// Frees the reservation of an instance that has ended.
+    /// Frees the reservation of an instance that has terminated.
     pub(super) fn on_resident_end(&mut self, now: Timestamp, id: &InstanceId, instance: &Instance) {
         let Some(reservation) = instance.reservation_id(id) else { return };
         self.expect_in_offers(now, &reservation);
@@ -407,7 +406,7 @@ impl State {
     /// shows whether its agent was marked gone.
     pub(super) fn reserved_agents_to_reconcile(&self) -> impl Iterator<Item = (TaskId, AgentId)> + '_ {
         let awaited = self.reserved_launches.values().flat_map(|waiting| &waiting.reservations);
-        awaited.filter_map(|id| Some((id.task_id(), self.reservations.get(id)?.record.agent.id.0.clone())))
+        awaited.filter_map(|id| Some((id.task_id(), self.reservations.get(id)?.record.agent.id.clone())))
     }
 
     pub(super) fn forget_old_reservations(&mut self, now: Timestamp, out: &mut Vec<Effect>) {

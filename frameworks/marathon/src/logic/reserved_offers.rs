@@ -1,5 +1,5 @@
-//! The part of offers that concerns reservations: makes new ones, launches instances on them, and releases those that
-//! are wiped. Volumes without a record are orphans, and stay: the records may be from a backup.
+//! Handles reservations in offers: creates new ones, launches instances on them, and releases wiped ones. Volumes
+//! without a record are orphans and are kept, because the records may come from a backup.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use super::reservations::{Reservation, ReservationId, Stage};
 use super::resize::volume_sizes;
 use super::restore::DiskRoots;
 use super::spec::{DiskType, Operator, PersistentVolume, Spec};
-use super::state::{Goal, InstanceState, Phase, State};
+use super::state::{Goal, InstanceState, State};
 
 /// Marathon's label with the framework that made a reservation.
 pub const FRAMEWORK_LABEL: &str = "marathon_framework_id";
@@ -35,7 +35,7 @@ pub(super) fn pick_disks<'a>(from: &Resources, spec: &'a Spec) -> Option<Vec<(&'
     pick_disks_at(from, spec, &DiskRoots::new())
 }
 
-/// The same, with the disks of some volumes prescribed.
+/// Like [`pick_disks`], but `roots` pins some volumes to specific disks.
 pub(super) fn pick_disks_at<'a>(
     from: &Resources,
     spec: &'a Spec,
@@ -131,7 +131,7 @@ impl State {
         found.map_or(label, |(id, _)| id.clone())
     }
 
-    /// Compares the records with the reservations that offers have, and with those that they lack.
+    /// Compares the records with the reservations that are present in offers or missing from them.
     pub(super) fn observe_reservations(
         &mut self,
         now: Timestamp,
@@ -148,11 +148,11 @@ impl State {
             return;
         }
         let by_place: BTreeMap<_, _> =
-            offers.iter().map(|one| ((&one.offer.agent.id.0, &one.offer.role), &one.reserved)).collect();
+            offers.iter().map(|one| ((&one.offer.agent.id, &one.offer.role), &one.reserved)).collect();
         for id in due {
             let Some(known) = self.reservations.get(&id).cloned() else { continue };
             let record = &known.record;
-            let Some(offered) = by_place.get(&(&record.agent.id.0, &record.role)) else { continue };
+            let Some(offered) = by_place.get(&(&record.agent.id, &record.role)) else { continue };
             let offered = offered.get(&id);
             if record.released.is_some() {
                 if offered.is_none() {
@@ -167,7 +167,7 @@ impl State {
         }
     }
 
-    /// An offer has resources of a reservation.
+    /// Updates a reservation whose resources appear in an offer.
     fn on_offered(
         &mut self,
         now: Timestamp,
@@ -179,7 +179,7 @@ impl State {
         let Some(known) = self.reservations.get(id).cloned() else { return };
         let instance_id = known.record.instance_id(id);
         // While the instance's own agent is there, volumes on another one are a copy.
-        let is_reachable = |instance: &Arc<InstanceState>| !matches!(instance.phase, Phase::Unreachable(_));
+        let is_reachable = |instance: &Arc<InstanceState>| !instance.is_unreachable();
         if !has_volumes(id, &known.record, offered)
             || self.instances.get(&instance_id).is_some_and(is_reachable)
         {
@@ -197,7 +197,7 @@ impl State {
         {
             app.failed_reservation = None;
         }
-        // The host is back as another agent, which has ended the tasks of the one before.
+        // The host has rejoined as a new agent, which killed the old agent's tasks.
         let is_elsewhere = |agent: &super::Agent| agent.id != offer.agent.id;
         let Some(instance) = self.instances.get(&instance_id).filter(|one| is_elsewhere(&one.record.agent))
         else {
@@ -239,7 +239,7 @@ impl State {
                     }
                 }
                 Some(record) if has_volumes(&id, record, &offered) => {
-                    self.launch_on(now, (&id, record), offered, offer, out);
+                    self.launch_on(now, &id, record, offered, offer, out);
                 }
                 Some(record) if record.lost && offered.iter().all(|one| one.volume_id().is_none()) => {
                     self.send_release(now, id, offered, offer);
@@ -258,7 +258,7 @@ impl State {
             tracing::warn!(
                 volume,
                 host = offer.agent.host,
-                "keeping an orphaned volume, which the records lack; see `tepui volume list`"
+                "keeping an orphaned volume that has no record; see `tepui volume list`"
             );
         }
     }
@@ -280,7 +280,8 @@ impl State {
     fn launch_on(
         &mut self,
         now: Timestamp,
-        (id, record): (&ReservationId, &Reservation),
+        id: &ReservationId,
+        record: &Reservation,
         mut offered: Resources,
         offer: &mut Candidate,
         out: &mut Vec<Effect>,

@@ -1,4 +1,4 @@
-//! Refuses changes of resident apps that their reservations can't follow.
+//! Refuses changes of resident apps that are incompatible with their reservations.
 
 use super::RequestError;
 use super::spec::{DiskType, Spec};
@@ -43,7 +43,7 @@ pub(super) fn check_change(
     if before != after && !force {
         let rule = format!(
             "It is not possible to change the role for existing reservations: instances that have one keep the role \
-             {before}, and only new ones get {after}. To go on, repeat the request with ?force=true"
+             {before}, and only new ones get {after}. To proceed, repeat the request with ?force=true"
         );
         return Err(RequestError::Resident { path: "/role".to_owned(), rule });
     }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use model::resources::{Amount, Ranges};
+use model::resources::Amount;
 use model::{Milli, Resource, Resources, Timestamp};
 use scheduling::reservation::Operation;
 
@@ -62,7 +62,7 @@ fn additions<'a>(spec: &Spec, held: &'a Resources) -> Vec<(&'a Resource, Resourc
     held.volumes().filter(|volume| !volume.is_on_mount_disk()).filter_map(addition).collect()
 }
 
-/// Takes from an agent's free resources what an instance needs beyond those that its reservation holds.
+/// Subtracts from an agent's free resources the amount that an instance needs beyond its reservation.
 pub fn take_room(spec: &Spec, held: &Resources, free: &mut Resources) -> Result<(), NoRoom> {
     let plain = held.filter(|resource| resource.volume_id().is_none());
     let amounts = [spec.cpus, spec.mem, spec.disk, whole(spec.gpus)];
@@ -82,8 +82,8 @@ pub fn take_room(spec: &Spec, held: &Resources, free: &mut Resources) -> Result<
     if !ports::fit(spec, &available) {
         return Err(NoRoom::Ports);
     }
-    let fixed = Ranges::from_pairs(spec.fixed_ports().map(|port| (port.into(), port.into())).collect());
-    let fixed = Resource { name: "ports".into(), amount: Amount::Ranges(fixed), kind: Default::default() };
+    let amount = Amount::Ranges(ports::fixed_ports(spec));
+    let fixed = Resource { name: "ports".into(), amount, kind: Default::default() };
     free.subtract_up_to(&std::iter::once(fixed).collect());
     Ok(())
 }

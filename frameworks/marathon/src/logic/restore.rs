@@ -46,8 +46,8 @@ fn refusal(rule: String) -> RequestError {
 }
 
 impl View {
-    /// The reservation that has to make way for restored volumes: that of `instance`, or else the only one. None if the
-    /// app lacks an instance anyway, or is suspended.
+    /// The reservation that restored volumes replace: the one of `instance`, or else the only one. `None` if the app is
+    /// short of an instance anyway, or is suspended.
     pub fn displaced_reservation(
         &self,
         app: &PathId,

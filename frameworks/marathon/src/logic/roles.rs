@@ -8,7 +8,7 @@ use super::deploy::Groups;
 use super::event::AppChange;
 use super::ids::PathId;
 use super::spec::Spec;
-use super::state::{Goal, Group, Settings, State};
+use super::state::{Group, Settings, State};
 use super::{Effect, RequestError};
 
 /// The role of resident apps that would have `*`, for which nothing can be reserved.
@@ -32,7 +32,7 @@ impl Settings {
 }
 
 impl State {
-    /// Lets the top-level groups that a change creates along the way enforce their roles, if that is the default.
+    /// Applies the default `enforceRole` to implicitly created top-level groups.
     pub(super) fn add_new_groups(&self, apps: &BTreeMap<PathId, AppChange>, groups: &mut Groups) {
         if !self.settings.new_groups_enforce_role {
             return;
@@ -94,12 +94,6 @@ impl State {
     }
 
     /// Subscribes with an app's role: the master offers resources only to subscribed roles.
-    pub(super) fn use_role_of(&mut self, goal: Option<&Goal>, out: &mut Vec<Effect>) {
-        if let Some(role) = goal.and_then(|goal| goal.spec.role.as_ref()) {
-            self.use_role(role, out);
-        }
-    }
-
     pub(super) fn use_role(&mut self, role: &str, out: &mut Vec<Effect>) {
         if role != self.settings.role && self.roles.insert(role.to_owned()) {
             out.push(Effect::UseRoles(self.all_roles().cloned().collect()));

@@ -1,4 +1,4 @@
-//! Ends deployments early: on a user's request, after their time limit or after too many failures.
+//! Cancels or rolls back deployments: on request, on timeout, or after too many failures.
 
 use model::Timestamp;
 
@@ -11,8 +11,8 @@ use super::state::{RolloutLimit, State};
 use super::{Accepted, Effect, Goal, RequestError};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Rollback {
-    /// To the goals before the deployment, reached or not.
+pub(super) enum Rollback {
+    /// Requested by a user. Marathon: returns to the goals before the deployment, reached or not.
     Requested,
     /// To the last goals that were reached: only these are known to work.
     Automatic,
@@ -27,9 +27,7 @@ impl State {
         reason: &str,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
-        let Some(deployment) = self.deployments.get(&id).cloned() else {
-            return Err(RequestError::NoSuchDeployment(id));
-        };
+        let deployment = self.deployments.get(&id).cloned().ok_or(RequestError::NoSuchDeployment(id))?;
         for app in deployment.unfinished.keys() {
             // The first definition of an app may run well, even if there were no resources for all instances.
             if self.has_earlier_goal(app) {
@@ -41,19 +39,9 @@ impl State {
         Ok(Accepted { deployment: None, version: deployment.version })
     }
 
-    /// Rolls a deployment back on a user's request. Marathon: its apps return to their goals before it, reached or not.
-    pub(super) fn roll_back(
-        &mut self,
-        now: Timestamp,
-        id: DeploymentId,
-        out: &mut Vec<Effect>,
-    ) -> Result<Accepted, RequestError> {
-        self.return_to(now, id, Rollback::Requested, "It was rolled back", out)
-    }
-
     /// Starts a deployment to earlier goals, which also restores deleted apps. It uses the earlier configs, so their
     /// remaining instances stay.
-    fn return_to(
+    pub(super) fn roll_back(
         &mut self,
         now: Timestamp,
         id: DeploymentId,
@@ -61,9 +49,7 @@ impl State {
         reason: &str,
         out: &mut Vec<Effect>,
     ) -> Result<Accepted, RequestError> {
-        let Some(deployment) = self.deployments.get(&id).cloned() else {
-            return Err(RequestError::NoSuchDeployment(id));
-        };
+        let deployment = self.deployments.get(&id).cloned().ok_or(RequestError::NoSuchDeployment(id))?;
         let version = self.last_version.next(now);
         let (mut goals, mut groups) = (Goals::new(), Groups::new());
         for app in &*deployment.apps {
@@ -81,8 +67,8 @@ impl State {
             goals.insert(app.clone(), previous);
             groups.extend(rollout.groups.clone());
         }
-        // Only an admin may turn `enforceRole` off, but any editor can make a deployment fail, or undo the app that
-        // brought a group with it into being.
+        // Only an admin may disable `enforceRole`, but any editor can make a deployment fail, or roll back the app that
+        // implicitly created a group.
         if kind == Rollback::Automatic || self.settings.new_groups_enforce_role {
             for (id, earlier) in &mut groups {
                 if self.groups.get(id).is_some_and(|group| group.enforce_role) {
@@ -93,14 +79,14 @@ impl State {
         // Another change may have used the path of a deleted app.
         self.check_paths(&goals, &groups)?;
         let groups = self.set_groups(groups, out);
-        // A rollback is never given up automatically.
+        // A rollback is never aborted automatically.
         let limits = Some(Limits { timeout: None, failures: None, roll_back: false });
         let new = NewDeployment { version, goals, groups, limits, reason: reason.to_owned() };
         let deployment = self.start_deployment(now, new, out);
         Ok(Accepted { deployment: Some(deployment), version })
     }
 
-    /// Gives a deployment up if the deadline of one of its apps has passed.
+    /// Aborts a deployment if the deadline of one of its apps has passed.
     pub(super) fn on_deadline(&mut self, now: Timestamp, id: DeploymentId, out: &mut Vec<Effect>) {
         let Some(deployment) = self.deployments.get(&id) else { return };
         let is_over = |limit: &RolloutLimit| limit.deadline.is_some_and(|deadline| deadline.time() <= now);
@@ -112,7 +98,7 @@ impl State {
         }
     }
 
-    /// Counts a failed launch, and gives the app's deployment up if there were too many.
+    /// Counts a failed launch, and aborts the app's deployment if there were too many.
     pub(super) fn count_failure(&mut self, now: Timestamp, app: &PathId, out: &mut Vec<Effect>) {
         let Some(id) = self.deployment_of(app) else { return };
         let Some(progress) = self.progress.get_mut(&id) else { return };
@@ -147,7 +133,7 @@ impl State {
         // New apps have no earlier goal. They stay, with their last failures.
         let mut apps = self.deployments.get(&id).into_iter().flat_map(|deployment| deployment.apps.iter());
         let returns = limit.roll_back && apps.any(|app| self.has_earlier_goal(app));
-        if !returns || self.return_to(now, id, Rollback::Automatic, reason, out).is_err() {
+        if !returns || self.roll_back(now, id, Rollback::Automatic, reason, out).is_err() {
             // The deployment may have ended meanwhile.
             let _ = self.cancel(now, id, reason, out);
         }

@@ -57,7 +57,7 @@ pub struct Settings {
     pub launch_timeout: Duration,
     /// How long it may take until an offer shows the result of an operation.
     pub reservation_timeout: Duration,
-    /// How long before its maintenance an agent is left.
+    /// How long before its maintenance an agent is vacated.
     pub maintenance_lead: Duration,
     /// Prefix of the environment variables with a task's host and ports.
     pub env_vars_prefix: Option<String>,
@@ -82,7 +82,7 @@ impl Default for Settings {
     }
 }
 
-/// An app's definition and number of instances, as some user set them.
+/// An app's definition and instance count, as a user set them.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Goal {
     pub version: Version,
@@ -135,7 +135,7 @@ pub struct Rollout {
     pub deployment: DeploymentId,
     /// When the deployment began.
     pub version: Version,
-    /// The last goal that the app reached. A deployment that is given up automatically returns to it.
+    /// The last goal that the app reached. A deployment that is aborted automatically returns to it.
     pub previous: Option<Goal>,
     /// The deployment to `previous` was cancelled, so the app may never have reached it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -143,7 +143,7 @@ pub struct Rollout {
     /// The app's goal before this deployment, if that replaced another one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced: Option<Replaced>,
-    /// When this app causes the deployment to be given up.
+    /// When this app causes the deployment to be aborted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<RolloutLimit>,
     /// The groups' settings before the deployment changed them. Only one of its apps has them.
@@ -176,7 +176,7 @@ pub struct Replaced {
     pub goal: Option<Goal>,
 }
 
-/// Limits after which one app causes its deployment to be given up.
+/// Limits after which one app causes its deployment to be aborted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RolloutLimit {
     /// The time at which the app must have reached its goal.
@@ -197,7 +197,7 @@ impl RolloutLimit {
     }
 }
 
-/// Stored record of an instance. Written before its launch, removed when all its tasks are known to have ended.
+/// Stored record of an instance. Written before its launch, removed when all its tasks are known to have terminated.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Instance {
     pub config: ConfigId,
@@ -223,7 +223,7 @@ pub struct Instance {
     /// Its address in each network where the app chooses the addresses of its instances.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub chosen_addresses: BTreeMap<String, Ipv4Addr>,
-    /// The health check that its agent makes although Marathon could, by its index.
+    /// The index of the health check that is delegated from Marathon to the agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delegated_check: Option<usize>,
     /// The reservation with its persistent volumes.
@@ -303,7 +303,7 @@ pub struct AppState {
     /// The number of its agents, if it runs on all.
     pub agents: u32,
     pub last_failure: Option<Failure>,
-    /// The agent where its last reservation was requested in vain.
+    /// The agent on which its last reservation failed.
     pub(super) failed_reservation: Option<Arc<Agent>>,
 }
 
@@ -322,7 +322,7 @@ pub struct Failure {
 }
 
 /// A deployment, derived from the rollouts of its apps.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Deployment {
     pub version: Version,
     pub apps: Arc<BTreeSet<PathId>>,
@@ -336,7 +336,6 @@ pub struct Deployment {
 /// An agent's last offer, without the resources that were used from it.
 #[derive(Clone, Debug)]
 pub struct LastOffer {
-    /// The remaining resources.
     pub offer: Offer,
     pub at: Timestamp,
     pub(super) size: Arc<AgentSize>,
@@ -422,7 +421,6 @@ pub struct State {
     pub(super) awaiting_addresses: BTreeSet<PathId>,
     /// Running tasks without a record that are kept for now.
     pub(super) orphans: Orphans,
-    /// Apps to reconcile.
     pub(super) dirty: BTreeSet<PathId>,
     /// Number of the session with the master.
     pub(super) session: u64,
@@ -445,7 +443,7 @@ pub struct View {
     pub framework: Option<FrameworkId>,
     /// Groups with settings of their own, and groups that are empty.
     pub groups: CowMap<PathId, Group>,
-    /// All apps, including deleted ones whose instances are still ending.
+    /// All apps, including deleted ones whose instances are still terminating.
     pub apps: CowMap<PathId, AppState>,
     pub instances: CowMap<InstanceId, InstanceState>,
     pub reservations: Reservations,

@@ -1,4 +1,4 @@
-//! The ends of tasks: they end their instance or a part of it, and failures delay the next launches.
+//! Handles terminal task statuses: they terminate an instance or a part of it, and failures delay the next launches.
 
 use model::{TaskState, Timestamp};
 
@@ -8,16 +8,15 @@ use super::ids::InstanceId;
 use super::records::RecordChange;
 use super::state::{Failure, InstanceState, State};
 
-/// The end of one of an instance's tasks.
+/// The terminal status of one of an instance's tasks.
 pub(super) struct TaskEnd {
-    /// The index of the task.
     pub task: usize,
     pub state: TaskState,
     pub message: String,
 }
 
 impl State {
-    /// Handles the end of a task. An instance ends with its last task, and as soon as one of them didn't finish: the
+    /// Handles a task's terminal status. An instance terminates with its last task, or as soon as one task fails: the
     /// agent then kills the others.
     pub(super) fn end_task(
         &mut self,
@@ -62,8 +61,8 @@ impl State {
         }
     }
 
-    /// Records that an instance ended by itself or was given up, as its app's last failure. If it `counts`, the next
-    /// launches are delayed.
+    /// Records an instance that exited or timed out as its app's last failure. If it `counts`, the next launches are
+    /// delayed.
     pub(super) fn note_failure(
         &mut self,
         now: Timestamp,

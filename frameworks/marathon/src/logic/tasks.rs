@@ -23,7 +23,6 @@ const EARLY_RECONCILIATIONS: [Duration; 4] =
 /// Older offers of an agent no longer explain why instances wait.
 const MAX_OFFER_AGE: Duration = Duration::from_secs(86_400);
 
-/// The condition of a task, or of an instance with several.
 enum Condition {
     Launching,
     Running,
@@ -31,7 +30,7 @@ enum Condition {
     /// The task is gone. `Unknown` means this, too, and not that the master hasn't received the ACCEPT yet: calls are
     /// sent in order, so the master got the ACCEPT before the RECONCILE.
     Gone {
-        /// Whether it ended by itself, which counts as a failure.
+        /// Whether it exited by itself, which counts as a failure.
         failed: bool,
     },
 }
@@ -68,7 +67,7 @@ impl State {
         for ((id, config), spec) in &specs {
             match self.apps.get_mut(id) {
                 Some(app) => drop(app.specs.insert(*config, spec.clone())),
-                // The app was removed, but the process ended before it removed the definition.
+                // The app was removed, but the process exited before it removed the definition.
                 None => out.push(Effect::Store(RecordChange::Spec(id.clone(), *config, None))),
             }
         }
@@ -218,7 +217,7 @@ impl State {
         let session = self.session;
         let Some(instance) = self.instances.get_mut(id) else { return };
         let known = instance.tasks[task];
-        // An end is final. The agent repeats it until it is acknowledged.
+        // A terminal state is final. The agent resends it until it is acknowledged.
         if known.has_ended() {
             return;
         }
@@ -257,7 +256,7 @@ impl State {
                     instance.prepared.get_or_insert(now);
                 }
                 // If the instance stayed unreachable, it would never be killed as surplus nor given up.
-                if matches!(instance.phase, Phase::Unreachable(_)) {
+                if instance.is_unreachable() {
                     instance.phase = Phase::Launching;
                 }
             }
@@ -270,11 +269,11 @@ impl State {
                     // Stored before the status is acknowledged: no agent or master repeats the time.
                     instance.record.started = Some(start);
                     instance.save(id, out);
-                    self.failing_agents.on_start(id, &instance.record.agent.id.0);
+                    self.failing_agents.on_start(id, &instance.record.agent.id);
                 }
             }
             Condition::Unreachable => {
-                if !matches!(instance.phase, Phase::Unreachable(_)) {
+                if !instance.is_unreachable() {
                     instance.phase = Phase::Unreachable(now);
                 }
             }
@@ -303,7 +302,7 @@ fn last_version(app: &App) -> Version {
 fn tasks_and_agent<'a>(
     (id, instance): (&'a InstanceId, &'a Arc<InstanceState>),
 ) -> impl Iterator<Item = (TaskId, AgentId)> + use<'a> {
-    instance.open_tasks(id).map(move |(task, _)| (task, instance.record.agent.id.0.clone()))
+    instance.open_tasks(id).map(move |(task, _)| (task, instance.record.agent.id.clone()))
 }
 
 impl InstanceState {

@@ -1,8 +1,8 @@
 //! Trial period: new instances that replace others count as serving only after some time. Until then no old instance is
 //! killed for them.
 //!
-//! Marathon counts an instance without health checks as soon as it runs, so a program that ends at once would replace
-//! every healthy instance.
+//! Marathon counts an instance without health checks as soon as it is running, so a program in a crash loop would
+//! replace every healthy instance.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -81,7 +81,7 @@ pub(super) fn networks(
     let is_for = |names: &[String], network: &Network| {
         names.is_empty() || network.name.as_ref().is_some_and(|name| names.contains(name))
     };
-    // A host port leads to one network, even if the port is for several.
+    // A host port is forwarded to only one network, even if the port applies to several.
     let is_first = |names: &[String], network: &Network| {
         networks.iter().find(|one| is_for(names, one)).is_some_and(|first| first.name == network.name)
     };

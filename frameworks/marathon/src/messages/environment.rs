@@ -10,7 +10,6 @@ use crate::logic::{InstanceId, Launch};
 pub(super) struct Port<'a> {
     /// The port for clients: that of the host, or the container's if it isn't mapped.
     pub number: u16,
-    /// The port in the container.
     pub container: u16,
     /// The port that the app requested; 0 for any.
     pub requested: u16,

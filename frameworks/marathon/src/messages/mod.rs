@@ -25,7 +25,7 @@ pub fn launch_info(launch: &Launch) -> LaunchInfo {
     }
 }
 
-/// The launch of a definition on a made-up agent, for checks at submission.
+/// A sample launch of a definition on a fictitious agent, for admission checks.
 pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>) -> LaunchInfo {
     const ANY_PORT: u16 = 31_000;
     let port = |request| match request {
@@ -33,13 +33,7 @@ pub(crate) fn example_launch(app: &PathId, spec: &Spec, settings: &Arc<Settings>
         PortRequest::Any => ANY_PORT,
         PortRequest::Fixed(port) => port,
     };
-    let agent = Agent {
-        id: AgentId::new("example").into(),
-        host: String::new(),
-        region: None,
-        zone: None,
-        attributes: BTreeMap::new(),
-    };
+    let agent = Agent::new(AgentId::new("example"), String::new());
     let instance = Instance {
         config: Version::default(),
         agent: Arc::new(agent),

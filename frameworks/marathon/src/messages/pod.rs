@@ -23,7 +23,6 @@ use crate::logic::spec::{
 /// Marathon: the directory in the executor's sandbox with the volumes that aren't on the host.
 const VOLUMES: &str = "volumes";
 
-/// The executor with all tasks of an instance.
 pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     let Launch { id, instance, spec, .. } = launch;
     let (ports, mut rest) = (ports(launch), launch.resources.clone());
@@ -31,7 +30,7 @@ pub(super) fn task_group(launch: &Launch, pod: &Pod) -> LaunchInfo {
     let task = |(i, container): (usize, &PodContainer)| {
         let given = take(&mut rest, &container.resources);
         let description = describe(launch, pod, container, &ports, pod.endpoints_of(i));
-        let mut task = description.into_task_info(&(&instance.agent.id.0).into(), &given);
+        let mut task = description.into_task_info(&(&instance.agent.id).into(), &given);
         spec.secret_uses(Some(container)).iter().for_each(|secret| secret.add_to(&mut task));
         task
     };

@@ -50,12 +50,11 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),
     };
-    let mut task = task.into_task_info(&(&instance.agent.id.0).into(), resources);
+    let mut task = task.into_task_info(&(&instance.agent.id).into(), resources);
     spec.secret_uses(None).iter().for_each(|secret| secret.add_to(&mut task));
     task
 }
 
-/// The labels of an app's task.
 fn app_labels(launch: &Launch) -> Vec<(String, String)> {
     let mut labels = task_labels(&launch.spec.labels_with_service_ports(), launch.id.app.as_str());
     if routing::labels::has_any(&launch.spec.labels) {
@@ -137,7 +136,7 @@ pub(super) fn health_check(check: &HealthCheck, ports: &[Port<'_>]) -> v1::Healt
     // 0 means the first failure in Mesos, and never in Marathon.
     let failures =
         if check.max_consecutive_failures == 0 { u32::MAX } else { check.max_consecutive_failures };
-    // Marathon's own checks begin without a delay, so those that the agent makes in its place don't wait for long.
+    // Marathon's own checks start without a delay, so the delay of delegated checks is capped.
     let is_own = !check.protocol.is_run_by_agent();
     let delay = if is_own { check.delay_seconds.min(check.interval_seconds) } else { check.delay_seconds };
     let mut info = v1::HealthCheck {

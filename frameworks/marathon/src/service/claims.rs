@@ -1,19 +1,18 @@
-//! Keeps the master's claims in step with the apps, in a cluster that has teams. An app holds its names while it is
-//! suspended, and those of an earlier definition until the last instance with it is gone.
+//! Syncs the apps' claims to the master, in a cluster that has teams. An app keeps its names while it is suspended, and
+//! the names of an earlier definition until its last instance is gone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordination::Leader;
 use http::StatusCode;
 use model::FrameworkId;
 use routing::claims::Claim;
-use scheduling::{LoopHandle, TermEnd};
+use scheduling::{LoopHandle, MasterClient, TermEnd};
 use sdk::grants::GrantsCopy;
-use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use sdk::http::{HttpRequest, HttpResponse};
 use serde_json::{Value, json};
-use tokio::sync::{Mutex, watch};
+use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::logic::{AppState, PathId, SharedSpec, State, View};
@@ -30,21 +29,18 @@ const SUBMISSION_TIMEOUT: Duration = Duration::from_secs(3);
 /// A declaration takes no further apps once it has this many claims.
 const BATCH_SIZE: usize = 2000;
 
-/// Claims by app.
 pub(crate) type AppClaims = BTreeMap<PathId, BTreeSet<Claim>>;
 
 /// The client of the master's claims during one term.
-#[derive(Debug)]
 pub(crate) struct ClaimClient {
     pub(super) event_loop: LoopHandle<State>,
-    pub(super) client: HttpClient,
-    pub(super) master: watch::Receiver<Option<Leader>>,
+    pub(super) master: MasterClient,
     pub(super) grants: GrantsCopy,
     pub(super) framework_name: String,
     pub(super) declared: Mutex<Option<Declared>>,
 }
 
-/// What the master has of this framework.
+/// The claims of this framework that the master has stored.
 #[derive(Debug)]
 pub(super) struct Declared {
     framework: FrameworkId,
@@ -91,10 +87,11 @@ impl ClaimClient {
         self.framework().is_some()
     }
 
-    /// The master's reason why some apps can't have further claims; none if they can, or if it doesn't answer.
+    /// Asks the master whether apps may add these claims. Returns its objection; `None` if it has none or doesn't
+    /// answer.
     pub(crate) async fn refusal(&self, apps: &AppClaims) -> Option<String> {
         let body = json!({"check": {"framework": self.framework()?, "apps": apps}});
-        // An app that was just deleted must not be in the way.
+        // The claims of a just-deleted app must not cause a conflict.
         self.flush().await;
         let response = timeout(SUBMISSION_TIMEOUT, self.post(&body)).await.ok()?.ok()?;
         (response.status == StatusCode::CONFLICT).then(|| response.message())
@@ -127,7 +124,7 @@ impl ClaimClient {
             let response =
                 self.post(&json!({"declare": {"framework": declared.framework, "apps": batch}})).await?;
             if response.status == StatusCode::CONFLICT {
-                tracing::warn!("an app can't have one of its names: {}", response.message());
+                tracing::warn!("the master refused a claim of an app: {}", response.message());
                 declared.valid_until = declared.valid_until.min(Instant::now() + RETRY_INTERVAL);
             }
         }
@@ -154,11 +151,7 @@ impl ClaimClient {
 
     /// Returns a success, or the refusal of a claim.
     async fn send(&self, request: HttpRequest) -> Result<HttpResponse, String> {
-        let master =
-            self.master.borrow().as_ref().map(|leader| leader.address.clone()).ok_or("no master leads")?;
-        let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..request };
-        let response = self.client.send_request(&master, &request).await;
-        let response = response.map_err(|error| model::error_chain(&error))?;
+        let response = self.master.send(request, REQUEST_TIMEOUT).await?;
         match response.status {
             status if status.is_success() || status == StatusCode::CONFLICT => Ok(response),
             StatusCode::NOT_FOUND => Err("the master has no claims; upgrade it".to_owned()),
@@ -168,7 +161,7 @@ impl ClaimClient {
 }
 
 impl Declared {
-    /// Follows the apps, and returns those whose claims have changed.
+    /// Recomputes the apps' claims, and returns the changed ones.
     fn update(&mut self, view: &View, framework_name: &str) -> AppClaims {
         let deleted = self.apps.extract_if(.., |id, _| !view.apps.contains(id));
         let mut changes: AppClaims = deleted.map(|(id, _)| (id, BTreeSet::new())).collect();

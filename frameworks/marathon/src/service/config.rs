@@ -19,22 +19,21 @@ const DEFAULTS: ServiceDefaults = ServiceDefaults { realm: "Marathon", records: 
 
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Settings that all schedulers have.
     pub service: ServiceConfig,
     pub settings: Settings,
     /// URL of the master's web page for clients; `None` uses the master's address.
     pub master_url: Option<String>,
-    /// The network of apps that request a named one without naming it.
+    /// The default network for apps that request an overlay network without naming one.
     pub default_network: Option<String>,
     pub max_health_checks: usize,
     /// The web console, which serves all paths below `/ui/`.
     pub console: Option<Pages>,
-    /// The gateway's ingress address, once it is known, in a cluster whose host names no DNS server knows.
+    /// The gateway's ingress address, once it is known. Only set if ingress host names aren't in DNS.
     pub gateway: Arc<OnceLock<SocketAddr>>,
 }
 
 impl Config {
-    /// Adds a web console, which has a login of its own.
+    /// Adds a web console, which does its own authentication.
     #[must_use]
     pub fn with_console(mut self, console: Pages) -> Config {
         self.service.http.public_paths = &["/ping", "/", "/ui", "/ui/*"];

@@ -16,12 +16,12 @@ model::flags! {
         master: shared::Master,
         /// Directory for the apps and their instances. Required without --zk.
         work_dir: Option<PathBuf>,
-        /// ZooKeeper URL, for several processes that elect their leader and keep the apps there:
+        /// ZooKeeper URL for high availability, used for leader election and to store apps:
         /// zk://[user:password@]host1:2181,host2:2181/marathon.
         zk: Option<String>,
-        /// The hosts of --zk alone, as Marathon 0.8 has them: host1:2181,host2:2181.
+        /// ZooKeeper hosts, Marathon 0.8's alternative to --zk: host1:2181,host2:2181.
         zk_hosts: Option<String>,
-        /// The path that belongs to --zk_hosts.
+        /// ZooKeeper path to use with --zk_hosts.
         zk_state: String = "/marathon",
         zk_session_timeout: ZkSessionTimeout,
         host: HostFlags,
@@ -29,54 +29,52 @@ model::flags! {
         rate_limit: RateLimitFlags,
         /// Name of the framework.
         framework_name: String = "marathon",
-        /// Role whose resources the apps get. With *, apps with persistent volumes get the role marathon.
+        /// Role in which apps run. With *, apps with persistent volumes use the role marathon.
         mesos_role: String = "*",
-        /// With top, new top-level groups have enforceRole: their apps get the role that is named like the group.
+        /// With top, new top-level groups get enforceRole: their apps run in the role named after the group.
         new_group_enforce_role: String = "off",
-        /// Roles for apps without acceptedResourceRoles, separated by commas: *, the one in --mesos_role, or both.
-        /// Default: both.
+        /// Comma-separated default for acceptedResourceRoles: *, the role in --mesos_role, or both. Default: both.
         default_accepted_resource_roles: Option<String>,
-        /// The same in one word: any (both), unreserved (*) or reserved.
+        /// Default for acceptedResourceRoles as a keyword: any (both roles), unreserved (*) or reserved.
         accepted_resource_roles_default_behavior: Option<String>,
-        /// User of tasks whose app names none.
+        /// Default user that runs tasks.
         mesos_user: String = "root",
-        /// What the names of the variables HOST, PORT, PORTS and PORT0 begin with in tasks.
+        /// Prefix for the environment variables HOST, PORT, PORTS and PORT0 of tasks.
         env_vars_prefix: Option<String>,
         failover_timeout: FailoverTimeout,
         webui_url: WebuiUrl,
-        /// URL of the master's page, as /v2/info shows it. Default: that of the leading master.
+        /// URL of the master's web page, as /v2/info shows it. Default: the leading master's URL.
         mesos_leader_ui_url: Option<String>,
-        /// How long instances with ports go on serving after load balancers were told that they will be killed; 0 kills
-        /// them at once. A number alone is in seconds. Apps change it with the label TEPUI_DRAIN_DELAY.
+        /// How long instances with ports keep serving after they are removed from load balancers; 0 kills them
+        /// immediately. Plain numbers are seconds. Apps override it with the label TEPUI_DRAIN_DELAY.
         drain_delay: Duration = "5secs",
-        /// How long a new instance must run before an old one ends for it, when an app is changed. With health or
-        /// readiness checks these decide, after at most 5 s. A number alone is in seconds. Apps change it with the
-        /// label TEPUI_READY_DELAY.
+        /// How long a new instance must run in a rolling update before an old one is stopped; at most 5 s for apps with
+        /// health or readiness checks. Plain numbers are seconds. Apps override it with the label TEPUI_READY_DELAY.
         ready_delay: Duration = "10secs",
-        /// How long an instance may take to run before it is killed and replaced. While its image is pulled, the time
-        /// doesn't count. A number alone is in milliseconds.
+        /// Timeout for an instance to start, after which it is killed and replaced. The image pull doesn't count. Plain
+        /// numbers are milliseconds.
         task_launch_timeout: Duration = "5mins",
-        /// How long it may take until new persistent volumes are offered; then they are requested again. A number alone
-        /// is in milliseconds.
+        /// Timeout for new persistent volumes to appear in offers, after which they are requested again. Plain numbers
+        /// are milliseconds.
         task_reservation_timeout: Duration = "20secs",
-        /// How long before an agent's maintenance instances leave it. A number alone is in seconds.
+        /// How long before an agent's maintenance its instances are moved away. Plain numbers are seconds.
         draining_seconds: Duration = "0secs",
-        /// Lowest service port for apps that don't name theirs.
+        /// Start of the range of automatically assigned service ports.
         local_port_min: u16 = "10000",
-        /// End of the range of these ports; it is not given itself.
+        /// End of the range of automatically assigned service ports (exclusive).
         local_port_max: u16 = "20000",
-        /// Network of apps that ask for a container network without naming it.
+        /// Overlay network for apps that request a container network without naming it.
         default_network_name: Option<String>,
-        /// Most health checks that this process makes at once.
+        /// Maximum number of health checks that this process runs in parallel.
         max_concurrent_marathon_health_checks: usize = "256",
         // Security settings must not be ignored silently.
-        /// Refused: plugins are not supported.
+        /// Not supported: there are no plugins.
         plugin_dir: Option<String>,
-        /// Refused: plugins are not supported.
+        /// Not supported: there are no plugins.
         plugin_conf: Option<String>,
         ssl_keystore_path: SslKeystorePath,
         address: HttpAddressFlag,
-        /// Port to listen on; 0 takes any free one.
+        /// Port to listen on; 0 picks a free port.
         http_port: u16 = "8080",
         connection: ConnectionFlags,
         http: HttpFlags,
@@ -84,7 +82,6 @@ model::flags! {
 }
 
 impl Flags {
-    /// The flags that all schedulers have.
     pub fn service(&self) -> ServiceFlags<'_> {
         ServiceFlags {
             master: &self.master,

@@ -13,7 +13,8 @@ use tokio::time::Instant;
 const CACHE_TIME: Duration = Duration::from_secs(30);
 /// How long a name server may take before an expired address is used.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most look-ups at a time. They can't be cancelled, and use threads that are also needed for writing records.
+/// Maximum number of lookups at a time. They can't be cancelled, and use threads that are also needed for writing
+/// records.
 const MAX_LOOKUPS: usize = 32;
 
 /// A cache of host names and their addresses. While no name server responds, expired addresses are used: instances
@@ -65,7 +66,7 @@ impl HostNames {
         let permit = self.lookups.clone().acquire_owned().await;
         let host = host.to_owned();
         let looking = tokio::task::spawn_blocking(move || -> io::Result<Vec<IpAddr>> {
-            // Held until the look-up ends, even if its caller has given up.
+            // Held until the lookup ends, even if its caller has given up.
             let _permit = permit;
             Ok((host.as_str(), 0).to_socket_addrs()?.map(|address| address.ip()).collect())
         });

@@ -1,7 +1,7 @@
 //! Runs the Marathon scheduler as a service. [`scheduling`] has the parts that it shares with other schedulers.
 //!
-//! `checker` runs health checks: it reads the event loop's views and sends it the results. Everything here ends when
-//! this process loses leadership; the next term begins with the stored records.
+//! `checker` runs health checks: it reads the event loop's views and sends it the results. All of this stops when the
+//! process loses leadership; the next term starts from the stored records.
 
 mod checker;
 mod claims;
@@ -40,13 +40,12 @@ const MOVES_TASKS: &str = "TEPUI_MOVES_TASKS";
 pub async fn start(config: Config) -> Result<SchedulerProcess, SchedulerError> {
     let clock = Clock::start();
     let service = MarathonService { config: config.clone(), clock };
-    let router =
-        |leadership, permissions| Arc::new(Api::new(&config, clock, leadership, permissions)).router();
+    let router = |context| Api::router(config.clone(), clock, context);
     SchedulerProcess::start(&config.service, service, router).await
 }
 
 /// The API's access to the scheduler on the leader. It fails once the term is over.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(crate) struct LeaderHandle {
     pub(crate) event_loop: LoopHandle<State>,
     pub(crate) events: EventHub,
@@ -91,14 +90,13 @@ impl Service for MarathonService {
         parts.spawn(checker::run(event_loop.views(), event_loop.inputs(), config.max_health_checks));
         let claims = Arc::new(claims::ClaimClient {
             event_loop: event_loop.clone(),
-            client: config.service.client.clone(),
             master: master.clone(),
             grants,
             framework_name: config.service.framework_name.clone(),
             declared: Default::default(),
         });
         parts.spawn(claims.clone().run());
-        parts.spawn(quotas::run(event_loop.clone(), config.service.client.clone(), master));
+        parts.spawn(quotas::run(event_loop.clone(), master));
         Ok((LeaderHandle { event_loop, events, claims, since: self.clock.now() }, parts))
     }
 

@@ -80,7 +80,7 @@ impl Probe {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) -> Result<CheckResponse, Box<dyn std::error::Error + Send + Sync>> {
         let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-        // The task ends when the sender is dropped; its error shows in the response, too.
+        // The task exits when the sender is dropped; its error also surfaces in the response.
         tokio::spawn(connection);
         let host = HostPort { host: self.host.clone(), port: self.port }.to_string();
         let request =

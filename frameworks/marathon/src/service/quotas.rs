@@ -4,12 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordination::Leader;
 use model::Milli;
-use scheduling::{Input, LoopHandle, TermEnd};
-use sdk::http::{HttpClient, HttpRequest};
+use scheduling::{LoopHandle, MasterClient, TermEnd};
 use serde_json::Value;
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::logic::{CheckEvent, Event, QuotaLimit, Quotas, State, View};
@@ -19,29 +16,19 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const IDLE_POLL_INTERVAL: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs until the term ends. Without an answer of the master no quotas are known.
-pub(super) async fn run(
-    event_loop: LoopHandle<State>,
-    client: HttpClient,
-    master: watch::Receiver<Option<Leader>>,
-) -> TermEnd {
+/// Polls until the term ends. No quotas are known while the master doesn't answer.
+pub(super) async fn run(event_loop: LoopHandle<State>, master: MasterClient) -> TermEnd {
     let mut next_idle_poll = Instant::now();
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
         let is_due = Instant::now() >= next_idle_poll && has_role(&event_loop.view());
-        if !is_due && !has_waiting_role(&event_loop.view()) {
+        if (!is_due && !has_waiting_role(&event_loop.view())) || master.leader().is_none() {
             continue;
         }
-        let Some(address) = master.borrow().as_ref().map(|leader| leader.address.clone()) else { continue };
         next_idle_poll = Instant::now() + IDLE_POLL_INTERVAL;
-        let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get("/roles") };
-        let response = client.send_request(&address, &request).await.ok();
-        let roles = response.and_then(|response| serde_json::from_slice(&response.body).ok());
-        let quotas = read(&roles.unwrap_or_default());
+        let quotas = read(&master.get("/roles", REQUEST_TIMEOUT).await.unwrap_or_default());
         if quotas != *event_loop.view().quotas {
-            let event = Event::Check(CheckEvent::Quotas(Arc::new(quotas)));
-            // Without a loop the term is over.
-            let _ = event_loop.inputs().send(Input::Event(event)).await;
+            event_loop.send_event(Event::Check(CheckEvent::Quotas(Arc::new(quotas)))).await;
         }
     }
 }
@@ -54,7 +41,7 @@ fn has_role(view: &View) -> bool {
         || goals.any(|goal| view.settings.role_of(&goal.spec) != "*")
 }
 
-/// Whether instances wait whose role can have a quota.
+/// Whether any waiting instance has a role that can have a quota.
 fn has_waiting_role(view: &View) -> bool {
     let waiting = view.apps.values().filter(|app| app.missing.is_some());
     waiting.filter_map(|app| app.record.active.as_ref()).any(|goal| view.settings.role_of(&goal.spec) != "*")

@@ -15,7 +15,7 @@ fn app(scheduler: &Scheduler, id: &str) -> Value {
 
 /// The agent that runs an instance.
 fn place(scheduler: &Scheduler, id: &InstanceId) -> String {
-    scheduler.view().instances.get(id).unwrap().record.agent.id.0.as_str().to_owned()
+    scheduler.view().instances.get(id).unwrap().record.agent.id.as_str().to_owned()
 }
 
 /// An app with an instance on each of three agents.

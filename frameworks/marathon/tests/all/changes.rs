@@ -134,7 +134,7 @@ fn a_response_sent_back_changes_nothing() {
         // A new app with the same definition differs only in its id.
         let mut copy = answer;
         copy["id"] = json!("/copy");
-        let (_, change) =
+        let change =
             create_app(&view, &cluster(), &copy).unwrap_or_else(|refusal| panic!("{copy}: {}", refusal.body));
         assert_eq!(change.apps.values().next().unwrap().target.as_ref().unwrap().spec, *goal.spec);
     }

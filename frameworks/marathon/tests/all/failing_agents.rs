@@ -16,7 +16,7 @@ fn offer(scheduler: &mut Scheduler, fails: impl Fn(&str, &str) -> bool) -> usize
     let mut failed = 0;
     for launch in scheduler.offer(&[RESOURCES, RESOURCES]) {
         scheduler.report(&launch.id, TaskState::Running);
-        if fails(launch.id.app.as_str(), launch.instance.agent.id.0.as_str()) {
+        if fails(launch.id.app.as_str(), launch.instance.agent.id.as_str()) {
             scheduler.report(&launch.id, TaskState::Failed);
             failed += 1;
         }
@@ -25,7 +25,7 @@ fn offer(scheduler: &mut Scheduler, fails: impl Fn(&str, &str) -> bool) -> usize
 }
 
 fn agent_of(scheduler: &Scheduler, id: &InstanceId) -> String {
-    scheduler.view().instances.get(id).unwrap().record.agent.id.0.as_str().to_owned()
+    scheduler.view().instances.get(id).unwrap().record.agent.id.as_str().to_owned()
 }
 
 fn explained(scheduler: &Scheduler, app: &str) -> String {

@@ -129,8 +129,8 @@ fn groups_are_shown_as_a_tree_and_stay_when_they_are_empty() {
 #[test]
 fn groups_that_exist_are_not_created() {
     let mut scheduler = Scheduler::new();
-    let (id, change) = create_group(&scheduler.view(), &cluster(), None, &shop()).unwrap();
-    assert_eq!(id, PathId::new("/shop"));
+    let change = create_group(&scheduler.view(), &cluster(), None, &shop()).unwrap();
+    assert_eq!(change.whole_group, Some(PathId::new("/shop")));
     scheduler.request(Request::Change(change)).0.unwrap();
     for (body, message) in [
         (shop(), "Group /shop is already created. Use PUT to change this group."),
@@ -152,7 +152,7 @@ fn a_group_can_give_its_role_to_its_apps() {
     let prod = PathId::new("/prod");
     let change = patch_group(&scheduler.view(), &cluster(), &prod, &json!({"enforceRole": true})).unwrap();
     scheduler.request(Request::Change(change)).0.unwrap();
-    let (_, change) =
+    let change =
         create_app(&scheduler.view(), &cluster(), &json!({"id": "/prod/db/new", "cmd": "run 1"})).unwrap();
     let (answer, effects) = scheduler.request(Request::Change(change));
     answer.unwrap();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use expect_test::expect;
 use marathon::api::json::{Embed, GroupEmbed, light_event};
 use marathon::logic::{
-    Action, ActionKind, Agent, AgentIdText, DeploymentPlan, Effect, InstanceId, InstanceInfo, Notice,
-    NoticeKind, PathId, Request, Version,
+    Action, ActionKind, Agent, DeploymentPlan, Effect, InstanceId, InstanceInfo, Notice, NoticeKind, PathId,
+    Request, Version,
 };
 use model::{AgentId, FrameworkId, TaskState, Timestamp};
 use serde_json::{Value, json};
@@ -173,7 +173,7 @@ fn responses_have_the_embedded_parts() {
 #[test]
 fn events_have_marathons_keys() {
     let agent = Agent {
-        id: AgentIdText::from(AgentId::new("a0")),
+        id: AgentId::new("a0"),
         host: "a0.example.org".to_owned(),
         region: None,
         zone: None,

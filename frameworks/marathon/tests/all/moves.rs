@@ -47,7 +47,7 @@ fn an_instance_ends_once_its_replacement_is_healthy() {
     assert!(scheduler.offer(&[ROOM, FULL]).is_empty(), "not on the drained agent");
     assert_eq!(states(&scheduler), ["waiting"]);
     let new = scheduler.offer(&[ROOM, ROOM]).remove(0);
-    assert_eq!(new.instance.agent.id.0.as_str(), "a1");
+    assert_eq!(new.instance.agent.id.as_str(), "a1");
     assert_eq!(kills(&scheduler.report(&new.id, TaskState::Running)), []);
     assert_eq!(states(&scheduler), ["moving"]);
     assert_eq!(kills(&scheduler.check(&new.id, true)), old);

@@ -88,12 +88,12 @@ fn send(scheduler: &mut Scheduler, cluster: &Cluster, body: &Value) {
     let put = Update { partial: true, create: true };
     let known = PathId::new("/known");
     let ways: [Way<'_>; 6] = [
-        &|view| Ok(create_app(view, cluster, body)?.1),
+        &|view| create_app(view, cluster, body),
         &|view| update_app(view, cluster, &known, body, put),
         &|view| update_app(view, cluster, &known, body, Update { partial: false, ..put }),
         &|view| update_apps(view, cluster, body, put),
         &|view| update_group(view, cluster, None, body),
-        &|view| Ok(create_pod(view, cluster, body)?.1),
+        &|view| create_pod(view, cluster, body),
     ];
     for way in ways {
         match way(&scheduler.view()) {

@@ -137,7 +137,7 @@ pub fn volume(launch: &Launch) -> String {
 }
 
 pub fn agent(launch: &Launch) -> usize {
-    launch.instance.agent.id.0.as_str()[1..].parse().unwrap()
+    launch.instance.agent.id.as_str()[1..].parse().unwrap()
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn a_host_may_come_back_as_another_agent() {
     let (role, resources) = ("marathon".to_owned(), fixture.agents[0].clone());
     let offer = Offer { role, resources, ..fixture.scheduler.one_offer(7, "") };
     let new = launches(&fixture.scheduler.step(Event::Offers(vec![offer])));
-    assert_eq!((volume(&new[0]), &new[0].instance.agent.id.0), (volume(&launched[0]), &AgentId::new("a7")));
+    assert_eq!((volume(&new[0]), &new[0].instance.agent.id), (volume(&launched[0]), &AgentId::new("a7")));
     assert_eq!(fixture.scheduler.instances("/db"), [new[0].id.clone()]);
 }
 

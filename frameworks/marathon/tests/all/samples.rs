@@ -49,10 +49,10 @@ impl Sample {
     fn change(&self, view: &View, cluster: &Cluster) -> Result<Change, Refusal> {
         let body = read_body(&self.body)?;
         match self.request.as_str() {
-            "POST /v2/apps" => Ok(create_app(view, cluster, &body)?.1),
-            "POST /v2/groups" => Ok(create_group(view, cluster, None, &body)?.1),
+            "POST /v2/apps" => create_app(view, cluster, &body),
+            "POST /v2/groups" => create_group(view, cluster, None, &body),
             "PUT /v2/groups" => update_group(view, cluster, None, &body),
-            "POST /v2/pods" => Ok(create_pod(view, cluster, &body)?.1),
+            "POST /v2/pods" => create_pod(view, cluster, &body),
             other => panic!("{other}"),
         }
     }
@@ -120,7 +120,7 @@ fn responses_sent_back_change_nothing() {
             // Creating another app from the response gives the same definition.
             let mut copy = answer;
             copy["id"] = json!("/copy/of/it");
-            let change = create_app(&view, &able(), &copy).unwrap().1;
+            let change = create_app(&view, &able(), &copy).unwrap();
             assert_eq!(change.apps.values().next().unwrap().target.as_ref().unwrap().spec, *goal.spec);
         }
         for (id, _, goal) in view.pods_below(&PathId::root()) {

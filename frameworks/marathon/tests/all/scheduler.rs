@@ -6,9 +6,8 @@ use std::time::Duration;
 use marathon::api::change::{Update, create_app, delete_app, update_app, update_group, update_pod};
 use marathon::api::schema::Cluster;
 use marathon::logic::{
-    Accepted, Agent, AgentIdText, Change, CheckEvent, Effect, Event, InstanceId, InstanceState, Launch,
-    NoticeKind, Offer, PathId, RecordChange, Request, RequestError, Settings, State, Status, StoredState,
-    View,
+    Accepted, Agent, Change, CheckEvent, Effect, Event, InstanceId, InstanceState, Launch, NoticeKind, Offer,
+    PathId, RecordChange, Request, RequestError, Settings, State, Status, StoredState, View,
 };
 use model::resources::parse;
 use model::{AgentId, FrameworkId, OfferId, Role, TaskState, Timestamp};
@@ -114,7 +113,7 @@ impl Scheduler {
     }
 
     pub fn post(&mut self, body: Value) -> Result<Accepted, RequestError> {
-        let (_, change) = create_app(&self.view(), &cluster(), &body).unwrap();
+        let change = create_app(&self.view(), &cluster(), &body).unwrap();
         self.request(Request::Change(change)).0
     }
 
@@ -142,7 +141,7 @@ impl Scheduler {
     pub fn one_offer(&mut self, agent: usize, resources: &str) -> Offer {
         self.last_offer += 1;
         let facts = Agent {
-            id: AgentIdText::from(AgentId::new(format!("a{agent}"))),
+            id: AgentId::new(format!("a{agent}")),
             host: format!("a{agent}.example.org"),
             region: None,
             zone: None,
@@ -202,7 +201,7 @@ impl Scheduler {
 
     /// The status that an agent sends for an app's task.
     pub fn status(&self, instance: &InstanceId, state: TaskState) -> Status {
-        let agent = self.view().instances.get(instance).map(|known| known.record.agent.id.0.clone());
+        let agent = self.view().instances.get(instance).map(|known| known.record.agent.id.clone());
         Status {
             task: instance.task_id(),
             agent: agent.or_else(|| Some(AgentId::new("a0"))),

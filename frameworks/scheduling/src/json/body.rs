@@ -45,7 +45,7 @@ fn utf16(bytes: &[u8], read: fn([u8; 2]) -> u16) -> Result<String, String> {
     let units = bytes.chunks(2).map(|pair| read([pair[0], *pair.get(1).unwrap_or(&0)]));
     let mut text = String::with_capacity(bytes.len() / 2);
     for character in char::decode_utf16(units) {
-        let broken = |_| format!("{}: the text begins as UTF-16, but goes on differently", end_of(&text));
+        let broken = |_| format!("{}: the text is not valid UTF-16", end_of(&text));
         let character = character.map_err(broken)?;
         text.push(character);
     }

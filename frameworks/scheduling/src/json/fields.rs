@@ -7,11 +7,12 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use model::docker::RunOptions;
 use serde_json::Value;
 
-/// Most paths in one response.
+/// Maximum number of paths in one response.
 const MAX_PATHS: usize = 100;
-/// Most characters of a value that a response repeats.
+/// Maximum number of characters of a value that a response repeats.
 const MAX_SHOWN: usize = 60;
 
 /// Paths, each with its errors.
@@ -27,8 +28,7 @@ pub enum Invalid {
 
 /// Collects errors and warnings while a body is read.
 #[derive(Debug, Default)]
-pub struct Problems {
-    /// Values of the wrong type or out of range.
+struct Problems {
     types: RefCell<Errors>,
     rules: RefCell<Errors>,
     /// Values that are accepted but have no effect.
@@ -54,21 +54,22 @@ fn add(errors: &RefCell<Errors>, path: &str, new: &[&str]) {
     }
 }
 
-impl Problems {
-    /// Returns `value` if there were no errors.
-    pub fn finish<T>(&self, value: T) -> Result<T, Invalid> {
-        match (self.types.borrow().as_slice(), self.rules.borrow().as_slice()) {
-            ([], []) => Ok(value),
-            ([], rules) => Err(Invalid::Rules(rules.to_vec())),
-            (types, _) => Err(Invalid::Types(types.to_vec())),
-        }
+/// Reads a body with `read`. Returns the result, or all errors that were reported on the body's fields.
+pub fn validate<T>(body: &Value, read: impl FnOnce(&Field<'_>) -> T) -> Result<T, Invalid> {
+    let problems = Problems::default();
+    let value = read(&Field::new(body, &problems));
+    match (problems.types.take(), problems.rules.take()) {
+        (types, _) if !types.is_empty() => Err(Invalid::Types(types)),
+        (_, rules) if !rules.is_empty() => Err(Invalid::Rules(rules)),
+        _ => Ok(value),
     }
+}
 
-    /// Values that are accepted but have no effect, each with its path and the reason.
-    pub fn ignored(&self) -> Vec<String> {
-        let ignored = self.ignored.borrow();
-        ignored.iter().map(|(path, reasons)| format!("{path}: {}", reasons.join(", "))).collect()
-    }
+/// Reads a body with `read`. Returns the path and the reason of each value that is accepted but has no effect.
+pub fn ignored_values<T>(body: &Value, read: impl FnOnce(&Field<'_>) -> T) -> Vec<String> {
+    let problems = Problems::default();
+    read(&Field::new(body, &problems));
+    problems.ignored.take().iter().map(|(path, reasons)| format!("{path}: {}", reasons.join(", "))).collect()
 }
 
 /// Shortens a user's text for messages.
@@ -90,8 +91,7 @@ pub struct Field<'a> {
 }
 
 impl<'a> Field<'a> {
-    /// The whole body.
-    pub fn new(value: &'a Value, problems: &'a Problems) -> Field<'a> {
+    fn new(value: &'a Value, problems: &'a Problems) -> Field<'a> {
         Field { value: Some(value).filter(|value| !value.is_null()), path: String::new(), app: 0, problems }
     }
 
@@ -104,7 +104,6 @@ impl<'a> Field<'a> {
         Field { app: self.path.len(), ..self.clone() }
     }
 
-    /// Whether the value is present.
     pub fn is_given(&self) -> bool {
         self.value.is_some()
     }
@@ -157,6 +156,14 @@ impl<'a> Field<'a> {
         self.invalid("error.path.missing", why);
     }
 
+    /// Reports the value as missing unless it is present, and returns it.
+    pub fn required(&self, why: &str) -> Field<'a> {
+        if !self.is_given() {
+            self.missing(why);
+        }
+        self.clone()
+    }
+
     /// Reports a value of the wrong type.
     fn mistyped(&self, code: &str, expected: &str) {
         let found = match self.value {
@@ -182,7 +189,11 @@ impl<'a> Field<'a> {
         fine
     }
 
-    /// A string.
+    /// The value if it is an object. Reports any other type.
+    pub fn object(&self) -> Option<&Field<'a>> {
+        (self.is_given() && self.expect_object()).then_some(self)
+    }
+
     pub fn text(&self) -> Option<String> {
         match self.value? {
             Value::String(text) => Some(text.clone()),
@@ -285,7 +296,6 @@ impl<'a> Field<'a> {
         self.list_of_objects().unwrap_or_default()
     }
 
-    /// A list of strings.
     pub fn texts(&self) -> Option<Vec<String>> {
         Some(self.list()?.iter().filter_map(Field::text).collect())
     }
@@ -313,6 +323,15 @@ impl<'a> Field<'a> {
             self.mistyped("error.unknown.enum.literal", &format!("one of {}", known.join(", ")));
         }
         found.map(|(_, value)| *value)
+    }
+
+    /// Reports an option of `docker run` that is invalid, unsupported or without effect.
+    pub fn check_docker_option(&self, key: &str, value: &str) {
+        if let Err(why) = RunOptions::default().add(key, value) {
+            self.refuse(&why);
+        } else if RunOptions::is_without_effect(key) {
+            self.ignore(&format!("'{}' has no effect without Docker", shortened(key)));
+        }
     }
 
     /// Reports each of these fields that is present as unsupported.

@@ -10,9 +10,15 @@ use super::fields::shortened;
 /// The known field names of an object in a definition. Objects with free names, such as labels, have no `ObjectNames`.
 #[derive(Debug)]
 pub struct ObjectNames {
+    /// The fields that have no nested names to check.
     pub fields: &'static [&'static str],
-    /// The fields whose values are objects or lists of them, with the names in these.
+    /// The fields that hold an object or a list of objects, with the field names of those.
     pub objects: &'static [(&'static str, &'static ObjectNames)],
+}
+
+/// The names of an object without nested objects.
+pub const fn plain(fields: &'static [&'static str]) -> ObjectNames {
+    ObjectNames { fields, objects: &[] }
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -48,7 +54,8 @@ impl ObjectNames {
                     if let Some((_, object)) = self.objects.iter().find(|(known, _)| known == name) {
                         object.find(value, &path, found);
                     } else if !self.fields.contains(&name.as_str()) && !is_comment(name) {
-                        let near = nearest(name, self.fields.iter().copied());
+                        let objects = self.objects.iter().map(|(known, _)| *known);
+                        let near = nearest(name, self.fields.iter().copied().chain(objects));
                         found.push(UnknownField { path, near });
                     }
                 }
@@ -70,10 +77,8 @@ mod tests {
     use super::*;
 
     static INNER: ObjectNames = ObjectNames { fields: &["image"], objects: &[] };
-    static OUTER: ObjectNames = ObjectNames {
-        fields: &["instances", "labels", "docker", "apps"],
-        objects: &[("docker", &INNER), ("apps", &OUTER)],
-    };
+    static OUTER: ObjectNames =
+        ObjectNames { fields: &["instances", "labels"], objects: &[("docker", &INNER), ("apps", &OUTER)] };
 
     #[test]
     fn unknown_fields_are_found_at_every_level() {

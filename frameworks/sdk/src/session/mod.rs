@@ -24,7 +24,7 @@ use wire::v1::scheduler::{Call, Event as Message, call, event};
 const MISSED_HEARTBEATS: u32 = 5;
 /// Heartbeat interval if the master announces none. Mesos announces 15 seconds.
 const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(15);
-/// Time-out between opening a connection and the event SUBSCRIBED.
+/// Timeout between opening a connection and the event SUBSCRIBED.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings of a scheduler's session.
@@ -34,11 +34,11 @@ pub struct SessionOptions {
     pub info: FrameworkInfo,
     /// Roles that get no offers at first.
     pub suppressed_roles: Vec<String>,
-    /// Longest first pause after a failed connection. It doubles with each further failure.
+    /// Maximum initial backoff after a failed connection. It doubles with each further failure.
     pub backoff: Duration,
-    /// Upper limit of the pause.
+    /// Upper limit of the backoff.
     pub max_backoff: Duration,
-    /// Seed of the random part of pauses.
+    /// Seed for the backoff's jitter.
     pub seed: u64,
 }
 
@@ -47,7 +47,7 @@ pub struct SessionOptions {
 pub type Options = SessionOptions;
 
 impl SessionOptions {
-    /// Default settings, with pauses from half a second to 15 seconds.
+    /// Default settings, with a backoff from half a second to 15 seconds.
     pub fn new(info: FrameworkInfo, seed: u64) -> SessionOptions {
         SessionOptions {
             info,
@@ -98,7 +98,7 @@ pub enum Event {
 /// An action that the caller of [`Session::step`] has to carry out.
 #[derive(Debug, PartialEq)]
 pub enum Effect {
-    /// Send `subscribe` to `leader` over a connection of its own.
+    /// Send `subscribe` to `leader` over a dedicated connection.
     Connect {
         /// Number of the connection, for the events about it.
         connection: u64,
@@ -151,7 +151,7 @@ pub enum Notification {
     },
     /// Any event of the master besides SUBSCRIBED, HEARTBEAT and ERROR.
     Event(Box<Message>),
-    /// A call was not sent because there is no session. The scheduler has to decide anew.
+    /// A call was not sent because there is no session. The scheduler decides whether to repeat it.
     NotSent(Box<Call>),
     /// The session has failed and won't reconnect.
     Failed {
@@ -350,7 +350,7 @@ impl Session {
         out.push(Effect::Wake(until));
     }
 
-    /// A random pause between half and all of the back-off, so that many schedulers don't reconnect at the same time.
+    /// A jittered delay between half and all of the backoff, so that schedulers don't all reconnect at once.
     fn pause(&mut self) -> Duration {
         let full =
             self.options.backoff.saturating_mul(1 << self.failures.min(16)).min(self.options.max_backoff);

@@ -48,8 +48,8 @@ fn change(view: &View, cluster: &Cluster, kind: usize, body: &[u8]) -> Result<Ch
     let body = read_body(body)?;
     match u8::try_from(kind) {
         Ok(b'g') => update_group(view, cluster, None, &body),
-        Ok(b'p') => Ok(create_pod(view, cluster, &body)?.1),
-        _ => Ok(create_app(view, cluster, &body)?.1),
+        Ok(b'p') => create_pod(view, cluster, &body),
+        _ => create_app(view, cluster, &body),
     }
 }
 

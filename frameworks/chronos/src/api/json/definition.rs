@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use model::Milli;
+use scheduling::milli;
 use serde_json::{Value, json};
 
 use crate::logic::spec::{Container, Network, TaskSpec};
@@ -14,14 +14,6 @@ fn period(time: Duration) -> String {
         0 => format!("PT{}S", time.as_secs()),
         millis => format!("PT{}.{millis:03}S", time.as_secs()),
     }
-}
-
-fn number(number: Milli) -> Value {
-    scheduling::milli::serialize(&number, serde_json::value::Serializer).unwrap_or_default()
-}
-
-fn time(time: Option<Time>) -> String {
-    time.map(|time| time.to_string()).unwrap_or_default()
 }
 
 impl JobState {
@@ -52,8 +44,8 @@ impl View {
             "successCount": record.successes,
             "errorCount": record.errors,
             "errorsSinceLastSuccess": record.errors_since_success,
-            "lastSuccess": time(record.last_success),
-            "lastError": time(record.last_error),
+            "lastSuccess": Time::text_or_empty(record.last_success),
+            "lastError": Time::text_or_empty(record.last_error),
             // Chronos disables a job after its last run.
             "disabled": record.disabled || job.is_finished(),
             "softError": spec.soft_error,
@@ -108,9 +100,9 @@ impl View {
             "command": task.command,
             "shell": task.shell,
             "arguments": task.arguments,
-            "cpus": number(task.cpus),
-            "mem": number(task.mem),
-            "disk": number(task.disk),
+            "cpus": milli::to_json(task.cpus),
+            "mem": milli::to_json(task.mem),
+            "disk": milli::to_json(task.disk),
             "runAsUser": task.user.as_ref().unwrap_or(&self.settings.user),
             "environmentVariables": env.collect::<Vec<_>>(),
             "fetch": fetch.collect::<Vec<_>>(),

@@ -7,7 +7,7 @@ use crate::logic::{HistoryEntry, JobName, JobState, Mismatch, Outcome, Reason, R
 
 pub(super) fn job_task(task: &Task) -> JobTask {
     let Task { id, agent, host, launched } = task.clone();
-    JobTask { id, agent: agent.0.to_string(), host, launched: launched.to_string() }
+    JobTask { id, agent: agent.to_string(), host, launched: launched.to_string() }
 }
 
 /// The outcome in one word, and the reason if a run was missed.
@@ -69,7 +69,7 @@ impl View {
 /// Why the closest offer doesn't fit a job.
 fn mismatch_text(mismatch: Mismatch, job: &JobState) -> String {
     let task = &job.spec.task;
-    // Offers end at the limit of a role.
+    // Offers never exceed a role's quota limit.
     let quota = job.spec.role.as_ref().map(|role| format!(" within the quota of {role}")).unwrap_or_default();
     match mismatch {
         Mismatch::Constraint(place) => match task.constraints.get(place) {

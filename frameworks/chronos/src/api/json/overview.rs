@@ -11,9 +11,9 @@ use super::history::{job_task, outcome_words};
 use super::stats::Figure;
 use crate::logic::{HistoryEntry, JobName, JobState, Outcome, Time, View};
 
-/// Most runs that are listed for each job.
+/// Maximum number of runs that are listed for each job.
 const MAX_RUNS: usize = 20;
-/// Most jobs in the list of successive jobs.
+/// Maximum number of jobs in the list of successive jobs.
 const MAX_CHAIN: usize = 20;
 /// A waiting job needs attention only after this time: offers arrive sooner, unless no agent has room.
 const ATTENTION_DELAY: Duration = Duration::from_secs(10);
@@ -153,10 +153,10 @@ impl View {
         let Some((due, first)) = children.keys().filter_map(|name| Some((due(name)?, *name))).min() else {
             return Vec::new();
         };
-        let (mut all, mut to_see) = (BTreeSet::from([first]), vec![first]);
-        while let Some(name) = to_see.pop() {
+        let (mut all, mut to_visit) = (BTreeSet::from([first]), vec![first]);
+        while let Some(name) = to_visit.pop() {
             let new = children.get(&name).into_iter().flatten().filter(|child| all.insert(**child));
-            to_see.extend(new.copied());
+            to_visit.extend(new.copied());
         }
         let (mut ends, mut rows): (BTreeMap<&JobName, Time>, Vec<ChainedJob>) = Default::default();
         while rows.len() < MAX_CHAIN {

@@ -9,12 +9,11 @@ use crate::logic::{HistoryEntry, JobName, JobState, Outcome, Task, Time, View};
 /// One of Chronos' statistics of durations.
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Figure {
-    /// This percentage of runs was no longer.
+    /// The duration that this percentage of runs didn't exceed.
     Percentile(u32),
     Mean,
 }
 
-/// The statistics' names in the API.
 const FIGURES: [(&str, Figure); 6] = [
     ("99thPercentile", Figure::Percentile(99)),
     ("98thPercentile", Figure::Percentile(98)),
@@ -67,7 +66,7 @@ impl JobState {
             json!({
                 "taskId": task.id,
                 "jobName": name.as_str(),
-                "slaveId": task.agent.0.as_str(),
+                "slaveId": task.agent.as_str(),
                 "startTime": old_time(task.launched),
                 "endTime": end.map_or_else(|| "N/A".to_owned(), old_time),
                 "duration": end.map_or_else(|| "N/A".to_owned(), |end| duration_text(end.since(task.launched))),
@@ -105,12 +104,8 @@ impl View {
 
 /// Chronos: `06/30/26 09:00:00`, in UTC.
 fn old_time(time: Time) -> String {
-    let text = time.to_string();
-    let (date, clock) = text.split_once('T').unwrap_or((&text, ""));
-    let parts: Vec<&str> = date.split('-').collect();
-    let [year, month, day] = parts[..] else { return String::new() };
-    let year = year.get(2..).unwrap_or_default();
-    format!("{month}/{day}/{year} {}", clock.get(..8).unwrap_or_default())
+    let time = jiff::Timestamp::from_millisecond(time.millis());
+    time.map(|time| time.strftime("%m/%d/%y %H:%M:%S").to_string()).unwrap_or_default()
 }
 
 /// `1h5s`. Chronos: always with seconds, and never with days.

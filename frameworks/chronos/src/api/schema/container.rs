@@ -2,10 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use model::docker::RunOptions;
-use scheduling::json::{Field, shortened};
+use scheduling::json::Field;
 
-use crate::logic::spec::{Container, NamedNetwork, Network, PortMapping, Volume};
+use crate::logic::spec::{Container, Network, OverlayNetwork, PortMapping, Volume};
 
 /// Reads a container. Chronos: without an image there is none. Here a container of type MESOS with volumes needs no
 /// image, because its command would miss them.
@@ -31,7 +30,7 @@ pub(super) fn read(field: &Field<'_>) -> Option<Container> {
     // From older versions.
     let name = field.get("networkName").loose_text().filter(|name| !name.is_empty());
     if container.networks.is_empty() {
-        container.networks.extend(name.map(|name| NamedNetwork { name, ..NamedNetwork::default() }));
+        container.networks.extend(name.map(|name| OverlayNetwork { name, ..OverlayNetwork::default() }));
     }
     if !container.docker && !container.parameters.is_empty() {
         field.refuse_at("/parameters", "only containers of type DOCKER have parameters");
@@ -60,15 +59,11 @@ fn parameter_text(item: &Field<'_>) -> (String, String) {
 
 fn parameter(item: &Field<'_>) -> (String, String) {
     let (key, value) = parameter_text(item);
-    if let Err(why) = RunOptions::default().add(&key, &value) {
-        item.refuse(&why);
-    } else if RunOptions::is_without_effect(&key) {
-        item.ignore(&format!("'{}' has no effect without Docker", shortened(&key)));
-    }
+    item.check_docker_option(&key, &value);
     (key, value)
 }
 
-fn network(item: &Field<'_>) -> NamedNetwork {
+fn network(item: &Field<'_>) -> OverlayNetwork {
     let port = |mapping: &Field<'_>| {
         // Chronos shows them as strings.
         let number = |name| mapping.get(name).whole::<u16>();
@@ -82,7 +77,7 @@ fn network(item: &Field<'_>) -> NamedNetwork {
             protocol: mapping.get("protocol").loose_text().filter(|protocol| !protocol.is_empty()),
         })
     };
-    NamedNetwork {
+    OverlayNetwork {
         name: item.get("name").loose_text().unwrap_or_default(),
         labels: pairs(&item.get("labels")),
         port_mappings: item.get("portMappings").objects().iter().filter_map(port).collect(),

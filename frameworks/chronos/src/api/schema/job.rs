@@ -1,6 +1,6 @@
 //! Reads a job's definition from JSON.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use model::Milli;
@@ -77,13 +77,7 @@ fn refuse_unsupported(job: &Field<'_>) {
 
 pub(super) fn name(job: &Field<'_>) -> Option<JobName> {
     let field = job.get("name");
-    match JobName::new(&field.loose_text().unwrap_or_default()) {
-        Ok(name) => Some(name),
-        Err(why) => {
-            field.refuse(&why);
-            None
-        }
-    }
+    JobName::new(&field.loose_text().unwrap_or_default()).map_err(|why| field.refuse(&why)).ok()
 }
 
 /// The group as a path without a slash at its end.
@@ -112,14 +106,9 @@ fn trigger(job: &Field<'_>, now: Time) -> Option<Trigger> {
     let parents: Vec<&str> = parents.collect();
     match (schedule.trim(), parents.is_empty()) {
         ("", false) => {
-            let mut named = BTreeSet::new();
-            for parent in parents {
-                match JobName::new(parent) {
-                    Ok(name) => named.extend([name]),
-                    Err(why) => job.refuse_at("/parents", &why),
-                }
-            }
-            Some(Trigger::Parents(named))
+            let read =
+                |parent: &str| JobName::new(parent).map_err(|why| job.refuse_at("/parents", &why)).ok();
+            Some(Trigger::Parents(parents.into_iter().filter_map(read).collect()))
         }
         (_, false) => {
             job.refuse("a job has a 'schedule' or 'parents', not both");
@@ -131,20 +120,9 @@ fn trigger(job: &Field<'_>, now: Time) -> Option<Trigger> {
         }
         (schedule, true) => {
             let zone = job.get("scheduleTimeZone").loose_text().filter(|zone| !zone.trim().is_empty());
-            let read = match zone.map(|name| Zone::named(&name)).transpose() {
-                Ok(zone) => read_schedule(schedule, zone, now),
-                Err(why) => {
-                    job.refuse_at("/scheduleTimeZone", &why);
-                    return None;
-                }
-            };
-            match read {
-                Ok(schedule) => Some(Trigger::Schedule(schedule)),
-                Err(why) => {
-                    field.refuse(&why);
-                    None
-                }
-            }
+            let zone = zone.map(|name| Zone::named(&name)).transpose();
+            let zone = zone.map_err(|why| job.refuse_at("/scheduleTimeZone", &why)).ok()?;
+            read_schedule(schedule, zone, now).map(Trigger::Schedule).map_err(|why| field.refuse(&why)).ok()
         }
     }
 }

@@ -7,7 +7,7 @@ mod names;
 mod secrets;
 
 use model::Milli;
-use scheduling::json::{self, Problems};
+use scheduling::json;
 use serde_json::Value;
 
 pub use names::JOB;
@@ -15,7 +15,6 @@ pub use names::JOB;
 use super::Refusal;
 use crate::logic::{Definition, JobName, Time};
 
-/// Default resources of jobs.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Defaults {
     pub cpus: Milli,
@@ -40,22 +39,17 @@ pub fn read_body(bytes: &[u8]) -> Result<Value, Refusal> {
 
 /// Reads a job. A schedule without a start begins `now`. The error names each invalid part.
 pub fn read_job(body: &Value, defaults: &Defaults, now: Time) -> Result<(JobName, Definition), Refusal> {
-    let problems = Problems::default();
-    let read = job::read(&json::Field::new(body, &problems), defaults, now);
-    match problems.finish(read)? {
-        Some(read) => Ok(read),
-        None => Err(Refusal::bad("a job is an object in JSON")),
-    }
+    json::validate(body, |field| job::read(field, defaults, now))?
+        .ok_or_else(|| Refusal::bad("a job is an object in JSON"))
 }
 
 /// The name in a job's definition, if it has a valid one.
 pub(super) fn read_name(body: &Value) -> Option<JobName> {
-    job::name(&json::Field::new(body, &Problems::default())).filter(|_| body.is_object())
+    json::validate(body, job::name).ok()?
 }
 
 /// Warnings about a job's fields that don't exist, and about values that have no effect here.
 pub fn ignored(body: &Value, defaults: &Defaults, now: Time) -> Vec<String> {
-    let problems = Problems::default();
-    job::read(&json::Field::new(body, &problems), defaults, now);
-    JOB.unknown_fields(body).iter().map(ToString::to_string).chain(problems.ignored()).collect()
+    let values = json::ignored_values(body, |field| job::read(field, defaults, now));
+    JOB.unknown_fields(body).iter().map(ToString::to_string).chain(values).collect()
 }

@@ -1,6 +1,6 @@
 //! The names of all fields that jobs have had in any version of Chronos.
 
-use scheduling::json::ObjectNames;
+use scheduling::json::{ObjectNames, plain};
 
 pub static JOB: ObjectNames = ObjectNames {
     fields: &[
@@ -9,7 +9,6 @@ pub static JOB: ObjectNames = ObjectNames {
         "command",
         "concurrent",
         "constraints",
-        "container",
         "cpus",
         "dataJob",
         "dataProcessingJobType",
@@ -22,7 +21,6 @@ pub static JOB: ObjectNames = ObjectNames {
         "errorsSinceLastSuccess",
         "executor",
         "executorFlags",
-        "fetch",
         "group",
         "highPriority",
         "lastError",
@@ -38,45 +36,29 @@ pub static JOB: ObjectNames = ObjectNames {
         "runAsUser",
         "schedule",
         "scheduleTimeZone",
-        "secrets",
         "shell",
         "softError",
         "successCount",
         "taskInfoData",
         "uris",
     ],
-    objects: &[("container", &CONTAINER), ("fetch", &FETCH), ("secrets", &SECRET)],
+    objects: &[
+        ("container", &CONTAINER),
+        ("fetch", &plain(&["cache", "executable", "extract", "output_file", "uri"])),
+        ("secrets", &plain(&["file", "pullConfig", "source", "variable"])),
+    ],
 };
 
-static SECRET: ObjectNames =
-    ObjectNames { fields: &["file", "pullConfig", "source", "variable"], objects: &[] };
-
 static CONTAINER: ObjectNames = ObjectNames {
-    fields: &[
-        "forcePullImage",
-        "image",
-        "network",
-        "networkInfos",
-        "networkName",
-        "parameters",
-        "type",
-        "volumes",
+    fields: &["forcePullImage", "image", "network", "networkName", "type"],
+    objects: &[
+        ("networkInfos", &NETWORK),
+        ("parameters", &plain(&["key", "value"])),
+        ("volumes", &plain(&["containerPath", "external", "hostPath", "mode"])),
     ],
-    objects: &[("networkInfos", &NETWORK), ("parameters", &PARAMETER), ("volumes", &VOLUME)],
 };
 
 static NETWORK: ObjectNames = ObjectNames {
-    fields: &["labels", "name", "portMappings", "protocol"],
-    objects: &[("portMappings", &PORT_MAPPING)],
+    fields: &["labels", "name", "protocol"],
+    objects: &[("portMappings", &plain(&["containerPort", "hostPort", "protocol"]))],
 };
-
-static PORT_MAPPING: ObjectNames =
-    ObjectNames { fields: &["containerPort", "hostPort", "protocol"], objects: &[] };
-
-static PARAMETER: ObjectNames = ObjectNames { fields: &["key", "value"], objects: &[] };
-
-static VOLUME: ObjectNames =
-    ObjectNames { fields: &["containerPath", "external", "hostPath", "mode"], objects: &[] };
-
-static FETCH: ObjectNames =
-    ObjectNames { fields: &["cache", "executable", "extract", "output_file", "uri"], objects: &[] };

@@ -11,10 +11,8 @@ use crate::logic::spec::{Container, JobSecret};
 pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) -> Vec<JobSecret> {
     let mut targets = BTreeSet::new();
     let secret = |item: &Field<'_>| {
-        let source = item.get("source");
-        if !source.is_given() {
-            source.missing("the path of the secret is needed, such as /shop/db-password");
-        }
+        let source =
+            item.get("source").required("the path of the secret is needed, such as /shop/db-password");
         let secret = JobSecret {
             source: source.text()?,
             variable: item.get("variable").filled_text(),
@@ -32,7 +30,7 @@ pub(super) fn read(field: &Field<'_>, job: &str, container: Option<&Container>) 
         } else if secret.pull_config && container.is_none_or(|one| one.docker || one.image.is_empty()) {
             item.refuse_at("/pullConfig", "needs a container of type MESOS with an image");
         } else if !targets.insert((secret.variable.clone(), secret.file.clone())) {
-            item.refuse("another secret is given in the same place");
+            item.refuse("another secret has the same target");
         }
         Some(secret)
     };

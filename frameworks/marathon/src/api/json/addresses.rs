@@ -1,5 +1,4 @@
-//! The JSON of `/overview/addresses`: where clients reach an app, on whatever agents its instances are. Marathon has no
-//! such API.
+//! The JSON of `/overview/addresses`: the ingress host names and VIPs of an app. Marathon has no such API.
 
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,9 +12,9 @@ use crate::logic::spec::Spec;
 
 type Labels = BTreeMap<String, String>;
 
-/// Host names and VIPs of an app. A host name has a `url` or a `command` that leads to the app, a named
-/// VIP its `ip`. `gateway` is the gateway's ingress address in a cluster whose host names no DNS server
-/// knows, and `known` has the VIPs of the cluster.
+/// Lists the host names and VIPs of an app. A host name comes with a `url` or a `command` that reaches the app, and a
+/// named VIP with its `ip`. `gateway` is the ingress address if host names aren't in DNS; `known` has the cluster's
+/// VIPs.
 pub fn addresses(
     spec: &Spec,
     framework: &str,
@@ -25,19 +24,19 @@ pub fn addresses(
     let tasks = spec.named_tasks();
     let hosts = tasks.iter().flat_map(|task| host_names(&task.labels));
     let mut all: Vec<Value> = hosts.map(|(host, path)| host_name(host, path, gateway)).collect();
-    all.extend(virtual_ports(spec, framework).iter().map(|port| virtual_address(port, known)));
+    all.extend(vip_ports(spec, framework).iter().map(|port| vip_json(port, known)));
     json!({ "addresses": all })
 }
 
-/// The ports of VIPs that lead to an app.
-pub fn virtual_ports(spec: &Spec, framework: &str) -> BTreeSet<VirtualPort> {
+/// The VIP ports of an app.
+pub fn vip_ports(spec: &Spec, framework: &str) -> BTreeSet<VirtualPort> {
     let ports = spec.named_tasks().into_iter().flat_map(|task| {
         virtual_addresses::of_task(framework, Some(&task.discovery()), launch::labels(&task.labels).as_ref())
     });
     ports.map(|(port, _)| port).collect()
 }
 
-fn virtual_address(port: &VirtualPort, known: &VirtualAddresses) -> Value {
+fn vip_json(port: &VirtualPort, known: &VirtualAddresses) -> Value {
     let VirtualName::Named(name) = &port.name else {
         return json!({"address": with_port(&port.name.to_string(), port.port)});
     };
@@ -80,7 +79,7 @@ fn host_names(labels: &Labels) -> Vec<(&str, &str)> {
 
 fn host_name(host: &str, path: &str, gateway: Option<SocketAddr>) -> Value {
     let address = format!("{host}{}", path.trim_end_matches('/'));
-    // Browsers and curl take this name for 127.0.0.1.
+    // Browsers and curl resolve this name to 127.0.0.1.
     let is_local = host.rsplit('.').next() == Some("localhost");
     match gateway {
         _ if host.contains('*') => json!({"address": address}),

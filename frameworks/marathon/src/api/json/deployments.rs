@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 use crate::logic::{Action, ActionKind, DeploymentPlan, PathId, View};
 
 impl Action {
-    /// Marathon's name of the action.
     pub fn name(&self) -> &'static str {
         match (self.kind, self.is_pod) {
             (ActionKind::Stop, false) => "StopApplication",

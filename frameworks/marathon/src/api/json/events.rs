@@ -98,7 +98,6 @@ impl Notice {
     }
 }
 
-/// The fields of events about an instance's task.
 fn task_event(instance: &InstanceInfo) -> Value {
     json!({
         "taskId": instance.id.to_string(),
@@ -109,7 +108,6 @@ fn task_event(instance: &InstanceInfo) -> Value {
     })
 }
 
-/// The fields of events about an instance.
 fn instance_event(instance: &InstanceInfo) -> Value {
     json!({
         "instanceId": instance.id.name(),

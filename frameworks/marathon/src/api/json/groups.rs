@@ -8,7 +8,6 @@ use serde_json::{Value, json};
 use super::Embed;
 use crate::logic::{Group, PathId, Version, View};
 
-/// The parts of a group in responses.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct GroupEmbed {
     pub groups: bool,

@@ -16,7 +16,7 @@ mod queue;
 mod stats;
 mod tasks;
 
-pub use addresses::{addresses, virtual_ports};
+pub use addresses::{addresses, vip_ports};
 pub use apps::Embed;
 pub(super) use changes::goal_changes;
 pub(super) use deployments::steps_json;

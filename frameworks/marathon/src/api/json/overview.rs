@@ -10,13 +10,13 @@ use model::Timestamp;
 use model::overview::{Action, AppCounts, AppDetails, AppRow, Apps, Deployment, ListQuery};
 use serde_json::{Value, json};
 
-use crate::logic::{AppState, Goal, InstanceState, LastOffer, Mismatch, PathId, Phase, View};
+use crate::logic::{AppState, Goal, InstanceState, LastOffer, Mismatch, PathId, View};
 
 /// An app counts as waiting only after this time: offers arrive sooner, unless no agent has enough resources.
 const OFFER_DELAY: Duration = Duration::from_secs(10);
 /// Up to this number agents are listed one by one, otherwise counted by reason.
 const MAX_AGENTS: usize = 60;
-/// Most apps in the current step of a deployment.
+/// Maximum number of apps in the current step of a deployment.
 const MAX_ACTIONS: usize = 10;
 const PROBLEM_STATES: [&str; 3] = ["unhealthy", "delayed", "waiting"];
 
@@ -81,9 +81,7 @@ impl View {
         let (waiting, since) = app.missing.unwrap_or((0, now));
         let (delay, is_deploying) = (app.backoff.until.since(now), app.record.rollout.is_some());
         // A resident instance on a lost agent isn't replaced.
-        let is_lost = |instance: &InstanceState| {
-            matches!(instance.phase, Phase::Unreachable(_)) && !instance.record.is_stopping()
-        };
+        let is_lost = |instance: &InstanceState| instance.is_unreachable() && !instance.record.is_stopping();
         let lost = if spec.is_resident() {
             self.instances_of(id).filter(|(_, one)| is_lost(one)).count()
         } else {
@@ -149,7 +147,7 @@ impl View {
         let listed: &[_] = if unfit.len() > MAX_AGENTS { &[] } else { &unfit[..] };
         let offers = listed.iter().map(|(last, why)| {
             let ([cpus, mem], agent) = (amounts(last), &last.offer.agent);
-            let id = agent.id.0.as_str();
+            let id = agent.id.as_str();
             json!({"agent_id": id, "hostname": agent.host, "reason": why.name(), "cpus": cpus, "mem": mem})
         });
         json!({

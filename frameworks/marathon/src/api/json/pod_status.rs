@@ -15,7 +15,6 @@ const STABLE: &str = "STABLE";
 const DEGRADED: &str = "DEGRADED";
 
 impl View {
-    /// A pod with its instances.
     pub fn pod_status(&self, now: Timestamp, id: &PathId) -> Option<Value> {
         let (app, goal) = self.pod(id)?;
         Some(self.pod_status_of(now, id, app, goal))
@@ -28,7 +27,7 @@ impl View {
         let wanted = goal.count.number().unwrap_or(app.agents) as usize;
         let stable = instances.iter().filter(|instance| instance["status"] == STABLE).count();
         let now = time::format(now);
-        // Both are texts of the same length, in the order of time.
+        // The timestamps have a fixed width, so they sort as strings.
         let newest = instances.iter().filter_map(|instance| instance["statusSince"].as_str()).max();
         let since = newest.unwrap_or(&now).to_owned();
         json!({
@@ -105,7 +104,7 @@ impl View {
     }
 }
 
-/// The last instance of a reservation that has none now.
+/// The last instance of an idle reservation.
 fn ended_instance(id: &ReservationId, reservation: &Reservation) -> Value {
     json!({
         "id": reservation.instance_id(id).name(),

@@ -1,8 +1,8 @@
 //! The JSON of pods: their definitions in the form of Marathon 1.11.
 
+use scheduling::milli;
 use serde_json::{Map, Value, json};
 
-use super::queue::number_json;
 use super::tasks::with_given;
 use crate::logic::spec::{
     Constraint, HealthCheck, HealthProtocol, INSTANCES_LABEL, Pod, PodCommand, PodContainer,
@@ -105,9 +105,9 @@ fn scheduling(spec: &Spec) -> Value {
     );
     let scheduling = json!({
         "backoff": {
-            "backoff": number_json(spec.backoff_seconds),
-            "backoffFactor": number_json(spec.backoff_factor),
-            "maxLaunchDelay": number_json(spec.max_launch_delay_seconds),
+            "backoff": milli::to_json(spec.backoff_seconds),
+            "backoffFactor": milli::to_json(spec.backoff_factor),
+            "maxLaunchDelay": milli::to_json(spec.max_launch_delay_seconds),
         },
         "upgrade": spec.upgrade_strategy,
         "killSelection": spec.kill_selection,

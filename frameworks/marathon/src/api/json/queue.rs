@@ -112,7 +112,7 @@ fn unused_offer(last: &LastOffer, why: Mismatch) -> Value {
     json!({
         "offer": {
             "id": offer.id.as_str(),
-            "agentId": offer.agent.id.0.as_str(),
+            "agentId": offer.agent.id.as_str(),
             "hostname": offer.agent.host,
             "resources": resources.collect::<Vec<_>>(),
             "attributes": attributes.collect::<Vec<_>>(),
@@ -125,14 +125,10 @@ fn unused_offer(last: &LastOffer, why: Mismatch) -> Value {
 /// An amount, with Marathon's name for its type.
 fn amount(amount: &Amount) -> (&'static str, Value) {
     match amount {
-        Amount::Scalar(number) => ("scalar", number_json(*number)),
+        Amount::Scalar(number) => ("scalar", milli::to_json(*number)),
         Amount::Ranges(ranges) => ("ranges", ranges.pairs().iter().copied().map(range).collect()),
         Amount::Set(names) => ("set", json!(names)),
     }
-}
-
-pub(super) fn number_json(number: Milli) -> Value {
-    milli::serialize(&number, serde_json::value::Serializer).unwrap_or_default()
 }
 
 fn range((begin, end): (u64, u64)) -> Value {
@@ -154,7 +150,7 @@ fn attribute(text: &str) -> (&'static str, Value) {
         return ("set", names.split(',').map(str::trim).collect());
     }
     match text.parse::<f64>().ok().and_then(Milli::from_f64) {
-        Some(number) => ("scalar", number_json(number)),
+        Some(number) => ("scalar", milli::to_json(number)),
         None => ("text", text.into()),
     }
 }

@@ -15,12 +15,12 @@ impl View {
         shown.map(|(id, instance)| self.task_json(id, instance)).chain(self.ended_tasks_json(app)).collect()
     }
 
-    /// Marathon: a resident instance is listed after its task has ended, so that clients can wipe it.
+    /// Marathon: a resident instance is listed after its task has terminated, so that clients can wipe it.
     pub fn ended_tasks_json<'a>(&'a self, app: &PathId) -> impl Iterator<Item = Value> + use<'a> {
         self.idle_reservations(app).map(|(id, reservation)| self.ended_task_json(id, reservation))
     }
 
-    /// The last task of a reservation that has no instance.
+    /// The last task of an idle reservation.
     pub fn ended_task_json(&self, id: &ReservationId, reservation: &Reservation) -> Value {
         let state = if reservation.lost { TaskState::Gone } else { TaskState::Killed };
         json!({
@@ -39,7 +39,6 @@ impl View {
         })
     }
 
-    /// The persistent volumes of an instance.
     pub(super) fn volumes_json(&self, id: &InstanceId, instance: &InstanceState) -> Vec<Value> {
         self.reservation(id, instance).map(|(id, one)| local_volumes(&id, one)).unwrap_or_default()
     }

@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use model::Milli;
+use scheduling::json::{self, Field, shortened};
 use security::access::{AccessRecord, Path, WorkloadPolicy};
 use serde_json::Value;
 
-use super::fields::{Field, Problems, shortened};
 use super::known_networks::KnownNetworks;
 use super::{checks, constraints, container, fetch, network, rules, volumes};
 use crate::api::Refusal;
@@ -23,7 +22,7 @@ use crate::logic::spec::{
 pub struct Cluster {
     /// The role that the scheduler is subscribed with.
     pub role: String,
-    /// The network of apps that want an overlay network without naming one.
+    /// The default network for apps that request an overlay network without naming one.
     pub default_network: Option<String>,
     /// The overlay networks, if they are known. Otherwise definitions may use any.
     pub networks: Option<Arc<KnownNetworks>>,
@@ -60,16 +59,12 @@ pub struct Definition {
 
 /// Reads an app. Its relative paths begin at `group`. The error names each invalid part.
 pub fn read_app(app: &Value, group: &PathId, cluster: &Cluster) -> Result<Definition, Refusal> {
-    let problems = Problems::default();
-    let definition = definition(&Field::new(app, &problems), group, cluster);
-    Ok(problems.finish(definition)?)
+    Ok(json::validate(app, |app| definition(app, group, cluster))?)
 }
 
 /// The values of an app that are accepted but have no effect here, each with its path and the reason.
 pub fn ignored_values(app: &Value, cluster: &Cluster) -> Vec<String> {
-    let problems = Problems::default();
-    definition(&Field::new(app, &problems), &PathId::root(), cluster);
-    problems.ignored()
+    json::ignored_values(app, |app| definition(app, &PathId::root(), cluster))
 }
 
 pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> Definition {
@@ -86,7 +81,6 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         args: app.get("args").texts().unwrap_or_default(),
         user: app.get("user").loose_text().filter(|user| !user.is_empty()),
         env: env(&app.get("env")),
-        secrets: BTreeMap::new(),
         cpus: amount(&app.get("cpus"), default.cpus),
         mem: amount(&app.get("mem"), default.mem),
         disk: amount(&app.get("disk"), default.disk),
@@ -98,21 +92,17 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         require_ports: wiring.require_ports,
         networks: wiring.networks,
         container: container::read(app, wiring.mappings),
-        pod: None,
         backoff_seconds: seconds("backoffSeconds", default.backoff_seconds),
         backoff_factor: factor(&app.get("backoffFactor"), default.backoff_factor),
         max_launch_delay_seconds: seconds("maxLaunchDelaySeconds", default.max_launch_delay_seconds),
-        upgrade_strategy: default.upgrade_strategy,
-        health_checks: Vec::new(),
-        readiness_checks: Vec::new(),
         dependencies: dependencies(&app.get("dependencies"), group),
         labels: app.get("labels").map(),
         accepted_resource_roles: app.get("acceptedResourceRoles").texts(),
         role: app.get("role").filled_text(),
         kill_selection: kill_selection(&app.get("killSelection")),
-        unreachable_strategy: default.unreachable_strategy,
         task_kill_grace_period_seconds: app.get("taskKillGracePeriodSeconds").whole(),
         resource_limits: resource_limits(&app.get("resourceLimits")),
+        ..default
     };
     spec.secrets = super::secrets::read(app, &id);
     spec.upgrade_strategy = upgrade_strategy(&app.get("upgradeStrategy"), &spec);
@@ -157,7 +147,7 @@ pub(super) fn id(app: &Field<'_>, group: &PathId) -> PathId {
     let field = app.get("id");
     let Some(text) = field.text() else {
         if app.get("app").is_given() {
-            field.missing("the app is wrapped in 'app', as in answers: send what is in it");
+            field.missing("the app is wrapped in 'app', as in responses: send only the inner object");
         } else if !field.is_given() {
             field.missing("an id is needed; only one definition can be sent here");
         }
@@ -222,8 +212,8 @@ pub(super) fn kill_selection(field: &Field<'_>) -> KillSelection {
 }
 
 pub(super) fn upgrade_strategy(field: &Field<'_>, spec: &Spec) -> UpgradeStrategy {
-    let old_ends_first = spec.is_single_instance() || spec.has_chosen_addresses();
-    let default = match old_ends_first && !field.is_given() {
+    let old_stops_first = spec.is_single_instance() || spec.has_chosen_addresses();
+    let default = match old_stops_first && !field.is_given() {
         true => UpgradeStrategy { minimum_health_capacity: Share::NONE, maximum_over_capacity: Share::NONE },
         false if spec.is_resident() => UpgradeStrategy {
             minimum_health_capacity: Share::percent(50),
@@ -256,22 +246,21 @@ pub(super) fn unreachable_strategy(field: &Field<'_>, spec: &Spec) -> Unreachabl
     }
     field.expect_object();
     let seconds = |name| field.get(name).whole::<u64>().unwrap_or_default();
-    let (inactive, expunge) = (seconds("inactiveAfterSeconds"), seconds("expungeAfterSeconds"));
+    let inactive = seconds("inactiveAfterSeconds");
+    let expunge = seconds("expungeAfterSeconds");
     if inactive > expunge {
         let rule = format!(
             "inactiveAfterSeconds ({inactive}) must be less or equal to expungeAfterSeconds, which is {expunge}"
         );
         field.refuse_at("/inactiveAfterSeconds", &rule);
     }
-    UnreachableStrategy::Replace {
-        inactive_after: Duration::from_secs(inactive),
-        expunge_after: Duration::from_secs(expunge),
-    }
+    UnreachableStrategy::Replace { inactive_after_seconds: inactive, expunge_after_seconds: expunge }
 }
 
 pub(super) fn resource_limits(field: &Field<'_>) -> Option<ResourceLimits> {
-    (field.is_given() && field.expect_object())
-        .then(|| ResourceLimits { cpus: limit(&field.get("cpus")), mem: limit(&field.get("mem")) })
+    field
+        .object()
+        .map(|field| ResourceLimits { cpus: limit(&field.get("cpus")), mem: limit(&field.get("mem")) })
 }
 
 fn limit(field: &Field<'_>) -> Option<Limit> {

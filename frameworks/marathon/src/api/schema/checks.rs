@@ -1,6 +1,7 @@
 //! Reads health and readiness checks.
 
-use super::fields::Field;
+use scheduling::json::Field;
+
 use super::rules;
 use crate::logic::spec::{
     Command, ContainerType, HealthCheck, HealthProtocol, IpProtocol, ReadinessCheck, Spec,
@@ -8,7 +9,7 @@ use crate::logic::spec::{
 
 use HealthProtocol::{Http, Https, MesosHttp, MesosHttps, MesosTcp, Tcp};
 
-/// Marathon's message about several checks that the agent makes.
+/// Marathon's error message for more than one agent-run check.
 const ONE_MESOS_CHECK: &str = "AppDefinition can contain at most one Mesos health check";
 
 /// Reads an app's health checks. The ports in `spec` must be set already.
@@ -21,7 +22,7 @@ pub(super) fn health(app: &Field<'_>, spec: &Spec) -> Vec<HealthCheck> {
     let is_moved = |check: &HealthCheck| !check.protocol.is_run_by_agent() && spec.is_checked_by_agent(check);
     let by_agent = checks.iter().filter(|check| spec.is_checked_by_agent(check)).count();
     if by_agent > 1 && checks.iter().any(is_moved) {
-        let why = "the agent makes the checks of ports in an overlay network, and only one of an app: remove the others, or \
+        let why = "the agent checks ports in an overlay network, and runs only one check per app: remove the others, or \
                    give their ports a hostPort";
         app.refuse_because(ONE_MESOS_CHECK, why);
     }
@@ -38,26 +39,19 @@ fn read_health(item: &Field<'_>, spec: &Spec) -> HealthCheck {
         ("MESOS_HTTPS", MesosHttps),
         ("MESOS_TCP", MesosTcp),
     ];
-    let default = HealthCheck::default();
     let protocol = item.get("protocol").word(&words).unwrap_or_default();
-    let seconds = |name, default| item.get(name).whole().unwrap_or(default);
     let by_agent = protocol.is_run_by_agent();
     let ip_protocols = [("IPv4", IpProtocol::V4), ("IPv6", IpProtocol::V6)];
     let mut check = HealthCheck {
-        container: None,
         protocol,
         path: item.get("path").text(),
         port_index: read_index(&item.get("portIndex")),
         port: item.get("port").whole(),
         command: read_command(&item.get("command")),
-        grace_period_seconds: seconds("gracePeriodSeconds", default.grace_period_seconds),
-        interval_seconds: seconds("intervalSeconds", default.interval_seconds),
-        timeout_seconds: seconds("timeoutSeconds", default.timeout_seconds),
-        max_consecutive_failures: item.get("maxConsecutiveFailures").whole().unwrap_or(3),
-        delay_seconds: seconds("delaySeconds", default.delay_seconds),
-        ignore_http1xx: item.get("ignoreHttp1xx").boolean().unwrap_or(false),
-        ip_protocol: item.get("ipProtocol").word(&ip_protocols),
+        ..timing(item)
     };
+    check.ignore_http1xx = item.get("ignoreHttp1xx").boolean().unwrap_or(false);
+    check.ip_protocol = item.get("ipProtocol").word(&ip_protocols);
     check_protocol(item, &check, spec);
     if check.interval_seconds == 0 && !by_agent {
         item.refuse_at("/intervalSeconds", "must be at least 1");
@@ -79,6 +73,20 @@ fn read_health(item: &Field<'_>, spec: &Spec) -> HealthCheck {
     }
     check.ip_protocol = check.ip_protocol.filter(|_| by_agent);
     check
+}
+
+/// Reads the settings that the health checks of apps and pods share. All others have their defaults.
+pub(super) fn timing(item: &Field<'_>) -> HealthCheck {
+    let default = HealthCheck::default();
+    let seconds = |name, default| item.get(name).whole().unwrap_or(default);
+    HealthCheck {
+        grace_period_seconds: seconds("gracePeriodSeconds", default.grace_period_seconds),
+        interval_seconds: seconds("intervalSeconds", default.interval_seconds),
+        timeout_seconds: seconds("timeoutSeconds", default.timeout_seconds),
+        max_consecutive_failures: item.get("maxConsecutiveFailures").whole().unwrap_or(3),
+        delay_seconds: seconds("delaySeconds", default.delay_seconds),
+        ..default
+    }
 }
 
 fn check_protocol(item: &Field<'_>, check: &HealthCheck, spec: &Spec) {

@@ -1,6 +1,7 @@
 //! Reads placement constraints.
 
-use super::fields::Field;
+use scheduling::json::Field;
+
 use crate::logic::spec::{BadConstraint, Constraint, Operator};
 
 /// Reads an app's constraints: `[["hostname", "UNIQUE"]]`.
@@ -22,15 +23,9 @@ fn read_one(field: &Field<'_>) -> Option<Constraint> {
 /// Reads the constraints of a pod: `[{"fieldName": "hostname", "operator": "UNIQUE"}]`.
 pub(super) fn read_objects(field: &Field<'_>) -> Vec<Constraint> {
     let read = |item: &Field<'_>| {
-        let needed = |name| {
-            let field = item.get(name);
-            if !field.is_given() {
-                field.missing("a constraint has a fieldName and an operator");
-            }
-            field.text()
-        };
-        let (name, operator) = (needed("fieldName"), needed("operator"));
-        let (name, operator, value) = (name?, operator?, item.get("value").loose_text());
+        let needed = |name| item.get(name).required("a constraint has a fieldName and an operator").text();
+        let (name, operator) = needed("fieldName").zip(needed("operator"))?;
+        let value = item.get("value").loose_text();
         if name.is_empty() {
             item.refuse("missing field for constraint declaration");
         }
@@ -41,18 +36,11 @@ pub(super) fn read_objects(field: &Field<'_>) -> Vec<Constraint> {
 
 /// The constraint if it is valid; otherwise reports the error.
 fn accept(field: &Field<'_>, constraint: Result<Constraint, BadConstraint>) -> Option<Constraint> {
-    match constraint {
-        Ok(constraint) => {
-            if matches!(&constraint.operator, Operator::Is(value) if !is_text_or_number(value)) {
-                field.refuse(IS_TAKES_TEXT);
-            }
-            Some(constraint)
-        }
-        Err(bad) => {
-            refuse(field, &bad);
-            None
-        }
+    let constraint = constraint.map_err(|bad| refuse(field, &bad)).ok()?;
+    if matches!(&constraint.operator, Operator::Is(value) if !is_text_or_number(value)) {
+        field.refuse(IS_TAKES_TEXT);
     }
+    Some(constraint)
 }
 
 const IS_TAKES_TEXT: &str = "IS only supports Mesos text and float values (see http://mesos.apache.org/documentation/\

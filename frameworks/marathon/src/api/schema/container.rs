@@ -1,8 +1,7 @@
 //! Reads an app's container: image, options and volumes.
 
-use model::docker::RunOptions;
+use scheduling::json::Field;
 
-use super::fields::{Field, shortened};
 use super::volumes;
 use crate::logic::spec::{Container, ContainerType, Docker, Parameter, PortMapping, Volume, VolumeMode};
 
@@ -16,8 +15,8 @@ pub(super) fn read(app: &Field<'_>, port_mappings: Option<Vec<PortMapping>>) -> 
     let field = app.get("container");
     if !field.is_given() {
         // Marathon creates a container for an app in another network than the host's.
-        let made_up = Container { r#type: ContainerType::Mesos, port_mappings, ..Container::default() };
-        return made_up.port_mappings.is_some().then_some(made_up);
+        let implicit = Container { r#type: ContainerType::Mesos, port_mappings, ..Container::default() };
+        return implicit.port_mappings.is_some().then_some(implicit);
     }
     if !field.expect_object() {
         return None;
@@ -56,10 +55,7 @@ fn read_docker(docker: &Field<'_>, kind: ContainerType) -> Option<Docker> {
     if !docker.expect_object() {
         return None;
     }
-    let image = docker.get("image");
-    if !image.is_given() {
-        image.missing("an image is needed");
-    }
+    let image = docker.get("image").required("an image is needed");
     let credential = docker.get("credential");
     if credential.is_given() {
         credential.refuse_because("must be empty", "registry credentials are configured on the agents");
@@ -89,22 +85,13 @@ fn read_parameters(field: &Field<'_>, kind: ContainerType) -> Vec<Parameter> {
         field.refuse_because("must be empty", "only containers of type DOCKER have parameters");
     }
     let parameter = |item: &Field<'_>| {
-        let key = item.get("key");
-        if !key.is_given() {
-            key.missing("the name of an option of docker run is needed");
-        }
+        let key = item.get("key").required("the name of an option of docker run is needed");
         let text = |field: &Field<'_>| field.loose_text().unwrap_or_default();
-        Parameter { key: text(&key), value: text(&item.get("value")) }
+        let parameter = Parameter { key: text(&key), value: text(&item.get("value")) };
+        item.check_docker_option(&parameter.key, &parameter.value);
+        parameter
     };
-    let parameters: Vec<Parameter> = items.iter().map(parameter).collect();
-    for (item, parameter) in items.iter().zip(&parameters) {
-        if let Err(why) = RunOptions::default().add(&parameter.key, &parameter.value) {
-            item.refuse(&why);
-        } else if RunOptions::is_without_effect(&parameter.key) {
-            item.ignore(&format!("'{}' has no effect without Docker", shortened(&parameter.key)));
-        }
-    }
-    parameters
+    items.iter().map(parameter).collect()
 }
 
 fn read_volume(field: &Field<'_>) -> Option<Volume> {
@@ -114,14 +101,8 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
             return None;
         }
     }
-    let needed = |name, why| {
-        let field = field.get(name);
-        if !field.is_given() {
-            field.missing(why);
-        }
-        field
-    };
-    let container_path = needed("containerPath", "where the container sees the directory").filled_text();
+    let needed = |name, why| field.get(name).required(why);
+    let container_path = needed("containerPath", "the path in the container is needed").filled_text();
     if field.get("secret").is_given() {
         field.refuse_given(&["hostPath", "persistent"], "a secret volume has only containerPath and secret");
         let secret = Some(super::secrets::name(field)?.secret);
@@ -134,8 +115,10 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
         });
     }
     let persistent = volumes::read(&field.get("persistent"));
-    let host_path =
-        persistent.is_none().then(|| needed("hostPath", "the directory of the host").filled_text()).flatten();
+    let host_path = persistent
+        .is_none()
+        .then(|| needed("hostPath", "the path on the host is needed").filled_text())
+        .flatten();
     let mode = needed("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
     let volume = Volume { container_path: container_path?, host_path, mode: mode?, persistent, secret: None };
     if volume.persistent.is_some() {

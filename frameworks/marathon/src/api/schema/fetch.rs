@@ -1,6 +1,7 @@
 //! Reads the files to download into the sandbox: `fetch`, and the older `uris`.
 
-use super::fields::{Field, shortened};
+use scheduling::json::{Field, shortened};
+
 use crate::logic::spec::Fetch;
 
 /// Marathon: files from `uris` are unpacked if their names end like this.
@@ -42,10 +43,7 @@ pub(super) fn read_list(field: &Field<'_>) -> Vec<Fetch> {
 }
 
 fn read_uri(field: &Field<'_>) -> Option<String> {
-    if !field.is_given() {
-        field.missing("a URI is needed");
-    }
-    let uri = field.filled_text()?;
+    let uri = field.required("a URI is needed").filled_text()?;
     if uri.len() > MAX_URI_LENGTH {
         field.invalid("error.maxLength", &format!("must not be longer than {MAX_URI_LENGTH} characters"));
     } else if !is_uri(&uri) {

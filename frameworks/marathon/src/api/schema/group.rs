@@ -1,9 +1,9 @@
 //! Reads definitions of groups.
 
+use scheduling::json::{self, Field};
 use serde_json::Value;
 
 use super::app::{Cluster, Definition, definition, dependencies};
-use super::fields::{Field, Problems};
 use super::rules;
 use crate::api::Refusal;
 use crate::logic::{PathId, Version};
@@ -35,20 +35,23 @@ pub fn read_group(
     path: Option<&PathId>,
     cluster: &Cluster,
 ) -> Result<GroupDefinition, Refusal> {
-    let problems = Problems::default();
-    let (field, around) = (Field::new(group, &problems), path.cloned().unwrap_or_else(PathId::root));
+    let around = path.cloned().unwrap_or_else(PathId::root);
+    Ok(json::validate(group, |field| read_outer(field, &around, cluster))?)
+}
+
+fn read_outer(field: &Field<'_>, around: &PathId, cluster: &Cluster) -> GroupDefinition {
     field.expect_object();
     let id = field.get("id");
     // Without an id the path of the URL is checked instead.
-    let id = rules::path(&id, &around, &id.text().unwrap_or_default());
-    let definition = read(&field, id, cluster);
+    let id = rules::path(&id, around, &id.text().unwrap_or_default());
+    let definition = read(field, id, cluster);
     for name in ["version", "scaleBy"] {
         let others = ["version", "scaleBy", "apps", "groups", "pods", "dependencies", "enforceRole"];
         if others.iter().any(|other| *other != name && field.get(other).is_given()) {
-            refuse_beside_others(&field, name);
+            refuse_beside_others(field, name);
         }
     }
-    Ok(problems.finish(definition)?)
+    definition
 }
 
 /// Refuses any other field than the group's id beside this one.
@@ -60,10 +63,7 @@ fn refuse_beside_others(group: &Field<'_>, name: &str) {
 }
 
 fn read_inner(field: &Field<'_>, parent: &PathId, cluster: &Cluster) -> GroupDefinition {
-    let id = field.get("id");
-    if !id.is_given() {
-        id.missing("a group needs an id");
-    }
+    let id = field.get("id").required("a group needs an id");
     let path = id.text().map(|text| rules::path(&id, parent, &text));
     if path.as_ref().is_some_and(|path| path == parent || !parent.contains(path)) {
         id.refuse(&format!("Identifier is not child of '{parent}'"));
@@ -103,11 +103,8 @@ fn read(field: &Field<'_>, id: PathId, cluster: &Cluster) -> GroupDefinition {
 }
 
 pub(super) fn version(field: &Field<'_>) -> Option<Version> {
-    let read = field.text()?.parse::<Version>();
-    if let Err(bad) = &read {
-        field.invalid("error.expected.date.isoformat", &bad.to_string());
-    }
-    read.ok()
+    let version = field.text()?.parse::<Version>();
+    version.map_err(|bad| field.invalid("error.expected.date.isoformat", &bad.to_string())).ok()
 }
 
 fn scale_by(field: &Field<'_>) -> Option<f64> {

@@ -6,13 +6,12 @@
 use std::collections::BTreeMap;
 
 use model::networks::INTERFACE_NAME;
+use scheduling::json::Field;
 
 use super::app::Cluster;
-use super::fields::Field;
 use super::network::{check_ipv4, check_name};
 use crate::logic::spec::{IP_ADDRESS, Network, NetworkMode};
 
-/// The list, if it isn't empty.
 pub(super) fn list<'a>(app: &Field<'a>) -> Option<Field<'a>> {
     let field = app.get("container").get("networkInterfaces");
     (!field.items().is_empty()).then_some(field)

@@ -56,8 +56,8 @@ impl KnownNetworks {
         Ok(())
     }
 
-    /// Refuses addresses that tasks of other apps have. One that is being stopped releases its address soon. Those that
-    /// the app chose before were accepted already.
+    /// Refuses addresses held by tasks of other apps, unless these are stopping. Addresses that the app chose earlier
+    /// were already accepted.
     fn check_holders(
         &self,
         app: &PathId,
@@ -91,8 +91,8 @@ impl KnownNetworks {
         Ok(())
     }
 
-    /// Refuses more instances than there are addresses from the chosen ones on. Only for networks that
-    /// [`KnownNetworks::check_networks`] accepts.
+    /// Refuses more instances than there are addresses, counting from the chosen one. Call only after
+    /// [`KnownNetworks::check_networks`] has passed.
     pub(in crate::api) fn check_count(&self, spec: &Spec, count: Count) -> Result<(), String> {
         for (name, first) in spec.chosen_addresses() {
             let Some(network) = self.find(name) else { continue };
@@ -111,7 +111,7 @@ impl KnownNetworks {
     }
 }
 
-/// The addresses of an app's instances from a chosen one on. An app on all agents has one at least.
+/// The address range of an app's instances, starting at the chosen address. An app on all agents needs at least one.
 fn addresses(first: Ipv4Addr, count: Count) -> RangeInclusive<Ipv4Addr> {
     let more = count.number().unwrap_or(1).saturating_sub(1);
     first..=Ipv4Addr::from(u32::from(first).saturating_add(more))

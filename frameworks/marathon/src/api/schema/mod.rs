@@ -21,7 +21,7 @@ mod secrets;
 mod task_ids;
 mod volumes;
 
-use scheduling::json as fields;
+use scheduling::json;
 use serde_json::Value;
 
 use super::Refusal;
@@ -35,10 +35,10 @@ pub(super) use task_ids::{read_instance_ids, read_task_ids};
 
 /// Reads the first JSON value of a body, in UTF-8 or UTF-16. The error has the position and a probable cause.
 pub fn read_body(bytes: &[u8]) -> Result<Value, Refusal> {
-    fields::read_body(bytes).map_err(|why| Refusal::no_json(&why))
+    json::read_body(bytes).map_err(|why| Refusal::no_json(&why))
 }
 
 /// Reads all JSON values of a file, one after another, in UTF-8 or UTF-16. Errors are those of [`read_body`].
 pub fn read_values(bytes: &[u8]) -> Result<Vec<Value>, Refusal> {
-    fields::read_values(bytes).map_err(|why| Refusal::no_json(&why))
+    json::read_values(bytes).map_err(|why| Refusal::no_json(&why))
 }

@@ -1,25 +1,10 @@
 //! The names of all fields that definitions of apps, pods and groups have had in any version of Marathon, and of fields
 //! that only responses have, since clients send these back.
 
-use super::fields::ObjectNames;
-
-/// An object whose fields hold no objects with known names.
-const fn plain(fields: &'static [&'static str]) -> ObjectNames {
-    ObjectNames { fields, objects: &[] }
-}
+use scheduling::json::{ObjectNames, plain};
 
 pub static GROUP: ObjectNames = ObjectNames {
-    fields: &[
-        "id",
-        "apps",
-        "groups",
-        "pods",
-        "dependencies",
-        "enforceRole",
-        "scaleBy",
-        "version",
-        "versionInfo",
-    ],
+    fields: &["id", "pods", "dependencies", "enforceRole", "scaleBy", "version", "versionInfo"],
     objects: &[("apps", &APP), ("groups", &GROUP)],
 };
 
@@ -34,7 +19,6 @@ pub static APP: ObjectNames = ObjectNames {
         "check",
         "cmd",
         "constraints",
-        "container",
         "cpus",
         "dependencies",
         "deployments",
@@ -42,25 +26,17 @@ pub static APP: ObjectNames = ObjectNames {
         "env",
         "executor",
         "executorResources",
-        "fetch",
         "gpus",
-        "healthChecks",
         "id",
         "instances",
-        "ipAddress",
         "killSelection",
         "labels",
         "lastTaskFailure",
         "maxLaunchDelaySeconds",
         "mem",
-        "networks",
-        "portDefinitions",
         "ports",
         "readinessCheckResults",
-        "readinessChecks",
         "requirePorts",
-        "residency",
-        "resourceLimits",
         "role",
         "secrets",
         "storeUrls",
@@ -74,8 +50,6 @@ pub static APP: ObjectNames = ObjectNames {
         "tasksStats",
         "tasksUnhealthy",
         "tty",
-        "unreachableStrategy",
-        "upgradeStrategy",
         "uris",
         "user",
         "version",
@@ -98,16 +72,7 @@ pub static APP: ObjectNames = ObjectNames {
 
 static CONTAINER: ObjectNames = ObjectNames {
     // Marathon 0.6 had `image` and `options` here.
-    fields: &[
-        "type",
-        "docker",
-        "linuxInfo",
-        "volumes",
-        "portMappings",
-        "networkInterfaces",
-        "image",
-        "options",
-    ],
+    fields: &["type", "linuxInfo", "image", "options"],
     objects: &[
         ("docker", &DOCKER),
         (
@@ -120,42 +85,28 @@ static CONTAINER: ObjectNames = ObjectNames {
 };
 
 static VOLUME: ObjectNames = ObjectNames {
-    fields: &["containerPath", "hostPath", "mode", "persistent", "external", "csi", "secret"],
+    fields: &["containerPath", "hostPath", "mode", "external", "csi", "secret"],
     objects: &[("persistent", &PERSISTENT)],
 };
 
 static PERSISTENT: ObjectNames = plain(&["type", "size", "maxSize", "profileName", "constraints"]);
 
 static DOCKER: ObjectNames = ObjectNames {
-    fields: &[
-        "credential",
-        "forcePullImage",
-        "image",
-        "network",
-        "parameters",
-        "portMappings",
-        "privileged",
-        "pullConfig",
-    ],
+    fields: &["credential", "forcePullImage", "image", "network", "privileged", "pullConfig"],
     objects: &[("parameters", &plain(&["key", "value"])), ("portMappings", &PORT_MAPPING)],
 };
 
 static PORT_MAPPING: ObjectNames =
     plain(&["containerPort", "hostPort", "labels", "name", "networkNames", "protocol", "servicePort"]);
 
-static ADDRESS: ObjectNames = ObjectNames {
-    fields: &["discovery", "groups", "labels", "networkName"],
-    objects: &[("discovery", &DISCOVERY)],
-};
+static ADDRESS: ObjectNames =
+    ObjectNames { fields: &["groups", "labels", "networkName"], objects: &[("discovery", &DISCOVERY)] };
 
-static DISCOVERY: ObjectNames = ObjectNames {
-    fields: &["ports"],
-    objects: &[("ports", &plain(&["number", "name", "protocol", "labels"]))],
-};
+static DISCOVERY: ObjectNames =
+    ObjectNames { fields: &[], objects: &[("ports", &plain(&["number", "name", "protocol", "labels"]))] };
 
 static HEALTH_CHECK: ObjectNames = ObjectNames {
     fields: &[
-        "command",
         "delaySeconds",
         "gracePeriodSeconds",
         "ignoreHttp1xx",
@@ -184,21 +135,15 @@ static READINESS_CHECK: ObjectNames = plain(&[
 
 pub static POD: ObjectNames = ObjectNames {
     fields: &[
-        "containers",
         "environment",
-        "executorResources",
         "id",
         "labels",
         "legacySharedCgroups",
         "linuxInfo",
-        "networks",
         "role",
-        "scaling",
-        "scheduling",
         "secrets",
         "user",
         "version",
-        "volumes",
     ],
     objects: &[
         ("containers", &POD_CONTAINER),
@@ -210,13 +155,11 @@ pub static POD: ObjectNames = ObjectNames {
     ],
 };
 
-static POD_VOLUME: ObjectNames = ObjectNames {
-    fields: &["name", "host", "persistent", "secret"],
-    objects: &[("persistent", &PERSISTENT)],
-};
+static POD_VOLUME: ObjectNames =
+    ObjectNames { fields: &["name", "host", "secret"], objects: &[("persistent", &PERSISTENT)] };
 
 static SCHEDULING: ObjectNames = ObjectNames {
-    fields: &["backoff", "killSelection", "placement", "unreachableStrategy", "upgrade"],
+    fields: &["killSelection"],
     objects: &[
         ("backoff", &plain(&["backoff", "backoffFactor", "maxLaunchDelay"])),
         ("placement", &PLACEMENT),
@@ -226,29 +169,12 @@ static SCHEDULING: ObjectNames = ObjectNames {
 };
 
 static PLACEMENT: ObjectNames = ObjectNames {
-    fields: &["acceptedResourceRoles", "constraints"],
+    fields: &["acceptedResourceRoles"],
     objects: &[("constraints", &plain(&["fieldName", "operator", "value"]))],
 };
 
 static POD_CONTAINER: ObjectNames = ObjectNames {
-    fields: &[
-        "artifacts",
-        "check",
-        "endpoints",
-        "environment",
-        "exec",
-        "healthCheck",
-        "image",
-        "labels",
-        "lifecycle",
-        "linuxInfo",
-        "name",
-        "resourceLimits",
-        "resources",
-        "tty",
-        "user",
-        "volumeMounts",
-    ],
+    fields: &["check", "environment", "labels", "linuxInfo", "name", "tty", "user"],
     objects: &[
         ("artifacts", &plain(&["uri", "extract", "executable", "cache", "destPath"])),
         ("endpoints", &plain(&["name", "containerPort", "hostPort", "protocol", "labels", "networkNames"])),
@@ -262,20 +188,15 @@ static POD_CONTAINER: ObjectNames = ObjectNames {
     ],
 };
 
-static EXEC: ObjectNames = ObjectNames {
-    fields: &["command", "overrideEntrypoint"],
-    objects: &[("command", &plain(&["shell", "argv"]))],
-};
+static EXEC: ObjectNames =
+    ObjectNames { fields: &["overrideEntrypoint"], objects: &[("command", &plain(&["shell", "argv"]))] };
 
 static POD_HEALTH_CHECK: ObjectNames = ObjectNames {
     fields: &[
         "delaySeconds",
-        "exec",
         "gracePeriodSeconds",
-        "http",
         "intervalSeconds",
         "maxConsecutiveFailures",
-        "tcp",
         "timeoutSeconds",
     ],
     objects: &[

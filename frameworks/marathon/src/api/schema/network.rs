@@ -11,8 +11,9 @@
 use core::net::Ipv4Addr;
 use std::collections::BTreeSet;
 
+use scheduling::json::{Field, shortened};
+
 use super::app::{Cluster, Definition};
-use super::fields::{Field, shortened};
 use super::{container, interfaces, ports, rules};
 use crate::logic::PathId;
 use crate::logic::spec::{
@@ -83,7 +84,7 @@ fn read_networks(app: &Field<'_>, cluster: &Cluster) -> Vec<Network> {
     networks
 }
 
-/// Whether Docker's network is one without a name.
+/// Whether Docker's network mode is set to something other than USER.
 fn is_other_than_user(network: &Field<'_>) -> bool {
     network.is_given() && !network.text().is_some_and(|word| word.trim().eq_ignore_ascii_case("USER"))
 }
@@ -92,7 +93,7 @@ fn is_other_than_user(network: &Field<'_>) -> bool {
 /// instances.
 pub(super) fn check_known(app: &Field<'_>, count: &Field<'_>, definition: &Definition, cluster: &Cluster) {
     let Definition { id, spec, instances } = definition;
-    let Some(networks) = cluster.networks.as_ref().filter(|_| spec.has_named_networks()) else { return };
+    let Some(networks) = cluster.networks.as_ref().filter(|_| spec.has_overlay_networks()) else { return };
     let address = app.get("ipAddress");
     let field = interfaces::list(app).or(Some(address).filter(Field::is_given));
     if let Err(why) = networks.check_networks(id, spec, *instances) {

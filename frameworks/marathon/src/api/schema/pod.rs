@@ -3,15 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::Milli;
+use scheduling::json::{self, Field};
 use serde_json::Value;
 
 use super::app::{
     Cluster, Definition, amount, env, factor, id, instances, kill_selection, unreachable_strategy,
     upgrade_strategy,
 };
-use super::fields::{Field, Problems};
 use super::group::version;
-use super::pod_container::{self, Surroundings, name};
+use super::pod_container::{self, PodContext, name};
 use super::{constraints, network, rules, volumes};
 use crate::api::Refusal;
 use crate::logic::spec::{Count, HealthCheck, Pod, PodContainer, PodResources, PodVolume, Spec};
@@ -21,19 +21,15 @@ const MAX_TASK_ID_LENGTH: usize = 255;
 
 /// Reads a pod. The error names each invalid part.
 pub fn read_pod(pod: &Value, cluster: &Cluster) -> Result<Definition, Refusal> {
-    let problems = Problems::default();
-    let definition = definition(&Field::new(pod, &problems), cluster);
-    Ok(problems.finish(definition)?)
+    Ok(json::validate(pod, |pod| definition(pod, cluster))?)
 }
 
 /// The values of a pod that are accepted but have no effect here, each with its path and the reason.
 pub fn ignored_pod_values(pod: &Value, cluster: &Cluster) -> Vec<String> {
-    let problems = Problems::default();
-    definition(&Field::new(pod, &problems), cluster);
-    problems.ignored()
+    json::ignored_values(pod, |pod| definition(pod, cluster))
 }
 
-/// What clients that treat pods as apps can change about a pod.
+/// The settings of a pod that can be changed through the apps API.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Adjustment {
     /// The version to return to.
@@ -43,15 +39,17 @@ pub struct Adjustment {
 
 /// Reads an [`Adjustment`] from fields that apps have, too.
 pub fn read_adjustment(body: &Value) -> Result<Adjustment, Refusal> {
-    let problems = Problems::default();
-    let field = Field::new(body, &problems);
+    Ok(json::validate(body, adjustment)?)
+}
+
+fn adjustment(field: &Field<'_>) -> Adjustment {
     let is_known = |name: &str| ["id", "instances", "version"].contains(&name);
     for (_, other) in field.entries().iter().filter(|(name, value)| !is_known(name) && !value.is_null()) {
         other.refuse("this is a pod, whose definition is changed at /v2/pods");
     }
     let count = field.get("instances");
-    let instances = count.is_given().then(|| instances(&field, &count, &mut BTreeMap::new()));
-    Ok(problems.finish(Adjustment { version: version(&field.get("version")), instances })?)
+    let instances = count.is_given().then(|| instances(field, &count, &mut BTreeMap::new()));
+    Adjustment { version: version(&field.get("version")), instances }
 }
 
 fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
@@ -63,8 +61,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     let implied = network::implied(&id, cluster).filter(|_| networks.is_empty());
     let is_network_implied = implied.is_some();
     networks.extend(implied);
-    let (parts, health_checks) =
-        parts(pod, &Surroundings { networks: &networks, is_network_implied, cluster });
+    let (parts, health_checks) = parts(pod, &PodContext { networks: &networks, is_network_implied, cluster });
     let (total, default) = (parts.total(), Spec::default());
     let mut spec = Spec {
         user: pod.get("user").loose_text().filter(|user| !user.is_empty()),
@@ -131,12 +128,9 @@ fn object<'a>(of: &Field<'a>, name: &str) -> Field<'a> {
     field
 }
 
-/// The containers with what they share, and their health checks.
-fn parts(field: &Field<'_>, surroundings: &Surroundings<'_>) -> (Pod, Vec<HealthCheck>) {
-    let items = field.get("containers");
-    if !items.is_given() {
-        items.missing("a list of containers is needed");
-    }
+/// Reads a pod's containers, volumes and executor resources, and the containers' health checks.
+fn parts(field: &Field<'_>, context: &PodContext<'_>) -> (Pod, Vec<HealthCheck>) {
+    let items = field.get("containers").required("a list of containers is needed");
     let mut pod = Pod {
         volumes: field.get("volumes").objects().iter().filter_map(read_volume).collect(),
         executor_resources: executor_resources(&object(field, "executorResources")),
@@ -145,7 +139,7 @@ fn parts(field: &Field<'_>, surroundings: &Surroundings<'_>) -> (Pod, Vec<Health
     };
     let (mut checks, mut ports) = (Vec::new(), 0);
     for item in items.objects() {
-        let container = pod_container::read(&item, surroundings);
+        let container = pod_container::read(&item, context);
         checks.extend(pod_container::read_check(&item, &container, ports));
         ports += u32::try_from(container.endpoints.len()).unwrap_or(u32::MAX);
         pod.containers.push(container);
@@ -200,7 +194,7 @@ fn check_volumes(field: &Field<'_>, pod: &Pod) {
     }
     let items = volumes.objects();
     if items.len() > pod.volumes.len() {
-        // There are errors about the others already.
+        // The invalid volumes have been reported already.
         return;
     }
     for (item, _) in items.iter().zip(&pod.volumes).filter(|(_, volume)| !mounted.contains(&*volume.name)) {

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
+use scheduling::json::Field;
+
 use super::app::{Cluster, amount, env, resource_limits};
-use super::fields::Field;
-use super::{fetch, rules};
+use super::{checks, fetch, rules};
 use crate::logic::Uuid;
 use crate::logic::spec::{
     Endpoint, Exec, HealthCheck, HealthProtocol, Image, ImageKind, Lifecycle, Network, NetworkMode,
@@ -13,15 +14,15 @@ use crate::logic::spec::{
 
 const MAX_NAME_LENGTH: usize = 63;
 
-/// What the definition of a container depends on.
-pub(super) struct Surroundings<'a> {
+/// The pod's settings that are needed to read one of its containers.
+pub(super) struct PodContext<'a> {
     pub networks: &'a [Network],
     /// The pod names no network and gets that of its team. Its endpoints work as in the host's network.
     pub is_network_implied: bool,
     pub cluster: &'a Cluster,
 }
 
-impl Surroundings<'_> {
+impl PodContext<'_> {
     fn has(&self, mode: NetworkMode) -> bool {
         self.networks.iter().any(|network| network.mode == mode)
     }
@@ -29,10 +30,7 @@ impl Surroundings<'_> {
 
 /// The name of a container, an endpoint or a volume.
 pub(super) fn name(field: &Field<'_>) -> String {
-    if !field.is_given() {
-        field.missing("a name is needed");
-    }
-    let Some(name) = field.text() else { return String::new() };
+    let Some(name) = field.required("a name is needed").text() else { return String::new() };
     if !rules::is_label(&name) || name.len() > MAX_NAME_LENGTH {
         let why = "must be lower-case letters, digits, and dashes between them, 63 at most";
         field.invalid("error.pattern", why);
@@ -40,14 +38,14 @@ pub(super) fn name(field: &Field<'_>) -> String {
     name
 }
 
-pub(super) fn read(field: &Field<'_>, surroundings: &Surroundings<'_>) -> PodContainer {
+pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer {
     let given_name = field.get("name");
     let container = PodContainer {
         name: name(&given_name),
         exec: read_exec(&field.get("exec")),
-        resources: read_resources(field, surroundings.cluster),
+        resources: read_resources(field, context.cluster),
         resource_limits: resource_limits(&field.get("resourceLimits")),
-        endpoints: field.get("endpoints").objects().iter().map(|item| endpoint(item, surroundings)).collect(),
+        endpoints: field.get("endpoints").objects().iter().map(|item| endpoint(item, context)).collect(),
         image: read_image(&field.get("image")),
         environment: env(&field.get("environment")),
         user: field.get("user").loose_text().filter(|user| !user.is_empty()),
@@ -68,16 +66,14 @@ pub(super) fn read(field: &Field<'_>, surroundings: &Surroundings<'_>) -> PodCon
     field.refuse_given(&["linuxInfo"], "linuxInfo is not supported yet");
     field.refuse_given(&["tty"], "terminals are not supported yet");
     if field.get("check").is_given() {
-        field.get("check").ignore("Marathon makes no such checks in pods; use healthCheck");
+        field.get("check").ignore("Marathon doesn't run such checks in pods; use healthCheck");
     }
     container
 }
 
 fn read_resources(container: &Field<'_>, cluster: &Cluster) -> PodResources {
-    let (field, default) = (container.get("resources"), Spec::default());
-    if !field.is_given() {
-        field.missing("the resources of the container are needed");
-    }
+    let field = container.get("resources").required("the resources of the container are needed");
+    let default = Spec::default();
     field.expect_object();
     let gpus: u32 = field.get("gpus").whole().unwrap_or_default();
     if gpus > 0 && !cluster.gpus {
@@ -92,22 +88,16 @@ fn read_resources(container: &Field<'_>, cluster: &Cluster) -> PodResources {
 }
 
 fn read_exec(field: &Field<'_>) -> Option<Exec> {
-    if !field.is_given() || !field.expect_object() {
-        return None;
-    }
+    let field = field.object()?;
     let override_entrypoint = field.get("overrideEntrypoint").boolean();
     Some(Exec { command: read_command(&field.get("command"))?, override_entrypoint })
 }
 
 /// A line for the shell, or the arguments of a program.
 fn read_command(field: &Field<'_>) -> Option<PodCommand> {
-    if !field.is_given() {
-        field.missing("a command with 'shell' or 'argv' is needed");
-    }
-    let (shell, argv) = (field.get("shell"), field.get("argv"));
-    if !field.is_given() || !field.expect_object() {
-        return None;
-    }
+    field.required("a command with 'shell' or 'argv' is needed").object()?;
+    let shell = field.get("shell");
+    let argv = field.get("argv");
     match (shell.is_given(), argv.is_given()) {
         (true, false) => shell.filled_text().map(PodCommand::Shell),
         (false, true) => {
@@ -125,13 +115,8 @@ fn read_command(field: &Field<'_>) -> Option<PodCommand> {
 }
 
 fn read_image(field: &Field<'_>) -> Option<Image> {
-    if !field.is_given() || !field.expect_object() {
-        return None;
-    }
-    let id = field.get("id");
-    if !id.is_given() {
-        id.missing("the reference of an image is needed");
-    }
+    let field = field.object()?;
+    let id = field.get("id").required("the reference of an image is needed");
     Some(Image {
         kind: field.get("kind").word(&[("DOCKER", ImageKind::Docker)]).unwrap_or_default(),
         id: id.filled_text()?,
@@ -142,10 +127,7 @@ fn read_image(field: &Field<'_>) -> Option<Image> {
 }
 
 fn read_mount(field: &Field<'_>) -> VolumeMount {
-    let path = field.get("mountPath");
-    if !path.is_given() {
-        path.missing("where the container sees the volume");
-    }
+    let path = field.get("mountPath").required("the path in the container is needed");
     VolumeMount {
         name: name(&field.get("name")),
         mount_path: path.filled_text().unwrap_or_default(),
@@ -161,14 +143,14 @@ fn read_lifecycle(field: &Field<'_>) -> Option<Lifecycle> {
 }
 
 /// Marathon: an endpoint has a host port unless the pod has addresses of its own.
-fn endpoint(field: &Field<'_>, surroundings: &Surroundings<'_>) -> Endpoint {
-    let (on_host, has_address) =
-        (surroundings.has(NetworkMode::Host), surroundings.has(NetworkMode::Container));
+fn endpoint(field: &Field<'_>, context: &PodContext<'_>) -> Endpoint {
+    let on_host = context.has(NetworkMode::Host);
+    let has_address = context.has(NetworkMode::Container);
     let given: Option<u16> = field.get("hostPort").whole();
     let endpoint = Endpoint {
         name: name(&field.get("name")),
-        container_port: field.get("containerPort").whole().or(surroundings.is_network_implied.then_some(0)),
-        host_port: if has_address && !surroundings.is_network_implied { given } else { given.or(Some(0)) },
+        container_port: field.get("containerPort").whole().or(context.is_network_implied.then_some(0)),
+        host_port: if has_address && !context.is_network_implied { given } else { given.or(Some(0)) },
         protocol: field.get("protocol").texts().unwrap_or_default(),
         labels: field.get("labels").map(),
         network_names: field.get("networkNames").texts().unwrap_or_default(),
@@ -177,7 +159,7 @@ fn endpoint(field: &Field<'_>, surroundings: &Surroundings<'_>) -> Endpoint {
         field.refuse_at("/containerPort", "is not allowed when using host-mode networking");
     } else if has_address && endpoint.container_port.is_none() {
         field.refuse_at("/containerPort", "is required when using container-mode networking");
-    } else if surroundings.networks.is_empty() && endpoint.container_port.is_some() {
+    } else if context.networks.is_empty() && endpoint.container_port.is_some() {
         field
             .get("containerPort")
             .ignore("has no effect in the host's network, which a pod without networks has");
@@ -186,7 +168,7 @@ fn endpoint(field: &Field<'_>, surroundings: &Surroundings<'_>) -> Endpoint {
     if protocols.len() < endpoint.protocol.len() {
         field.refuse_at("/protocol", "Duplicate protocols within the same endpoint are not allowed");
     }
-    check_networks(field, &endpoint, surroundings.networks);
+    check_networks(field, &endpoint, context.networks);
     endpoint
 }
 
@@ -205,25 +187,13 @@ fn check_networks(field: &Field<'_>, endpoint: &Endpoint, networks: &[Network]) 
 /// Reads the health check of a container. Its first endpoint has the number `first_port` among those of the pod.
 pub(super) fn read_check(item: &Field<'_>, container: &PodContainer, first_port: u32) -> Option<HealthCheck> {
     let field = item.get("healthCheck");
-    if !field.is_given() || !field.expect_object() {
-        return None;
-    }
+    let field = field.object()?;
     let (http, tcp, exec) = (field.get("http"), field.get("tcp"), field.get("exec"));
     if [&http, &tcp, &exec].iter().filter(|kind| kind.is_given()).count() != 1 {
         field.refuse("Only one of http, tcp, or command may be specified");
         return None;
     }
-    let default = HealthCheck::default();
-    let seconds = |name, default| field.get(name).whole().unwrap_or(default);
-    let mut check = HealthCheck {
-        container: Some(container.name.clone()),
-        grace_period_seconds: seconds("gracePeriodSeconds", default.grace_period_seconds),
-        interval_seconds: seconds("intervalSeconds", default.interval_seconds),
-        timeout_seconds: seconds("timeoutSeconds", default.timeout_seconds),
-        max_consecutive_failures: field.get("maxConsecutiveFailures").whole().unwrap_or(3),
-        delay_seconds: seconds("delaySeconds", default.delay_seconds),
-        ..default
-    };
+    let mut check = HealthCheck { container: Some(container.name.clone()), ..checks::timing(field) };
     if check.timeout_seconds >= check.interval_seconds {
         let rule = format!("got {}, expected less than {}", check.timeout_seconds, check.interval_seconds);
         field.below("/timeoutSeconds").refuse_because(&rule, "this is intervalSeconds");
@@ -240,10 +210,7 @@ pub(super) fn read_check(item: &Field<'_>, container: &PodContainer, first_port:
     };
     check.path = http.get("path").filled_text();
     let endpoint = if http.is_given() { http.get("endpoint") } else { tcp.get("endpoint") };
-    if !endpoint.is_given() {
-        endpoint.missing("the name of an endpoint is needed");
-    }
-    let wanted = endpoint.text()?;
+    let wanted = endpoint.required("the name of an endpoint is needed").text()?;
     let Some(place) = container.endpoints.iter().position(|endpoint| endpoint.name == wanted) else {
         endpoint.refuse("contained in the container endpoints");
         return None;

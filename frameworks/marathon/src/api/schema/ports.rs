@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::fields::Field;
+use scheduling::json::Field;
+
 use super::rules;
 use crate::logic::spec::{Network, NetworkMode, PortDefinition, PortMapping};
 
@@ -70,7 +71,7 @@ pub(super) fn has_definitions(app: &Field<'_>) -> bool {
     app.get("portDefinitions").is_given() || app.get("ports").is_given()
 }
 
-/// Whether the app has ports in the form of other networks than the host's.
+/// Whether the app declares its ports as port mappings.
 pub(super) fn has_mappings(app: &Field<'_>) -> bool {
     let container = app.get("container");
     let discovered = app.get("ipAddress").get("discovery").get("ports");
@@ -99,7 +100,6 @@ fn old_ports(app: &Field<'_>) -> Option<Vec<u16>> {
     Some(app.get("ports").list()?.iter().filter_map(Field::whole).collect())
 }
 
-/// The ports of an app in these networks.
 pub(super) fn mappings(app: &Field<'_>, networks: &[Network]) -> Vec<PortMapping> {
     let container = app.get("container");
     let (new, old) = (container.get("portMappings"), container.get("docker").get("portMappings"));

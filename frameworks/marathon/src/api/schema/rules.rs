@@ -1,9 +1,9 @@
 //! Checks rules that concern a whole definition, with Marathon's messages.
 
 use model::Milli;
+use scheduling::json::{Field, shortened};
 
 use super::app::Cluster;
-use super::fields::{Field, shortened};
 use crate::logic::spec::{ContainerType, Count, Limit, Options, ResourceLimits, Share, Spec};
 use crate::logic::{PathId, RESIDENT_ROLE};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use model::secrets::SecretPath;
+use scheduling::json::{Field, shortened};
 
-use super::fields::{Field, shortened};
 use crate::logic::PathId;
 use crate::logic::spec::{SecretName, SecretSource};
 
@@ -35,7 +35,7 @@ pub(super) fn read(definition: &Field<'_>, id: &PathId) -> BTreeMap<String, Secr
     secrets
 }
 
-/// The parts of an app or a pod that may name a secret.
+/// The fields of an app or a pod that can refer to a secret.
 fn users<'a>(definition: &Field<'a>) -> Vec<Field<'a>> {
     let values = |field: Field<'a>| field.entries().into_iter().map(|(_, value)| value);
     let containers = definition.get("containers");
@@ -57,12 +57,7 @@ fn users<'a>(definition: &Field<'a>) -> Vec<Field<'a>> {
 
 /// Reads `{"secret": NAME}`, if the field is given.
 pub(super) fn name(field: &Field<'_>) -> Option<SecretName> {
-    if !field.is_given() || !field.expect_object() {
-        return None;
-    }
-    let secret = field.get("secret");
-    if !secret.is_given() {
-        secret.missing("the name of an entry of 'secrets' is needed");
-    }
+    let field = field.object()?;
+    let secret = field.get("secret").required("the name of an entry of 'secrets' is needed");
     Some(SecretName { secret: secret.filled_text()? })
 }

@@ -1,25 +1,19 @@
 //! Reads the ids of tasks and instances in requests to kill them.
 
+use scheduling::json::{self, Field};
 use serde_json::Value;
 
-use super::fields::{Field, Problems};
 use crate::api::Refusal;
 use crate::logic::InstanceId;
 
 /// Reads `{"ids": ["prod_web.<uuid>"]}`.
 pub(in crate::api) fn read_task_ids(body: &Value) -> Result<Vec<String>, Refusal> {
-    let problems = Problems::default();
-    let ids = Field::new(body, &problems).get("ids");
-    if !ids.is_given() {
-        ids.missing("a list of task ids is needed");
-    }
-    let texts = ids.texts().unwrap_or_default();
-    Ok(problems.finish(texts)?)
+    let ids = json::validate(body, |body| body.get("ids").required("a list of task ids is needed").texts())?;
+    Ok(ids.unwrap_or_default())
 }
 
 /// Reads `["prod_web.instance-<uuid>"]`.
 pub(in crate::api) fn read_instance_ids(body: &Value) -> Result<Vec<InstanceId>, Refusal> {
-    let problems = Problems::default();
     let read = |item: &Field<'_>| {
         let id = InstanceId::of_name(&item.text()?);
         if id.is_none() {
@@ -27,7 +21,5 @@ pub(in crate::api) fn read_instance_ids(body: &Value) -> Result<Vec<InstanceId>,
         }
         id
     };
-    let items = Field::new(body, &problems).list().unwrap_or_default();
-    let ids: Vec<InstanceId> = items.iter().filter_map(read).collect();
-    Ok(problems.finish(ids)?)
+    Ok(json::validate(body, |body| body.items().iter().filter_map(read).collect())?)
 }

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::fields::Field;
+use scheduling::json::Field;
+
 use crate::logic::spec::{
     Constraint, Count, DiskType, Operator, PersistentVolume, Share, Spec, UnreachableStrategy, VolumeMode,
 };
@@ -12,13 +13,8 @@ const MAX_ID_LENGTH: usize = 255 - 38;
 
 /// Reads the field `persistent` of a volume; `None` if it is missing.
 pub(super) fn read(field: &Field<'_>) -> Option<PersistentVolume> {
-    if !field.is_given() || !field.expect_object() {
-        return None;
-    }
-    let size = field.get("size");
-    if !size.is_given() {
-        size.missing("the size in MB is needed");
-    }
+    let field = field.object()?;
+    let size = field.get("size").required("the size in MB is needed");
     let types = [("root", DiskType::Root), ("path", DiskType::Path), ("mount", DiskType::Mount)];
     let volume = PersistentVolume {
         r#type: field.get("type").word(&types).unwrap_or_default(),

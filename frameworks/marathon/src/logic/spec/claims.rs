@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use routing::claims::{self, Claim, TaskClaims};
+use sdk::launch;
 use wire::v1;
 
 use super::Spec;
@@ -13,12 +14,7 @@ type Labels = BTreeMap<String, String>;
 /// Label of a task with the service ports of its app.
 const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
 
-fn to_wire(labels: &Labels) -> Option<v1::Labels> {
-    let label = |(key, value): (&String, &String)| v1::Label { key: key.clone(), value: Some(value.clone()) };
-    Some(v1::Labels { labels: labels.iter().map(label).collect() })
-}
-
-/// A task of an instance, as far as its names depend on it.
+/// The labels and ports of a task, from which its claims are derived.
 pub(crate) struct NamedTask {
     pub labels: Labels,
     ports: Vec<v1::Port>,
@@ -54,7 +50,6 @@ impl Spec {
         definitions.chain(self.port_mappings().iter().map(|one| port(&one.protocol, &one.labels)))
     }
 
-    /// Each task of an instance.
     pub(crate) fn named_tasks(&self) -> Vec<NamedTask> {
         let Some(pod) = &self.pod else {
             return vec![NamedTask {
@@ -72,7 +67,7 @@ impl Spec {
     /// The claims in the labels of all tasks. `framework` is the name of this scheduler.
     pub(crate) fn label_claims(&self, framework: &str) -> TaskClaims {
         let of_task = |task: NamedTask| {
-            TaskClaims::of(framework, to_wire(&task.labels).as_ref(), Some(&task.discovery()))
+            TaskClaims::of(framework, launch::labels(&task.labels).as_ref(), Some(&task.discovery()))
         };
         self.named_tasks().into_iter().map(of_task).fold(TaskClaims::default(), TaskClaims::merge)
     }
@@ -87,5 +82,5 @@ impl Spec {
 }
 
 fn port(protocol: &str, labels: &Labels) -> v1::Port {
-    v1::Port { protocol: Some(protocol.to_owned()), labels: to_wire(labels), ..v1::Port::default() }
+    v1::Port { protocol: Some(protocol.to_owned()), labels: launch::labels(labels), ..v1::Port::default() }
 }

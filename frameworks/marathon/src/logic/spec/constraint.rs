@@ -78,7 +78,6 @@ impl Constraint {
         Ok(Constraint { field: field.to_owned(), operator, value: value.map(str::to_owned) })
     }
 
-    /// Parses the items of a constraint.
     pub fn from_items(items: &[String]) -> Result<Constraint, BadConstraint> {
         match items {
             [field, operator] => Constraint::new(field, operator, None),

@@ -53,7 +53,7 @@ pub struct Docker {
     pub privileged: bool,
     /// Options of `docker run`; see [`model::docker`].
     pub parameters: Vec<Parameter>,
-    /// The secret with the login for pulling the image.
+    /// The secret with the registry credentials.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_config: Option<SecretName>,
 }

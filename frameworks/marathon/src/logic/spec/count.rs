@@ -2,14 +2,16 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use serde::{Deserialize, Serialize};
 
-/// A number of instances, or one on each agent.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+/// A number of instances, or one on each agent. In JSON it is a number or `"all"`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Count {
-    Number(u32),
-    /// One on each agent on which the app can run.
+    /// One instance on each agent that can run the app.
     All,
+    #[serde(untagged)]
+    Number(u32),
 }
 
 /// [`Count::All`] in JSON.
@@ -41,34 +43,6 @@ impl fmt::Display for Count {
         match self {
             Count::Number(number) => number.fmt(f),
             Count::All => f.write_str(ALL),
-        }
-    }
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(untagged)]
-enum CountForm {
-    Number(u32),
-    Word(String),
-}
-
-impl Serialize for Count {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Count::Number(number) => CountForm::Number(*number).serialize(to),
-            Count::All => to.serialize_str(ALL),
-        }
-    }
-}
-
-impl<'de> Deserialize<'de> for Count {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Count, D::Error> {
-        match CountForm::deserialize(from)? {
-            CountForm::Number(number) => Ok(Count::Number(number)),
-            CountForm::Word(word) if Count::is_all(&word) => Ok(Count::All),
-            CountForm::Word(word) => {
-                Err(D::Error::custom(format!("'{word}' is not a valid number of instances")))
-            }
         }
     }
 }

@@ -1,7 +1,7 @@
-//! Ports that clients reach by a VIP or through the gateway. Labels of the app or of the port say so.
+//! Ports that are exposed through a VIP or the ingress gateway, as configured by labels of the app or the port.
 //!
-//! Both lead to a host port, and take only healthy instances according to the tasks' statuses. So such a port has a
-//! host port even if the definition requests none, and an agent makes the app's first health check.
+//! Both route to a host port, and only to instances whose task status is healthy. So an exposed port gets a host port
+//! even if the definition requests none, and the agent runs the app's first health check.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ impl Spec {
         ports.enumerate().any(|(index, port)| exposes(&self.labels, port, index))
     }
 
-    /// The health check that the agent makes although Marathon could, by its index. Mesos: an agent makes one health
-    /// check of a task.
+    /// The index of the health check that is delegated from Marathon to the agent. Mesos: an agent runs only one health
+    /// check per task.
     pub(crate) fn delegated_check(&self) -> Option<usize> {
         if !self.is_exposed() || self.health_checks.iter().any(|check| self.is_checked_by_agent(check)) {
             return None;
@@ -41,8 +41,7 @@ pub(crate) fn exposes(
         || is_in_gateway_group(task, index)
 }
 
-/// marathon-lb: a group is enough to reach a port by its service port. An app that names some of its ports doesn't expose the
-/// others on the host by that.
+/// marathon-lb: a group label alone exposes a port at its service port, unless the app configures specific ports.
 fn is_in_gateway_group(task: &BTreeMap<String, String>, index: usize) -> bool {
     let has_own = |name: &str| task.contains_key(&format!("HAPROXY_{index}_{name}"));
     let names_some =
@@ -64,8 +63,8 @@ fn names_port(key: &str, index: usize) -> bool {
     let gateway = key
         .strip_prefix("HAPROXY_")
         .and_then(|rest| ["_VHOST", "_PORT"].iter().find_map(|end| rest.strip_suffix(end)));
-    let virtual_address = key.split_at_checked(8).filter(|(start, _)| start.eq_ignore_ascii_case("vip_port"));
-    gateway.or(virtual_address.map(|(_, rest)| rest)).is_some_and(is_index)
+    let vip = key.split_at_checked(8).filter(|(start, _)| start.eq_ignore_ascii_case("vip_port"));
+    gateway.or(vip.map(|(_, rest)| rest)).is_some_and(is_index)
         || key.starts_with("traefik.") && key.ends_with(".rule")
 }
 

@@ -63,7 +63,7 @@ pub struct Spec {
     /// The secrets that variables, volumes and images may name.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub secrets: BTreeMap<String, SecretSource>,
-    /// What an instance uses, all containers of a pod together.
+    /// CPUs of an instance; for a pod, the sum of all containers.
     #[serde(with = "milli")]
     pub cpus: Milli,
     /// Memory in MB.
@@ -205,7 +205,7 @@ impl Spec {
         definitions.map(|d| &mut d.port).chain(mappings.map(|m| &mut m.service_port))
     }
 
-    /// Whether this definition is an accepted one again, but for the service ports and the role that Marathon assigns.
+    /// Whether this definition equals an accepted one, ignoring the service ports and the role that Marathon assigns.
     pub(crate) fn repeats(&self, accepted: &Spec) -> bool {
         let mut completed = self.clone();
         for (port, assigned) in completed.service_ports_mut().zip(accepted.service_ports()) {

@@ -1,4 +1,4 @@
-//! Overlay networks of apps and pods: the interfaces that instances want there, and from where their ports can be reached.
+//! Overlay networks of apps and pods: the requested interfaces, and the reachability of ports.
 
 use core::net::Ipv4Addr;
 
@@ -28,7 +28,7 @@ impl Network {
 
 impl Spec {
     /// Whether instances have addresses in overlay networks.
-    pub fn has_named_networks(&self) -> bool {
+    pub fn has_overlay_networks(&self) -> bool {
         self.networks.iter().any(|network| network.mode == NetworkMode::Container)
     }
 
@@ -41,7 +41,7 @@ impl Spec {
         })
     }
 
-    /// Whether its instances have chosen addresses. Then an old instance must end before a new one starts.
+    /// Whether its instances have chosen addresses. If so, an old instance must stop before a new one starts.
     pub fn has_chosen_addresses(&self) -> bool {
         self.chosen_addresses().next().is_some()
     }
@@ -51,12 +51,12 @@ impl Spec {
         self.host_ports().nth(index).is_some_and(|port| port != PortRequest::None)
     }
 
-    /// Whether the agent makes a health check. In overlay networks it makes those of ports that the host doesn't have,
-    /// whatever their protocol: only processes in the network reach them.
+    /// Whether the agent runs a health check. In overlay networks it checks every port without a host port, whatever
+    /// the protocol, because only processes in the network can reach those.
     pub fn is_checked_by_agent(&self, check: &HealthCheck) -> bool {
         let is_on_host =
             || check.port.is_none() && self.is_port_on_host(check.port_index.unwrap_or_default() as usize);
-        check.protocol.is_run_by_agent() || self.has_named_networks() && !is_on_host()
+        check.protocol.is_run_by_agent() || self.has_overlay_networks() && !is_on_host()
     }
 }
 

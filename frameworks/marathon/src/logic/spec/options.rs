@@ -24,21 +24,20 @@ pub(crate) const MAX_READY_DELAY: Duration = Duration::from_secs(86_400);
 
 const MAX_DEPLOYMENT_TIMEOUT: Duration = Duration::from_secs(30 * 86_400);
 
-/// The options in an app's labels.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Options {
     /// How long an instance keeps serving after load balancers were informed that it will be killed.
     pub drain_delay: Option<Duration>,
     /// How long a new instance must run before it replaces an old one.
     pub ready_delay: Option<Duration>,
-    /// A deployment is given up if the app takes longer.
+    /// A deployment is aborted if the app takes longer.
     pub deployment_timeout: Option<Duration>,
-    /// A deployment is given up if more launches of the app fail.
+    /// A deployment is aborted if more launches of the app fail.
     pub deployment_failures: Option<u32>,
     pub on_failure: OnFailure,
 }
 
-/// The action after a deployment was given up.
+/// The action after a deployment was aborted.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum OnFailure {
     /// Its apps return to their previous goals.

@@ -12,14 +12,14 @@ use super::{
     Command, Environment, Fetch, HealthCheck, PersistentVolume, ResourceLimits, SecretName, Spec, milli,
 };
 
-/// A pod's containers, each of which is a task, with what they share.
+/// A pod's containers, each of which is a task, and their shared settings.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Pod {
     pub containers: Vec<PodContainer>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<PodVolume>,
-    /// What the containers' executor uses itself.
+    /// Resources of the executor itself.
     pub executor_resources: PodResources,
     /// The containers have one cgroup, so that each may use the resources of the others.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -31,7 +31,7 @@ pub struct Pod {
 pub struct PodContainer {
     /// Its name, unique in the pod.
     pub name: String,
-    /// What it runs; `None` runs the command of its image.
+    /// Its command; `None` runs the image's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub exec: Option<Exec>,
     pub resources: PodResources,
@@ -125,7 +125,7 @@ pub struct Image {
     /// Whether the image is pulled even if the agent has it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub force_pull: Option<bool>,
-    /// The secret with the login for pulling the image.
+    /// The secret with the registry credentials.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub pull_config: Option<SecretName>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -154,11 +154,10 @@ pub struct PodVolume {
     pub secret: Option<String>,
 }
 
-/// Where a container sees a volume.
+/// A volume's mount point in a container.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct VolumeMount {
-    /// The volume's name.
     pub name: String,
     pub mount_path: String,
     #[serde(default)]
@@ -174,7 +173,7 @@ pub struct Lifecycle {
 }
 
 impl Pod {
-    /// Marathon's default for what the executor uses.
+    /// Marathon's default resources of the executor.
     pub const EXECUTOR: PodResources = PodResources {
         cpus: Milli::from_millis(100),
         mem: Milli::from_millis(32_000),
@@ -182,7 +181,7 @@ impl Pod {
         gpus: None,
     };
 
-    /// What an instance uses: its executor and all containers.
+    /// The total resources of an instance: its executor and all containers.
     pub fn total(&self) -> PodResources {
         let containers = self.containers.iter().map(|container| container.resources);
         containers.fold(self.executor_resources, |sum, one| PodResources {

@@ -20,7 +20,6 @@ pub struct SecretName {
     pub secret: String,
 }
 
-/// The value of an environment variable.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum EnvValue {
@@ -30,7 +29,7 @@ pub enum EnvValue {
 
 pub type Environment = BTreeMap<String, EnvValue>;
 
-/// The variables that are no secrets.
+/// The variables that don't refer to secrets.
 pub fn plain_variables(environment: &Environment) -> impl Iterator<Item = (String, String)> + '_ {
     environment.iter().filter_map(|(name, value)| match value {
         EnvValue::Text(text) => Some((name.clone(), text.clone())),

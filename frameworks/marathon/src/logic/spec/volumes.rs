@@ -49,7 +49,6 @@ impl PersistentVolume {
 pub type PersistentVolumes = BTreeMap<String, PersistentVolume>;
 
 impl Spec {
-    /// Its persistent volumes with their names.
     pub fn persistent_volumes(&self) -> impl Iterator<Item = (&String, &PersistentVolume)> {
         let of_app = self.container.iter().flat_map(|container| &container.volumes);
         let of_app = of_app.filter_map(|one| Some((&one.container_path, one.persistent.as_ref()?)));
@@ -69,7 +68,7 @@ impl Spec {
         self.persistent_volumes().count() == volumes.len() && self.persistent_volumes().all(is_listed)
     }
 
-    /// What an instance needs of an agent's root disk, with its volumes.
+    /// The root disk space that an instance needs, including its volumes.
     pub fn root_disk(&self) -> Milli {
         let on_root = self.persistent_volumes().filter(|(_, volume)| volume.r#type == DiskType::Root);
         on_root.fold(self.disk, |sum, (_, volume)| sum + Milli::from_millis(i64::from(volume.size) * 1000))

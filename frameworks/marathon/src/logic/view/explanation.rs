@@ -9,10 +9,11 @@ use sdk::explanation::{Explanation, ExplanationRow, Mismatch};
 
 use crate::logic::addresses::{addresses_from, free_places};
 use crate::logic::amounts::whole;
+use crate::logic::event::Agent;
 use crate::logic::ids::PathId;
 use crate::logic::place::accepted_amounts;
 use crate::logic::spec::{Constraint, Spec};
-use crate::logic::state::{AppState, Goal, InstanceState, LastOffer, Phase, View};
+use crate::logic::state::{AppState, Goal, InstanceState, LastOffer, View};
 
 /// Offers arrive within this time, unless the master withholds them.
 const OFFER_DELAY: Duration = Duration::from_secs(10);
@@ -48,7 +49,7 @@ impl View {
             self.starting(id, counts.tasks_staged)
         } else {
             match goal.count.number().unwrap_or(app.agents) {
-                0 => Explanation::new("suspended, there are to be 0 instances")
+                0 => Explanation::new("suspended, scaled to 0 instances")
                     .with_remedy(format!("`tepui app scale {id} 1` starts one.")),
                 wanted => Explanation::new(format!(
                     "nothing waits, {} of {wanted} instances run",
@@ -97,8 +98,9 @@ impl View {
             .instances_of(id)
             .any(|(_, instance)| instance.is_leaving && instance.record.reservation.is_none())
         {
-            explained = explained
-                .with_remedy("Instances on agents that are being drained run on until they are replaced.");
+            explained = explained.with_remedy(
+                "Instances on agents that are being drained keep running until they are replaced.",
+            );
         }
         if role != "*" && explained.rows.is_empty() && now.since(since) > OFFER_DELAY {
             explained = explained
@@ -115,12 +117,7 @@ impl View {
         };
         let sick = self.instances_of(id).filter(|(_, instance)| instance.is_alive() == Some(false));
         let rows = sick.take(MAX_INSTANCES).map(|(_, instance)| row(instance, cause(instance)));
-        Explanation {
-            columns: columns("Instance", "Last failure"),
-            rows: rows.collect(),
-            ..Explanation::new(what)
-        }
-        .with_remedy(logs(id))
+        with_table(Explanation::new(what), ["Instance", "Last failure"], rows).with_remedy(logs(id))
     }
 
     fn starting(&self, id: &PathId, count: u32) -> Explanation {
@@ -128,7 +125,7 @@ impl View {
         let starting = self.instances_of(id).filter(|(_, instance)| !instance.has_started());
         let state = |instance: &InstanceState| instance.shown_state().name().to_owned();
         let rows = starting.take(MAX_INSTANCES).map(|(_, instance)| row(instance, state(instance)));
-        Explanation { columns: columns("Instance", "State"), rows: rows.collect(), ..Explanation::new(what) }
+        with_table(Explanation::new(what), ["Instance", "State"], rows)
             .with_remedy("Before it starts, an agent pulls the image.")
     }
 
@@ -142,25 +139,20 @@ impl View {
         let row = |key: (String, Ipv4Addr)| {
             let holder = self.held_addresses.get(&key)?;
             let instance = self.instances.get(&**holder)?;
-            let is_lost = matches!(instance.phase, Phase::Unreachable(_));
             let state = match instance.record.is_stopping() {
-                _ if is_lost => "; its agent is lost",
+                _ if instance.is_unreachable() => "; its agent is lost",
                 true => "; it is being stopped",
                 false if holder.app == *id && instance.record.config == goal.config => return None,
                 false => "",
             };
             let agent = &instance.record.agent;
-            Some(ExplanationRow {
-                place: format!("{} in {}", key.1, key.0),
-                agent_id: Some(agent.id.0.as_str().to_owned()),
-                reason: format!("an instance of {} on {} has it{state}", holder.app, agent.host),
-            })
+            let reason = format!("an instance of {} on {} has it{state}", holder.app, agent.host);
+            Some(agent_row(agent, format!("{} in {}", key.1, key.0), reason))
         };
-        let rows = wanted.filter_map(row).take(MAX_INSTANCES).collect();
+        let rows = wanted.filter_map(row).take(MAX_INSTANCES);
         let what =
             instances(waiting, "waits until its address is free", "wait until their addresses are free");
-        let explained =
-            Explanation { columns: columns("Address", "In the way"), rows, ..Explanation::new(what) };
+        let explained = with_table(Explanation::new(what), ["Address", "In the way"], rows);
         Some(explained.with_remedy(
             "An instance keeps its address until it has stopped. One on a lost agent has it until the agent comes back or \
              is marked gone.",
@@ -180,7 +172,7 @@ impl View {
         if unfit.len() < offers.len() {
             return explained.with_remedy("An agent fits, so this should take only moments.");
         }
-        let rows = if unfit.len() > MAX_AGENTS {
+        let rows: Vec<ExplanationRow> = if unfit.len() > MAX_AGENTS {
             let mut alike: BTreeMap<&str, usize> = BTreeMap::new();
             unfit.iter().for_each(|(_, why)| *alike.entry(why.text()).or_default() += 1);
             let row = |(reason, count): (&str, usize)| ExplanationRow {
@@ -190,14 +182,12 @@ impl View {
             };
             alike.into_iter().map(row).collect()
         } else {
-            let row = |(last, why): &(&LastOffer, Mismatch)| ExplanationRow {
-                place: last.offer.agent.host.clone(),
-                agent_id: Some(last.offer.agent.id.0.as_str().to_owned()),
-                reason: self.reason(spec, last, *why),
+            let row = |(last, why): &(&LastOffer, Mismatch)| {
+                agent_row(&last.offer.agent, last.offer.agent.host.clone(), self.reason(spec, last, *why))
             };
             unfit.iter().map(row).collect()
         };
-        let explained = Explanation { columns: columns("Agent", "In the way"), rows, ..explained };
+        let explained = with_table(explained, ["Agent", "In the way"], rows);
         unfit.iter().fold(explained, |explained, (_, why)| explained.with_remedy(why.remedy()))
     }
 
@@ -256,8 +246,17 @@ fn logs(id: &PathId) -> String {
     format!("`tepui app logs {id}` shows what it printed.")
 }
 
-pub(super) fn columns(place: &str, reason: &str) -> [String; 2] {
-    [place, reason].map(str::to_owned)
+/// Adds a table to an explanation. `columns` are the headings of its places and reasons.
+pub(super) fn with_table(
+    explained: Explanation,
+    columns: [&str; 2],
+    rows: impl IntoIterator<Item = ExplanationRow>,
+) -> Explanation {
+    Explanation { columns: columns.map(str::to_owned), rows: rows.into_iter().collect(), ..explained }
+}
+
+pub(super) fn agent_row(agent: &Agent, place: String, reason: String) -> ExplanationRow {
+    ExplanationRow { place, agent_id: Some(agent.id.to_string()), reason }
 }
 
 /// A row about an instance, with its address.
@@ -266,11 +265,7 @@ fn row(instance: &InstanceState, reason: String) -> ExplanationRow {
     let ports = instance.record.ports.iter().filter(|port| **port > 0).map(u16::to_string);
     let ports = ports.collect::<Vec<_>>().join(",");
     let host = if agent.host.contains(':') { format!("[{}]", agent.host) } else { agent.host.clone() };
-    ExplanationRow {
-        place: if ports.is_empty() { host } else { format!("{host}:{ports}") },
-        agent_id: Some(agent.id.0.as_str().to_owned()),
-        reason,
-    }
+    agent_row(agent, if ports.is_empty() { host } else { format!("{host}:{ports}") }, reason)
 }
 
 fn unmet(constraint: &Constraint, last: &LastOffer) -> String {

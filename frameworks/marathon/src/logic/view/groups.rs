@@ -1,4 +1,4 @@
-//! Groups: a tree that follows from the paths of apps.
+//! The tree of groups, derived from the paths of apps.
 
 use std::collections::BTreeSet;
 

@@ -24,7 +24,7 @@ impl View {
         Some((app, app.record.desired.as_ref()?))
     }
 
-    /// An app that isn't deleted, with its goal. Clients don't take a pod for an app.
+    /// An app that isn't deleted, with its goal. Pods are excluded.
     pub fn app(&self, id: &PathId) -> Option<(&Arc<AppState>, &Goal)> {
         self.run_spec(id).filter(|(_, goal)| !goal.spec.is_pod())
     }

@@ -1,10 +1,10 @@
-//! How far the instances on a drained agent are with leaving it.
+//! The drain progress of the instances on an agent.
 
 use model::overview::{AgentMoves, InstanceMove};
 use model::{AgentId, Timestamp};
 
 use crate::logic::ids::InstanceId;
-use crate::logic::moves::ends_first;
+use crate::logic::moves::stops_first;
 use crate::logic::plan::capacity_bounds;
 use crate::logic::spec::{Constraint, Operator, Spec};
 use crate::logic::state::{InstanceState, View};
@@ -14,9 +14,8 @@ const WAITING: &str = "waiting";
 const STUCK: &str = "stuck";
 
 impl View {
-    /// All instances on an agent.
     pub fn moves(&self, now: Timestamp, agent: &AgentId) -> AgentMoves {
-        let there = self.instances.iter().filter(|(_, instance)| instance.record.agent.id.0 == *agent);
+        let there = self.instances.iter().filter(|(_, instance)| instance.record.agent.id == *agent);
         let instances = there.map(|(id, instance)| {
             let (state, reason) = self.move_of(now, id, instance);
             InstanceMove { app: id.app.to_string(), task: self.shown_id(id), state: state.to_owned(), reason }
@@ -40,7 +39,7 @@ impl View {
             (STUCK, why.to_owned())
         } else if let Some(constraint) = self.pinning_constraint(spec, instance) {
             (STUCK, format!("only this agent meets its constraint {constraint}; change that, or {stop}"))
-        } else if ends_first(spec, count) && floor >= count {
+        } else if stops_first(spec, count) && floor >= count {
             let why = "it must stop before its replacement starts, which minimumHealthCapacity forbids";
             (STUCK, format!("{why}; lower that, or {stop}"))
         } else if !instance.is_leaving {

@@ -34,11 +34,9 @@ pub struct QueuedApp<'a> {
 /// The number of agents where the next instance of an app can't be launched.
 #[derive(Clone, Default)]
 pub struct UnusedOffers {
-    /// The number of all agents.
     pub agents: usize,
     /// The number of agents by Marathon's name of the reason.
     pub reasons: BTreeMap<&'static str, usize>,
-    /// The time of the last unused offer.
     pub last: Option<Timestamp>,
 }
 
@@ -53,7 +51,8 @@ impl UnusedOffers {
     }
 }
 
-/// Everything that determines which agents fit an instance, if the places of other instances don't matter.
+/// The requirements that determine which agents fit an instance, for apps whose placement doesn't depend on other
+/// instances.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Needs<'a> {
     role: Option<&'a str>,
@@ -89,7 +88,7 @@ impl View {
         let spread = Spread::new(&self.instances, &self.reservations, id, &app.record, goal);
         let avoided = self.failing_agents.avoided(now, &self.instances);
         let why = |offer: &Offer| {
-            let is_avoided = || avoided.has(&offer.agent.id.0, id).then_some(Mismatch::LaunchesFail);
+            let is_avoided = || avoided.has(&offer.agent.id, id).then_some(Mismatch::LaunchesFail);
             // The unreserved resources of an offer to another role of this scheduler are offered to this one next.
             let role = self.settings.role_of(&goal.spec);
             let next =

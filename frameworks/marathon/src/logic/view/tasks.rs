@@ -1,5 +1,7 @@
 //! The state of tasks as the API shows it.
 
+use std::time::Duration;
+
 use model::{TaskState, Timestamp};
 use serde::Serialize;
 
@@ -40,11 +42,16 @@ impl InstanceState {
     /// Whether the API shows it: not if it has been lost for longer than the app's `expungeAfterSeconds`.
     pub fn is_shown(&self, now: Timestamp) -> bool {
         match (self.phase, self.spec.unreachable_strategy) {
-            (Phase::Unreachable(since), UnreachableStrategy::Replace { expunge_after, .. }) => {
-                now < since + expunge_after
+            (Phase::Unreachable(since), UnreachableStrategy::Replace { expunge_after_seconds, .. }) => {
+                now < since + Duration::from_secs(expunge_after_seconds)
             }
             _ => true,
         }
+    }
+
+    /// Whether its agent is lost.
+    pub fn is_unreachable(&self) -> bool {
+        matches!(self.phase, Phase::Unreachable(_))
     }
 
     /// The state of the instance as the API shows it.

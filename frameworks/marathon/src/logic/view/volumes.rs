@@ -2,15 +2,15 @@
 
 use model::overview::VolumeRow;
 use model::{Milli, Resource, Timestamp};
-use sdk::explanation::{Explanation, ExplanationRow};
+use sdk::explanation::Explanation;
 
-use super::explanation::{MAX_INSTANCES, columns, instances};
+use super::explanation::{MAX_INSTANCES, agent_row, instances, with_table};
 use crate::logic::amounts::whole;
 use crate::logic::ids::{InstanceId, PathId};
 use crate::logic::reservations::{Reservation, ReservationId, Stage, has_data, reservations_of};
 use crate::logic::resize::exceeded_limit;
 use crate::logic::spec::Spec;
-use crate::logic::state::{InstanceState, Phase, View};
+use crate::logic::state::{InstanceState, View};
 
 /// Why an instance waits for the agent that has its volumes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -47,7 +47,7 @@ impl Absence {
         }
     }
 
-    /// Only lasting evidence that the volumes are gone justifies advice that gives them up.
+    /// The advice for this cause. A wipe is suggested only on lasting evidence that the volumes are gone.
     fn remedy(self, app: &PathId, instance: &str) -> Option<String> {
         Some(match self {
             Absence::OfferDue => return None,
@@ -90,12 +90,11 @@ impl View {
         created.filter(|(id, one)| !self.instances.contains(&one.instance_id(id)))
     }
 
-    /// The reservation that an instance had, if it has ended and none has followed it.
+    /// The reservation of a terminated instance that has no successor yet.
     pub fn idle_reservation(&self, instance: &InstanceId) -> Option<(&ReservationId, &Reservation)> {
         self.idle_reservations(&instance.app).find(|(_, reservation)| reservation.instance == instance.uuid)
     }
 
-    /// The reservation of an instance.
     pub fn reservation(
         &self,
         id: &InstanceId,
@@ -130,7 +129,7 @@ impl View {
                 name: name.clone(),
                 persistence_id: reservation.label(id).volume_id(name),
                 size: volume.size.into(),
-                agent_id: reservation.agent.id.0.as_str().to_owned(),
+                agent_id: reservation.agent.id.as_str().to_owned(),
                 host: reservation.agent.host.clone(),
                 instance: self.shown_id(&instance),
                 state: state.to_owned(),
@@ -158,9 +157,8 @@ impl View {
     pub(super) fn without_agent(&self, now: Timestamp, app: &PathId, spec: &Spec) -> Option<Explanation> {
         let awaited = self.awaited_reservations(app, spec).filter(|(_, one)| one.stage > Stage::Requested);
         let awaited = awaited.map(|(id, one)| (one.instance_id(id), &one.agent, self.absence(now, id, one)));
-        let is_lost = |instance: &InstanceState| matches!(instance.phase, Phase::Unreachable(_));
         let lost = self.instances_of(app).filter(|(id, instance)| {
-            is_lost(instance)
+            instance.is_unreachable()
                 && self
                     .reservation(id, instance)
                     .is_some_and(|(_, one)| one.is_usable(spec) && !one.suspended)
@@ -169,21 +167,15 @@ impl View {
         let all: Vec<_> = awaited.chain(lost).collect();
         let (instance, _, gravest) = all.iter().max_by_key(|(_, _, why)| *why)?;
         let remedy = gravest.remedy(app, &self.shown_id(instance));
-        let rows = all.iter().take(MAX_INSTANCES).map(|(id, agent, why)| ExplanationRow {
-            place: agent.host.clone(),
-            agent_id: Some(agent.id.0.as_str().to_owned()),
-            reason: format!("{}: {}", self.shown_id(id), why.reason()),
+        let rows = all.iter().take(MAX_INSTANCES).map(|(id, agent, why)| {
+            agent_row(agent, agent.host.clone(), format!("{}: {}", self.shown_id(id), why.reason()))
         });
         let what = instances(
             u32::try_from(all.len()).unwrap_or(u32::MAX),
             "waits for the agent that has its volumes",
             "wait for the agents that have their volumes",
         );
-        let explained = Explanation {
-            columns: columns("Agent", "In the way"),
-            rows: rows.collect(),
-            ..Explanation::new(what)
-        };
+        let explained = with_table(Explanation::new(what), ["Agent", "In the way"], rows);
         Some(remedy.into_iter().fold(explained, Explanation::with_remedy))
     }
 
@@ -196,7 +188,7 @@ impl View {
         let since = known.since.max(app.backoff.until).max(app.missing.map_or(now, |(_, since)| since));
         let timeout = self.settings.reservation_timeout;
         let is_overdue = now > since + timeout;
-        match self.last_offers.get(&reservation.agent.id.0) {
+        match self.last_offers.get(&reservation.agent.id) {
             None if self.last_offers.values().any(|last| last.offer.agent.host == reservation.agent.host) => {
                 Absence::OtherAgent { is_overdue }
             }

@@ -1,4 +1,4 @@
-//! Runs the health and readiness checks that Marathon makes itself; agents run the others.
+//! Runs Marathon's own health and readiness checks; agents run the others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,7 +22,6 @@ const MIN_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 enum CheckId {
-    /// The health check with this index.
     Health(usize),
     Readiness,
 }
@@ -164,7 +163,6 @@ impl Check {
     }
 }
 
-/// The checks that an instance needs now.
 fn needed_checks(instance: &InstanceState) -> impl Iterator<Item = CheckId> + '_ {
     let runs = instance.phase == Phase::Running && !instance.record.is_stopping();
     let all = 0..instance.spec.health_checks.len();

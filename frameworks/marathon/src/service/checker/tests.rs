@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::api::change::create_app;
 use crate::api::schema::Cluster;
-use crate::logic::{Agent, AgentIdText, Offer, Request, Settings, Status, StoredState};
+use crate::logic::{Agent, Offer, Request, Settings, Status, StoredState};
 
 /// A running instance of the app on an agent with this port.
 fn running(app: &Value, port: u16) -> (InstanceId, View) {
@@ -21,10 +21,10 @@ fn running(app: &Value, port: u16) -> (InstanceId, View) {
     step(&mut state, Event::Elected(Box::new(StoredState { epoch: 1, ..StoredState::default() })));
     step(&mut state, Event::Subscribed(FrameworkId::new("F")));
     let cluster = Cluster { role: "*".to_owned(), ..Cluster::default() };
-    let (_, change) = create_app(&state.view(), &cluster, app).unwrap();
+    let change = create_app(&state.view(), &cluster, app).unwrap();
     step(&mut state, Event::Request(1, Request::Change(change)));
     let agent = Agent {
-        id: AgentIdText::from(AgentId::new("a")),
+        id: AgentId::new("a"),
         host: "127.0.0.1".to_owned(),
         region: None,
         zone: None,

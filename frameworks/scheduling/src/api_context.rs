@@ -1,0 +1,45 @@
+//! The state that the HTTP APIs of all schedulers share.
+
+use axum::extract::Request;
+use axum::response::Response;
+use coordination::Leader;
+use http::StatusCode;
+use serving::responses::Encoders;
+use serving::server::ConnectionHandle;
+
+use crate::leader_proxy::LeaderProxy;
+use crate::{ApiError, LeadershipHandle, MasterClient, Permissions};
+
+/// What request handlers need from the process. `H` is their handle to the scheduler on the leader.
+pub struct ApiContext<H> {
+    pub leadership: LeadershipHandle<H>,
+    pub permissions: Permissions,
+    pub master: MasterClient,
+    pub(crate) proxy: LeaderProxy,
+    pub(crate) encoders: Encoders,
+}
+
+impl<H: Clone> ApiContext<H> {
+    /// Proxies a request to the leader.
+    pub async fn forward(
+        &self,
+        leader: &Leader,
+        client: &ConnectionHandle,
+        request: Request,
+    ) -> Result<Response, ApiError> {
+        self.proxy.forward(self.leadership.own_address(), leader, client, request).await
+    }
+
+    /// Builds a large response on a blocking thread, a few at a time, so that it doesn't delay the scheduler.
+    pub async fn build_large_response<E: From<ApiError> + Send + 'static>(
+        &self,
+        build: impl FnOnce() -> Result<Response, E> + Send + 'static,
+    ) -> Result<Response, E> {
+        let permit = self.encoders.permit().await;
+        let failed = |_| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "Failed to build the response");
+        let mut response = tokio::task::spawn_blocking(build).await.map_err(failed)??;
+        // Held until the response is sent: limits the number of large responses in memory.
+        response.extensions_mut().insert(permit);
+        Ok(response)
+    }
+}

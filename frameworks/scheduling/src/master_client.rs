@@ -1,0 +1,34 @@
+//! An HTTP client for the leading master's endpoints, such as `/roles`.
+
+use std::time::Duration;
+
+use coordination::Leader;
+use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+/// Sends each request to the master that leads at that moment.
+#[derive(Clone, Debug)]
+pub struct MasterClient {
+    pub(crate) client: HttpClient,
+    pub(crate) leader: watch::Receiver<Option<Leader>>,
+}
+
+impl MasterClient {
+    pub fn leader(&self) -> Option<Leader> {
+        self.leader.borrow().clone()
+    }
+
+    /// Returns the response, whatever its status, or why there is none.
+    pub async fn send(&self, request: HttpRequest, timeout: Duration) -> Result<HttpResponse, String> {
+        let master = self.leader().ok_or("no master leads")?;
+        let request = HttpRequest { timeout, ..request };
+        self.client.send_request(&master.address, &request).await.map_err(|error| model::error_chain(&error))
+    }
+
+    /// Fetches JSON; `None` unless the request succeeds.
+    pub async fn get<T: DeserializeOwned>(&self, path: &str, timeout: Duration) -> Option<T> {
+        let response = self.send(HttpRequest::get(path), timeout).await.ok()?;
+        serde_json::from_slice(&response.body).ok().filter(|_| response.status.is_success())
+    }
+}
