@@ -12,15 +12,11 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
 use crate::logic::{Directory, Event, State};
-use crate::master_link::{LogMessages, MasterLink, Masters};
+use crate::master_link::{MasterLink, Masters};
 use crate::state_file;
 
-/// Most events that wait to be applied.
+/// Capacity of the event queue.
 const EVENT_QUEUE_SIZE: usize = 1024;
-const LOG_MESSAGES: LogMessages = LogMessages {
-    connected: "following the master's events",
-    disconnected: "no connection to the master; the known tasks and agents stay as they are",
-};
 
 /// Keeps a directory up to date until it is dropped.
 #[derive(Debug)]
@@ -32,9 +28,9 @@ pub struct DirectoryWatch {
 }
 
 impl DirectoryWatch {
-    /// Subscribes to the leading master's events. Must be called within a tokio runtime. `refresh` is the interval at which
-    /// the virtual addresses are requested. The caller reloads the client's files: see
-    /// [`HttpClient::follow_files`]. `file` keeps the tables across restarts.
+    /// Subscribes to the leading master's events. Must be called within a tokio runtime. `refresh` is the
+    /// poll interval for VIPs, and `file` keeps the tables across restarts. The caller reloads the client's
+    /// files: see [`HttpClient::follow_files`].
     pub fn start(
         masters: Masters,
         client: HttpClient,
@@ -57,7 +53,6 @@ impl DirectoryWatch {
             refresh,
             is_connected: is_connected.clone(),
             leader: Default::default(),
-            log_messages: LOG_MESSAGES,
         };
         parts.spawn(link.run());
         parts.spawn(publish(events, publisher));
@@ -75,9 +70,11 @@ impl DirectoryWatch {
     }
 }
 
-/// Event loop. It ends when all senders of events are dropped.
+/// The event loop. It exits when all event senders are dropped.
 async fn publish(mut events: mpsc::Receiver<Event>, directory: watch::Sender<Directory>) {
-    let (start, mut state, mut batch) = (Instant::now(), State::default(), Vec::new());
+    let start = Instant::now();
+    let mut state = State::default();
+    let mut batch = Vec::new();
     loop {
         let wakeup = state.next_wakeup().map(|when| start + when.since(Timestamp::ZERO));
         tokio::select! {

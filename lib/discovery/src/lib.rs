@@ -7,8 +7,8 @@
 //!
 //! The master decides which tasks get traffic ([`model::endpoints`]); readers ask [`Directory::endpoint`].
 //!
-//! [`DirectoryWatch`] is all that most users need. The name server has an event loop of its own with a [`logic::State`], since
-//! it keeps records in step with each changed row. Tables stay as they are while no master is connected.
+//! Most users only need [`DirectoryWatch`]. The DNS server runs its own event loop around a [`logic::State`], because
+//! it updates records row by row. The tables are kept while no master is connected.
 
 #![forbid(unsafe_code)]
 
@@ -21,4 +21,4 @@ mod virtual_addresses;
 
 pub use directory_watch::DirectoryWatch;
 pub use logic::{Agent, Directory, Discovery, DiscoveryPort, Framework, Task, TaskAddresses, TaskKey};
-pub use master_link::{LogMessages, MasterLink, Masters};
+pub use master_link::{MasterLink, Masters};

@@ -20,15 +20,15 @@ use crate::logic::Event;
 use crate::messages;
 use crate::virtual_addresses::{FrameworkNames, VirtualAddressPoller};
 
-/// Time-out for subscribing and receiving the whole state, which may be long.
+/// Timeout for subscribing and receiving the full state, which may be large.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time-out of a single call.
+/// Timeout for a single call.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Mesos: a connection counts as broken after this many missed heartbeats.
 const MAX_MISSED_HEARTBEATS: f64 = 5.0;
 /// Mesos: default heartbeat interval in seconds, unless the master announces another.
 const DEFAULT_HEARTBEAT: f64 = 15.0;
-/// Pauses between connection attempts.
+/// Bounds of the reconnect backoff.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Shorter interruptions aren't logged: a new leader refuses the first calls.
@@ -60,7 +60,7 @@ impl Masters {
                 let found = leader.wait_for(Option::is_some).await.ok().and_then(|found| found.clone());
                 match found {
                     Some(leader) => leader.address,
-                    // The detector has ended, so there will be no leader.
+                    // The detector has stopped, so there will be no leader.
                     None => std::future::pending().await,
                 }
             }
@@ -91,14 +91,14 @@ struct Connection {
     /// Whether some agents have not reregistered with this master yet.
     is_waiting: bool,
     frameworks: FrameworkNames,
-    /// Takes the names of the virtual addresses of each new task.
+    /// Receives the VIP names of each new task.
     virtual_names: mpsc::UnboundedSender<Vec<String>>,
-    /// The poller of virtual addresses, which ends with the connection.
+    /// The VIP poller, which stops with the connection.
     _poller: JoinSet<()>,
 }
 
 impl Connection {
-    /// Passes on the names of a new task's virtual addresses.
+    /// Passes a new task's VIP names to the poller.
     fn notice_names(&mut self, message: &v1::master::Event, event: &Event) {
         self.frameworks.follow(event);
         let names = message.task_added.iter().flat_map(|added| self.frameworks.virtual_names(&added.task));
@@ -110,37 +110,31 @@ impl Connection {
     }
 }
 
-/// Log messages about the connection to the master, for the users of one program.
-#[derive(Clone, Copy, Debug)]
-pub struct LogMessages {
-    pub connected: &'static str,
-    pub disconnected: &'static str,
-}
-
 /// Keeps a subscription to the leading master, and sends its events to an event loop.
 pub struct MasterLink {
     pub masters: Masters,
     pub client: HttpClient,
     pub events: mpsc::Sender<Event>,
-    /// Interval at which the virtual addresses are requested.
+    /// Poll interval for VIPs.
     pub refresh: Duration,
     /// Whether there is a subscription at present.
     pub is_connected: Arc<AtomicBool>,
     /// Publishes the master of the last subscription.
     pub leader: watch::Sender<Option<Leader>>,
-    pub log_messages: LogMessages,
 }
 
 impl MasterLink {
-    /// Reconnects whenever a connection ends; never returns.
+    /// Reconnects whenever the connection is lost. Never returns.
     pub async fn run(mut self) {
-        let (mut pause, mut logged, mut since) = (MIN_PAUSE, BTreeSet::new(), Instant::now());
+        let mut pause = MIN_PAUSE;
+        let mut logged = BTreeSet::new();
+        let mut since = Instant::now();
         loop {
             let master = self.masters.next().await;
             let why = match self.connect(&master).await {
                 Err(why) => why,
                 Ok(connection) => {
-                    tracing::info!(master = %connection.events.leader(), "{}", self.log_messages.connected);
+                    tracing::info!(master = %connection.events.leader(), "following the master's events");
                     (pause, logged) = (MIN_PAUSE, BTreeSet::new());
                     self.leader.send_replace(Some(connection.events.leader().clone().into()));
                     self.is_connected.store(true, Ordering::Relaxed);
@@ -151,7 +145,7 @@ impl MasterLink {
                 }
             };
             if since.elapsed() > LOG_DELAY && !logged.contains(&why) {
-                tracing::warn!(%master, why, "{}", self.log_messages.disconnected);
+                tracing::warn!(%master, why, "no connection to the master; serving the last known state");
                 logged.insert(why);
             }
             sleep(pause).await;
@@ -172,7 +166,8 @@ impl MasterLink {
         let found = timeout(SUBSCRIBE_TIMEOUT, work).await.map_err(late)?;
         let (events, first, info) = found.map_err(|error| error_chain(&error))?;
         let first = first.ok_or("the master did not begin with its state")?;
-        let leader = info.as_ref().and_then(messages::leader).ok_or("the master doesn't tell its address")?;
+        let leader =
+            info.as_ref().and_then(messages::leader).ok_or("the master did not report its address")?;
         let state = first.get_state.unwrap_or_default();
         let read = move || {
             let snapshot = messages::snapshot(&state);
@@ -196,17 +191,22 @@ impl MasterLink {
 
     fn poll_virtual_addresses(&self, leader: &HostPort) -> (mpsc::UnboundedSender<Vec<String>>, JoinSet<()>) {
         let (sender, names) = mpsc::unbounded_channel();
-        let (client, events) = (self.client.clone(), self.events.clone());
-        let poller =
-            VirtualAddressPoller { client, leader: leader.clone(), events, refresh: self.refresh, names };
+        let poller = VirtualAddressPoller {
+            client: self.client.clone(),
+            leader: leader.clone(),
+            events: self.events.clone(),
+            refresh: self.refresh,
+            names,
+        };
         let mut running = JoinSet::new();
         running.spawn(poller.run());
         (sender, running)
     }
 
-    /// Sends changes to the event loop until the connection ends. Returns the reason.
+    /// Forwards changes to the event loop until the connection is lost. Returns the reason.
     async fn follow(&mut self, master: &HostPort, mut connection: Connection) -> String {
-        let (leader, event_timeout) = (connection.events.leader().clone(), connection.event_timeout);
+        let leader = connection.events.leader().clone();
+        let event_timeout = connection.event_timeout;
         let mut recovered = interval_at(Instant::now() + RECOVERED_INTERVAL, RECOVERED_INTERVAL);
         let mut last_event = Instant::now();
         loop {
@@ -223,9 +223,9 @@ impl MasterLink {
                     Err(error) => return error_chain(&error),
                 },
                 () = sleep_until(last_event + event_timeout) => {
-                    return format!("nothing came for {} seconds", event_timeout.as_secs());
+                    return format!("no event for {} seconds", event_timeout.as_secs());
                 }
-                () = self.masters.other_leads(master) => return "another master leads".to_owned(),
+                () = self.masters.other_leads(master) => return "another master is the leader".to_owned(),
                 _ = recovered.tick(), if connection.is_waiting => {
                     connection.is_waiting = self.fetch_recovered(&leader).await;
                 }
@@ -246,7 +246,7 @@ impl MasterLink {
     }
 
     async fn send(&self, event: Event) {
-        // This fails only if the event loop has ended, and the server with it.
+        // This fails only if the event loop has exited, and the server with it.
         let _ = self.events.send(event).await;
     }
 }

@@ -165,7 +165,7 @@ fn addresses(status: &v1::TaskStatus) -> TaskAddresses {
         let addresses = network.ip_addresses.iter().filter_map(|ip| ip.ip_address.as_ref()?.parse().ok());
         addresses.collect::<Vec<IpAddr>>()
     };
-    // The names of a task lead to its first interface, which has the default route.
+    // A task's DNS names resolve to its first interface, which has the default route.
     let netinfo = networks.map(in_network).find(|addresses| !addresses.is_empty());
     let labelled = |key: &str| {
         let labels = status.labels.iter().flat_map(|labels| &labels.labels);

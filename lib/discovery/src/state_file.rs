@@ -56,7 +56,8 @@ pub async fn keep_saved<T: Send + Sync>(
     let mut has_failed = false;
     while source.changed().await.is_ok() {
         let directory = tables(&source.borrow_and_update()).clone();
-        let (started, target) = (Instant::now(), path.clone());
+        let started = Instant::now();
+        let target = path.clone();
         let Ok(result) = tokio::task::spawn_blocking(move || save(&target, &directory)).await else { return };
         if let Err(error) = &result {
             if !has_failed {

@@ -1,5 +1,5 @@
-//! Requests the named virtual addresses, such as `web.marathon`, from the leading master, since no event reports them: when
-//! a subscription starts, when a task has a name without an address, and at intervals.
+//! Polls the leading master for the named VIPs, such as `web.marathon`, because no event reports them. It
+//! polls when a subscription starts, when a task has a VIP name without an address, and periodically.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -17,12 +17,11 @@ use wire::v1;
 
 use crate::logic::{Event, Snapshot};
 
-/// Pause before a request for an address that the master is about to choose. It doubles until there is one.
+/// Initial backoff while waiting for the master to assign an address.
 const MIN_PAUSE: Duration = Duration::from_millis(100);
-/// Time-out of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Names of frameworks by id. They are part of the names of virtual addresses.
+/// Framework names by id. They are part of VIP names.
 #[derive(Debug, Default)]
 pub(crate) struct FrameworkNames(BTreeMap<FrameworkId, String>);
 
@@ -40,7 +39,7 @@ impl FrameworkNames {
         }
     }
 
-    /// Names of the virtual addresses of a task.
+    /// The names of a task's VIPs.
     pub(crate) fn virtual_names(&self, task: &v1::Task) -> Vec<String> {
         let framework = self.0.get(task.framework_id.value.as_str());
         let Some(framework) = framework else { return Vec::new() };
@@ -53,21 +52,23 @@ impl FrameworkNames {
     }
 }
 
-/// Sends the named virtual addresses to an event loop while there is a subscription.
+/// Sends the named VIPs to an event loop for the duration of a subscription.
 pub(crate) struct VirtualAddressPoller {
     pub client: HttpClient,
     pub leader: HostPort,
     pub events: mpsc::Sender<Event>,
     /// Interval of requests while all names have addresses.
     pub refresh: Duration,
-    /// Receives the names of the virtual addresses of each new task.
+    /// Receives the VIP names of each new task.
     pub names: mpsc::UnboundedReceiver<Vec<String>>,
 }
 
 impl VirtualAddressPoller {
     /// Never returns.
     pub(crate) async fn run(mut self) {
-        let (mut schedule, mut next, mut logged) = (Schedule::new(self.refresh), Instant::now(), None);
+        let mut schedule = Schedule::new(self.refresh);
+        let mut next = Instant::now();
+        let mut logged = None;
         loop {
             tokio::select! {
                 () = sleep_until(next) => {
@@ -93,12 +94,12 @@ impl VirtualAddressPoller {
     async fn update(&self, schedule: &mut Schedule) -> Result<Duration, String> {
         let answer = self.request().await?;
         let pause = schedule.on_answer(answer.as_ref());
-        // This fails only if the event loop has ended, and this task with it.
+        // This fails only if the event loop has exited, and this task with it.
         let _ = self.events.send(Event::VirtualAddresses(answer.unwrap_or_default())).await;
         Ok(pause)
     }
 
-    /// Requests all named virtual addresses; none if the master has none at all.
+    /// Fetches all named VIPs. Returns `None` if the master doesn't support VIPs.
     async fn request(&self) -> Result<Option<BTreeMap<String, IpAddr>>, String> {
         let request = HttpRequest { timeout: REQUEST_TIMEOUT, ..HttpRequest::get("/virtual_addresses") };
         let response = self.client.send_request(&self.leader, &request).await;
@@ -115,7 +116,7 @@ impl VirtualAddressPoller {
     }
 }
 
-/// The addresses by name; none if virtual addresses are off.
+/// The addresses by name, or `None` if VIPs are disabled.
 fn named(answer: VirtualAddresses) -> Option<BTreeMap<String, IpAddr>> {
     let named = answer.addresses.into_iter().filter(|row| !row.name.is_empty());
     let addresses = named.filter_map(|row| Some((row.name, row.address.parse().ok()?))).collect();
@@ -132,14 +133,19 @@ struct Schedule {
     missing: BTreeSet<String>,
     /// Names with an address.
     known: BTreeSet<String>,
-    /// The master has no virtual addresses.
+    /// Whether VIPs are disabled on the master.
     is_off: bool,
 }
 
 impl Schedule {
     fn new(refresh: Duration) -> Schedule {
-        let (missing, known) = (BTreeSet::new(), BTreeSet::new());
-        Schedule { refresh, pause: MIN_PAUSE, missing, known, is_off: false }
+        Schedule {
+            refresh,
+            pause: MIN_PAUSE,
+            missing: BTreeSet::new(),
+            known: BTreeSet::new(),
+            is_off: false,
+        }
     }
 
     /// Adds the names of a task. Returns the time until the next request; none if the names don't need one.

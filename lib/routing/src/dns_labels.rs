@@ -31,7 +31,7 @@ impl LabelRule {
         label
     }
 
-    /// Converts a name whose dots separate labels. Mesos-DNS: names of frameworks are such.
+    /// Converts a dotted name label by label. Mesos-DNS does this for framework names.
     pub fn labels(self, name: &str) -> String {
         let labels = name.split('.').map(|part| self.label(part)).filter(|label| !label.is_empty());
         labels.collect::<Vec<_>>().join(".")

@@ -1,6 +1,7 @@
-//! The two steps of a sign-in in a browser, for the console and the gateway: to the provider, and back.
+//! The two browser steps of SSO, for the console and the gateway: the redirect to the provider, and the
+//! callback.
 //!
-//! Between them a cookie has the verifier and the page that the person wants to see.
+//! In between, a cookie holds the PKCE verifier and the page that the user asked for.
 
 use http::header::HOST;
 use http::{HeaderMap, HeaderValue, Uri};
@@ -13,7 +14,7 @@ use crate::messages::{Authorization, Proof, START_PATH, SignedIn, StartRequest, 
 /// The page that starts a sign-in, and to which the provider sends the browser back.
 pub const SIGN_IN_PATH: &str = "/ui/sign-in/oidc";
 const COOKIE_NAME: &str = security::cookies::SIGN_IN;
-/// Seconds that a person has at the provider.
+/// Time allowed for signing in at the provider, in seconds.
 const COOKIE_LIFETIME: u32 = 900;
 
 /// A browser's request for [`SIGN_IN_PATH`].
@@ -29,12 +30,12 @@ pub struct BrowserSignIn<'a> {
 pub enum Redirect {
     /// To the provider, with a `Set-Cookie`.
     Provider { url: String, cookie: HeaderValue },
-    /// To the page that the person wants to see. The caller must check that it is one of its own.
+    /// To the page that the user asked for. The caller must check that it is one of its own.
     Back { next: String, signed_in: SignedIn },
 }
 
 impl BrowserSignIn<'_> {
-    /// Takes the next step. The error is a message for the person.
+    /// Takes the next step. The error is a message for the user.
     pub async fn step(&self) -> Result<Redirect, String> {
         let query = Query::parse(self.uri.query().unwrap_or_default());
         let Some(state) = query.get("state") else {
@@ -72,7 +73,8 @@ impl BrowserSignIn<'_> {
         })
     }
 
-    /// This page as the browser names it. Forged headers do no harm: the provider accepts registered addresses only.
+    /// This page's URL as the browser sees it. Forged headers are harmless, because the provider accepts only
+    /// registered URLs.
     fn redirect_uri(&self) -> String {
         let header = |name: &str| Some(self.headers.get(name)?.to_str().ok()?.split(',').next()?.trim());
         // HTTP/2 has the host in the address.

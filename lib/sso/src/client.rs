@@ -1,4 +1,4 @@
-//! Client for a master's calls for single sign-on. Errors are messages for the person who signs in.
+//! Client for a master's SSO endpoints. Errors are messages for the user.
 
 use std::time::Duration;
 
@@ -16,7 +16,6 @@ use crate::messages::{
 /// How long a sign-in page waits for the name of the provider.
 const NAME_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Signs people in through a master.
 #[derive(Clone, Debug)]
 pub struct SignInClient {
     client: HttpClient,
@@ -25,7 +24,7 @@ pub struct SignInClient {
 
 /// The state of a sign-in with a device code.
 pub enum DevicePoll {
-    /// The person hasn't confirmed it yet.
+    /// The user hasn't confirmed it yet.
     Pending {
         /// Whether the provider wants fewer polls.
         slow_down: bool,
@@ -34,7 +33,7 @@ pub enum DevicePoll {
 }
 
 impl SignInClient {
-    /// A client for this master. The login of `client` isn't sent.
+    /// A client for this master. The credentials of `client` are not sent.
     pub fn new(client: &HttpClient, master: HostPort) -> SignInClient {
         SignInClient { client: client.without_login(), master }
     }
@@ -66,7 +65,7 @@ impl SignInClient {
         path: &str,
         body: &(impl Serialize + Sync),
     ) -> Result<HttpResponse, String> {
-        let body = serde_json::to_vec(body).expect("the bodies have only texts");
+        let body = serde_json::to_vec(body).expect("the bodies contain only strings");
         let request = HttpRequest::post(path, wire::media::JSON, body.into());
         let answer = self.client.send_request(&self.master, &request).await;
         answer.map_err(|why| format!("The master doesn't answer: {}", error_chain(&why)))

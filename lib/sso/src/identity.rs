@@ -1,13 +1,14 @@
-//! Checks an ID token, finds the person in its claims, and decides whether that person may sign in. No I/O.
+//! Validates an ID token, extracts the user from its claims, and decides whether that user may sign in. No
+//! I/O.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest::{SHA256, digest};
 use serde_json::{Map, Value};
 
-/// Tolerance in seconds for clocks that differ.
+/// Tolerated clock skew in seconds.
 const LEEWAY: f64 = 60.0;
-/// Longest name of a person in bytes.
+/// Maximum length of a user name in bytes.
 const MAX_NAME_LENGTH: usize = 256;
 
 const GOOGLE: &str = "https://accounts.google.com";
@@ -43,8 +44,8 @@ pub(crate) struct ExpectedClaims<'a> {
 }
 
 impl ExpectedClaims<'_> {
-    /// Checks an ID token, and returns its claims. The token must come straight from the provider's token endpoint: then
-    /// TLS takes the place of its signature (OpenID Connect Core 3.1.3.7).
+    /// Validates an ID token and returns its claims. The token must come directly from the provider's token
+    /// endpoint, so that TLS can stand in for its signature (OpenID Connect Core 3.1.3.7).
     pub(crate) fn check(&self, token: &str) -> Result<Claims, &'static str> {
         let decoded = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
         let claims: Claims = decoded
@@ -76,7 +77,7 @@ fn is_google(issuer: &str) -> bool {
     issuer == GOOGLE || Some(issuer) == GOOGLE.strip_prefix("https://")
 }
 
-/// The texts of a claim that is a list or a single text.
+/// The values of a claim that is a string or a list of strings.
 pub(crate) fn texts(claim: Option<&Value>) -> Vec<String> {
     match claim {
         Some(Value::String(one)) => vec![one.clone()],
@@ -85,14 +86,14 @@ pub(crate) fn texts(claim: Option<&Value>) -> Vec<String> {
     }
 }
 
-/// Names of the claims that describe a person.
+/// Names of the claims that describe a user.
 #[derive(Clone, Debug)]
 pub(crate) struct ClaimNames {
     pub name: String,
     pub groups: String,
 }
 
-/// A person whom the provider has identified.
+/// A user whom the provider has authenticated.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Person {
     pub name: String,
@@ -113,7 +114,7 @@ impl ClaimNames {
             && claims.get("_claim_names").is_some_and(|all| all.get(&self.groups).is_some())
     }
 
-    /// The person of these claims; the error is a message for that person.
+    /// Extracts the user from these claims. The error is a message for that user.
     pub(crate) fn person(&self, claims: &Claims) -> Result<Person, String> {
         let Some(name) = claims.get(&self.name).and_then(Value::as_str) else {
             let known: Vec<&str> = claims.keys().map(String::as_str).collect();
@@ -132,12 +133,12 @@ impl ClaimNames {
             ));
         }
         let is_email = self.name == "email";
-        // Some providers send the value as a text.
+        // Some providers send the value as a string.
         let is_false = |value: &Value| *value == false || *value == "false";
         if is_email && claims.get("email_verified").is_some_and(is_false) {
             return Err(format!("The provider hasn't verified the address {name}; confirm it there first"));
         }
-        // Otherwise a person could have the name of a login, such as that of Marathon.
+        // Otherwise an SSO user could take the name of another principal, such as Marathon's.
         if is_email && !name.contains('@') {
             return Err(format!("The provider's claim 'email' is not a valid address: {name}"));
         }
@@ -153,7 +154,7 @@ impl ClaimNames {
     }
 }
 
-/// The people who may sign in: `--oidc_allow`.
+/// The users who may sign in: `--oidc_allow`.
 #[derive(Clone, Debug)]
 pub(crate) struct Admission(Vec<String>);
 

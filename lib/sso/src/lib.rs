@@ -1,12 +1,12 @@
-//! Single sign-on by OpenID Connect.
+//! Single sign-on (SSO) with OpenID Connect.
 //!
 //! ```text
 //!   console, gateway, tepui login ──client──▶ master (routes) ──provider──▶ identity provider
 //! ```
 //!
-//! Only masters know the provider. They exchange its proof of a person's identity for a token of the cluster, which every
-//! server with `--jwt_secret_key` accepts. Browsers use the authorization code flow with PKCE, commands the device flow.
-//! Masters keep nothing between the steps, so each step may reach another master.
+//! Only masters talk to the provider. They exchange its proof of a user's identity for a cluster token, which every
+//! server with `--jwt_secret_key` accepts. Browsers use the authorization code flow with PKCE, and the CLI uses the
+//! device flow. Masters keep no state between the steps, so each step may reach a different master.
 
 #![forbid(unsafe_code)]
 

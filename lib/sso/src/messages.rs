@@ -1,4 +1,4 @@
-//! Paths and JSON bodies of the master's calls for single sign-on.
+//! Paths and JSON bodies of the master's SSO endpoints.
 
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +37,7 @@ pub(crate) struct Authorization {
 pub struct DeviceCode {
     /// Secret with which the command polls.
     pub device_code: String,
-    /// Code that the person confirms at the provider.
+    /// The code that the user confirms at the provider.
     pub user_code: String,
     /// The provider's page. Google calls it `verification_url`.
     #[serde(alias = "verification_url")]
@@ -50,7 +50,7 @@ pub struct DeviceCode {
     pub interval: Option<u64>,
 }
 
-/// Proof that a person has signed in at the provider.
+/// Proof that a user has signed in at the provider.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum Proof {
@@ -58,7 +58,7 @@ pub(crate) enum Proof {
     Device { device_code: String },
 }
 
-/// The person hasn't confirmed the device code yet.
+/// The user hasn't confirmed the device code yet.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Pending {
     /// Whether the provider wants fewer polls.
@@ -72,7 +72,7 @@ pub struct SignedIn {
     pub token: String,
     /// The principal in the token.
     pub name: String,
-    /// The person's groups at the provider.
+    /// The user's groups at the provider.
     pub groups: Vec<String>,
     /// Seconds for which the token is valid.
     pub expires_in: u64,

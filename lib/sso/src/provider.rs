@@ -19,17 +19,18 @@ use crate::messages::{DeviceCode, Proof};
 use crate::settings::{DISCOVERY_PATH, OAuthClient, Settings, protected_url};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long the provider's description is used before it is fetched again.
+/// How long the provider's discovery document is cached.
 const DESCRIPTION_LIFETIME: Duration = Duration::from_secs(600);
 /// Largest response of the provider in bytes.
 const MAX_RESPONSE: usize = 1 << 20;
 /// Scopes that are requested by default, if the provider has them.
 const USUAL_SCOPES: [&str; 3] = ["email", "profile", "groups"];
 
-/// Begins a device code that carries its PKCE verifier, so that masters keep nothing and commands needn't know about it.
+/// Prefix of a device code that carries its PKCE verifier, so that masters stay stateless and the CLI needn't
+/// know about it.
 const PKCE_PREFIX: &str = "tepui-pkce.";
 
-/// Where a request has the client's credentials.
+/// How a request carries the client's credentials.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Authentication {
     /// Only in the header. Okta refuses an id in the form beside it.
@@ -56,7 +57,7 @@ pub(crate) struct Refusal {
     pub error_description: Option<String>,
 }
 
-/// How the provider describes itself (OpenID Connect Discovery).
+/// The provider's discovery document (OpenID Connect Discovery).
 #[derive(Debug, Deserialize)]
 pub(crate) struct Description {
     pub issuer: String,
@@ -143,7 +144,7 @@ impl Provider {
         [&["openid"][..], &scopes].concat().join(" ")
     }
 
-    /// The page at which a person signs in.
+    /// The URL at which a user signs in.
     pub(crate) async fn sign_in_page(
         &self,
         redirect_uri: &str,
@@ -217,8 +218,8 @@ impl Provider {
         }
     }
 
-    /// Fetches the groups of a person who has too many for Entra ID's tokens. They come from Microsoft Graph, which also
-    /// serves the user info: the URL in the token is that of a retired API.
+    /// Fetches the groups of a user who has too many for an Entra ID token. They come from Microsoft Graph,
+    /// which also serves the user info, because the URL in the token points to a retired API.
     pub(crate) async fn member_groups(&self, tokens: &Tokens) -> Result<Vec<String>, ProviderError> {
         let description = self.description().await?;
         let missing = || ProviderError::Failed("it has no userinfo endpoint".to_owned());
@@ -303,7 +304,9 @@ fn endpoint(url: &str) -> Result<Url, ProviderError> {
 async fn send<T: DeserializeOwned>(request: RequestBuilder) -> Result<T, ProviderError> {
     let failed = |why: reqwest::Error| ProviderError::Failed(error_chain(&why));
     let mut response = request.header(ACCEPT, wire::media::JSON).send().await.map_err(failed)?;
-    let (status, url, mut body) = (response.status(), response.url().clone(), Vec::new());
+    let status = response.status();
+    let url = response.url().clone();
+    let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(failed)? {
         body.extend_from_slice(&chunk);
         if body.len() > MAX_RESPONSE {

@@ -1,4 +1,4 @@
-//! The master's calls for single sign-on. They need no login.
+//! The master's SSO endpoints. They need no authentication.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -29,7 +29,7 @@ use crate::messages::{
 use crate::provider::{Provider, ProviderError, Refusal, Tokens};
 use crate::settings::{Settings, protected_url};
 
-/// Most calls at a time that wait for the provider.
+/// Maximum concurrent requests to the provider.
 const MAX_CALLS: usize = 32;
 /// Largest body of a call in bytes.
 const MAX_BODY: usize = 16 << 10;
@@ -43,8 +43,8 @@ struct SignOn {
     calls: Semaphore,
 }
 
-/// The calls, to be merged with the pages of the console. Requests have the master's `Arc<Grants>` in their extensions. Fails
-/// if a file of the settings can't be used.
+/// The SSO routes, to be merged with the console's. Requests must have the master's `Arc<AccessRecord>` in
+/// their extensions. Fails if a file in the settings is unusable.
 pub fn routes(settings: Settings) -> Result<Pages, BadFlag> {
     let provider = Provider::new(settings.clone())?;
     let state = Arc::new(SignOn { settings, provider, calls: Semaphore::new(MAX_CALLS) });
@@ -68,7 +68,8 @@ async fn start(
     State(sign_on): State<Arc<SignOn>>,
     body: Bytes,
 ) -> Result<Json<Authorization>, ErrorResponse> {
-    let (request, _call): (StartRequest, _) = (read(&body)?, sign_on.begin_call()?);
+    let request: StartRequest = read(&body)?;
+    let _call = sign_on.begin_call()?;
     let verifier = new_verifier()?;
     let page = sign_on.provider.sign_in_page(&request.redirect_uri, &Derived::new(&verifier)).await;
     Ok(Json(Authorization { url: page.map_err(|why| sign_on.explain(why))?.into(), verifier }))
@@ -91,7 +92,8 @@ async fn token(
     Extension(grants): Extension<Arc<AccessRecord>>,
     body: Bytes,
 ) -> Result<Response, ErrorResponse> {
-    let (proof, _call) = (read(&body)?, sign_on.begin_call()?);
+    let proof = read(&body)?;
+    let _call = sign_on.begin_call()?;
     let tokens = match sign_on.provider.redeem(&proof).await {
         Err(ProviderError::Refused(Refusal { error, .. }))
             if error == "authorization_pending" || error == "slow_down" =>
@@ -123,16 +125,19 @@ impl SignOn {
         self.calls.try_acquire().map_err(|_| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 
-    /// The person for whom the provider has issued these tokens.
+    /// Identifies the user for whom the provider issued these tokens.
     async fn identify(&self, proof: &Proof, tokens: &Tokens) -> Result<Person, ErrorResponse> {
         let description = self.provider.description().await.map_err(|why| self.explain(why))?;
         let (client, nonce) = match proof {
             Proof::Code { verifier, .. } => (&self.settings.client, Some(Derived::new(verifier).nonce)),
             Proof::Device { .. } => (&self.settings.device_client, None),
         };
-        let (issuer, client_id) = (&description.issuer, &client.id);
-        let expected =
-            ExpectedClaims { issuer, client_id, nonce: nonce.as_deref(), now: now().as_secs_f64() };
+        let expected = ExpectedClaims {
+            issuer: &description.issuer,
+            client_id: &client.id,
+            nonce: nonce.as_deref(),
+            now: now().as_secs_f64(),
+        };
         let checked = expected.check(&tokens.id_token);
         let mut claims =
             checked.map_err(|why| forbidden(&format!("The provider's ID token is refused: {why}")))?;
@@ -142,8 +147,8 @@ impl SignOn {
                     claims = more.into_iter().chain(claims).collect();
                 }
                 Err(why) if !claims.contains_key(&self.settings.claims.name) => return Err(self.explain(why)),
-                // The person signs in without groups.
-                Err(why) => tracing::warn!(?why, "the provider doesn't send the groups of a person"),
+                // The user signs in without groups.
+                Err(why) => tracing::warn!(?why, "failed to fetch a user's groups from the provider"),
                 Ok(_) => {}
             }
         }
@@ -171,7 +176,7 @@ impl SignOn {
         Ok(person)
     }
 
-    /// Makes a token of the cluster. The key's file is read each time, as it may be replaced.
+    /// Issues a cluster token. The key file is read each time, since it may be rotated.
     fn issue(&self, person: Person, grants: &AccessRecord) -> Result<SignedIn, ErrorResponse> {
         let key = Key::read("jwt_secret_key", &self.settings.key)
             .map_err(|why| internal_error(&error_chain(&why)))?;

@@ -12,24 +12,26 @@ use crate::identity::{Admission, ClaimNames};
 model::flags! {
     /// Flags of single sign-on (SSO).
     pub struct Flags {
-        /// Turn on single sign-on with the OpenID Connect provider at this URL.
+        /// Enable single sign-on (SSO) with the OpenID Connect provider at this URL.
         oidc_issuer: Option<String>,
-        /// Id of this cluster at the provider.
+        /// This cluster's client id at the provider.
         oidc_client_id: Option<String>,
-        /// File with this cluster's secret at the provider, if it has one.
+        /// File with this cluster's client secret, if it has one.
         oidc_client_secret_file: Option<PathBuf>,
-        /// Id of a separate client for `tepui login`, as Entra ID, Google and Okta need it. Default: --oidc_client_id.
+        /// Id of a separate client for `tepui login`, which Entra ID, Google and Okta require. Default:
+        /// --oidc_client_id.
         oidc_device_client_id: Option<String>,
         /// File with the secret of --oidc_device_client_id, if it has one.
         oidc_device_client_secret_file: Option<PathBuf>,
-        /// People who may sign in, separated by commas: names, @domain, group:NAME, or * for all that the provider
-        /// knows.
+        /// Users who may sign in, separated by commas: names, @domain, group:NAME, or * for every user of the
+        /// provider.
         oidc_allow: Option<String>,
-        /// Claim that becomes a person's principal.
+        /// Claim that becomes a user's principal.
         oidc_name_claim: String = "email",
-        /// Claim with a person's groups, which count as teams.
+        /// Claim with a user's groups, which count as teams.
         oidc_groups_claim: String = "groups",
-        /// Scopes to request beside openid. Default: those of email, profile and groups that the provider has.
+        /// Scopes to request in addition to openid. Default: whichever of email, profile and groups the
+        /// provider supports.
         oidc_scopes: Option<String>,
         /// File with the CA of the provider's certificate, if this host doesn't trust it.
         oidc_ca_file: Option<PathBuf>,
@@ -38,13 +40,13 @@ model::flags! {
     }
 }
 
-/// Where a provider describes itself, below its issuer.
+/// Path of the discovery document, relative to the issuer.
 pub(crate) const DISCOVERY_PATH: &str = "/.well-known/openid-configuration";
 
 /// Configuration of single sign-on, parsed from flags.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Without a slash at its end.
+    /// Without a trailing slash.
     pub(crate) issuer: String,
     /// The client for browsers.
     pub(crate) client: OAuthClient,

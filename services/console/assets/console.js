@@ -96,7 +96,7 @@
       const response = await fetch(location.href, { redirect: "manual", signal: AbortSignal.timeout(10_000) });
       // An error page is reloaded as soon as the server returns the real one.
       if ($("[data-error]")) { if (response.ok) location.reload(); return }
-      // Without a valid login, pages redirect to the sign-in form, and scripts get status 401.
+      // Without a valid session, pages redirect to the sign-in form, and scripts get status 401.
       if (response.type === "opaqueredirect" || response.status === 401) why = "Load this page again to sign in.";
       if (response.status === 404) why = "What it shows is no longer there.";
       if (!response.ok) throw new Error(response.status);
@@ -149,7 +149,7 @@
     lost.textContent = answers ? "Your session has expired. " : "The server doesn't answer. Nothing was sent; try again in some seconds.";
     if (answers) {
       const link = document.createElement("a");
-      Object.assign(link, { href: "/ui/sign-in", target: "_blank", rel: "noopener", textContent: "Sign in on a page of its own, then try again." });
+      Object.assign(link, { href: "/ui/sign-in", target: "_blank", rel: "noopener", textContent: "Sign in in another tab, then try again." });
       lost.append(link);
     }
     $(":popover-open")?.hidePopover();

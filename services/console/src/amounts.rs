@@ -9,7 +9,6 @@ pub fn number(value: f64) -> String {
     if rest.is_empty() { whole } else { format!("{whole}.{rest}") }
 }
 
-/// A count.
 pub fn count(value: usize) -> String {
     let text = value.to_string();
     if value < 10_000 { text } else { with_commas(&text) }
@@ -71,6 +70,10 @@ fn one_decimal(value: f64) -> f64 {
 /// Fraction of a whole, from 0 to 1.
 pub fn share(part: f64, whole: f64) -> f64 {
     if whole > 0.0 { (part / whole).clamp(0.0, 1.0) } else { 0.0 }
+}
+
+pub fn count_share(part: usize, whole: usize) -> f64 {
+    share(part as f64, whole as f64)
 }
 
 /// A fraction as CSS width: `78.1%`

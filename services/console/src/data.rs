@@ -1,5 +1,5 @@
-//! Responses in the formats of Mesos, Marathon and Chronos, with the fields that pages need. Those that only tepui has
-//! are in [`model::overview`].
+//! Response types of the Mesos, Marathon and Chronos APIs, reduced to the fields that the pages need. The
+//! types of tepui's own endpoints are in [`model::overview`].
 
 use std::collections::BTreeMap;
 
@@ -151,14 +151,14 @@ answers! {
         addresses: Vec<Address>,
     }
 
-    /// An address of an app, whatever agents its instances are on.
+    /// An address of an app that doesn't depend on where its instances run.
     struct Address {
         address: String,
-        /// A link to it, if its name leads anywhere.
+        /// A link to the address, if its name resolves.
         url: String,
         /// Otherwise a command that requests it.
         command: String,
-        /// The same address for programs that don't find the name.
+        /// The same address as an IP address, for clients that can't resolve the name.
         ip: String,
     }
 

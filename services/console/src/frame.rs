@@ -1,4 +1,4 @@
-//! Layout that all pages share, with the navigation bar, and functions that build responses.
+//! The layout that all pages share, and helpers that build responses.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use crate::time;
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; img-src 'self'; \
     form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
 
-/// Time-out for the counts in the navigation bar, which pages can do without.
+/// Timeout for the optional counts in the navigation bar.
 const COUNTS_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Entries of the navigation bar.
@@ -73,7 +73,8 @@ pub struct Frame {
 
 impl Frame {
     pub fn new(request: &PageRequest, nav_item: NavItem, title: impl Into<String>) -> Frame {
-        let (now, settings) = (time::now(), &request.console.settings);
+        let now = time::now();
+        let settings = &request.console.settings;
         Frame {
             title: title.into(),
             nav_item,
@@ -106,7 +107,8 @@ impl Frame {
             request.chronos()?.get_within::<Jobs>(path, COUNTS_TIMEOUT).await
         };
         let (apps, jobs, roles) = tokio::join!(apps, jobs, Roles::load(request));
-        let (apps, jobs) = (apps.unwrap_or_default(), jobs.unwrap_or_default());
+        let apps = apps.unwrap_or_default();
+        let jobs = jobs.unwrap_or_default();
         let problems = [("Marathon", apps.problem), ("Chronos", jobs.problem)].into_iter();
         Frame {
             cluster: request.console.settings.cluster.clone(),
@@ -119,6 +121,11 @@ impl Frame {
             ..Frame::new(request, nav_item, title)
         }
     }
+
+    /// Notes that a part of the page is missing.
+    pub fn add_missing(&mut self, what: &str, why: &RequestError) {
+        self.notes.push(format!("{what}. {}", why.text()));
+    }
 }
 
 /// Renders a page.
@@ -126,7 +133,7 @@ pub fn page(status: StatusCode, template: &impl Template) -> Response {
     match template.render() {
         Ok(html) => (status, headers("text/html; charset=utf-8"), html).into_response(),
         Err(error) => {
-            tracing::error!(%error, "a page could not be written");
+            tracing::error!(%error, "failed to render a page");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }
@@ -149,11 +156,8 @@ pub fn headers(content_type: &'static str) -> HeaderMap {
 
 /// Redirects the browser to another page of the console.
 pub fn go_to(path: &str) -> Response {
-    let mut response = StatusCode::SEE_OTHER.into_response();
-    if let Ok(location) = HeaderValue::try_from(path) {
-        response.headers_mut().insert(LOCATION, location);
-    }
-    response
+    let location = HeaderValue::try_from(path).ok().map(|location| [(LOCATION, location)]);
+    (StatusCode::SEE_OTHER, location, ()).into_response()
 }
 
 /// Page with a message instead of data, and what the user can do.
@@ -162,7 +166,7 @@ pub fn go_to(path: &str) -> Response {
 pub struct MessagePage {
     frame: Frame,
     text: String,
-    /// Address and text of the link to go on.
+    /// URL and text of the link to continue.
     next: (String, &'static str),
     /// Whether the next link opens in another tab, because this page is still needed.
     is_kept: bool,
@@ -191,16 +195,16 @@ pub fn error_page(request: &PageRequest, nav_item: NavItem, what: &str, why: &Re
     };
     let frame = Frame::new(request, nav_item, heading);
     let next = match why.status() {
-        StatusCode::NOT_FOUND => ("/ui/".to_owned(), "Go to the start"),
+        StatusCode::NOT_FOUND => ("/ui/".to_owned(), "Go to the start page"),
         _ => (frame.here.clone(), "Try again"),
     };
     page(why.status(), &MessagePage { frame, text: why.text(), next, is_kept: false })
 }
 
-/// Responds to a form that was submitted without a valid login. A redirect would lose the user's input.
+/// Responds to a form that was submitted without a valid session. A redirect would lose the user's input.
 pub fn session_ended(request: &PageRequest) -> Response {
     let frame = Frame::new(request, NavItem::Other, "Your session has expired");
-    let text = "Sign in on a page of its own, then reload this one: your browser sends the form again.";
+    let text = "Sign in in another tab, then reload this page to resubmit the form.";
     let next = ("/ui/sign-in".to_owned(), "Sign in");
     let frame = Frame { is_live: false, ..frame };
     page(StatusCode::UNAUTHORIZED, &MessagePage { frame, text: text.to_owned(), next, is_kept: true })
@@ -219,7 +223,7 @@ pub fn change_error(request: &PageRequest, nav_item: NavItem, why: &RequestError
 /// Returns a page with a scheduler's warning about a successful change.
 pub fn warning(request: &PageRequest, nav_item: NavItem, text: String, next: String) -> Response {
     let frame = Frame { is_live: false, ..Frame::new(request, nav_item, "Done, with a warning") };
-    page(StatusCode::OK, &MessagePage { frame, text, next: (next, "Go on"), is_kept: false })
+    page(StatusCode::OK, &MessagePage { frame, text, next: (next, "Continue"), is_kept: false })
 }
 
 /// Returns an error as plain text, for scripts.

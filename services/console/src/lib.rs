@@ -1,11 +1,11 @@
-//! The web console: pages about a cluster, rendered on the server.
+//! The web console: server-rendered pages about a cluster.
 //!
-//! It gets its data from the masters, Marathon and Chronos over their public HTTP APIs, with the login of the user. So
-//! it can't show or do more than the user may. Data of agents comes through the leading master. The console never calls
-//! an address from a framework or a task.
+//! It reads its data from the public HTTP APIs of the masters, Marathon and Chronos with the user's
+//! credentials, so it can't show or do more than the user may. Agents are reached through the leading master.
+//! The console never connects to an address that a framework or task has supplied.
 //!
-//! `servers` sends the requests, `session` identifies the user, `pages` has a file for each page, and `parts` has
-//! components that pages share. External texts reach a page only through templates, which escape them.
+//! `servers` sends the requests, `session` identifies the user, `pages` has a module per page, and `parts`
+//! has shared components. Untrusted text reaches a page only through templates, which escape it.
 
 #![forbid(unsafe_code)]
 
@@ -31,13 +31,13 @@ use serving::Pages;
 
 pub use servers::Server;
 
-/// Largest submitted form in bytes: a long definition of an app.
+/// Maximum size of a submitted form in bytes, enough for a long app definition.
 const MAX_FORM: usize = 1 << 20;
 
 /// Configuration of a console.
 #[derive(Debug)]
 pub struct ConsoleSettings {
-    /// Port of the server that has the console's pages.
+    /// Port of the server that hosts the console.
     pub port: u16,
     /// Whether the port uses TLS.
     pub is_encrypted: bool,

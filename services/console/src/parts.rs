@@ -3,7 +3,7 @@
 use askama::Template;
 use askama::filters::HtmlSafe;
 
-use crate::amounts::{count, megabytes_of, number_of, share, width};
+use crate::amounts::{count, count_share, megabytes_of, number_of, share, width};
 use crate::time;
 
 /// Shape and colour of a state. The text next to it has the same meaning.
@@ -34,17 +34,17 @@ impl Look {
 
 /// A state with shape, colour and text.
 #[derive(Clone, Debug, Template)]
-#[template(ext = "html", source = r#"<span class="st {{ class }}">{{ text }}</span>"#)]
+#[template(ext = "html", source = r#"<span class="st {{ look.class() }}">{{ text }}</span>"#)]
 pub struct Status {
-    class: &'static str,
-    text: String,
+    pub look: Look,
+    pub text: String,
 }
 
 impl HtmlSafe for Status {}
 
 impl Status {
     pub fn new(look: Look, text: impl Into<String>) -> Status {
-        Status { class: look.class(), text: text.into() }
+        Status { look, text: text.into() }
     }
 
     /// Converts the state of a task.
@@ -89,7 +89,11 @@ impl Time {
         Time { exact: time::iso(at), is_age: false, words }
     }
 
-    /// An unknown time.
+    /// Formats a timestamp of Marathon or Chronos with [`Time::ago`] or [`Time::age`].
+    pub fn parse(text: &str, format: fn(f64, f64) -> Time, now: f64) -> Option<Time> {
+        time::parse(text).map(|at| format(at, now))
+    }
+
     pub fn unknown() -> Time {
         Time { exact: String::new(), is_age: false, words: "unknown".to_owned() }
     }
@@ -149,7 +153,7 @@ pub struct Ticks {
 
 impl HtmlSafe for Ticks {}
 
-/// Most ticks that can still be counted at a glance.
+/// Maximum number of ticks that can be counted at a glance.
 const MAX_TICKS: usize = 20;
 
 impl Ticks {
@@ -165,10 +169,12 @@ impl Ticks {
         let label =
             there.map(|group| format!("{} {}", count(group.0), group.1)).collect::<Vec<_>>().join(", ");
         let is_bar = all > MAX_TICKS;
-        let (mut ticks, mut bars, mut before) = (Vec::new(), Vec::new(), 0);
+        let mut ticks = Vec::new();
+        let mut bars = Vec::new();
+        let mut before = 0;
         for (number, _, tick, bar) in groups {
             if is_bar {
-                bars.push((bar, width(part(before, all)), width(part(number, all))));
+                bars.push((bar, width(count_share(before, all)), width(count_share(number, all))));
                 before += number;
             } else {
                 ticks.extend(std::iter::repeat_n(tick, number));
@@ -205,11 +211,6 @@ impl Ticks {
             bars: Vec::new(),
         }
     }
-}
-
-#[allow(clippy::cast_precision_loss)]
-fn part(number: usize, all: usize) -> f64 {
-    share(number as f64, all as f64)
 }
 
 #[cfg(test)]

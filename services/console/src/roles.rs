@@ -1,4 +1,4 @@
-//! The roles of a user, by which pages leave out buttons. The servers check each request themselves.
+//! A user's RBAC roles, which decide the buttons that a page shows. The servers still authorize each request.
 
 use std::time::Duration;
 
@@ -7,10 +7,10 @@ use serde::Deserialize;
 
 use crate::session::PageRequest;
 
-/// Time-out for the roles, which pages can do without.
+/// Timeout for fetching the roles, which are optional.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The roles of a user; none if they are unknown. Then pages have all their buttons.
+/// A user's roles; `None` if they are unknown, in which case pages show all buttons.
 #[derive(Debug, Default)]
 pub struct Roles(Option<Vec<(Role, Path)>>);
 
@@ -24,7 +24,7 @@ struct Answer {
 impl Roles {
     pub async fn load(request: &PageRequest) -> Roles {
         let answer = request.master().get_within::<Answer>("/access/may", TIMEOUT).await.ok();
-        // The master may not know a login of Marathon or Chronos.
+        // The master may not know a user of Marathon or Chronos.
         let has_other_login = request.logins.marathon.is_some() || request.logins.chronos.is_some();
         Roles(answer.filter(|answer| answer.name.is_some() || !has_other_login).map(|answer| answer.roles))
     }

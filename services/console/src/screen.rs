@@ -10,7 +10,7 @@ use avt::observer::DirtyRows;
 use avt::{Cell, Color, Observation, Observer, Parser, Row, Terminal};
 use serde::Serialize;
 
-/// Most scrolled-out rows that are kept for the next frame.
+/// Maximum number of scrolled-out rows kept for the next frame.
 const MAX_PAST: usize = 1000;
 /// Largest part of a text that is drawn at once, in bytes.
 const MAX_PART: usize = 256;
@@ -92,8 +92,14 @@ impl Screen {
     pub fn new(size: Size) -> Screen {
         let Size { rows, columns } = size.limited();
         let terminal = Terminal::new(columns.into(), rows.into()).expect("a limited size isn't 0");
-        let (rest, dirty, changed, past) = Default::default();
-        Screen { parser: Parser::new(), terminal, rest, dirty, changed, past }
+        Screen {
+            parser: Parser::new(),
+            terminal,
+            rest: Vec::new(),
+            dirty: DirtyRows::default(),
+            changed: BTreeSet::new(),
+            past: Past::default(),
+        }
     }
 
     /// Processes the output of programs. Returns the terminal's responses to their queries.
@@ -104,7 +110,8 @@ impl Screen {
         let begun = if is_begun { end.len() } else { 0 };
         let text = String::from_utf8_lossy(&self.rest[..self.rest.len() - begun]).into_owned();
         self.rest.drain(..self.rest.len() - begun);
-        let (mut text, mut answers) = (text.as_str(), String::new());
+        let mut text = text.as_str();
+        let mut answers = String::new();
         // A response must report the state at the query's position in the output.
         while let Some((at, (query, answer))) =
             QUERIES.iter().filter_map(|query| Some((text.find(query.0)?, query))).min_by_key(|found| found.0)
@@ -124,8 +131,8 @@ impl Screen {
         answers
     }
 
-    /// Draws a text in small parts: the terminal keeps all rows that one call scrolls out until its end, so a long text
-    /// of line ends would take gigabytes.
+    /// Draws text in small chunks. The terminal keeps every row that a call scrolls out until the call
+    /// returns, so a long run of newlines would take gigabytes.
     fn draw(&mut self, text: &str) {
         let columns = u16::try_from(self.terminal.size().0).unwrap_or(u16::MAX);
         let mut rest = text;

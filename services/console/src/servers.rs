@@ -1,4 +1,4 @@
-//! HTTP clients for the master, Marathon and Chronos, with the login of the user.
+//! HTTP clients for the master, Marathon and Chronos that send the user's credentials.
 
 use std::error::Error as _;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use sso::SignInClient;
 use tokio::sync::watch;
 pub use wire::query::encode;
 
-/// Time-out for data that a page requires.
+/// Timeout for data that a page requires.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Largest response in bytes.
 const MAX_BODY: usize = 64 << 20;
@@ -39,7 +39,7 @@ pub enum RequestError {
     NoLeader,
     /// The server is unreachable, or the request timed out.
     Unreachable(HttpError),
-    /// The server requires a login, or refuses this one.
+    /// The server requires credentials, or rejects the given ones.
     Login,
     /// The server refused the request.
     Refused(StatusCode, String),
@@ -48,6 +48,10 @@ pub enum RequestError {
 }
 
 impl RequestError {
+    pub fn unknown_action() -> RequestError {
+        RequestError::Refused(StatusCode::BAD_REQUEST, "This page has no such button.".to_owned())
+    }
+
     /// HTTP status of the console's page about this error.
     pub fn status(&self) -> StatusCode {
         match self {
@@ -61,7 +65,9 @@ impl RequestError {
     /// Message for users.
     pub fn text(&self) -> String {
         match self {
-            RequestError::NoLeader => "Nobody leads now. This usually takes some seconds.".to_owned(),
+            RequestError::NoLeader => {
+                "There is no leader at the moment. An election usually takes a few seconds.".to_owned()
+            }
             RequestError::Unreachable(HttpError::Late { to, .. }) => format!("{to} didn't answer in time."),
             RequestError::Unreachable(error) => {
                 let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();
@@ -70,25 +76,25 @@ impl RequestError {
             RequestError::Login => "It needs other credentials.".to_owned(),
             RequestError::Refused(status, why) if why.is_empty() => format!("It answered {status}."),
             RequestError::Refused(_, why) => why.clone(),
-            RequestError::InvalidResponse(why) => format!("Its answer can't be read: {why}."),
+            RequestError::InvalidResponse(why) => format!("Its response is invalid: {why}."),
         }
     }
 }
 
 impl Server {
-    /// A client for the current address of a server. `client` must not have a login of its own.
+    /// A client for a server's current address. `client` must not have its own credentials.
     pub fn new(address: watch::Receiver<Option<Leader>>, client: HttpClient) -> Server {
         Server { address, client, login: None, user_address: None }
     }
 
-    /// The same server for requests with a user's login.
+    /// A copy of this client that sends a user's credentials.
     pub fn with_login(&self, login: Option<&str>) -> Server {
         let mut login = login.and_then(|login| HeaderValue::from_str(login).ok());
         login.iter_mut().for_each(|login| login.set_sensitive(true));
         Server { login, ..self.clone() }
     }
 
-    /// The same server for requests of a user at this address.
+    /// A copy of this client that forwards the user's address.
     pub fn for_address(self, address: std::net::IpAddr) -> Server {
         Server { user_address: HeaderValue::try_from(address.to_string()).ok(), ..self }
     }
@@ -130,7 +136,7 @@ impl Server {
         self.get_within(path, REQUEST_TIMEOUT).await
     }
 
-    /// Requests JSON with another time-out, for data that a page can do without.
+    /// Requests optional JSON, with a custom timeout.
     pub async fn get_within<T: DeserializeOwned>(
         &self,
         path: &str,

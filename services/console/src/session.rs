@@ -17,7 +17,7 @@ use crate::Console;
 use crate::frame::{NavItem, plain_error, session_ended, sign_in};
 use crate::servers::{RequestError, Server};
 
-/// A user's logins as headers, since each server may have other ones.
+/// A user's `Authorization` headers. Each server may need different credentials.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Logins {
     pub master: Option<String>,
@@ -27,12 +27,19 @@ pub struct Logins {
     pub name: String,
 }
 
-/// An authenticated request to the console. The server that has the console must accept the user's login if it requires
-/// one. Otherwise its port would give access to other servers that only this host can reach, or only with its
-/// certificate, and that may require no login.
+impl Logins {
+    pub fn for_all_servers(header: &str, name: &str) -> Logins {
+        let header = Some(header.to_owned());
+        Logins { master: header.clone(), marathon: header.clone(), chronos: header, name: name.to_owned() }
+    }
+}
+
+/// An authenticated request to the console. If the hosting server requires credentials, it must accept the
+/// user's. Otherwise its port would expose other servers that need no authentication because only this host,
+/// or only its certificate, can reach them.
 pub struct PageRequest {
     pub console: Arc<Console>,
-    /// The guard of the server that has the console.
+    /// The guard of the server that hosts the console.
     guard: Arc<RequestGuard>,
     pub headers: HeaderMap,
     pub uri: Uri,
@@ -41,7 +48,7 @@ pub struct PageRequest {
     pub logins: Logins,
 }
 
-/// A request to the console that may lack a valid login.
+/// A request to the console that may lack valid credentials.
 pub struct UncheckedRequest(pub PageRequest);
 
 impl FromRequestParts<Arc<Console>> for PageRequest {
@@ -77,13 +84,10 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
         let connection = ConnectionHandle::from_request_parts(parts, console).await?;
         let unguarded = || ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, "The guard is unknown");
         let guard = parts.extensions.get::<Arc<RequestGuard>>().cloned().ok_or_else(unguarded)?;
-        let (headers, uri) = (parts.headers.clone(), parts.uri.clone());
-        let given = headers.get(AUTHORIZATION).and_then(|login| login.to_str().ok()).map(str::to_owned);
-        let logins = match given {
-            Some(login) => {
-                let [master, marathon, chronos] = [(); 3].map(|()| Some(login.clone()));
-                Logins { master, marathon, chronos, name: String::new() }
-            }
+        let headers = parts.headers.clone();
+        let uri = parts.uri.clone();
+        let logins = match headers.get(AUTHORIZATION).and_then(|header| header.to_str().ok()) {
+            Some(header) => Logins::for_all_servers(header, ""),
             None => {
                 let login = console.sessions.login(&headers, connection.peer().ip());
                 login.and_then(|login| serde_json::from_slice(&login).ok()).unwrap_or_default()
@@ -96,31 +100,30 @@ impl FromRequestParts<Arc<Console>> for UncheckedRequest {
 }
 
 impl PageRequest {
-    /// Whether the server that has the console accepts these logins.
+    /// Whether the server that hosts the console accepts these credentials.
     pub fn is_known_by(&self, logins: &Logins) -> bool {
         let own = if self.console.settings.begins_with_apps { &logins.marathon } else { &logins.master };
         self.guard.knows(own.as_deref())
     }
 
-    /// The leading master, with the user's login.
+    fn as_user(&self, server: &Server, header: Option<&str>) -> Server {
+        server.with_login(header).for_address(self.connection.peer().ip())
+    }
+
     pub fn master(&self) -> Server {
-        self.console
-            .settings
-            .master
-            .with_login(self.logins.master.as_deref())
-            .for_address(self.connection.peer().ip())
+        self.as_user(&self.console.settings.master, self.logins.master.as_deref())
     }
 
     pub fn marathon(&self) -> Result<Server, RequestError> {
         let why = "This master knows no Marathon; start it with --marathon=host:port.";
         let marathon = self.console.settings.marathon.as_ref().ok_or_else(|| missing(why))?;
-        Ok(marathon.with_login(self.logins.marathon.as_deref()).for_address(self.connection.peer().ip()))
+        Ok(self.as_user(marathon, self.logins.marathon.as_deref()))
     }
 
     pub fn chronos(&self) -> Result<Server, RequestError> {
         let why = "This server knows no Chronos; start the master with --chronos=host:port.";
         let chronos = self.console.settings.chronos.as_ref().ok_or_else(|| missing(why))?;
-        Ok(chronos.with_login(self.logins.chronos.as_deref()).for_address(self.connection.peer().ip()))
+        Ok(self.as_user(chronos, self.logins.chronos.as_deref()))
     }
 
     /// The chosen theme, `light` or `dark`, so that the page has the right colours from the beginning.

@@ -21,7 +21,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 /// Largest message from a script in bytes; the longest are pasted texts.
 const MAX_MESSAGE: usize = 1 << 20;
-/// Most WebSockets that are open at a time. The server's limit of connections doesn't count them.
+/// Limits the open WebSockets, which the server's connection limit doesn't count.
 static FREE_SOCKETS: Semaphore = Semaphore::const_new(500);
 /// Constant of RFC 6455 that is hashed with the key of the request.
 const GUID: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";

@@ -1,4 +1,4 @@
-//! Configuration of the name server (`tepui dns`), parsed from flags.
+//! Configuration of the DNS server (`tepui dns`), parsed from flags.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub struct Config {
     pub master: Option<MasterLocator>,
     /// All masters, in the order of their numbers (`master0`, `master1` …).
     pub masters: Vec<HostPort>,
-    /// HTTP client for the masters, with TLS and a login if configured.
+    /// HTTP client for the masters, with TLS and credentials if configured.
     pub client: HttpClient,
     /// Address for DNS queries; none if DNS is off.
     pub listener: Option<SocketAddr>,
@@ -52,9 +52,9 @@ pub struct Config {
 pub struct Resolvers {
     /// Servers for single domains.
     pub zones: Vec<(Name, Vec<SocketAddr>)>,
-    /// Servers for all other domains; none means those of this host.
+    /// Servers for all other domains; `None` to use this host's resolvers.
     pub others: Option<Vec<SocketAddr>>,
-    /// Time-out for each server.
+    /// Timeout for each server.
     pub timeout: Duration,
 }
 

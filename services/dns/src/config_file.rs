@@ -23,8 +23,8 @@ const OTHER_NAMES: &[(&str, &str)] = &[
 /// appears in old sample files.
 const WITHOUT_EFFECT: &[&str] = &["zkdetectiontimeout", "statetimeoutseconds", "soaserial", "file", "ns"];
 
-/// Reads the file in `--config`, if there is one, into the flags that aren't set. Those about TLS and logins at the masters
-/// are among them: `mesos_authentication_principal` and `mesos_authentication_secret`.
+/// Applies the `--config` file, if any, to the flags that aren't set. This includes the TLS settings and
+/// credentials for the masters: `mesos_authentication_principal` and `mesos_authentication_secret`.
 pub fn read_config_file(values: &mut FlagValues) -> Result<(), BadFlag> {
     let flags = Flags::from(&*values);
     let Some(path) = flags.config.get()? else { return Ok(()) };
@@ -65,7 +65,8 @@ fn flags_in(text: &str) -> Result<Vec<(&'static str, String)>, String> {
     let all: Vec<_> = all.filter(|(_, _, value)| !value.is_null()).collect();
     for (lower, key, value) in &all {
         if let Some(flag) = flag_of(lower) {
-            let text = text_of(value).ok_or_else(|| format!("'{key}' is {value}, which it can't be"))?;
+            let text =
+                text_of(value).ok_or_else(|| format!("'{key}' is {value}, which is not a valid value"))?;
             found.push((flag, text));
         } else if !["mesosauthentication", "mesoscredentials", "iamconfigfile"].contains(&lower.as_str())
             && !WITHOUT_EFFECT.contains(&lower.as_str())

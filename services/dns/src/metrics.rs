@@ -1,4 +1,4 @@
-//! Counters and metrics of the name server.
+//! Metrics of the DNS server.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,10 +14,10 @@ const NO_ERROR: u8 = 0;
 const NO_SUCH_NAME: u8 = 3;
 
 pub(crate) const DESCRIPTIONS: &Descriptions = &[
-    ("dns/uptime_secs", "Seconds since the start of this name server."),
-    ("dns/names", "Names in the own domain."),
-    ("dns/queries_*", "Queries about the own domain, by the result of their answers."),
-    ("dns/forwarded_queries_*", "Queries about other domains, by the result of their answers."),
+    ("dns/uptime_secs", "Seconds since the start of this DNS server."),
+    ("dns/names", "Names in the cluster's domain."),
+    ("dns/queries_*", "Queries for the cluster's domain, by result."),
+    ("dns/forwarded_queries_*", "Queries for other domains, by result."),
 ];
 
 /// Counters of a name server since its start.
@@ -26,7 +26,7 @@ pub(crate) struct Counters {
     started: Instant,
     /// Whether the server is subscribed to a master.
     pub is_connected: Arc<AtomicBool>,
-    /// Queries about the own domain.
+    /// Queries for the cluster's domain.
     pub own: QueryCounters,
     pub forwarded: QueryCounters,
 }

@@ -22,20 +22,20 @@ use crate::proxy::{MAX_RESPONSE_TIMEOUT, TrustedProxies};
 pub struct Config {
     /// How to find the leading master.
     pub master: MasterLocator,
-    /// HTTP client for the masters, with TLS and the gateway's own login if configured.
+    /// HTTP client for the masters, with TLS and the gateway's own credentials if configured.
     pub client: HttpClient,
-    /// The gateway's own login at masters and schedulers.
+    /// The gateway's own credentials for masters and schedulers.
     pub login: Option<AuthHeader>,
     pub ip: IpAddr,
     /// Port for operators; 0 for any free one.
     pub port: u16,
     /// TLS of the port for operators, and of connections to masters and schedulers.
     pub tls: Option<TlsSettings>,
-    /// Accepted logins, if they are in a file, and checks of the requests' origin.
+    /// The credentials file, if any, and the checks of a request's origin.
     pub guard: GuardSettings,
-    /// Whether all requests need a login. Otherwise masters and schedulers decide.
+    /// Whether all requests must be authenticated. Otherwise masters and schedulers decide.
     pub needs_login: bool,
-    /// File with the key of login tokens.
+    /// File with the key that signs session tokens.
     pub token_key: Option<PathBuf>,
     pub audit: serving::audit::AuditSettings,
     pub token_lifetime: Duration,
@@ -45,7 +45,7 @@ pub struct Config {
     pub cluster: String,
     pub marathon: Option<ServerAddress>,
     pub chronos: Option<ServerAddress>,
-    /// HTTP API of a name server.
+    /// HTTP API of a DNS server.
     pub dns: Option<ServerAddress>,
     /// HTTP API of a ZooKeeper server.
     pub ensemble: Option<ServerAddress>,
@@ -59,7 +59,7 @@ pub struct Config {
     pub(crate) ingress: Option<IngressSettings>,
 }
 
-/// Address of a server that a flag names.
+/// The address of a server, from a flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerAddress {
     pub address: HostPort,
@@ -88,7 +88,8 @@ impl Config {
             firewall_rules: None,
             realms: &[],
         })?;
-        // Without a file of logins, the masters check them. Then other hosts must log in, too.
+        // Without a credentials file the masters verify users, and clients on other hosts must still
+        // authenticate.
         let is_open = ip.is_loopback()
             || flags.insecure.get()?
             || tls.as_ref().is_some_and(TlsSettings::is_client_cert_required);
@@ -178,7 +179,7 @@ fn server(
     Ok(Some(ServerAddress { address, is_encrypted }))
 }
 
-/// The error of a flag whose file has no usable login.
+/// Converts an unusable credentials file to an error about its flag.
 fn unusable_secret(error: SecretError) -> BadFlag {
     match &error {
         SecretError::File(

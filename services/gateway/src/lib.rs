@@ -1,7 +1,7 @@
-//! One address for operators and for clients of apps: the gateway passes requests on to masters, schedulers, agents and apps.
+//! The gateway: a reverse proxy for operators, and the ingress for apps.
 //!
 //! ```text
-//!   operators ──▶ operators (login, Admin Router's routes, console) ──┐
+//!   operators ──▶ operators (auth, Admin Router's routes, console) ───┐
 //!                                                                     ├──▶ proxy ──▶ masters, schedulers, apps
 //!   clients ────▶ ingress (apps by host name and path) ───────────────┘
 //! ```
@@ -22,6 +22,23 @@ mod service;
 #[cfg(test)]
 mod test_servers;
 
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use http::header::LOCATION;
+use http::{HeaderValue, Response, StatusCode};
+use serving::body::Body;
+
 pub use config::Config;
 pub use flags::Flags;
 pub use service::{Gateway, GatewayError};
+
+/// Locks a mutex. No code in this crate panics while it holds one, so a poisoned mutex is still consistent.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn redirect(status: StatusCode, location: &str) -> Response<Body> {
+    let mut response = serving::responses::empty(status);
+    response.headers_mut().extend(HeaderValue::try_from(location).map(|location| (LOCATION, location)));
+    response
+}

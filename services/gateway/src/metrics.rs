@@ -5,24 +5,17 @@ use std::time::Instant;
 
 use discovery::DirectoryWatch;
 use serving::metrics::{Descriptions, Snapshot, add_process};
-use tokio::sync::{mpsc, oneshot};
 
-use crate::ingress;
+use crate::ingress::{self, IngressMetrics};
 use crate::proxy::ReverseProxy;
 
 const OWN: &Descriptions = &[
     ("gateway/uptime_secs", "Seconds since the start of this gateway."),
-    (
-        "gateway/*/requests",
-        "Requests that were passed on: to masters and schedulers, to services of operators, or to apps.",
-    ),
-    ("gateway/*/failed_requests", "Requests without an answer of the server behind the gateway."),
-    ("gateway/*/idle_connections", "Idle connections to servers behind the gateway."),
+    ("gateway/*/requests", "Requests proxied to masters and schedulers, to services, or to apps."),
+    ("gateway/*/failed_requests", "Requests that got no response from the upstream server."),
+    ("gateway/*/idle_connections", "Idle connections to upstream servers."),
     ("gateway/*/websockets", "Open WebSockets and other upgraded connections."),
 ];
-
-/// A snapshot to which the ingress ports add their metrics, and the way back.
-pub(crate) type IngressMetricsRequest = (Snapshot, oneshot::Sender<Snapshot>);
 
 /// Sources of the metrics.
 #[derive(Debug)]
@@ -32,11 +25,11 @@ pub(crate) struct Metrics {
     /// Names of the proxies as in the metrics' keys.
     pub proxies: Vec<(&'static str, ReverseProxy)>,
     /// None without ingress ports.
-    pub ingress: Option<mpsc::Sender<IngressMetricsRequest>>,
+    pub ingress: Option<IngressMetrics>,
 }
 
 impl Metrics {
-    pub(crate) async fn snapshot(&self) -> Snapshot {
+    pub(crate) fn snapshot(&self) -> Snapshot {
         let mut all = Snapshot::default();
         add_process(&mut all, None);
         if let Some(is_connected) = coordination::is_zookeeper_connected() {
@@ -51,18 +44,15 @@ impl Metrics {
             all.gauge_count(format!("gateway/{name}/idle_connections"), now.idle_connections);
             all.gauge_count(format!("gateway/{name}/websockets"), now.upgrades);
         }
-        let Some(ingress) = &self.ingress else { return all };
-        let (reply, answer) = oneshot::channel();
-        // Both fail only while the gateway ends.
-        if ingress.send((all.clone(), reply)).await.is_err() {
-            return all;
+        if let Some(ingress) = &self.ingress {
+            ingress.add_to(&mut all);
         }
-        answer.await.unwrap_or(all)
+        all
     }
 
     /// The metrics in Prometheus' text format.
-    pub(crate) async fn prometheus(&self) -> String {
+    pub(crate) fn prometheus(&self) -> String {
         let descriptions: Vec<_> = ingress::METRICS.iter().chain(OWN).copied().collect();
-        self.snapshot().await.prometheus(&descriptions)
+        self.snapshot().prometheus(&descriptions)
     }
 }

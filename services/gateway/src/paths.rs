@@ -1,4 +1,5 @@
-//! Paths of requests: the form that is forwarded, the form by which routes are chosen, and how else an app may read them.
+//! Request paths: the form that is forwarded, the form used for routing, and the other ways in which an app
+//! may interpret them.
 
 use std::borrow::Cow;
 
@@ -19,8 +20,8 @@ pub(crate) fn resolve(uri: &mut Uri) {
     }
 }
 
-/// The path by which a route is chosen, as most apps read it: without percent-encoding, empty segments, `.` and `..`. So
-/// `/x/../%61dmin` needs the login of `/admin`.
+/// The path used for routing, as most apps read it: without percent-encoding, empty segments, `.` and `..`.
+/// So `/x/../%61dmin` requires the credentials of `/admin`.
 pub(crate) fn normalized(path: &str) -> Cow<'_, str> {
     if !path.contains('%') && !path.contains("//") && !path.contains("/.") {
         return Cow::Borrowed(path);
@@ -91,7 +92,7 @@ fn with_slashes(path: &str) -> String {
     path.replace('\\', "/")
 }
 
-/// Decodes percent-encoding. What is malformed stays as it is.
+/// Decodes percent-encoding, leaving malformed sequences unchanged.
 fn decoded(path: &str) -> String {
     percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned()
 }

@@ -9,12 +9,11 @@ use model::{AgentId, CowMap, FrameworkId, TaskId, TaskState};
 
 use super::rows::{Agent, Framework, Task, TaskKey};
 
-/// The tables at one moment.
+/// A snapshot of the tables.
 #[derive(Clone, Debug, Default)]
 pub struct Directory {
     /// Address of the leading master; none until the first state has arrived.
     pub(super) leader: Option<SocketAddr>,
-    pub(super) version: u64,
     pub(super) agents: CowMap<AgentId, Agent>,
     pub(super) frameworks: CowMap<FrameworkId, Framework>,
     pub(super) tasks: CowMap<TaskKey, Task>,
@@ -32,11 +31,6 @@ impl Directory {
     /// Address of the leading master, or of the last one while none leads.
     pub fn leader(&self) -> Option<SocketAddr> {
         self.leader
-    }
-
-    /// Grows with each change.
-    pub fn version(&self) -> u64 {
-        self.version
     }
 
     pub fn agents(&self) -> impl Iterator<Item = (&AgentId, &Agent)> {
@@ -60,7 +54,7 @@ impl Directory {
         if let Some(published) = task.published {
             return published;
         }
-        // An older master leads, whose events have only these facts.
+        // The leader is an older version, whose events have only these facts.
         let Some(agent) = self.agent(&task.agent).filter(|_| is_alive(task)) else { return Endpoint::DOWN };
         Endpoint::of(&TaskFacts {
             state: TaskState::Running,
@@ -96,12 +90,13 @@ impl Directory {
 
     /// Keys of all tasks of an agent, also of those that don't run.
     pub fn tasks_on(&self, agent: &AgentId) -> impl Iterator<Item = &TaskKey> + use<'_> {
-        let (agent, first) = (agent.clone(), (agent.clone(), (FrameworkId::from(""), TaskId::from(""))));
+        let first = (agent.clone(), (FrameworkId::from(""), TaskId::from("")));
+        let agent = agent.clone();
         let tasks = self.tasks_by_agent.range(first..).map(|(place, _)| place);
         tasks.take_while(move |place| place.0 == agent).map(|place| &place.1)
     }
 
-    /// Addresses of the named virtual addresses, such as `web.marathon`.
+    /// The addresses of the named VIPs, such as `web.marathon`.
     pub fn virtual_addresses(&self) -> &BTreeMap<String, IpAddr> {
         &self.virtual_addresses
     }
@@ -111,7 +106,8 @@ impl Directory {
         &self,
         framework: &FrameworkId,
     ) -> impl Iterator<Item = (&TaskKey, &Arc<Task>)> + use<'_> {
-        let (framework, first) = (framework.clone(), (framework.clone(), TaskId::from("")));
+        let first = (framework.clone(), TaskId::from(""));
+        let framework = framework.clone();
         self.tasks.range(first..).take_while(move |(key, _)| key.0 == framework)
     }
 

@@ -1,4 +1,4 @@
-//! Table rows of the cluster's state: agents, frameworks and tasks with the fields by which others find them.
+//! Table rows for agents, frameworks and tasks, with the fields needed for service discovery.
 
 use core::net::{IpAddr, SocketAddr};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ pub struct Framework {
     pub port: Option<u16>,
     /// URL of its web page as registered; none if it has no page.
     pub webui_url: Option<String>,
-    /// The names that it doesn't own. Tasks have theirs among their labels.
+    /// The claims that it doesn't own. Tasks carry theirs in a label.
     #[serde(default)]
     pub standing: Standing,
 }
@@ -67,7 +67,8 @@ pub struct DiscoveryPort {
     pub number: u16,
     /// `tcp`, `udp`, or empty for both.
     pub protocol: String,
-    /// It is a port of the host, whatever network the task has. Marathon sets the label `network-scope` for this.
+    /// Whether it is a host port regardless of the task's network. Marathon sets the label `network-scope`
+    /// for this.
     pub is_on_host: bool,
     pub labels: BTreeMap<String, String>,
 }
@@ -75,7 +76,7 @@ pub struct DiscoveryPort {
 /// The addresses in the newest status of a running task, by the field that has them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskAddresses {
-    /// From `container_status.network_infos`: those of the first interface that has any.
+    /// From `container_status.network_infos`: the addresses of the first interface that has any.
     pub netinfo: Vec<IpAddr>,
     /// From the label `MesosContainerizer.NetworkSettings.IPAddress`.
     pub mesos: Vec<IpAddr>,
@@ -91,9 +92,9 @@ impl TaskAddresses {
 }
 
 impl Task {
-    /// Where other hosts reach the task's port with this index: the agent's address and the host port if there is one,
-    /// otherwise the container's address. The index is that in the task's `DiscoveryInfo`, or among its host ports if that has
-    /// no ports. A task of a team has only the host ports that are allocated to it.
+    /// The address at which other hosts reach the task's port with this index: the agent's address if it is a
+    /// host port, and otherwise the container's. The index refers to the task's `DiscoveryInfo`, or to its
+    /// host ports if that lists none. A team's task may only use host ports that are allocated to it.
     pub fn endpoint(&self, agent: &Agent, index: usize) -> Option<SocketAddr> {
         let host = agent.address.ip();
         let Some(discovery) = self.discovery.as_ref().filter(|discovery| !discovery.ports.is_empty()) else {

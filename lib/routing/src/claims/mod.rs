@@ -18,13 +18,13 @@ use crate::labels::{HostPattern, PathPattern};
 pub use requested::{MAX_PER_APP, TaskClaims, of_dns_names, of_framework, service_name};
 pub use standing::Standing;
 
-/// Longer paths and service names are claimed by this many bytes at their start, which covers more.
+/// Longer paths and service names are truncated to this many bytes, which widens the claim.
 const MAX_PREFIX: usize = 200;
 /// Longest DNS name.
 const MAX_DNS_NAME: usize = 253;
 
-/// Label of a task with the time at which its app was created. Of two apps with the same route and weight the older one
-/// gets the requests, also from a gateway that has just started.
+/// Task label with the creation time of its app. Of two apps with the same route and weight the older one
+/// wins, even on a gateway that has just started.
 pub const CREATED_LABEL: &str = "TEPUI_APP_CREATED";
 
 /// DC/OS: names below `/service/` that no app can take.
@@ -149,7 +149,7 @@ impl Claim {
         names.into_iter().map(|name| Claim { kind: self.kind, name }).collect()
     }
 
-    /// The part that all claims below this one have in common. They follow it in the order of claims, for as long as
+    /// The stem shared by all claims that this one covers. They sort directly after it, for as long as
     /// [`Claim::has_stem`] holds.
     pub fn stem(&self) -> Option<Claim> {
         let name = match self.kind {
@@ -194,7 +194,7 @@ impl fmt::Display for Claim {
     }
 }
 
-/// Error: a text is not a claim.
+/// The error for a string that is not a valid claim.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "'{}' is not a valid claim; write KIND:NAME, such as host:shop.example, path:shop.example/api, port:10000, \

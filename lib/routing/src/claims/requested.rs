@@ -9,7 +9,7 @@ use super::{Claim, Kind};
 use crate::dns_labels::LabelRule;
 use crate::labels;
 
-/// Most claims of one app.
+/// Maximum claims per app.
 pub const MAX_PER_APP: usize = 2500;
 
 /// DC/OS: the label with an app's name below `/service/`.

@@ -1,5 +1,5 @@
-//! The master's decision about the claims of a task or framework. It travels as a label of the row itself, so gateway and
-//! DNS server never know the one without the other.
+//! The master's decision about a task's or framework's claims. It travels as a label on the row itself, so
+//! the gateway and the DNS server never see a row without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,14 +10,15 @@ use super::{Claim, Kind};
 
 const LABEL: &str = "tepui.claims";
 
-/// What a task or framework may not use. The default, as in a cluster without teams, restricts nothing.
+/// The names that a task or framework may not use. The default, as in a cluster without teams, restricts
+/// nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Standing {
     /// The top-level path of a task, if that belongs to a team.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub team: Option<String>,
-    /// Claims that it doesn't own. They are texts, since a newer master may know more kinds.
+    /// Claims that it doesn't own. They are strings, since a newer master may know more kinds.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unowned: BTreeSet<String>,
 }

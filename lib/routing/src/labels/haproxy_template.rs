@@ -1,5 +1,6 @@
-//! Lines of HAProxy's configuration in marathon-lb's template labels. A line is applied, or is known to restrict nothing,
-//! or closes its route: HAProxy has too many ways to refuse a request for a list of them.
+//! Interprets the HAProxy configuration in marathon-lb's template labels. Each line is applied, is known to
+//! be harmless, or closes its route. This is an allow-list, because HAProxy has too many ways to deny a
+//! request.
 
 use super::{RouteOptions, header_edit, parse_timeout};
 

@@ -1,17 +1,17 @@
-//! Limits of one app's labels. Hosts multiply with paths, and routers share middlewares, so short labels can describe a
-//! huge table.
+//! Limits on one app's labels. Hosts multiply with paths and routers share middlewares, so short labels can
+//! describe a huge table.
 
 use std::collections::BTreeMap;
 
 use super::{Exposure, Exposures, RouteOptions, marathon_lb, traefik, with_prefix};
 
-/// Most bytes of all keys and values about ingress.
+/// Maximum total size of the ingress labels' keys and values.
 const MAX_LABEL_BYTES: usize = 64 << 10;
-/// Most combinations of a host name and a path, and most ports.
+/// Maximum number of host and path combinations, and of ports.
 pub const MAX_ROUTES: usize = 1000;
-/// Most routers and frontends of Traefik.
+/// Maximum number of Traefik routers and frontends.
 pub(super) const MAX_ROUTERS: usize = 100;
-/// Most bytes of all routes, each with its path and options.
+/// Maximum total size of the routes, each with its path and options.
 const MAX_ROUTE_BYTES: usize = 512 << 10;
 /// Approximate bytes of an item in a list, besides its text.
 const ITEM_BYTES: usize = 24;

@@ -13,7 +13,7 @@ pub(super) const PREFIX: &str = "HAPROXY_";
 /// Label in which Marathon lists the service ports of a task's app; 0 for a port without TCP.
 pub(super) const SERVICE_PORTS: &str = "TEPUI_SERVICE_PORTS";
 
-/// Most rounds of a password's hash. More would take too long for each new client.
+/// Maximum rounds of a password hash. More would take too long for each new client.
 const MAX_ROUNDS: u32 = 100_000;
 
 /// The labels of one port.
@@ -219,7 +219,9 @@ fn login(text: &str) -> Result<Login, String> {
         return Err(format!("the hash has more than {MAX_ROUNDS} rounds"));
     }
     if !realm.chars().all(|c| c.is_ascii_graphic() || c == ' ') || realm.contains(['"', '\\']) {
-        return Err("the realm may have letters, digits, spaces and most signs of ASCII".to_owned());
+        return Err(
+            "the realm may contain only printable ASCII characters, except quotes and backslashes".to_owned()
+        );
     }
     let password_hash = hash.to_owned();
     Ok(Login { realm: realm.to_owned(), user: user.to_owned(), password_hash })

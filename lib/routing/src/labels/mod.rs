@@ -1,8 +1,9 @@
-//! Reads from the labels of a task how clients reach its app. Load balancers of other projects have defined them:
-//! marathon-lb (`HAPROXY_0_VHOST`) and Traefik (`traefik.http.routers.web.rule`).
+//! Parses a task's ingress labels, in the formats of marathon-lb (`HAPROXY_0_VHOST`) and Traefik
+//! (`traefik.http.routers.web.rule`).
 //!
-//! A label that can't be applied closes its route. Ignoring it could open an app to everyone, since it may have asked for a
-//! restriction. The closed route stays in the table: otherwise its requests would go to a route with a shorter path.
+//! A label that can't be applied closes its route: it may have asked for a restriction, so ignoring it could
+//! expose the app to everyone. The closed route stays in the table, or its requests would fall through to a
+//! route with a shorter path.
 
 mod allowed_network;
 mod haproxy_template;
@@ -26,7 +27,7 @@ pub use patterns::{HostPattern, PathPattern, PortChoice};
 pub const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_secs(24 * 86_400);
 /// Label with the response timeout of all routes of an app.
 const RESPONSE_TIMEOUT: &str = "TEPUI_RESPONSE_TIMEOUT";
-/// Most characters of the reason in a problem, which may quote a label.
+/// Maximum length of a problem's reason, which may quote a label.
 const MAX_REASON: usize = 400;
 
 /// Everything that the labels of a task ask for.
@@ -62,23 +63,23 @@ pub enum EntryPoints {
     Https,
 }
 
-/// What happens to a request besides passing it on.
+/// How a route treats its requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteOptions {
     pub redirects_to_https: bool,
-    /// Whether all requests of a client go to the same instance, as long as it is healthy.
+    /// Whether sessions are sticky: a client stays with one instance while that is healthy.
     pub is_sticky: bool,
     pub login: Option<Login>,
     /// Clients that may send requests; empty for all.
     pub allowed: Vec<AllowedNetwork>,
-    /// Beginnings of paths that are removed before the request is passed on.
+    /// Path prefixes that are stripped before the request is forwarded.
     pub stripped: Vec<String>,
     /// Where the path `/` is redirected.
     pub root_redirect: Option<String>,
     /// Whether the app itself expects HTTPS. Its certificate isn't verified.
     pub is_app_encrypted: bool,
     pub upstream: UpstreamOptions,
-    /// Whether connections to the route's own port are passed on without reading them as HTTP.
+    /// Whether connections to the route's own port are proxied at layer 4.
     pub is_tcp: bool,
     pub request_headers: Vec<HeaderEdit>,
     pub response_headers: Vec<HeaderEdit>,
@@ -87,7 +88,7 @@ pub struct RouteOptions {
 }
 
 impl RouteOptions {
-    /// Whether a request that avoids this route could gain something.
+    /// Whether bypassing this route would evade a restriction.
     pub fn is_restricted(&self, is_encrypted: bool) -> bool {
         self.controls_access()
             || (self.redirects_to_https && !is_encrypted)
@@ -116,7 +117,7 @@ impl Exposures {
     }
 }
 
-/// What has been read so far.
+/// The parser's intermediate result.
 #[derive(Debug, Default)]
 struct Reader {
     found: Exposures,
@@ -137,7 +138,7 @@ impl Reader {
     }
 }
 
-/// What an app's labels say about its upstream servers.
+/// An app's settings for upstream connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UpstreamOptions {
     /// Replaces the gateway's own response timeout.
@@ -146,7 +147,7 @@ pub struct UpstreamOptions {
     pub is_http2: bool,
 }
 
-/// The only login of a route.
+/// The basic-auth credentials of a route.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
     pub realm: String,
@@ -171,7 +172,7 @@ pub struct TcpExposure {
     pub options: RouteOptions,
 }
 
-/// Whether any label may be about load balancing. It is fast, since most tasks have none.
+/// Whether there are any ingress labels. A fast check, since most tasks have none.
 pub fn has_any(labels: &BTreeMap<String, String>) -> bool {
     [marathon_lb::PREFIX, traefik::PREFIX]
         .into_iter()
@@ -233,7 +234,7 @@ fn with_prefix<'a>(
         .take_while(move |(key, _)| key.starts_with(prefix))
 }
 
-/// marathon-lb: `true`, `t`, `yes` and `y` in any letter case. `1` and `on` are what other people write.
+/// marathon-lb: `true`, `t`, `yes` and `y`, case-insensitive. `1` and `on` are also common.
 fn is_true(value: &str) -> bool {
     ["true", "t", "yes", "y", "1", "on"].iter().any(|word| value.eq_ignore_ascii_case(word))
 }

@@ -17,7 +17,7 @@ pub enum HostPattern {
 }
 
 impl HostPattern {
-    /// Reads a name as people write it: in any letter case, perhaps with a port or a dot at its end.
+    /// Parses a host name case-insensitively, ignoring a port or trailing dot.
     pub fn parse(text: &str) -> Result<HostPattern, String> {
         let refused =
             || format!("'{}' is not a valid host name such as shop.example.com", text.escape_default());
@@ -56,7 +56,7 @@ impl std::fmt::Display for HostPattern {
 /// The paths of a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathPattern {
-    /// A whole path, or its beginning. In lower case if the letter case doesn't matter.
+    /// A whole path or a prefix, in lower case if matching is case-insensitive.
     text: String,
     is_exact: bool,
     ignores_case: bool,
@@ -109,7 +109,7 @@ impl PathPattern {
     }
 }
 
-/// The order in which patterns are tried: long paths come first, and exact ones before beginnings.
+/// The order in which patterns are tried: longest first, and exact matches before prefixes.
 impl Ord for PathPattern {
     fn cmp(&self, other: &PathPattern) -> Ordering {
         let key =

@@ -1,4 +1,4 @@
-//! Labels of Traefik: frontends of its first version, and routers, services and middlewares of the later ones.
+//! Traefik's labels: the frontends of version 1, and the routers, services and middlewares of later versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +22,7 @@ const HARMLESS: &[&str] = &[
     "circuitbreaker",
     "contenttype",
 ];
-/// Beginnings of the restrictions of Traefik 1 that the gateway can't enforce.
+/// Prefixes of the Traefik 1 restrictions that the gateway can't enforce.
 const UNSUPPORTED: [&str; 3] = ["frontend.auth", "frontend.whitelist", "frontend.redirect.regex"];
 /// Words of the names of public entry points, such as `web_secure` and `http-external`.
 const PUBLIC_WORDS: &str = "http https web websecure secure insecure ssl tls public external 80 443";
@@ -37,13 +37,13 @@ impl<'a> Labels<'a> {
         self.0.get(key).copied().filter(|value| !value.is_empty())
     }
 
-    /// The rest of all keys that begin like this, with their values.
+    /// The labels with this prefix, with the prefix stripped from their keys.
     fn below(&self, prefix: &str) -> impl Iterator<Item = (&str, &'a str)> {
         let from = self.0.range(prefix.to_owned()..);
         from.map_while(move |(key, value)| Some((key.strip_prefix(prefix)?, *value)))
     }
 
-    /// The next parts of all keys that begin like this: `web` in `http.routers.web.rule`.
+    /// The key segments that follow this prefix: `web` in `http.routers.web.rule`.
     fn names(&self, prefix: &str) -> BTreeSet<&str> {
         self.below(prefix).filter_map(|(rest, _)| rest.split_once('.')).map(|(name, _)| name).collect()
     }
@@ -107,7 +107,7 @@ struct Router<'a> {
     target: Result<Target, String>,
 }
 
-/// What a router does with the requests that match its rule.
+/// How a router handles the requests that match its rule.
 struct Target {
     port: PortChoice,
     has_tls: bool,

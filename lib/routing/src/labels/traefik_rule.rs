@@ -3,7 +3,7 @@
 use super::patterns::{HostPattern, PathPattern};
 use super::{MAX_ROUTES, parts};
 
-/// Most nested parentheses, and most alternatives of a rule.
+/// Limits on nesting depth and on the number of alternatives in a rule.
 const MAX_DEPTH: usize = 16;
 const MAX_ALTERNATIVES: usize = 100;
 
@@ -14,7 +14,7 @@ pub(super) struct Alternative {
     pub(super) hosts: Vec<HostPattern>,
     /// Empty for all paths.
     pub(super) paths: Vec<PathPattern>,
-    /// Beginnings of paths that are removed before the request is passed on.
+    /// Path prefixes that are stripped before the request is forwarded.
     pub(super) stripped: Vec<String>,
 }
 
@@ -105,7 +105,7 @@ impl<'a> Parser<'a> {
         }
     }
 
-    /// Skips a sign, and returns whether it was there.
+    /// Consumes a token, and returns whether it was there.
     fn skip(&mut self, sign: &str) -> bool {
         let rest = self.rest.strip_prefix(sign).map(str::trim_start);
         self.rest = rest.unwrap_or(self.rest);

@@ -1,4 +1,4 @@
-//! Values of form inputs as texts, and conversions between them and JSON.
+//! Form values as strings, and their conversion to and from JSON.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use wire::query::Query;
 
 use super::fields::{Field, Kind, Section, label};
 
-/// Texts by the names of inputs. Those of a list are named `ports.0.name`.
+/// Values by input name. Inputs of a list are named like `ports.0.name`.
 #[derive(Debug, Default)]
 pub struct Values(BTreeMap<String, String>);
 
@@ -28,7 +28,7 @@ impl Values {
         self.0.keys().filter_map(place).max().map_or(0, |last| last + 1)
     }
 
-    /// Replaces the texts by those that the user has entered.
+    /// Overwrites the values with the user's input.
     pub fn take_typed(&mut self, typed: &Query, sections: &[Section]) {
         for section in sections {
             let fields: Vec<_> = section.rows.iter().flat_map(|row| *row).collect();
@@ -64,7 +64,7 @@ pub struct Item<'a, const N: usize> {
     pub texts: [&'a str; N],
 }
 
-/// The entered texts of a form, compared with the values that it showed.
+/// A submitted form, compared with the values that it initially showed.
 pub struct Typed<'a> {
     shown: &'a Values,
     typed: &'a Query,
@@ -100,11 +100,7 @@ impl<'a> Typed<'a> {
                 return items;
             }
             let was_blank = at < known && full.iter().all(|name| self.shown.get(name).is_empty());
-            let texts = [0; N].map(|_| "");
-            let mut item = Item { at, texts };
-            for (text, name) in item.texts.iter_mut().zip(&full) {
-                *text = self.text(name);
-            }
+            let item = Item { at, texts: full.each_ref().map(|name| self.text(name)) };
             if was_blank || item.texts.iter().any(|text| !text.is_empty()) {
                 items.push(item);
             }
@@ -160,7 +156,7 @@ pub fn set(object: &mut Value, name: &str, value: Option<Value>) {
 /// Parses the text of an input. `None` removes the field.
 pub type Reader = fn(&str) -> Result<Option<Value>, String>;
 
-/// Converts a text to JSON; none if it is empty.
+/// Converts a string to JSON, or to `None` if it is empty.
 pub fn word(text: &str) -> Result<Option<Value>, String> {
     Ok((!text.is_empty()).then(|| text.replace("\r\n", "\n").into()))
 }
@@ -178,7 +174,7 @@ pub fn number(text: &str) -> Result<Option<Value>, String> {
         && !whole.trim_start_matches('0').is_empty()
         && rest.len() == 3
     {
-        return Err(format!("{text} has two meanings; write {whole}{rest} or {whole}.{rest}"));
+        return Err(format!("{text} is ambiguous; write {whole}{rest} or {whole}.{rest}"));
     }
     let number = text.replace(',', ".").parse::<f64>().ok().filter(|number| number.is_finite());
     number.map(|number| Some(number.into())).ok_or_else(|| format!("expected a number, not {text}"))
@@ -261,9 +257,8 @@ pub const VOLUMES: Section = Section {
 pub const ENVIRONMENT: Section = Section {
     legend: "Environment",
     hint: "",
-    rows: &[&[Field::new("env", "Variables", Kind::Lines(4)).hint(
-        "One NAME=value a line, readable for all users. Values with several lines are only in the JSON.",
-    )]],
+    rows: &[&[Field::new("env", "Variables", Kind::Lines(4))
+        .hint("One NAME=value per line, visible to all users. Multi-line values appear only in the JSON.")]],
     list: None,
 };
 

@@ -1,19 +1,18 @@
-//! `/ui/agent/{id}`: an agent with its tasks, reservations and volumes, and the resources that tasks wait for.
+//! `/ui/agent/{id}`: an agent with its tasks, reservations, volumes and resource pressure.
 
 use std::collections::BTreeMap;
 
 use askama::Template;
 use axum::extract::Path;
 use axum::response::Response;
-use bytes::Bytes;
 use http::StatusCode;
-use wire::query::Query;
+use sdk::http::HttpResponse;
 
 use super::task::{STATISTICS_TIMEOUT, TaskRow, memory_use};
 use super::{Pager, agent_link, agents, link};
 use crate::amounts::number;
 use crate::data::{Agent, AgentMoves, Agents, Container, InstanceMove, Pressure, Reservations, Tasks};
-use crate::frame::{Frame, NavItem, change_error, error_page, go_to, page};
+use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Status, Time, UsageBar};
 use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
@@ -40,7 +39,7 @@ pub struct AgentPage {
     reserved: Reservations,
     /// `deactivated`, the phase of a drain, or empty.
     maintenance: String,
-    /// Instances of apps that are to move away.
+    /// App instances that a drain is moving away.
     moves: Vec<InstanceMove>,
     /// Link to its audit log.
     audit: String,
@@ -49,10 +48,8 @@ pub struct AgentPage {
 pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let master = request.master();
     let offset = request.parameter("offset").unwrap_or_default();
-    let (of_agent, of_tasks) = (
-        link("/overview/agents", &[("agent_id", &id)]),
-        link("/overview/tasks", &[("agent_id", &id), ("offset", offset)]),
-    );
+    let of_agent = link("/overview/agents", &[("agent_id", &id)]);
+    let of_tasks = link("/overview/tasks", &[("agent_id", &id), ("offset", offset)]);
     let containers = format!("/agent/{}/containers", encode(&id));
     let of_reservations = link(RESERVATIONS, &[("agent_id", &id)]);
     let (reserved, agent, tasks, containers) = tokio::join!(
@@ -64,8 +61,8 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
     let found = agent.and_then(|found| found.agents.into_iter().next().ok_or_else(unknown));
     match found.and_then(|agent| Ok((agent, tasks?))) {
         Ok((agent, tasks)) => {
-            let (name, data) = (agent.hostname.clone(), format!("GET {of_agent}"));
-            let frame = Frame::load(&request, NavItem::Agents, name, data).await;
+            let frame =
+                Frame::load(&request, NavItem::Agents, &agent.hostname, format!("GET {of_agent}")).await;
             // Older masters have no such list.
             let reserved = reserved.unwrap_or_default();
             let mut shown =
@@ -74,10 +71,9 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
                 let path = format!("/v2/agents/{}/moves", encode(&id));
                 match async { request.marathon()?.get::<AgentMoves>(&path).await }.await {
                     Ok(moves) => shown.moves = moves.instances,
-                    Err(why) => shown
-                        .frame
-                        .notes
-                        .push(format!("Marathon did not say how its instances move. {}", why.text())),
+                    Err(why) => {
+                        shown.frame.add_missing("Marathon did not report how its instances move", &why);
+                    }
                 }
             }
             page(StatusCode::OK, &shown)
@@ -87,26 +83,16 @@ pub async fn show(request: PageRequest, Path(id): Path<String>) -> Response {
 }
 
 /// Releases a reservation or destroys a volume. The master checks the user's permission.
-pub async fn release(request: PageRequest, Path(agent): Path<String>, body: Bytes) -> Response {
-    let (master, form) = (request.master(), Query::parse(&String::from_utf8_lossy(&body)));
-    let id = form.get("release").unwrap_or_default();
-    let done = async {
-        let found: Reservations =
-            master.get(&link(RESERVATIONS, &[("agent_id", &agent), ("id", id)])).await?;
-        let row = found.reservations.iter().find(|row| row.id == id).ok_or("it no longer exists".to_owned());
-        let call = row.and_then(sdk::operations::release);
-        let refused =
-            |why| RequestError::Refused(StatusCode::CONFLICT, format!("It can't be released: {why}."));
-        master.send(call.map_err(refused)?).await
-    };
-    match done.await {
-        Ok(_) => go_to(&agent_link(&agent)),
-        Err(why) => change_error(&request, NavItem::Agents, &why),
-    }
+pub async fn release(request: &PageRequest, agent: &str, id: &str) -> Result<HttpResponse, RequestError> {
+    let master = request.master();
+    let found: Reservations = master.get(&link(RESERVATIONS, &[("agent_id", agent), ("id", id)])).await?;
+    let row = found.reservations.iter().find(|row| row.id == id).ok_or("it no longer exists".to_owned());
+    let refused = |why| RequestError::Refused(StatusCode::CONFLICT, format!("It can't be released: {why}."));
+    master.send(row.and_then(sdk::operations::release).map_err(refused)?).await
 }
 
 fn unknown() -> RequestError {
-    let why = "It may have been marked unreachable or gone, or have registered anew with another id.";
+    let why = "It may have been marked unreachable or gone, or have registered again with another id.";
     RequestError::Refused(StatusCode::NOT_FOUND, why.to_owned())
 }
 
@@ -119,7 +105,7 @@ impl AgentPage {
         now: f64,
     ) -> AgentPage {
         let containers = containers.unwrap_or_else(|why| {
-            frame.notes.push(format!("The agent did not say what its tasks use. {}", why.text()));
+            frame.add_missing("The agent did not report its tasks' resource usage", &why);
             Vec::new()
         });
         let used: BTreeMap<&str, &Container> =

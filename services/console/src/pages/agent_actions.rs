@@ -3,7 +3,7 @@
 use axum::body::Bytes;
 use axum::extract::Path;
 use axum::response::Response;
-use http::{Method, StatusCode};
+use http::Method;
 use serde_json::{Value, json};
 use wire::query::Query;
 
@@ -19,20 +19,17 @@ fn api_request(id: &str, action: &str) -> Result<(&'static str, Value), RequestE
         "kill" => ("DRAIN_AGENT", "/api/v1"),
         "deactivate" => ("DEACTIVATE_AGENT", "/api/v1"),
         "reactivate" => ("REACTIVATE_AGENT", "/api/v1"),
-        _ => {
-            let why = "This page has no such button.".to_owned();
-            return Err(RequestError::Refused(StatusCode::BAD_REQUEST, why));
-        }
+        _ => return Err(RequestError::unknown_action()),
     };
     Ok((path, json!({"type": kind, kind.to_ascii_lowercase(): {"agent_id": {"value": id}}})))
 }
 
 pub async fn act(request: PageRequest, Path(id): Path<String>, body: Bytes) -> Response {
     let form = Query::parse(&String::from_utf8_lossy(&body));
-    if form.get("release").is_some() {
-        return super::agent::release(request, Path(id), body).await;
-    }
     let done = async {
+        if let Some(reservation) = form.get("release") {
+            return super::agent::release(&request, &id, reservation).await;
+        }
         let (path, call) = api_request(&id, form.get("action").unwrap_or_default())?;
         request.master().change(Method::POST, path, Some(&call)).await
     };

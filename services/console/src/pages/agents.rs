@@ -31,26 +31,15 @@ struct Column {
     sorted: &'static str,
 }
 
-struct Row {
-    name: String,
-    href: String,
-    address: String,
-    status: Status,
-    cpus: UsageBar,
-    mem: UsageBar,
-    tasks: String,
-    attributes: String,
-    registered: Time,
-}
-
 #[derive(Template)]
 #[template(path = "agents.html")]
-pub struct AgentsPage {
+pub struct AgentsPage<'a> {
     frame: Frame,
     summary: String,
     search: Search,
     columns: Vec<Column>,
-    rows: Vec<Row>,
+    agents: &'a [Agent],
+    now: f64,
     pager: Pager,
 }
 
@@ -95,8 +84,8 @@ pub async fn show(request: PageRequest) -> Response {
     }
 }
 
-impl AgentsPage {
-    pub fn new(frame: Frame, agents: &Agents, filter: &AgentFilter, now: f64) -> AgentsPage {
+impl<'a> AgentsPage<'a> {
+    pub fn new(frame: Frame, agents: &'a Agents, filter: &AgentFilter, now: f64) -> Self {
         let AgentCounts { active, disconnected, recovered, unreachable } = agents.counts;
         let in_state = |state: &str| filter.link("/ui/agents", state, &filter.sort, &filter.order, "");
         let states = [
@@ -107,11 +96,10 @@ impl AgentsPage {
         ];
         let mut summary = format!("{} active, {} away.", count(active), count(disconnected));
         if recovered > 0 {
-            summary
-                .push_str(&format!(" {} not back since this master leads.", counted(recovered, "is", "are")));
+            summary += &format!(" {} not back since the master failover.", counted(recovered, "is", "are"));
         }
         if unreachable > 0 {
-            summary.push_str(&format!(" {} unreachable.", counted(unreachable, "is", "are")));
+            summary += &format!(" {} unreachable.", counted(unreachable, "is", "are"));
         }
         AgentsPage {
             frame,
@@ -128,7 +116,8 @@ impl AgentsPage {
                 chips: chips(&filter.state, &states, in_state),
             },
             columns: SORTED.iter().map(|(key, name)| column(filter, key, name)).collect(),
-            rows: agents.agents.iter().map(|agent| row(agent, now)).collect(),
+            agents: &agents.agents,
+            now,
             pager: Pager::new(agents.offset, agents.agents.len(), agents.found, &in_state(&filter.state)),
         }
     }
@@ -136,7 +125,8 @@ impl AgentsPage {
 
 fn column(filter: &AgentFilter, key: &'static str, name: &'static str) -> Column {
     let own = if filter.sort.is_empty() { "hostname" } else { filter.sort.as_str() };
-    let (is_own, descends) = (own == key, filter.order == "desc");
+    let is_own = own == key;
+    let descends = filter.order == "desc";
     let next = if is_own && !descends { "desc" } else { "" };
     Column {
         class: match key {
@@ -189,19 +179,9 @@ pub fn registered(agent: &Agent, time: fn(f64, f64) -> Time, now: f64) -> Time {
     if registered > 0.0 { time(registered, now) } else { Time::unknown() }
 }
 
-fn row(agent: &Agent, now: f64) -> Row {
+fn attributes(agent: &Agent) -> String {
     let attribute = |one: &Named| [&*one.name, one.value.as_deref().unwrap_or_default()].join(" ");
-    Row {
-        name: agent.hostname.clone(),
-        href: agent_link(&agent.id),
-        address: agent.address.clone(),
-        status: status(agent, now),
-        cpus: UsageBar::cpus(agent.used.cpus, agent.total.cpus),
-        mem: UsageBar::megabytes(agent.used.mem, agent.total.mem),
-        tasks: count(agent.tasks),
-        attributes: agent.attributes.iter().map(attribute).collect::<Vec<_>>().join(", "),
-        registered: registered(agent, Time::age, now),
-    }
+    agent.attributes.iter().map(attribute).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]

@@ -9,80 +9,38 @@ use http::StatusCode;
 use model::overview::VolumeRow;
 use serde_json::Value;
 
-use super::app_state::{self, State, ticks};
-use super::{agent_link, edit_link, link, short_id, task_link};
+use super::app_state::{self, ticks};
+use super::{agent_link, edit_link, is_web_url, link, short_id, task_link};
 use crate::amounts::{count, counted, megabytes, number};
-use crate::data::{Address, Addresses, App, Apps, Deployment, Explanation, Instance, OneApp, Versions};
+use crate::data::{
+    Address, Addresses, App, AppRow, Apps, Deployment, Explanation, Instance, OneApp, Versions,
+};
 use crate::frame::{Frame, NavItem, error_page, page};
-use crate::parts::{Look, Status, Ticks, Time};
+use crate::parts::{Look, Status, Time};
 use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 
-/// Most versions and instances that are listed.
+/// Maximum number of versions and instances listed.
 const MAX_VERSIONS: usize = 20;
 const MAX_INSTANCES: usize = 200;
-/// Time-out for the addresses, which Marathons of earlier versions don't know.
+/// Timeout for the addresses, which older Marathon versions don't report.
 const ADDRESSES_TIMEOUT: Duration = Duration::from_secs(2);
-
-struct InstanceRow {
-    id: String,
-    short: String,
-    /// Its task, or the first one of a pod's instance.
-    href: String,
-    /// Names and tasks of the containers of a pod's instance.
-    containers: Vec<(String, String)>,
-    status: Status,
-    host: String,
-    agent_href: String,
-    ports: String,
-    age: Option<Time>,
-}
-
-struct VersionRow {
-    version: String,
-    /// Address of the form with this version.
-    href: String,
-    at: Option<Time>,
-    /// Fields that this version has changed.
-    changes: String,
-    is_current: bool,
-}
-
-struct LastFailure {
-    status: Status,
-    message: String,
-    href: String,
-    at: Option<Time>,
-    host: String,
-}
-
-struct UnderWay {
-    id: String,
-    text: String,
-}
 
 #[derive(Template)]
 #[template(path = "app.html")]
 pub struct AppPage {
     frame: Frame,
     app: App,
-    edit: String,
-    status: Status,
-    summary: String,
-    ticks: Ticks,
-    under_way: Option<UnderWay>,
+    row: AppRow,
+    /// Marathon's framework id.
+    framework: String,
+    deployment: Option<Deployment>,
     why: Option<Explanation>,
-    instances: Vec<InstanceRow>,
-    /// Number of instances that are not listed.
-    more: usize,
     volumes: Vec<VolumeRow>,
-    failure: Option<LastFailure>,
-    versions: Vec<VersionRow>,
+    versions: Versions,
     addresses: Vec<Address>,
-    facts: Vec<(String, String)>,
-    is_suspended: bool,
-    all: String,
+    now: f64,
 }
 
 /// Marathon's data about an app.
@@ -134,8 +92,10 @@ pub async fn show(request: PageRequest, Path(path): Path<String>) -> Response {
 }
 
 async fn read(request: &PageRequest, id: &str) -> Result<AppData, RequestError> {
-    let (marathon, path) = (request.marathon()?, api_path(id));
-    let (versions, filter) = (format!("{path}/versions?embed=changes"), [("id", id)]);
+    let marathon = request.marathon()?;
+    let path = api_path(id);
+    let versions = format!("{path}/versions?embed=changes");
+    let filter = [("id", id)];
     let addresses = link("/overview/addresses", &filter);
     let (app, versions, overview, addresses) = tokio::join!(
         marathon.get::<OneApp>(&path),
@@ -148,107 +108,64 @@ async fn read(request: &PageRequest, id: &str) -> Result<AppData, RequestError> 
 }
 
 impl AppPage {
-    fn agent_href(&self, id: &str) -> String {
-        agent_link(id)
-    }
-
-    fn size(&self, volume: &VolumeRow) -> String {
-        megabytes(volume.size)
-    }
-
-    fn user(&self, volume: &VolumeRow) -> String {
-        short_id(&volume.instance)
-    }
-
     pub fn new(frame: Frame, data: AppData, now: f64) -> AppPage {
-        let AppData { app, overview, versions, addresses } = data;
-        let Apps { framework_id, apps, problem, details, .. } = overview;
-        let (framework, details) = (framework_id.unwrap_or_default(), details.unwrap_or_default());
+        let Apps { framework_id, apps, problem, details, .. } = data.overview;
+        let details = details.unwrap_or_default();
         // The app may have been deleted since the other response.
         let row = apps.into_iter().next().unwrap_or_default();
-        let state = State::new(&row, now);
-        let failure = app.last_task_failure.as_ref().map(|failure| LastFailure {
-            status: Status::of_task(&failure.state, None),
-            message: failure.message.clone(),
-            href: task_link(&framework, &failure.task_id),
-            at: time::parse(&failure.timestamp).map(|at| Time::ago(at, now)),
-            host: failure.host.clone(),
-        });
-        let fields = |version: &str| {
-            let change = versions.changes.iter().find(|change| change.version == version)?;
-            Some(change.changes.iter().map(|change| change.field.as_str()).collect::<Vec<_>>().join(", "))
-        };
-        let versions = versions.versions.iter().take(MAX_VERSIONS).map(|version| VersionRow {
-            at: time::parse(version).map(|at| Time::ago(at, now)),
-            changes: fields(version).unwrap_or_default(),
-            is_current: *version == app.version,
-            href: link(&edit_link(&app.id), &[("version", version)]),
-            version: version.clone(),
-        });
         let needs_reason = row.waiting > 0 || row.unhealthy > 0 || problem.is_some();
-        let instances = app.tasks.iter().take(MAX_INSTANCES).map(|one| instance(&framework, one, now));
         AppPage {
             frame,
-            edit: edit_link(&app.id),
-            status: state.status(),
-            summary: format!("{} of {} run.", count(row.running), count(row.instances)),
-            ticks: ticks(&row),
-            under_way: details.deployment.as_ref().map(under_way),
+            app: data.app,
+            row,
+            framework: framework_id.unwrap_or_default(),
+            deployment: details.deployment,
             why: needs_reason.then_some(details.explanation),
-            instances: instances.collect(),
-            more: app.tasks.len().saturating_sub(MAX_INSTANCES),
-            volumes: details.volumes.into_iter().take(MAX_INSTANCES).collect(),
-            failure,
-            versions: versions.collect(),
-            addresses: addresses.addresses.into_iter().map(checked).collect(),
-            facts: facts(&app),
-            is_suspended: app.instances == 0,
-            all: counted(app.instances, "instance", "instances"),
-            app,
+            volumes: details.volumes,
+            versions: data.versions,
+            addresses: data.addresses.addresses,
+            now,
         }
+    }
+
+    /// URL of the edit form, filled in with this version.
+    fn version_link(&self, version: &str) -> String {
+        link(&edit_link(&self.app.id), &[("version", version)])
+    }
+
+    fn changed_fields(&self, version: &str) -> String {
+        let found = self.versions.changes.iter().find(|change| change.version == version);
+        let changes = found.into_iter().flat_map(|found| &found.changes);
+        changes.map(|change| change.field.as_str()).collect::<Vec<_>>().join(", ")
     }
 }
 
-/// An address whose link leads to a web server. Its text comes from the app's labels.
-fn checked(address: Address) -> Address {
-    let is_web = ["http://", "https://"].iter().any(|scheme| address.url.starts_with(scheme));
-    Address { url: if is_web { address.url } else { String::new() }, ..address }
-}
-
-fn under_way(deployment: &Deployment) -> UnderWay {
+fn describe_step(deployment: &Deployment) -> String {
     let now = deployment.actions.iter().map(|action| {
         let what = match action.action.as_str() {
             "StopApplication" | "StopPod" => "stopping",
             "StartApplication" | "StartPod" => "creating",
             "ScaleApplication" | "ScalePod" => "scaling",
-            _ => "replacing the instances of",
+            _ => "updating",
         };
         format!("{what} {}", action.app)
     });
     let now = now.collect::<Vec<_>>().join(", ");
-    let text = format!("Step {} of {}: {now}", deployment.step, deployment.steps);
-    UnderWay { id: deployment.id.clone().unwrap_or_default(), text }
+    format!("Step {} of {}: {now}", deployment.step, deployment.steps)
 }
 
-fn instance(framework: &str, one: &Instance, now: f64) -> InstanceRow {
+/// The task of an instance, or the first task of a pod's instance.
+fn main_task(instance: &Instance) -> &str {
+    instance.containers.first().map_or(&instance.id, |first| &first.id)
+}
+
+fn instance_status(one: &Instance) -> Status {
     let results = &one.health_check_results;
     let healthy = results.iter().map(|health| health.alive).reduce(|all, one| all && one);
     let cause = results.iter().find_map(|health| health.last_failure_cause.clone().filter(|_| !health.alive));
-    let status = match cause {
+    match cause {
         Some(cause) if one.state == "TASK_RUNNING" => Status::new(Look::Bad, format!("Unhealthy: {cause}")),
         _ => Status::of_task(&one.state, healthy),
-    };
-    let containers = one.containers.iter().map(|one| (one.name.clone(), task_link(framework, &one.id)));
-    InstanceRow {
-        id: one.id.clone(),
-        short: short_id(&one.id),
-        href: task_link(framework, one.containers.first().map_or(&one.id, |first| &first.id)),
-        containers: containers.collect(),
-        status,
-        host: one.host.clone(),
-        agent_href: agent_link(&one.slave_id),
-        ports: one.ports.iter().map(u16::to_string).collect::<Vec<_>>().join(", "),
-        age: time::parse(&one.staged_at).map(|at| Time::age(at, now)),
     }
 }
 
@@ -320,7 +237,7 @@ mod tests {
                 && html.contains("<td>kept</td>")
                 && html.contains("volumes are destroyed")
         );
-        assert!(html.contains("Step 1 of 2: replacing the instances of"));
+        assert!(html.contains("Step 1 of 2: updating"));
         assert!(html.contains("href=\"http://shop.example/\"") && !html.contains("javascript:"));
     }
 

@@ -17,7 +17,8 @@ use crate::session::PageRequest;
 fn api_request(id: &str, form: &Query) -> Result<(Method, String, Option<Value>), RequestError> {
     let bad = |why: &str| RequestError::Refused(StatusCode::BAD_REQUEST, why.to_owned());
     let given = |name| form.get(name).map(str::trim).filter(|text| !text.is_empty());
-    let (path, scaled) = (api_path(id), format!("{}?force=true", api_path(id)));
+    let path = api_path(id);
+    let scaled = format!("{path}?force=true");
     Ok(match given("action") {
         Some("scale") => {
             let wanted = given("instances").and_then(|text| text.parse::<u32>().ok());
@@ -39,12 +40,13 @@ fn api_request(id: &str, form: &Query) -> Result<(Method, String, Option<Value>)
             let deployment = given("deployment").ok_or_else(|| bad("No deployment was named."))?;
             (Method::DELETE, format!("/v2/deployments/{}", encode(deployment)), None)
         }
-        _ => return Err(bad("This page has no such button.")),
+        _ => return Err(RequestError::unknown_action()),
     })
 }
 
 pub async fn act(request: PageRequest, Path(path): Path<String>, body: Bytes) -> Response {
-    let (id, form) = (id_of(&path), Query::parse(&String::from_utf8_lossy(&body)));
+    let id = id_of(&path);
+    let form = Query::parse(&String::from_utf8_lossy(&body));
     let done = async {
         let marathon = request.marathon()?;
         let (method, path, body) = api_request(&id, &form)?;

@@ -1,4 +1,4 @@
-//! State of an app as a word and symbol. Marathon provides the sentence that explains it.
+//! The status badge of an app. Marathon provides the sentence that explains it.
 
 use http::StatusCode;
 
@@ -15,38 +15,26 @@ pub async fn read(request: &PageRequest, parameters: &[(&str, &str)]) -> Result<
     let path = link("/overview/apps", parameters);
     request.marathon()?.get(&path).await.map_err(|why| match why {
         RequestError::Refused(StatusCode::NOT_FOUND, _) => {
-            let why = "This Marathon doesn't tell how its apps are in short. Tepui's own does, from this version on.";
+            let why = "This Marathon has no app overview. The console needs tepui's Marathon, in this version or later.";
             RequestError::Refused(StatusCode::NOT_IMPLEMENTED, why.to_owned())
         }
         why => why,
     })
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct State {
-    pub look: Look,
-    pub word: String,
-}
-
-impl State {
-    pub fn new(app: &AppRow, now: f64) -> State {
-        let (look, word) = match app.state.as_str() {
-            "unhealthy" => (Look::Bad, format!("{} unhealthy", count(app.unhealthy))),
-            "delayed" => (Look::Warn, "Delayed after failures".to_owned()),
-            "waiting" => (Look::Wait, format!("Waiting, {}", time::words(now - app.since))),
-            "deploying" => (Look::Run, "Deploying".to_owned()),
-            "starting" => (Look::Run, "Starting".to_owned()),
-            "suspended" => (Look::Off, "Suspended".to_owned()),
-            "healthy" => (Look::Ok, "Healthy".to_owned()),
-            "running" => (Look::Ok, "Running".to_owned()),
-            _ => (Look::Unknown, "Unknown".to_owned()),
-        };
-        State { look: if app.is_outage() { Look::Bad } else { look }, word }
-    }
-
-    pub fn status(&self) -> Status {
-        Status::new(self.look, self.word.clone())
-    }
+pub fn status(app: &AppRow, now: f64) -> Status {
+    let status = match app.state.as_str() {
+        "unhealthy" => Status::new(Look::Bad, format!("{} unhealthy", count(app.unhealthy))),
+        "delayed" => Status::new(Look::Warn, "Delayed after failures"),
+        "waiting" => Status::new(Look::Wait, format!("Waiting, {}", time::words(now - app.since))),
+        "deploying" => Status::new(Look::Run, "Deploying"),
+        "starting" => Status::new(Look::Run, "Starting"),
+        "suspended" => Status::new(Look::Off, "Suspended"),
+        "healthy" => Status::new(Look::Ok, "Healthy"),
+        "running" => Status::new(Look::Ok, "Running"),
+        _ => Status::new(Look::Unknown, "Unknown"),
+    };
+    if app.is_outage() { Status { look: Look::Bad, ..status } } else { status }
 }
 
 /// The instances of an app, one tick each.
@@ -64,11 +52,11 @@ mod tests {
 
     #[test]
     fn what_is_wrong_is_said_with_numbers() {
-        let state = |app: Value| State::new(&serde_json::from_value(app).unwrap(), 1000.0);
+        let state = |app: Value| status(&serde_json::from_value(app).unwrap(), 1000.0);
         let unhealthy = state(json!({"state": "unhealthy", "unhealthy": 1, "running": 3}));
-        assert_eq!((unhealthy.look, unhealthy.word.as_str()), (Look::Bad, "1 unhealthy"));
+        assert_eq!((unhealthy.look, unhealthy.text.as_str()), (Look::Bad, "1 unhealthy"));
         let waits = state(json!({"state": "waiting", "running": 2, "instances": 3, "since": 580.0}));
-        assert_eq!((waits.look, waits.word.as_str()), (Look::Wait, "Waiting, 7 min"));
+        assert_eq!((waits.look, waits.text.as_str()), (Look::Wait, "Waiting, 7 min"));
         for name in ["delayed", "waiting"] {
             assert_eq!(state(json!({"state": name, "instances": 4, "waiting": 4})).look, Look::Bad);
         }

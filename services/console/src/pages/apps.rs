@@ -6,62 +6,50 @@ use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
 
-use super::app_state::{self, State, ticks};
+use super::app_state::{self, ticks};
 use super::{Pager, Search, app_link, chips, link};
 use crate::amounts::{count, counted, megabytes, number};
 use crate::data::{AppRow, Apps};
 use crate::frame::{Frame, NavItem, error_page, page};
-use crate::parts::{Status, Ticks, Time};
+use crate::parts::Time;
 use crate::session::PageRequest;
 use crate::time;
 
-struct Row {
-    group: String,
-    name: String,
-    is_pod: bool,
-    href: String,
-    status: Status,
-    instances: String,
-    ticks: Ticks,
-    cpus: String,
-    mem: String,
-    image: String,
-    changed: Option<Time>,
-}
-
-struct Group {
-    name: String,
-    summary: String,
-    rows: Vec<Row>,
-}
-
 #[derive(Template)]
 #[template(path = "apps.html")]
-pub struct AppsPage {
+pub struct AppsPage<'a> {
     frame: Frame,
     summary: String,
     search: Search,
-    groups: Vec<Group>,
+    /// Apps by group path, which ends with a slash.
+    groups: BTreeMap<String, Vec<&'a AppRow>>,
+    now: f64,
     has_none: bool,
     pager: Pager,
 }
 
 pub async fn show(request: PageRequest) -> Response {
     let given = |name| request.parameter(name).unwrap_or_default();
-    let (search, state) = (given("q"), given("state"));
+    let search = given("q");
+    let state = given("state");
     let wanted = [("q", search), ("state", state), ("offset", given("offset"))];
     match app_state::read(&request, &wanted).await {
         Ok(apps) => {
             let data = format!("GET {}", link("/overview/apps", &wanted));
             let frame = Frame::load(&request, NavItem::Apps, "Apps", data).await;
-            page(StatusCode::OK, &AppsPage::new(frame, &apps, (search, state), time::now()))
+            page(StatusCode::OK, &AppsPage::new(frame, &apps, search, state, time::now()))
         }
         Err(why) => error_page(&request, NavItem::Apps, "list of apps", &why),
     }
 }
 
-impl AppsPage {
-    pub fn new(mut frame: Frame, apps: &Apps, (search, wanted): (&str, &str), now: f64) -> AppsPage {
+impl<'a> AppsPage<'a> {
+    pub fn new(mut frame: Frame, apps: &'a Apps, search: &str, wanted: &str, now: f64) -> Self {
+        let mut groups = BTreeMap::<String, Vec<&AppRow>>::new();
+        for app in &apps.apps {
+            let group = app.id.rsplit_once('/').map_or("", |(group, _)| group);
+            groups.entry(format!("{group}/")).or_default().push(app);
+        }
         let counts = &apps.counts;
         frame.failing_apps = counts.attention;
         let in_state = |state: &str| link("/ui/apps", &[("q", search), ("state", state)]);
@@ -86,41 +74,11 @@ impl AppsPage {
                 chips: chips(wanted, &states, in_state),
             },
             pager: Pager::new(apps.offset, apps.apps.len(), apps.found, &in_state(wanted)),
-            groups: groups(apps.apps.iter().map(|app| row(app, now)).collect()),
+            groups,
+            now,
             has_none: counts.all == 0,
         }
     }
-}
-
-fn row(app: &AppRow, now: f64) -> Row {
-    let (group, name) = app.id.rsplit_once('/').unwrap_or(("", &app.id));
-    #[allow(clippy::cast_precision_loss)]
-    let instances = app.instances as f64;
-    Row {
-        group: format!("{group}/"),
-        name: name.to_owned(),
-        is_pod: app.is_pod,
-        href: app_link(&app.id),
-        status: State::new(app, now).status(),
-        instances: format!("{} of {}", count(app.running), count(app.instances)),
-        ticks: ticks(app),
-        cpus: number(app.cpus * instances),
-        mem: megabytes(app.mem * instances),
-        image: app.image.clone(),
-        changed: time::parse(&app.version).map(|at| Time::ago(at, now)),
-    }
-}
-
-fn groups(rows: Vec<Row>) -> Vec<Group> {
-    let mut groups: BTreeMap<String, Vec<Row>> = BTreeMap::new();
-    for row in rows {
-        groups.entry(row.group.clone()).or_default().push(row);
-    }
-    let group = |(name, rows): (String, Vec<Row>)| {
-        let summary = counted(rows.len(), "app", "apps");
-        Group { name, summary, rows }
-    };
-    groups.into_iter().map(group).collect()
 }
 
 #[cfg(test)]
@@ -132,7 +90,7 @@ mod tests {
 
     fn shown(apps: Value) -> String {
         let apps = serde_json::from_value(apps).unwrap();
-        AppsPage::new(frame(), &apps, ("shop", ""), 0.0).render().unwrap()
+        AppsPage::new(frame(), &apps, "shop", "", 0.0).render().unwrap()
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::servers::encode;
 use crate::session::PageRequest;
 use crate::time;
 
-/// Most entries that a server returns at once. Older ones are found by a search.
+/// Maximum number of entries that a server returns. Older ones need a search.
 const MAX_ENTRIES: usize = 1000;
 
 struct Row {
@@ -55,7 +55,7 @@ pub async fn show(request: PageRequest) -> Response {
                 found.entries.extend(more.entries);
                 found.has_more |= more.has_more;
             }
-            Err(why) => frame.notes.push(format!("The entries of {name} are missing. {}", why.text())),
+            Err(why) => frame.add_missing(&format!("The entries of {name} are missing"), &why),
         }
     }
     page(StatusCode::OK, &AuditPage::new(frame, found, [text, state, agent], offset))
@@ -107,7 +107,7 @@ fn row(entry: AuditEntry) -> Row {
         Some(status @ 400..) => Status::new(Look::Warn, format!("Failed, {status}")),
         _ => Status::new(Look::Ok, "Allowed"),
     };
-    let time = time::parse(&entry.time).map_or_else(Time::unknown, |at| Time::ago(at, time::now()));
+    let time = Time::parse(&entry.time, Time::ago, time::now()).unwrap_or_else(Time::unknown);
     Row { time, entry, result }
 }
 

@@ -1,8 +1,8 @@
-//! `/ui/new`, `/ui/edit/{id}`, `/ui/new-job`, `/ui/edit-job/{name}`: one form to create and change apps and jobs, with
-//! the JSON of their definition as a second tab. Pods have only that.
+//! `/ui/new`, `/ui/edit/{id}`, `/ui/new-job`, `/ui/edit-job/{name}`: one form to create and edit apps and
+//! jobs, with the JSON definition as a second tab. Pods have only the JSON tab.
 //!
-//! The page carries the definition that it began with, and each button sends all inputs. So they survive a change of
-//! tabs, a refusal, and a scheduler that doesn't answer.
+//! The page carries its initial definition, and every button submits all inputs, so they survive a tab
+//! switch, a rejected request or an unreachable scheduler.
 
 use askama::Template;
 use axum::extract::Path;
@@ -39,7 +39,7 @@ pub struct EditPage {
     /// Breadcrumbs: names and addresses of the pages above this one.
     crumbs: Vec<(String, String)>,
     errors: Vec<String>,
-    /// Address of the sign-in page, if a login is missing.
+    /// URL of the sign-in page, if credentials are missing.
     sign_in: Option<String>,
     /// The definition that the form began with.
     base: String,
@@ -79,7 +79,8 @@ impl Target {
             (None, subject) => subject.new_definition(),
             (Some(name), Subject::Job) => request.chronos()?.get(&job::api_path(name)).await?,
             (Some(id), Subject::App) => {
-                let (marathon, path) = (request.marathon()?, api_path(id));
+                let marathon = request.marathon()?;
+                let path = api_path(id);
                 let mut now = marathon.get::<Value>(&path).await?["app"].take();
                 let is_pod = now["pod"].is_object();
                 match request.parameter("version") {
@@ -108,7 +109,7 @@ impl Target {
             && name.trim_matches('/') != given.trim_matches('/')
         {
             return refused(format!(
-                "{field}: {name} can't get another name; create a new one and delete this one."
+                "{field}: {name} can't be renamed; create a new one and delete this one."
             ));
         }
         let answer = match self.subject {
@@ -177,7 +178,7 @@ impl Target {
     }
 }
 
-/// The user's input with the reasons why it was refused; empty if there are none.
+/// Why the user's input was rejected; empty if it wasn't.
 #[derive(Default)]
 struct Refusal {
     errors: Vec<String>,
@@ -273,7 +274,7 @@ async fn send(request: &PageRequest, target: Target, body: &[u8]) -> Response {
     }
 }
 
-/// Replaces the host or bridge network that the form has implied by the network of the app's workload policy.
+/// Replaces the host or bridge network that the form implies with the network of the app's workload policy.
 async fn use_team_network(request: &PageRequest, app: &mut Value) {
     let is_named = app["networks"][0]["name"].is_string();
     let Some(marathon) = request.marathon().ok().filter(|_| !is_named) else { return };

@@ -18,12 +18,12 @@ use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 
-/// Most bytes and lines of a log that a page initially shows.
+/// Maximum bytes and lines of a log that a page initially shows.
 const INITIAL_BYTES: u64 = 32 << 10;
 const MAX_LINES: usize = 1000;
-/// Most bytes of one request. Mesos: agents send no more.
+/// Maximum bytes per request. Mesos: agents send no more.
 const MAX_READ: u64 = 64 << 10;
-/// Most listed files of a directory.
+/// Maximum number of listed files per directory.
 const MAX_FILES: usize = 200;
 
 /// The last lines of a log.
@@ -55,16 +55,11 @@ impl Log {
             lines: lines.iter().map(|line| (level(line), (*line).to_owned())).collect(),
             is_open: !chunk.data.is_empty() && !chunk.data.ends_with('\n'),
             end,
-            size: bytes(small(end)),
+            size: bytes(end as f64),
             more: link(&format!("{here}/log"), &more),
             download: link(&format!("{here}/download"), &[("file", file)]),
         }
     }
-}
-
-#[allow(clippy::cast_precision_loss)]
-fn small(size: u64) -> f64 {
-    size as f64
 }
 
 fn level(line: &str) -> &'static str {
@@ -93,7 +88,7 @@ impl FileRow {
         let name = file.path.rsplit('/').next().unwrap_or_default();
         let path = if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") };
         let is_dir = file.mode.starts_with('d');
-        let kind = if is_dir { "directory" } else { "file" };
+        let kind = if is_dir { "folder" } else { "file" };
         let place = if is_dir { "#files" } else { "#log" };
         FileRow {
             name: if is_dir { format!("{name}/") } else { name.to_owned() },
@@ -130,7 +125,8 @@ async fn read(
     file: &str,
     offset: Option<u64>,
 ) -> Result<(Chunk, u64), RequestError> {
-    let (master, path) = (request.master(), sandbox_path(task, "read", file));
+    let master = request.master();
+    let path = sandbox_path(task, "read", file);
     // Without an offset, the response has only the size.
     let size = master.get::<Chunk>(&path).await?.offset;
     let offset = match offset {
@@ -176,7 +172,8 @@ pub async fn logs(request: &PageRequest, task: &Task, file: &str) -> Result<Vec<
 /// Lists a directory of the sandbox.
 pub async fn list(request: &PageRequest, task: &Task, directory: &str) -> Result<Files, RequestError> {
     let files: Vec<File> = request.master().get(&sandbox_path(task, "browse", directory)).await?;
-    let (here, now) = (task_link(&task.framework_id, &task.id), time::now());
+    let here = task_link(&task.framework_id, &task.id);
+    let now = time::now();
     let rows = files.iter().take(MAX_FILES).map(|file| FileRow::new(&here, directory, file, now));
     Ok(Files { rows: rows.collect(), more: files.len().saturating_sub(MAX_FILES) })
 }

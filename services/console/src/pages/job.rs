@@ -18,17 +18,8 @@ use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 
-/// Most listed runs.
+/// Maximum number of listed runs.
 const MAX_RUNS: usize = 100;
-
-struct Run {
-    due: Option<Time>,
-    status: Status,
-    text: String,
-    took: String,
-    host: String,
-    log: Option<String>,
-}
 
 #[derive(Template)]
 #[template(path = "job.html")]
@@ -36,9 +27,10 @@ pub struct JobPage {
     frame: Frame,
     name: String,
     edit: String,
-    next: Option<Time>,
-    waits: Option<String>,
-    runs: Vec<Run>,
+    history: JobHistory,
+    /// Chronos' framework id.
+    framework: String,
+    now: f64,
     facts: Vec<(&'static str, String)>,
     is_off: bool,
     may_edit: bool,
@@ -81,7 +73,8 @@ pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) ->
     let form = Query::parse(&String::from_utf8_lossy(&body));
     let action = form.get("action").unwrap_or_default();
     let done = async {
-        let (chronos, path) = (request.chronos()?, api_path(&name));
+        let chronos = request.chronos()?;
+        let path = api_path(&name);
         match action {
             "run" => chronos.change(Method::PUT, &path, None).await,
             "stop" => {
@@ -95,10 +88,7 @@ pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) ->
                 let job = Value::Object(job);
                 chronos.change(Method::POST, save_path(&job), Some(&job)).await
             }
-            _ => {
-                let why = "This page has no such button.".to_owned();
-                Err(RequestError::Refused(StatusCode::BAD_REQUEST, why))
-            }
+            _ => Err(RequestError::unknown_action()),
         }
     };
     match done.await {
@@ -110,17 +100,14 @@ pub async fn act(request: PageRequest, Path(name): Path<String>, body: Bytes) ->
 
 impl JobPage {
     pub fn new(frame: Frame, job: &Value, history: JobHistory, framework: &str, now: f64) -> JobPage {
-        let waits = history
-            .waiting
-            .map(|waiting| waiting.why.unwrap_or_else(|| "It is due, and waits for an offer.".to_owned()));
         JobPage {
             may_edit: frame.roles.may_edit(&format!("{}/{}", text(job, "/group"), text(job, "/name"))),
             frame,
             edit: job_link(&text(job, "/name")).replacen("/ui/job/", "/ui/edit-job/", 1),
             name: text(job, "/name"),
-            next: history.next.as_deref().and_then(time::parse).map(|at| Time::ago(at, now)),
-            waits,
-            runs: history.runs.iter().take(MAX_RUNS).map(|one| run(one, framework, now)).collect(),
+            history,
+            framework: framework.to_owned(),
+            now,
             facts: facts(job),
             is_off: job["disabled"] == true,
         }
@@ -152,7 +139,7 @@ fn facts(job: &Value) -> Vec<(&'static str, String)> {
     all.into_iter().filter(|(_, value)| !value.is_empty()).collect()
 }
 
-fn run(run: &JobRun, framework: &str, now: f64) -> Run {
+fn run_status(run: &JobRun) -> Status {
     let (look, word) = match run.outcome.as_str() {
         "succeeded" => (Look::Ok, "Succeeded"),
         "failed" => (Look::Bad, "Failed"),
@@ -163,18 +150,12 @@ fn run(run: &JobRun, framework: &str, now: f64) -> Run {
         _ => (Look::Unknown, "Lost"),
     };
     let word = if run.runs > 1 { format!("{word}, {} runs", count(run.runs)) } else { word.to_owned() };
-    let task = run.task.as_ref();
-    let begin = task.and_then(|task| time::parse(&task.launched));
-    let end = run.ended.as_deref().and_then(time::parse);
-    let took = begin.zip(end).map(|(begin, end)| time::words(end - begin));
-    Run {
-        due: time::parse(&run.due).map(|at| Time::ago(at, now)),
-        status: Status::new(look, word),
-        text: run.reason.clone().unwrap_or_else(|| run.message.clone()),
-        took: took.unwrap_or_default(),
-        host: task.map(|task| task.host.clone()).unwrap_or_default(),
-        log: task.map(|task| task_link(framework, &task.id)),
-    }
+    Status::new(look, word)
+}
+
+fn run_duration(run: &JobRun) -> Option<String> {
+    let launched = time::parse(&run.task.as_ref()?.launched)?;
+    Some(time::words(time::parse(run.ended.as_ref()?)? - launched))
 }
 
 #[cfg(test)]

@@ -6,32 +6,12 @@ use http::StatusCode;
 
 use super::{Pager, Search, chips, job_link, link, task_link};
 use crate::amounts::{count, counted, share, width};
-use crate::data::{ChainedJob, JobFailure, JobRow, Jobs};
+use crate::data::{ChainedJob, JobRow, Jobs};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Look, Status, Ticks, Time};
 use crate::servers::RequestError;
 use crate::session::PageRequest;
 use crate::time;
-
-struct Row {
-    name: String,
-    href: String,
-    status: Status,
-    starts: String,
-    next: Option<Time>,
-    ticks: Ticks,
-    takes: String,
-}
-
-struct Failure {
-    job: String,
-    href: String,
-    at: Time,
-    /// Such as ` on node-01`; empty if it never ran.
-    place: String,
-    text: String,
-    log: Option<String>,
-}
 
 /// Time span of a job in a chain, as a segment of a bar.
 struct Span {
@@ -45,15 +25,13 @@ struct Span {
 
 #[derive(Template)]
 #[template(path = "jobs.html")]
-pub struct JobsPage {
+pub struct JobsPage<'a> {
     frame: Frame,
     summary: String,
-    next: Option<(String, Time)>,
     search: Search,
-    rows: Vec<Row>,
-    has_none: bool,
+    jobs: &'a Jobs,
+    now: f64,
     pager: Pager,
-    failure: Option<Failure>,
     chain: Vec<Span>,
     /// Times at the start, middle and end of the chain.
     clocks: [String; 3],
@@ -66,20 +44,21 @@ pub async fn read(request: &PageRequest, parameters: &[(&str, &str)]) -> Result<
 
 pub async fn show(request: PageRequest) -> Response {
     let given = |name| request.parameter(name).unwrap_or_default();
-    let (search, state) = (given("q"), given("state"));
+    let search = given("q");
+    let state = given("state");
     let wanted = [("q", search), ("state", state), ("offset", given("offset"))];
     match read(&request, &wanted).await {
         Ok(jobs) => {
             let data = format!("GET {}", link("/overview/jobs", &wanted));
             let frame = Frame::load(&request, NavItem::Jobs, "Jobs", data).await;
-            page(StatusCode::OK, &JobsPage::new(frame, &jobs, (search, state), time::now()))
+            page(StatusCode::OK, &JobsPage::new(frame, &jobs, search, state, time::now()))
         }
         Err(why) => error_page(&request, NavItem::Jobs, "list of jobs", &why),
     }
 }
 
-impl JobsPage {
-    pub fn new(mut frame: Frame, jobs: &Jobs, (search, wanted): (&str, &str), now: f64) -> JobsPage {
+impl<'a> JobsPage<'a> {
+    pub fn new(mut frame: Frame, jobs: &'a Jobs, search: &str, wanted: &str, now: f64) -> Self {
         let counts = &jobs.counts;
         frame.failing_jobs = counts.attention;
         let in_state = |state: &str| link("/ui/jobs", &[("q", search), ("state", state)]);
@@ -96,7 +75,6 @@ impl JobsPage {
         let length = (end - begin).max(60.0);
         // In a short chain, times without seconds would be equal.
         let precision = if length < 300.0 { 8 } else { 5 };
-        let framework = jobs.framework_id.as_deref().unwrap_or_default();
         JobsPage {
             frame,
             summary: format!(
@@ -104,7 +82,6 @@ impl JobsPage {
                 count(counts.running),
                 counted(counts.all, "job is", "jobs are")
             ),
-            next: jobs.next.as_ref().map(|next| (next.job.clone(), Time::ago(next.due, now))),
             search: Search {
                 rows: "jobs",
                 hint: "Name, command, state",
@@ -112,13 +89,16 @@ impl JobsPage {
                 kept: vec![("state", wanted.to_owned())],
                 chips: chips(wanted, &states, in_state),
             },
-            rows: jobs.jobs.iter().map(|job| row(job, now)).collect(),
-            has_none: counts.all == 0,
+            jobs,
+            now,
             pager: Pager::new(jobs.offset, jobs.jobs.len(), jobs.found, &in_state(wanted)),
-            failure: jobs.failure.as_ref().map(|failure| last_failure(framework, failure, now)),
             chain: jobs.chain.iter().map(|one| span(one, begin, length)).collect(),
             clocks: [0.0, 0.5, 1.0].map(|part| time::clock(begin + part * length)[..precision].to_owned()),
         }
+    }
+
+    fn task_link(&self, task: &str) -> String {
+        task_link(self.jobs.framework_id.as_deref().unwrap_or_default(), task)
     }
 }
 
@@ -142,18 +122,6 @@ pub fn state(job: &JobRow, now: f64) -> (Status, String) {
     (Status::new(look, word), why.to_owned())
 }
 
-fn row(job: &JobRow, now: f64) -> Row {
-    Row {
-        name: job.name.clone(),
-        href: job_link(&job.name),
-        status: state(job, now).0,
-        starts: starts(&job.schedule, &job.time_zone, &job.parents),
-        next: job.next.map(|at| Time::ago(at, now)),
-        ticks: Ticks::of_runs(&job.runs),
-        takes: if job.takes > 0.0 { time::words(job.takes) } else { String::new() },
-    }
-}
-
 /// Describes a job's schedule, such as `every 15 min`. Cron expressions stay unchanged.
 pub fn starts(schedule: &str, time_zone: &str, parents: &[String]) -> String {
     if !parents.is_empty() {
@@ -172,20 +140,9 @@ pub fn starts(schedule: &str, time_zone: &str, parents: &[String]) -> String {
     if time_zone.is_empty() { text } else { format!("{text} ({time_zone})") }
 }
 
-fn last_failure(framework: &str, failure: &JobFailure, now: f64) -> Failure {
-    let task = failure.task.as_ref();
-    Failure {
-        job: failure.job.clone(),
-        href: job_link(&failure.job),
-        at: Time::ago(failure.at, now),
-        place: task.map(|task| format!(" on {}", task.host)).unwrap_or_default(),
-        text: failure.message.clone(),
-        log: task.map(|task| task_link(framework, &task.id)),
-    }
-}
-
 fn span(one: &ChainedJob, begin: f64, length: f64) -> Span {
-    let (from, to) = (one.starts, one.starts + one.takes);
+    let from = one.starts;
+    let to = from + one.takes;
     Span {
         name: one.name.clone(),
         href: job_link(&one.name),
@@ -223,7 +180,7 @@ mod tests {
             "chain": [{"name": "import", "starts": 180.0, "takes": 20.0}, follower],
         });
         let jobs = serde_json::from_value(jobs).unwrap();
-        let html = JobsPage::new(frame(), &jobs, ("", ""), 60.0).render().unwrap();
+        let html = JobsPage::new(frame(), &jobs, "", "", 60.0).render().unwrap();
         for text in
             ["Failed 3 times", "every 15 min", "in 2 min", "1 succeeded, 2 failed", "about 00:03 to 00:05"]
         {

@@ -1,5 +1,7 @@
-//! The pages, one file each. A handler requests data from servers, a struct has the displayed values, and the template
-//! of the same name renders them.
+//! The pages, one module each. A handler fetches data from the servers, and the template of the same name
+//! formats it.
+//!
+//! Askama passes arguments by reference, so templates write `*` before those that a function takes by value.
 
 pub mod agent;
 pub mod agent_actions;
@@ -37,7 +39,7 @@ pub async fn home(request: PageRequest) -> Response {
 
 /// Handles unknown paths.
 pub async fn nothing_there(request: PageRequest) -> Response {
-    let why = "Names may have changed. Begin at the links above.".to_owned();
+    let why = "It may have moved. Use the links above.".to_owned();
     error_page(&request, NavItem::Other, "page", &RequestError::Refused(StatusCode::NOT_FOUND, why))
 }
 
@@ -80,7 +82,7 @@ pub struct Pager {
     pub after: Option<String>,
 }
 
-/// Most rows of a list on one page.
+/// Maximum number of rows per page.
 pub const ROWS: usize = 100;
 
 impl Pager {
@@ -112,27 +114,32 @@ pub fn link(path: &str, parameters: &[(&str, &str)]) -> String {
     if pairs.is_empty() { path.to_owned() } else { format!("{path}?{}", pairs.join("&")) }
 }
 
-/// Address of a task's page.
 pub fn task_link(framework: &str, task: &str) -> String {
     format!("/ui/task/{}/{}", encode(framework), encode(task))
 }
 
-/// Address of an agent's page.
 pub fn agent_link(id: &str) -> String {
     format!("/ui/agent/{}", encode(id))
 }
 
-/// Address of an app's page; slashes of the id aren't encoded.
+/// URL of an app's page. The slashes in its id are not encoded.
 pub fn app_link(id: &str) -> String {
     format!("/ui/app/{}", encode(id.trim_start_matches('/')).replace("%2F", "/"))
 }
 
-/// Address of an app's form.
 pub fn edit_link(id: &str) -> String {
     app_link(id).replacen("/ui/app/", "/ui/edit/", 1)
 }
 
-/// Address of a job's page.
+pub fn framework_link(id: &str) -> String {
+    link("/ui/frameworks", &[("id", id)])
+}
+
+/// Whether a URL from a framework or label is safe to link to. Other schemes could run a script.
+pub fn is_web_url(url: &str) -> bool {
+    url.starts_with("http://") || url.starts_with("https://")
+}
+
 pub fn job_link(name: &str) -> String {
     format!("/ui/job/{}", encode(name))
 }

@@ -1,63 +1,39 @@
-//! `/ui/networks`: overlay networks, with the addresses that agents have in them.
+//! `/ui/networks`: overlay networks, and the addresses that each agent has in them.
 
 use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
 
 use super::agent_link;
-use crate::data::{NamedNetwork, Networks};
+use crate::data::{NamedNetwork, NetworkAgent, Networks};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::session::PageRequest;
 
-/// Most rows with the addresses of an agent.
+/// Maximum number of rows in the table of addresses by agent.
 const MAX_SHARES: usize = 200;
-
-/// Addresses of an agent in a network.
-struct Share {
-    network: String,
-    agent: String,
-    href: String,
-    blocks: String,
-    chosen: String,
-}
 
 #[derive(Template)]
 #[template(path = "networks.html")]
 pub struct NetworksPage {
     frame: Frame,
-    networks: Vec<NamedNetwork>,
-    shares: Vec<Share>,
-    /// Number of further shares.
-    more: usize,
-    /// Names of the networks in the configuration of CNI plugins.
-    cni: String,
+    all: Networks,
 }
 
 pub async fn show(request: PageRequest) -> Response {
     match request.master().get::<Networks>("/networks").await {
-        Ok(networks) => {
+        Ok(all) => {
             let data = "GET /networks".to_owned();
             let frame = Frame::load(&request, NavItem::Networks, "Networks", data).await;
-            page(StatusCode::OK, &NetworksPage::new(frame, networks))
+            page(StatusCode::OK, &NetworksPage { frame, all })
         }
         Err(why) => error_page(&request, NavItem::Networks, "list of networks", &why),
     }
 }
 
 impl NetworksPage {
-    pub fn new(frame: Frame, Networks { networks, cni }: Networks) -> NetworksPage {
-        let shares = networks.iter().flat_map(|network| {
-            network.agents.iter().map(|agent| Share {
-                network: network.name.clone(),
-                agent: agent.hostname.clone(),
-                href: agent_link(&agent.id),
-                blocks: agent.blocks.join(", "),
-                chosen: agent.chosen.join(", "),
-            })
-        });
-        let shares: Vec<Share> = shares.take(MAX_SHARES).collect();
-        let all: usize = networks.iter().map(|network| network.agents.len()).sum();
-        NetworksPage { frame, more: all - shares.len(), shares, networks, cni: cni.join(", ") }
+    /// Each network with each agent that has addresses in it.
+    fn shares(&self) -> impl Iterator<Item = (&NamedNetwork, &NetworkAgent)> {
+        self.all.networks.iter().flat_map(|network| network.agents.iter().map(move |agent| (network, agent)))
     }
 }
 
@@ -69,7 +45,7 @@ mod tests {
     use crate::frame::tests::frame;
 
     fn shown(networks: Value) -> String {
-        NetworksPage::new(frame(), serde_json::from_value(networks).unwrap()).render().unwrap()
+        NetworksPage { frame: frame(), all: serde_json::from_value(networks).unwrap() }.render().unwrap()
     }
 
     #[test]

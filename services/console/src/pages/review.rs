@@ -27,8 +27,6 @@ struct DryRun {
 pub struct ReviewPage {
     frame: Frame,
     id: String,
-    back: String,
-    edit: String,
     /// The changed definition.
     base: String,
     /// None if this Marathon doesn't support dry runs.
@@ -38,12 +36,6 @@ pub struct ReviewPage {
 impl ReviewPage {
     fn is_same(&self) -> bool {
         self.dry_run.as_ref().is_some_and(|dry_run| dry_run.changes.is_empty())
-    }
-
-    /// Fields with their old and new values.
-    fn rows(&self) -> Vec<[String; 3]> {
-        let changes = self.dry_run.iter().flat_map(|dry_run| &dry_run.changes);
-        changes.map(|change| [change.field.clone(), text(&change.old), text(&change.new)]).collect()
     }
 }
 
@@ -84,8 +76,8 @@ pub async fn show(request: &PageRequest, id: &str, definition: &Value) -> Result
     let data = format!("POST {}", whole(&definition_path(id, definition), "true"));
     let frame = Frame::load(request, NavItem::Apps, format!("Change {id}?"), data).await;
     let frame = Frame { is_live: false, ..frame };
-    let (back, edit, base) = (app_link(id), edit_link(id), definition.to_string());
-    Ok(page(StatusCode::OK, &ReviewPage { frame, id: id.to_owned(), back, edit, base, dry_run }))
+    let template = ReviewPage { frame, id: id.to_owned(), base: definition.to_string(), dry_run };
+    Ok(page(StatusCode::OK, &template))
 }
 
 #[cfg(test)]
@@ -100,8 +92,8 @@ mod tests {
         let evil = "<script>alert(1)</script>";
         let render = |dry_run: Option<Value>| {
             let dry_run = dry_run.map(|dry_run| serde_json::from_value(dry_run).unwrap());
-            let (back, edit, base) = (app_link("/web"), edit_link("/web"), json!({"cmd": evil}).to_string());
-            ReviewPage { frame: frame(), id: "/web".to_owned(), back, edit, base, dry_run }.render().unwrap()
+            let base = json!({"cmd": evil}).to_string();
+            ReviewPage { frame: frame(), id: "/web".to_owned(), base, dry_run }.render().unwrap()
         };
         let change = json!({"field": "env.A", "old": null, "new": evil});
         let html = render(Some(

@@ -1,5 +1,5 @@
-//! `/ui/sign-in`: checks a login at the master, or at a scheduler with logins of its own, and stores it in a session.
-//! Single sign-on stores a token of the cluster instead.
+//! `/ui/sign-in`: verifies credentials with the master, or with a scheduler that has its own users, and
+//! stores them in a session. SSO stores a cluster token instead.
 
 use askama::Template;
 use axum::response::Response;
@@ -20,7 +20,7 @@ use crate::session::{Logins, PageRequest, UncheckedRequest};
 #[template(path = "sign-in.html")]
 pub struct SignInPage {
     frame: Frame,
-    /// Scheduler to which the login belongs; empty for the master.
+    /// The scheduler that the credentials are for; empty for the master.
     scheduler: &'static str,
     next: String,
     name: String,
@@ -35,7 +35,7 @@ fn own_page(next: Option<&str>) -> String {
     next.unwrap_or("/ui/").to_owned()
 }
 
-/// The scheduler to which the user has to sign in. The server that has the console comes first.
+/// The scheduler to sign in to. The server that hosts the console takes precedence.
 fn scheduler(request: &PageRequest, given: &Query) -> &'static str {
     if !request.is_known_by(&request.logins) {
         return if request.console.settings.begins_with_apps { "marathon" } else { "" };
@@ -66,10 +66,10 @@ pub async fn show(UncheckedRequest(request): UncheckedRequest) -> Response {
     form(&request, &request.query, StatusCode::OK, String::new()).await
 }
 
-/// Whether a server accepts a login.
+/// Whether a server accepts these credentials.
 async fn accepts(server: &Server, path: &str, login: &str) -> Result<bool, RequestError> {
     match server.with_login(Some(login)).get::<Value>(path).await {
-        // The login is known, but has no role there.
+        // The user is known, but has no role there.
         Ok(_) | Err(RequestError::Refused(StatusCode::FORBIDDEN, _)) => Ok(true),
         Err(RequestError::Login) => Ok(false),
         Err(why) => Err(why),
@@ -79,25 +79,26 @@ async fn accepts(server: &Server, path: &str, login: &str) -> Result<bool, Reque
 pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -> Response {
     let given = Query::parse(&String::from_utf8_lossy(&body));
     let refused = |error: &str| form(&request, &given, StatusCode::FORBIDDEN, error.to_owned());
-    let (name, secret) =
-        (given.get("name").unwrap_or_default().trim(), given.get("secret").unwrap_or_default());
+    let name = given.get("name").unwrap_or_default().trim();
+    let secret = given.get("secret").unwrap_or_default();
     audit::set_sign_in(Some(name), false);
     let Ok(login) = Credential::new(name, secret).map(|login| login.basic()) else {
         return refused("A name without a colon and a secret are needed.").await;
     };
     let settings = &request.console.settings;
     let mut logins = Logins { name: name.to_owned(), ..request.logins.clone() };
-    let (wanted, mut is_known) = (scheduler(&request, &given), false);
+    let wanted = scheduler(&request, &given);
+    let mut is_known = false;
     if wanted.is_empty() || !request.is_known_by(&request.logins) {
         match accepts(&settings.master, "/overview", &login).await {
             Ok(true) => (logins.master, is_known) = (Some(login.clone()), wanted.is_empty()),
             Err(why) if wanted.is_empty() => {
-                return refused(&format!("The master can't say whether this is right. {}", why.text())).await;
+                return refused(&format!("The master can't verify the credentials. {}", why.text())).await;
             }
             Ok(false) | Err(_) => {}
         }
     }
-    // Usually all servers have the same logins. A server that is unreachable now is checked when it is needed.
+    // Usually all servers have the same users. A server that is unreachable now is checked when it is needed.
     let schedulers = [
         ("marathon", &settings.marathon, "/v2/info", &mut logins.marathon),
         ("chronos", &settings.chronos, "/overview/jobs?limit=1", &mut logins.chronos),
@@ -107,7 +108,7 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
             && accepts(server, path, &login).await.unwrap_or(false)
         {
             *place = Some(login.clone());
-            // A server without authentication accepts any login.
+            // A server without authentication accepts any credentials.
             is_known |= name == wanted;
         }
     }
@@ -122,14 +123,13 @@ pub async fn single_sign_on(UncheckedRequest(request): UncheckedRequest) -> Resp
     let settings = &request.console.settings;
     let step = async {
         let client = settings.master.sign_in_client().map_err(|why| why.text())?;
-        let (uri, headers) = (&request.uri, &request.headers);
-        BrowserSignIn { client, uri, headers, is_encrypted: settings.is_encrypted }.step().await
+        let is_encrypted = settings.is_encrypted;
+        BrowserSignIn { client, uri: &request.uri, headers: &request.headers, is_encrypted }.step().await
     };
     let error = match step.await {
         Ok(Redirect::Provider { url, cookie }) => return with_cookie(go_to(&url), Some(cookie)),
         Ok(Redirect::Back { next, signed_in }) => {
-            let [master, marathon, chronos] = [(); 3].map(|()| Some(signed_in.header()));
-            let logins = Logins { master, marathon, chronos, name: signed_in.name };
+            let logins = Logins::for_all_servers(&signed_in.header(), &signed_in.name);
             if request.is_known_by(&logins) {
                 return begin_session(&request, &logins, Some(&next));
             }

@@ -9,18 +9,18 @@ use http::StatusCode;
 use model::text::shell_word;
 
 use super::files::{self, Files, Log};
-use super::{agent_link, app_link, app_of, job_link, link, task_link};
+use super::{agent_link, app_link, app_of, framework_link, job_link, link, task_link};
 use security::access::PATH_LABEL;
 
 use crate::amounts::{megabytes, number};
-use crate::data::{Container, Statistics, Task, TaskStatus};
+use crate::data::{Container, Statistics, Task};
 use crate::frame::{Frame, NavItem, error_page, page};
 use crate::parts::{Status, Time, UsageBar};
 use crate::servers::{RequestError, encode};
 use crate::session::PageRequest;
 use crate::time;
 
-/// Time-out for the agent's statistics, which the page can do without.
+/// Timeout for the agent's statistics, which are optional.
 pub const STATISTICS_TIMEOUT: Duration = Duration::from_millis(700);
 
 /// A task in a list.
@@ -68,13 +68,6 @@ pub fn memory_use(statistics: &Statistics) -> Option<(f64, f64)> {
     Some((statistics.mem_total_bytes? / MB, statistics.mem_limit_bytes? / MB))
 }
 
-struct StatusRow {
-    at: Time,
-    status: Status,
-    text: String,
-    names: String,
-}
-
 #[derive(Template)]
 #[template(path = "task.html")]
 pub struct TaskPage {
@@ -88,7 +81,7 @@ pub struct TaskPage {
     /// Breadcrumbs: names and addresses of the pages above this one.
     crumbs: [(String, String); 2],
     uses: Vec<(&'static str, UsageBar)>,
-    history: Vec<StatusRow>,
+    now: f64,
     logs: Result<Vec<Log>, String>,
     directory: String,
     dir_up: Option<String>,
@@ -126,7 +119,7 @@ pub async fn show(request: PageRequest, Path((framework, id)): Path<(String, Str
     page(StatusCode::OK, &TaskPage::new(frame, task, shown, time::now()))
 }
 
-/// Requests the task's container from its agent; none after a time-out.
+/// Requests the task's container from its agent; none after a timeout.
 async fn container(request: &PageRequest, task: &Task) -> Option<Container> {
     let (agent, container) = (encode(&task.agent_id), encode(container_id(task)));
     let path = format!("/agent/{agent}/containers?container_id={container}");
@@ -154,7 +147,6 @@ impl TaskPage {
         let terminal = if may_edit(&frame, &task) { terminal(&task) } else { String::new() };
         let crumbs;
         (frame.nav_item, crumbs) = breadcrumbs(&frame.schedulers, &task);
-        let statuses = task.details.iter().flat_map(|details| details.statuses.iter().rev());
         TaskPage {
             frame,
             status: Status::of_task(&task.state, task.healthy),
@@ -167,7 +159,7 @@ impl TaskPage {
             crumbs,
             addresses: addresses(&task, container),
             uses: container.map(|container| uses(&container.statistics, &task, now)).unwrap_or_default(),
-            history: statuses.map(|status| status_row(status, now)).collect(),
+            now,
             logs: shown.logs.map_err(|why| why.text()),
             directory: shown.directory,
             dir_up,
@@ -195,7 +187,7 @@ fn breadcrumbs([apps, jobs]: &[String; 2], task: &Task) -> (NavItem, [(String, S
         (None, None) => {
             let id = &task.framework_id;
             let name = task.framework.as_ref().unwrap_or(id);
-            let one = (name.clone(), link("/ui/frameworks", &[("id", id)]));
+            let one = (name.clone(), framework_link(id));
             (NavItem::Frameworks, "Frameworks", "/ui/frameworks", one)
         }
     };
@@ -220,7 +212,8 @@ fn container_id(task: &Task) -> &str {
     task.details.as_ref().and_then(|details| details.container_id.as_deref()).unwrap_or_default()
 }
 
-/// Whether the user may run commands in a task. The path of one in the role `*` without a label is unknown here.
+/// Whether the user may run commands in a task. The path of an unlabelled task in the role `*` is unknown
+/// here.
 fn may_edit(frame: &Frame, task: &Task) -> bool {
     let Some(details) = &task.details else { return true };
     let label =
@@ -250,16 +243,6 @@ fn uses(used: &Statistics, task: &Task, now: f64) -> Vec<(&'static str, UsageBar
         all.push(("Disk", UsageBar::limited_megabytes(disk, task.resources.disk)));
     }
     all
-}
-
-fn status_row(status: &TaskStatus, now: f64) -> StatusRow {
-    let names = [Some(status.state.as_str()), status.reason.as_deref()];
-    StatusRow {
-        at: Time::ago(status.at.unwrap_or_default(), now),
-        status: Status::of_task(&status.state, status.healthy),
-        text: status.message.clone().unwrap_or_default(),
-        names: names.into_iter().flatten().collect::<Vec<_>>().join(", "),
-    }
 }
 
 #[cfg(test)]

@@ -39,11 +39,11 @@ use crate::websocket::{WebSocket, WebSocketRequest};
 
 /// Largest record from an agent in bytes. Those of Mesos have 4 KB.
 const MAX_RECORD: usize = 1 << 20;
-/// Pause between two frames, and the most output that is read for one: a program with endless output must not take much
-/// time from others.
+/// Minimum delay between frames, and maximum output read per frame, so that endless output can't starve other
+/// users.
 const FRAME_PAUSE: Duration = Duration::from_millis(25);
 const MAX_FRAME_OUTPUT: usize = 128 << 10;
-/// Most keystrokes that wait to be sent to the agent, and the size of their text in bytes: some are pasted.
+/// Limits on the input queued for the agent: messages, and bytes, since text may be pasted.
 const MAX_WAITING_KEYS: usize = 1000;
 const MAX_WAITING_TEXT: usize = 4 << 20;
 
@@ -109,7 +109,7 @@ impl Shell {
                 room.merge(more);
             }
             if let Err(why) = self.write(&keys).await {
-                tracing::debug!(agent_id = self.agent, "keys of a terminal are lost: {}", why.text());
+                tracing::debug!(agent_id = self.agent, "failed to send terminal input: {}", why.text());
             }
         }
     }
@@ -120,7 +120,7 @@ struct Terminal {
     screen: Screen,
     size: Size,
     keys: mpsc::Sender<WaitingKeys>,
-    /// Bytes that the text of waiting keys may still take.
+    /// Remaining capacity of the input queue in bytes.
     room: Arc<Semaphore>,
     output: StreamingResponse,
     records: Decoder,
@@ -218,9 +218,10 @@ struct Typed {
 
 /// Starts a shell, and opens a WebSocket for its frames and keys.
 pub async fn connect(request: PageRequest, place: ShellPath, upgrade: WebSocketRequest) -> Response {
-    let (shell, size, browser) = (Shell::new(&request, place), size(&request), request.connection.clone());
+    let shell = Shell::new(&request, place);
+    let size = size(&request);
     upgrade.accept(async move |mut socket| {
-        let end = match Terminal::start(shell, size, browser).await {
+        let end = match Terminal::start(shell, size, request.connection).await {
             Ok(mut terminal) => {
                 exchange(&mut socket, &mut terminal).await.map(|()| "The shell has exited.".to_owned())
             }
@@ -247,7 +248,7 @@ async fn exchange(socket: &mut WebSocket, terminal: &mut Terminal) -> Result<(),
                     let typed: Typed = serde_json::from_str(&text)?;
                     terminal.resize(typed.columns);
                     if !terminal.send(typed.keys) {
-                        let lost = json!({"problem": "What you typed is lost: the agent doesn't take it."});
+                        let lost = json!({"problem": "Your input was dropped: the agent is not accepting it."});
                         socket.send(Message::text(lost.to_string())).await?;
                     }
                 }

@@ -23,7 +23,7 @@ use crate::config::Config;
 use crate::logic::{Data, Directory, Node};
 use crate::metrics::{Counters, DESCRIPTIONS};
 
-/// Most lists of all names that are built at a time: each may take a lot of memory.
+/// Maximum number of full listings built concurrently, since each may need a lot of memory.
 const MAX_LISTS: usize = 2;
 
 pub(crate) struct Api {
@@ -44,8 +44,14 @@ impl Api {
         counters: Arc<Counters>,
         grants: GrantsCopy,
     ) -> Api {
-        let (enumerates, config) = (config.enumerates, config.shown.clone());
-        Api { directory, config, enumerates, lists: Encoders::new(MAX_LISTS), counters, grants }
+        Api {
+            directory,
+            config: config.shown.clone(),
+            enumerates: config.enumerates,
+            lists: Encoders::new(MAX_LISTS),
+            counters,
+            grants,
+        }
     }
 
     pub(crate) fn router(self) -> Router {
@@ -74,8 +80,8 @@ impl Api {
         Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why))
     }
 
-    /// Builds a list of all names on a thread of its own. It shows the tasks of all teams, so a client with a login needs
-    /// a role for the whole cluster. A server without logins shows it to everyone.
+    /// Builds a full listing on a blocking thread. It shows all teams' tasks, so an authenticated client
+    /// needs a cluster-wide role. Without authentication it is public.
     async fn list<F>(&self, caller: &Caller, write: F) -> Result<Response, ErrorResponse>
     where
         F: FnOnce(&Directory) -> serde_json::Result<Vec<u8>> + Send + 'static,
@@ -166,7 +172,8 @@ struct ServiceRow {
 }
 
 fn services(directory: &Directory, service: &str) -> Vec<ServiceRow> {
-    let (zone, mut rows) = (directory.zone(), Vec::new());
+    let zone = directory.zone();
+    let mut rows = Vec::new();
     for data in zone.get(&name_in(service)).into_iter().flat_map(Node::records) {
         let Data::Service { target, port } = data else { continue };
         let Some(host) = zone.get(target) else { continue };

@@ -12,8 +12,9 @@ use super::records;
 use super::rules::Rules;
 use super::zone::{Record, Zone};
 
-/// The tasks that have records, by rank. As [`model::endpoints::serving_status`] has it, a name leads to those with the
-/// best status. Tasks that aren't ready are a last resort, since members of a cluster must find each other to get ready.
+/// The statuses of tasks that get records, best first. As in [`model::endpoints::serving_status`], a name
+/// resolves to the tasks with the best status. Tasks that aren't ready are a last resort, because members of
+/// a clustered app must find each other to become ready.
 const RANKS: [EndpointStatus; 4] =
     [EndpointStatus::Ready, EndpointStatus::Silent, EndpointStatus::Unreachable, EndpointStatus::NotReady];
 
@@ -101,7 +102,7 @@ impl Directory {
         [Row::Masters].into_iter().chain(agents).chain(frameworks).chain(tasks)
     }
 
-    /// A zone with the records of all rows, and those of this server.
+    /// Builds a zone with the records of all rows and of this server.
     pub(super) fn whole_zone(&self) -> Zone {
         let (best, others): (Vec<Row>, Vec<Row>) = self.rows().partition(|row| self.rank(row) == 0);
         let own = records::of_name_server(&self.rules);
@@ -141,7 +142,7 @@ impl Directory {
         self.try_records(row).unwrap_or_default()
     }
 
-    /// A framework, if its name is its own.
+    /// Returns a framework if it owns its DNS name.
     fn named_framework(&self, id: &FrameworkId) -> Option<&Framework> {
         self.tables.framework(id).filter(|framework| framework.standing.owns_all(Kind::Framework))
     }

@@ -30,7 +30,6 @@ impl IpSource {
     }
 }
 
-/// The operator's settings for DNS records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rules {
     /// The domain of all names, in lower case and without a dot at its end.

@@ -1,4 +1,4 @@
-//! DNS zone: names with their records. A lookup takes equally long in a zone of a million names, and clones are cheap.
+//! A DNS zone: names with their records. Lookups stay fast with a million names, and clones are cheap.
 
 use core::net::IpAddr;
 use std::borrow::Borrow;
@@ -101,7 +101,7 @@ fn hash_of(name: &str) -> u64 {
     hasher.finish()
 }
 
-/// A key, or the same without a name of its own: a lookup allocates nothing.
+/// An owned or borrowed key, so that lookups don't allocate.
 trait HashedName {
     fn hash(&self) -> u64;
     fn name(&self) -> &str;

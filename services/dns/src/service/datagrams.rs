@@ -10,7 +10,7 @@ use rustix::net::{MMsgHdr, SendAncillaryBuffer, SendFlags, SocketAddrAny, sendmm
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-/// Most packets that are received at a time.
+/// Maximum packets received per system call.
 const MAX_BATCH: usize = 16;
 /// Longest UDP query in bytes. Names have at most 255 bytes, and few clients add more than a cookie.
 const MAX_QUERY: usize = 4096;
@@ -86,9 +86,9 @@ impl Replies {
         let mut left = &self.packets[..];
         while let Some((_, client)) = left.first() {
             let sent = socket.async_io(Interest::WRITABLE, || send(socket, &self.bytes, left)).await;
-            // An error is that of the first one. The others are tried again.
+            // An error refers to the first packet, so the others are retried.
             let count = sent.unwrap_or_else(|error| {
-                tracing::debug!(%client, %error, "can't send an answer");
+                tracing::debug!(%client, %error, "failed to send a response");
                 1
             });
             left = left.get(count.max(1)..).unwrap_or_default();

@@ -10,8 +10,8 @@ use tokio::task::JoinError;
 use super::host_names::HostNames;
 use crate::logic::{Directory, Event, State};
 
-/// Most events that are applied before the records are published. Publishing has a cost: the next changes have to copy
-/// data.
+/// Maximum events applied before the records are published. Publishing has a cost, because the next changes
+/// must copy data.
 const MAX_BATCH: usize = 1024;
 
 /// Owns the state.
@@ -26,7 +26,9 @@ pub(super) struct EventLoop {
 impl EventLoop {
     /// Runs until all senders of events are dropped.
     pub(super) async fn run(mut self) {
-        let (clock, mut hosts, mut batch) = (Clock::start(), HostNames::default(), Vec::new());
+        let clock = Clock::start();
+        let mut hosts = HostNames::default();
+        let mut batch = Vec::new();
         let mut refresh = tokio::time::interval(self.refresh);
         loop {
             let mut is_about_hosts = false;

@@ -19,7 +19,7 @@ use crate::logic::failure;
 
 /// The next server is queried, too, if one has not responded for this long. The first response is used.
 const NEXT_SERVER_DELAY: Duration = Duration::from_secs(1);
-/// Most forwarded UDP queries that wait for a response.
+/// Maximum forwarded UDP queries in flight.
 const MAX_QUERIES: usize = 4096;
 /// Longest DNS message.
 const MAX_MESSAGE: usize = 65_535;
@@ -46,8 +46,8 @@ impl Forwarder {
                 servers.retain(|server| !is_self(own, *server));
             }
         }
-        let (of_host, queries) = (Mutex::new((None, [].into())), Arc::new(Semaphore::new(MAX_QUERIES)));
-        Forwarder { resolvers, own, sets_truncated, of_host, queries }
+        let queries = Arc::new(Semaphore::new(MAX_QUERIES));
+        Forwarder { resolvers, own, sets_truncated, of_host: Mutex::new((None, [].into())), queries }
     }
 
     /// Reserves room for one more query; none if too many are waiting.
@@ -55,7 +55,7 @@ impl Forwarder {
         self.queries.clone().try_acquire_owned().ok()
     }
 
-    /// Forwards a query and returns the response; none if the packet is no query.
+    /// Forwards a query and returns the response, or `None` if the packet is not a query.
     pub(super) async fn forward(&self, name: &Name, query: &[u8], by_tcp: bool) -> Option<Vec<u8>> {
         let servers = self.servers_for(name).await;
         // Mesos-DNS: REFUSED without any server, SERVFAIL if no server responds.
@@ -110,17 +110,20 @@ async fn first_answer(
     limit: Duration,
 ) -> Option<Vec<u8>> {
     let query: Arc<[u8]> = query.into();
-    let (mut exchanges, mut left, mut rejection) = (JoinSet::new(), servers.iter(), None);
+    let mut exchanges = JoinSet::new();
+    let mut left = servers.iter();
+    let mut rejection = None;
     loop {
         let next = left.next();
         if let Some(server) = next {
-            let (server, query) = (*server, query.clone());
+            let server = *server;
+            let query = query.clone();
             exchanges.spawn(async move {
                 let answer = timeout(limit, exchange(server, &query, by_tcp)).await;
                 answer.unwrap_or_else(|late| Err(late.into())).map_err(|error| (server, error))
             });
         }
-        // After the last server only the time-out is left.
+        // After the last server, only the timeout remains.
         let pause = if next.is_some() { NEXT_SERVER_DELAY.min(limit) } else { limit };
         match timeout(pause, exchanges.join_next()).await {
             Ok(Some(Ok(Ok(answer)))) if is_good(&answer) => return Some(answer),

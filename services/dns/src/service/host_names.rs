@@ -8,7 +8,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-/// Most lookups at a time. They can't be cancelled, and each occupies a thread.
+/// Maximum concurrent lookups. They can't be cancelled, and each occupies a thread.
 const MAX_LOOKUPS: usize = 8;
 
 /// Resolves each host name once.
@@ -54,7 +54,7 @@ impl HostNames {
                     return Some((host, found.into_iter().collect()));
                 }
                 Ok((host, Err(error))) if !self.failed.contains(&host) => {
-                    tracing::warn!(host, %error, "the host of a master or scheduler can't be looked up");
+                    tracing::warn!(host, %error, "failed to resolve the host of a master or scheduler");
                     self.failed.insert(host);
                 }
                 _ => {}

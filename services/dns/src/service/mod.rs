@@ -1,4 +1,4 @@
-//! Starts and stops the name server: its sockets, event loop, HTTP API and subscription to the master.
+//! Starts and stops the DNS server: its sockets, event loop, HTTP API and subscription to the master.
 
 mod datagrams;
 mod event_loop;
@@ -11,7 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use discovery::{LogMessages, MasterLink, Masters, state_file};
+use discovery::{MasterLink, Masters, state_file};
 use sdk::grants::GrantsCopy;
 use serving::{HttpServer, ServerError};
 use tokio::sync::{mpsc, watch};
@@ -25,14 +25,10 @@ use event_loop::EventLoop;
 use forwarder::Forwarder;
 use query_server::QueryServer;
 
-/// Most events that wait for the event loop.
+/// Capacity of the event queue.
 const EVENT_QUEUE_SIZE: usize = 1024;
-const LOG_MESSAGES: LogMessages = LogMessages {
-    connected: "names follow the master",
-    disconnected: "no connection to the master; all names stay as they are",
-};
 
-/// Why the name server can't start or has ended.
+/// Why the DNS server failed to start or has stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum DnsError {
     /// The address is taken, not of this host, or not allowed.
@@ -44,12 +40,12 @@ pub enum DnsError {
     /// The HTTP API can't be started.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// A background task ended that never should.
+    /// A background task exited unexpectedly.
     #[error("a part of the name server stopped unexpectedly; restart this process")]
     Ended,
 }
 
-/// A running name server. Dropping it stops it at once.
+/// A running DNS server. Dropping it stops it immediately.
 #[derive(Debug)]
 pub struct NameServer {
     address: Option<SocketAddr>,
@@ -59,8 +55,8 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    /// Starts a name server within a tokio runtime. When this returns, its addresses are bound. Queries about the own domain
-    /// get SERVFAIL until a master has sent its state.
+    /// Starts a DNS server within a tokio runtime, and returns once its addresses are bound. Queries for the
+    /// cluster's domain get SERVFAIL until a master has sent its state.
     pub fn start(config: Config) -> Result<NameServer, DnsError> {
         let own = sockets::own_addresses();
         let bind =
@@ -76,7 +72,8 @@ impl NameServer {
         let (publisher, directory) = watch::channel(state.directory().clone());
         let (sender, events) = mpsc::channel(EVENT_QUEUE_SIZE);
         let counters = Arc::new(Counters::new());
-        let (grants, (leader, known_leader)) = (GrantsCopy::default(), watch::channel(None));
+        let grants = GrantsCopy::default();
+        let (leader, known_leader) = watch::channel(None);
         let api = Api::new(&config, directory.clone(), counters.clone(), grants.clone());
         let http =
             config.http.clone().map(|settings| HttpServer::start(settings, api.router())).transpose()?;
@@ -121,7 +118,6 @@ impl NameServer {
             refresh: config.refresh,
             is_connected: counters.is_connected.clone(),
             leader,
-            log_messages: LOG_MESSAGES,
         };
         parts.spawn(link.run());
         Ok(NameServer { address, http, parts, _watched_files: watched_files })
@@ -138,7 +134,7 @@ impl NameServer {
         DnsError::Ended
     }
 
-    /// Stops it. Running requests of the HTTP API have some seconds to finish.
+    /// Stops the server. In-flight HTTP requests get a few seconds to finish.
     pub async fn stop(self) {
         drop(self.parts);
         if let Some(http) = self.http {

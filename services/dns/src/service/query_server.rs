@@ -1,4 +1,4 @@
-//! Receives DNS queries: answers those about the own domain from the records, and forwards the others.
+//! Receives DNS queries, answers those for the cluster's domain, and forwards the rest.
 
 use std::io;
 use std::net::SocketAddr;
@@ -18,9 +18,9 @@ use super::forwarder::Forwarder;
 use crate::logic::{Directory, Outcome, Responder, failure};
 use crate::metrics::Counters;
 
-/// Time-out of an idle TCP connection, and of sending a response.
+/// Timeout for an idle TCP connection, and for sending a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Most TCP connections at a time. Others wait in the kernel's queue.
+/// Maximum concurrent TCP connections. Others wait in the listen backlog.
 const MAX_CONNECTIONS: usize = 1000;
 /// Pause after a failed `recv` or `accept`, since the cause may last.
 const ERROR_PAUSE: Duration = Duration::from_millis(100);
@@ -36,8 +36,10 @@ pub(super) struct QueryServer {
 impl QueryServer {
     /// Serves queries from a UDP socket; never returns.
     pub(super) async fn serve_udp(self, socket: UdpSocket) {
-        let (socket, mut random) = (Arc::new(socket), random());
-        let (mut queries, mut replies) = (Queries::default(), Replies::default());
+        let socket = Arc::new(socket);
+        let mut random = random();
+        let mut queries = Queries::default();
+        let mut replies = Replies::default();
         loop {
             match queries.receive(&socket).await {
                 Ok(()) => {
@@ -45,7 +47,7 @@ impl QueryServer {
                     replies.send(&socket).await;
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "can't receive queries by UDP");
+                    tracing::debug!(%error, "failed to receive queries over UDP");
                     tokio::time::sleep(ERROR_PAUSE).await;
                 }
             }
@@ -60,7 +62,8 @@ impl QueryServer {
         replies: &mut Replies,
         random: &mut SeededRng,
     ) {
-        let (directory, mut plain_count) = (self.directory.borrow(), 0);
+        let directory = self.directory.borrow();
+        let mut plain_count = 0;
         for (query, client) in queries.iter() {
             let answer = |reply: &mut Vec<u8>| {
                 self.responder.answer_addresses(&directory, query, false, random, reply)
@@ -100,12 +103,14 @@ impl QueryServer {
         client: SocketAddr,
     ) -> Option<Vec<u8>> {
         let Some(permit) = self.forwarder.permit() else { return failure(query, ResponseCode::ServFail) };
-        let (server, socket, query) = (self.clone(), socket.clone(), query.to_vec());
+        let server = self.clone();
+        let socket = socket.clone();
+        let query = query.to_vec();
         tokio::spawn(async move {
             let _permit = permit;
             let Some(reply) = server.exchange(&name, &query, false).await else { return };
             if let Err(error) = socket.send_to(&reply, client).await {
-                tracing::debug!(%client, %error, "can't send an answer");
+                tracing::debug!(%client, %error, "failed to send a response");
             }
         });
         None
@@ -123,12 +128,12 @@ impl QueryServer {
                     tokio::spawn(async move {
                         let _permit = permit;
                         if let Err(error) = server.serve_connection(stream).await {
-                            tracing::debug!(%client, %error, "a connection ended");
+                            tracing::debug!(%client, %error, "a connection failed");
                         }
                     });
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "can't accept a connection; the limit of open files may be too low");
+                    tracing::warn!(%error, "failed to accept a connection; the limit of open files may be too low");
                     tokio::time::sleep(ERROR_PAUSE).await;
                 }
             }

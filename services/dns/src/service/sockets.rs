@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, UdpSocket};
 
 /// Attempts to find a port for `--port=0`: one that is free for TCP may be taken for UDP.
 const MAX_TRIES: usize = 20;
-/// Most UDP sockets for one address.
+/// Maximum UDP sockets per address.
 const MAX_WORKERS: usize = 16;
 
 #[derive(Debug)]
@@ -72,7 +72,8 @@ pub(super) fn own_addresses() -> Vec<IpAddr> {
 /// Parses the kernel's tables `fib_trie`, where the line with an address stands before the lines that describe it, and
 /// `if_inet6`, with address, index, prefix length, scope, flags and device.
 fn listed(routes: &str, ipv6: &str) -> Vec<IpAddr> {
-    let (mut found, mut last) = (BTreeSet::new(), None);
+    let mut found = BTreeSet::new();
+    let mut last = None;
     for line in routes.lines().map(str::trim) {
         match line.strip_prefix("|-- ") {
             Some(address) => last = address.parse::<IpAddr>().ok(),

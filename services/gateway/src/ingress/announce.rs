@@ -1,6 +1,7 @@
-//! Tells the leading master the open ingress ports, so that isolated containers may reach them on the cluster's hosts.
+//! Announces the open ingress ports to the leading master, so that isolated containers may reach them on the
+//! cluster's hosts.
 //!
-//! The master holds each request open, and the ports count as long as it lasts.
+//! The master holds each request open, and the announcement is valid for as long as the request lasts.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
@@ -29,7 +30,7 @@ pub(crate) struct Listeners {
     pub(super) ip: IpAddr,
     /// The ports for HTTP and HTTPS.
     pub(super) fixed: BTreeSet<u16>,
-    /// The ports that are open for apps. Another server may have a port that an app has only asked for.
+    /// The open ports of apps. A port that an app has merely requested may belong to another server.
     pub(super) of_apps: watch::Receiver<BTreeSet<u16>>,
 }
 
@@ -42,7 +43,7 @@ impl Listeners {
         grants: GrantsCopy,
     ) {
         let mut known = grants.record_changed_from(None).await;
-        // While ZooKeeper can't be reached, the last known leader goes on.
+        // While ZooKeeper is unreachable, keep using the last known leader.
         let mut master = None;
         loop {
             master = leader.borrow_and_update().as_ref().map(|leader| leader.address.clone()).or(master);

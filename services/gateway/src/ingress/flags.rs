@@ -21,15 +21,15 @@ model::flags! {
         ingress_tcp_ports | visitors_tcp_ports: Option<String>,
         /// Connections from --trusted_proxies to the ingress ports begin with a PROXY protocol header, version 1 or 2.
         ingress_proxy_protocol | visitors_proxy_protocol: bool,
-        /// Time in which running requests and connections on the ingress ports may finish after SIGTERM.
+        /// Time for in-flight requests and connections on the ingress ports to finish after SIGTERM.
         ingress_drain_timeout | visitors_drain_timeout: Duration = "30secs",
-        /// Directory with certificates and their keys in PEM, chosen by host name. Files may have any names and change
-        /// at any time. /etc/letsencrypt/live works as it is.
+        /// Directory with PEM certificates and keys, selected by host name (SNI). Files may have any name and
+        /// are reloaded when they change. /etc/letsencrypt/live works as is.
         certificates: Option<PathBuf>,
         /// Order certificates for the host names of apps from this ACME server, whose terms you accept. Names with a *
         /// need --certificates. Let's Encrypt: https://acme-v02.api.letsencrypt.org/directory.
         acme_directory: Option<String>,
-        /// Mail address to which the ACME server may send warnings.
+        /// Email address to which the ACME server may send warnings.
         acme_email: Option<String>,
         /// Key id for external account binding (EAB), if the ACME server requires that.
         acme_eab_key_id: Option<String>,
@@ -37,7 +37,7 @@ model::flags! {
         acme_eab_key_file: Option<PathBuf>,
         /// Directory for account and certificates of the ACME server. Gateways that share it share their certificates.
         acme_dir: PathBuf = "/var/lib/tepui/acme",
-        /// PEM file with the authority of the ACME server's own certificate, if this host doesn't trust it.
+        /// PEM file with the CA of the ACME server's own certificate, if this host doesn't trust it.
         acme_ca_file: Option<PathBuf>,
     }
 }

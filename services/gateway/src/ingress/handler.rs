@@ -1,32 +1,32 @@
-//! Answers ingress requests: finds the app by host name and path, and passes the request on to one of its
+//! Handles ingress requests: finds the app by host name and path, and proxies the request to one of its
 //! instances.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, LOCATION, RETRY_AFTER, WWW_AUTHENTICATE};
+use http::header::{CONNECTION, HOST, HeaderName, HeaderValue, RETRY_AFTER, WWW_AUTHENTICATE};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Version};
 use security::cookies;
 use serving::body::Body;
-use serving::responses::{empty, text};
+use serving::responses::text;
 use serving::server::{ConnectionHandle, RequestBody};
 use tokio::sync::watch;
 
 use super::acme::Challenges;
 use super::labels::HeaderEdit;
 use super::login::LoginChecker;
-use super::routes::{Route, RoutingTable};
+use super::routes::{Route, RoutingTable, without_port};
 use super::sticky;
 use crate::paths;
 use crate::proxy::{ClientInfo, FailureCause, ReverseProxy, Upstream, UsedUpstream};
 
-/// When clients should try again if an app has no healthy instance, in seconds.
+/// `Retry-After` in seconds for an app without a healthy instance.
 const RETRY_SECONDS: &str = "5";
 /// Longest `Host`, with room for a port. A route is looked up for each of its domains.
 const MAX_HOST: usize = 300;
 
-/// Requests that no app could get, since the start.
+/// Counts requests that could not be routed.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) unknown: AtomicU64,
@@ -73,7 +73,8 @@ impl Handler {
         {
             return text(StatusCode::FORBIDDEN, "Your network may not use this address");
         }
-        // Without an HTTPS port, a proxy in front of the gateway decrypts the requests. Only a trusted one can say which.
+        // Without an HTTPS port, a proxy in front of the gateway terminates TLS. Only a trusted one may
+        // report the protocol.
         let https_port =
             || match client.proxy.is_some() && request.headers().contains_key("x-forwarded-proto") {
                 true => Some(443),
@@ -102,8 +103,8 @@ impl Handler {
         self.forward(&route, request, connection, &client).await
     }
 
-    /// Whether the app may read the path that it gets as one that this route doesn't admit. `stripped` is the prefix that
-    /// was removed from it.
+    /// Whether the app might interpret the path as one that belongs to a different route. `stripped` is the
+    /// prefix that was removed.
     fn may_leave_route<B>(
         &self,
         route: &Route,
@@ -235,7 +236,7 @@ fn find_by_path<'a>(
     })
 }
 
-/// The host that a request is for. None if there is none, or if apps could see another one.
+/// Returns a request's host, or `None` if it is missing or ambiguous.
 fn host<B>(request: &Request<B>) -> Option<&str> {
     let mut headers = request.headers().get_all(HOST).iter();
     let header = headers.next().map(HeaderValue::to_str).transpose().ok()?;
@@ -256,23 +257,17 @@ fn host<B>(request: &Request<B>) -> Option<&str> {
 
 /// The same address with HTTPS.
 fn https_location<B>(request: &Request<B>, port: u16) -> String {
-    let host = host(request).unwrap_or_default();
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if !port.ends_with(']') => name,
-        _ => host,
-    };
+    let name = without_port(host(request).unwrap_or_default());
     let port = if port == 443 { String::new() } else { format!(":{port}") };
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
     format!("https://{name}{port}{path}")
 }
 
-/// A lasting redirect. Only requests without a body may come back with another method.
+/// A permanent redirect. 308 keeps clients from changing the method of a request with a body.
 fn redirect(method: &Method, target: &str) -> Response<Body> {
     let is_plain = [Method::GET, Method::HEAD].contains(method);
     let status = if is_plain { StatusCode::MOVED_PERMANENTLY } else { StatusCode::PERMANENT_REDIRECT };
-    let mut response = empty(status);
-    response.headers_mut().extend(HeaderValue::try_from(target).map(|target| (LOCATION, target)));
-    response
+    crate::redirect(status, target)
 }
 
 fn unauthorized(realm: &str) -> Response<Body> {
@@ -290,6 +285,8 @@ fn unavailable(message: &str) -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
+    use http::header::LOCATION;
+
     use super::*;
 
     #[test]

@@ -1,4 +1,4 @@
-//! Instances of an app, and the choice among them.
+//! An app's instances, and load balancing between them.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -8,14 +8,14 @@ use discovery::TaskKey;
 
 use super::load::UpstreamLoad;
 
-/// Most instances that a request is sent to, if connections fail.
+/// Maximum number of instances that a request is tried on.
 const MAX_ATTEMPTS: usize = 3;
 
 /// An address of a task that gets requests.
 #[derive(Debug)]
 pub(super) struct Instance {
     pub(super) address: SocketAddr,
-    /// Value of the cookie by which a client comes back to this instance.
+    /// Value of the sticky-session cookie for this instance.
     pub(super) cookie: String,
     pub(super) load: Arc<UpstreamLoad>,
 }
@@ -29,11 +29,11 @@ impl Instance {
     }
 }
 
-/// The instances that may get new requests: running, not unhealthy and not about to end.
+/// The instances that may get new requests: running, not unhealthy and not being killed.
 #[derive(Debug, Default)]
 pub(super) struct Instances {
     all: Vec<Arc<Instance>>,
-    /// Of instances with equal load, each gets a request in turn.
+    /// Round-robin counter for instances with equal load.
     turn: AtomicUsize,
 }
 
@@ -47,9 +47,8 @@ impl Instances {
         self.all.iter().find(|instance| instance.address == address).map(|instance| instance.cookie.as_str())
     }
 
-    /// Chooses the instances for a request: the first one gets it, and the others if a connection fails. Those with the
-    /// fewest open requests come first, and those whose connections failed a moment ago last. `cookies` are those that the
-    /// client has got from an earlier response.
+    /// Picks the instances for a request, in the order in which to try them: the one in a sticky cookie, then
+    /// by fewest open requests, and those with a recent connection failure last.
     pub(super) fn choose<'c>(&self, cookies: impl Iterator<Item = &'c str>) -> Vec<&Arc<Instance>> {
         let mut chosen = Vec::with_capacity(MAX_ATTEMPTS.min(self.all.len()));
         for cookie in cookies {

@@ -4,10 +4,11 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-/// After a failed connection, an instance gets requests only if all others have failed as well, for this many seconds.
+/// For this many seconds after a failed connection, an instance gets requests only if all others have failed
+/// too.
 const FAILURE_PAUSE: u64 = 5;
 
-/// Begin of the clock of [`UpstreamLoad::connection_failed`].
+/// Origin of the clock in [`seconds`].
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Seconds since the first call, and at least 1.
@@ -15,7 +16,12 @@ fn seconds() -> u64 {
     START.elapsed().as_secs() + 1
 }
 
-/// What an upstream has to do.
+/// Whether a time from [`seconds`] is within [`FAILURE_PAUSE`]. Zero means never.
+fn is_recent(time: &AtomicU64) -> bool {
+    let time = time.load(Ordering::Relaxed);
+    time != 0 && seconds() < time + FAILURE_PAUSE
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct UpstreamLoad {
     open: AtomicUsize,
@@ -37,7 +43,8 @@ impl Drop for OpenRequest {
 }
 
 impl UpstreamLoad {
-    /// Counts a request from now on. Keep the result until response, stream or upgraded connection have ended.
+    /// Counts a request as open. Keep the guard until the response, stream or upgraded connection is
+    /// finished.
     pub(crate) fn begin(self: &Arc<Self>) -> OpenRequest {
         self.open.fetch_add(1, Ordering::Relaxed);
         OpenRequest(self.clone())
@@ -63,21 +70,16 @@ impl UpstreamLoad {
 
     /// Whether the host didn't answer a probe within the last seconds.
     pub(crate) fn is_host_lost(&self) -> bool {
-        let lost_at = self.lost_at.load(Ordering::Relaxed);
-        lost_at != 0 && seconds() < lost_at + FAILURE_PAUSE
+        is_recent(&self.lost_at)
     }
 
-    /// Number of open requests.
     pub(crate) fn open_requests(&self) -> usize {
         self.open.load(Ordering::Relaxed)
     }
 
     /// Whether a connection failed within the last seconds.
     pub(crate) fn has_failed(&self) -> bool {
-        match self.failed_at.load(Ordering::Relaxed) {
-            0 => false,
-            failed_at => seconds() < failed_at + FAILURE_PAUSE,
-        }
+        is_recent(&self.failed_at)
     }
 }
 

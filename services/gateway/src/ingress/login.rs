@@ -1,7 +1,7 @@
-//! Logins that labels ask for, by HTTP basic authentication.
+//! HTTP basic authentication for routes whose labels require it.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -11,18 +11,20 @@ use sha_crypt::{PasswordVerifier as _, ShaCrypt};
 use tokio::sync::Semaphore;
 
 use super::labels::Login;
+use crate::lock;
 
-/// Most passwords that are checked at a time. Each takes some milliseconds of a processor.
+/// Maximum concurrent password checks. Each takes a few milliseconds of CPU.
 const MAX_CHECKS: usize = 2;
-/// Longest password in bytes. The time of a check grows with it, and the checks of other apps wait meanwhile.
+/// Maximum password length in bytes. Longer passwords take longer to check, and block the checks of other
+/// apps.
 const MAX_PASSWORD: usize = 256;
-/// Most accepted logins that are remembered.
+/// Size of the cache of accepted credentials.
 const MAX_ACCEPTED: usize = 10_000;
 
-/// Checks passwords, and remembers the right ones.
+/// Verifies passwords, and caches the correct ones.
 #[derive(Debug)]
 pub(super) struct LoginChecker {
-    /// Hashes of a login and the accepted header.
+    /// Hashes of a route's credentials together with an accepted header.
     accepted: Mutex<BTreeSet<[u8; 32]>>,
     permits: Semaphore,
 }
@@ -32,7 +34,7 @@ impl LoginChecker {
         LoginChecker { accepted: Mutex::default(), permits: Semaphore::new(MAX_CHECKS) }
     }
 
-    /// Whether a request has this login.
+    /// Whether a request has the route's credentials.
     pub(super) async fn is_accepted(&self, login: &Login, headers: &HeaderMap) -> bool {
         let Some(header) = headers.get(AUTHORIZATION) else { return false };
         let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
@@ -41,8 +43,7 @@ impl LoginChecker {
             hash.update(&[0]);
         }
         let Ok(hash) = <[u8; 32]>::try_from(hash.finish().as_ref()) else { return false };
-        // No code can panic while it is locked.
-        if self.accepted.lock().unwrap_or_else(PoisonError::into_inner).contains(&hash) {
+        if lock(&self.accepted).contains(&hash) {
             return true;
         }
         let Some(password) = password(header.as_bytes(), &login.user) else { return false };
@@ -52,7 +53,7 @@ impl LoginChecker {
         let check = move || ShaCrypt::default().verify_password(&password, expected.as_str()).is_ok();
         let is_right = tokio::task::spawn_blocking(check).await.unwrap_or(false);
         if is_right {
-            let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut accepted = lock(&self.accepted);
             if accepted.len() >= MAX_ACCEPTED {
                 accepted.clear();
             }

@@ -8,8 +8,8 @@
 //!   ACME server ──▶ acme
 //! ```
 //!
-//! Labels are those of marathon-lb and Traefik ([`labels`]). An instance that is unhealthy or about to end gets no new
-//! requests, and finishes those that it has.
+//! The labels are those of marathon-lb and Traefik ([`labels`]). An instance that is unhealthy or being killed gets
+//! no new requests, but finishes those in flight.
 
 mod acme;
 mod announce;
@@ -41,7 +41,7 @@ use security::ServerTls;
 use serving::metrics::{Descriptions, Snapshot};
 use serving::server::{ProxyProtocol, listen_for_browsers};
 use tokio::net::TcpListener;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use crate::proxy::ReverseProxy;
@@ -60,7 +60,7 @@ pub(crate) use labels::AllowedNetwork;
 pub(crate) use load::{OpenRequest, UpstreamLoad};
 pub use settings::IngressSettings;
 
-/// Descriptions of [`Ingress::add_metrics`].
+/// Descriptions of [`IngressMetrics`].
 pub(crate) const METRICS: &Descriptions = &[
     ("gateway/visitors/routes", "Combinations of host names and paths that are routed to apps."),
     ("gateway/visitors/unknown_hosts", "Ingress requests for which there is no route."),
@@ -69,12 +69,13 @@ pub(crate) const METRICS: &Descriptions = &[
 
 /// Interval at which a drain checks for open WebSockets.
 const DRAIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
-/// Interval at which the routing table is made anew without a change, since apps that are gone lose their routes.
+/// Interval at which the routing table is rebuilt even without a change, to expire the routes of removed
+/// apps.
 const REBUILD_INTERVAL: Duration = Duration::from_secs(60);
-/// Making tables may take one part in this many of a processor's time.
+/// Rebuilding tables may use at most one part in this many of a CPU.
 const BUILD_SHARE: u32 = 5;
 
-/// Why the ingress ports can't be opened, or have ended.
+/// Why the ingress ports can't be opened.
 #[derive(Debug, thiserror::Error)]
 pub enum IngressError {
     /// The address is taken, not of this host, or not allowed.
@@ -83,16 +84,12 @@ pub enum IngressError {
          below 1024 need root or CAP_NET_BIND_SERVICE"
     )]
     Listen { flag: &'static str, address: SocketAddr, source: io::Error },
-    /// A directory with certificates can't be read.
     #[error(transparent)]
     Certificates(#[from] DirError),
     #[error("--acme_dir={}: can't be written; give a directory for account and certificates", .dir.display())]
     AcmeDir { dir: PathBuf, source: io::Error },
     #[error("TLS for ingress can't be set up")]
     Tls(#[from] rustls::Error),
-    /// A background task ended that never should.
-    #[error("a part of the ingress ports stopped unexpectedly; restart this process")]
-    Ended,
 }
 
 /// The open ingress ports. Dropping it closes them at once.
@@ -102,17 +99,30 @@ pub(crate) struct Ingress {
     addresses: [Option<SocketAddr>; 2],
     /// The ports that containers can reach.
     pub(crate) listeners: Listeners,
-    routes: watch::Receiver<Arc<RoutingTable>>,
-    counters: Arc<Counters>,
-    /// Dropping them ends the servers.
-    ends: Vec<oneshot::Sender<()>>,
+    pub(crate) metrics: IngressMetrics,
+    /// Dropping it starts the drain of all servers.
+    stop: watch::Sender<()>,
     servers: JoinSet<()>,
     parts: JoinSet<()>,
     proxy: ReverseProxy,
     drain_timeout: Duration,
 }
 
-/// What TLS needs: certificates, and answers to the challenges of an ACME server.
+#[derive(Clone, Debug)]
+pub(crate) struct IngressMetrics {
+    routes: watch::Receiver<Arc<RoutingTable>>,
+    counters: Arc<Counters>,
+}
+
+impl IngressMetrics {
+    pub(crate) fn add_to(&self, all: &mut Snapshot) {
+        all.gauge_count("gateway/visitors/routes", self.routes.borrow().len());
+        all.counter("gateway/visitors/unknown_hosts", self.counters.unknown.load(Ordering::Relaxed));
+        all.counter("gateway/visitors/unavailable", self.counters.unavailable.load(Ordering::Relaxed));
+    }
+}
+
+/// The TLS configuration, and the responses to ACME challenges.
 struct Tls {
     server: ServerTls,
     challenges: Challenges,
@@ -145,7 +155,7 @@ impl Ingress {
             https_port: addresses[1].map(|address| address.port()),
             counters: counters.clone(),
         });
-        let trusted = proxy.trusted_proxies().clone();
+        let trusted = proxy.settings().trusted_proxies.clone();
         let proxy_protocol = match settings.has_proxy_protocol {
             true => ProxyProtocol::required_from(move |peer| trusted.contains(peer)),
             false => ProxyProtocol::default(),
@@ -153,29 +163,25 @@ impl Ingress {
         let drain_timeout = settings.drain_timeout;
         let shared = Servers { handler, proxy_protocol, drain_timeout };
         let mut servers = JoinSet::new();
-        let (end, ended) = oneshot::channel();
-        let mut ends = vec![end];
+        let (stop, stopped) = watch::channel(());
         let tcp = TcpPorts::new(settings.ip, shared.clone());
         let fixed = addresses.iter().flatten().map(SocketAddr::port).collect();
         let mut listeners = Listeners { ip: settings.ip, fixed, of_apps: tcp.open_ports() };
-        servers.spawn(tcp.run(ended));
+        servers.spawn(tcp.run(stopped.clone()));
         let mut second = None;
         if let Some(ip) = settings.second_ip {
             second = addresses[0].map(|first| open("ingress_http_port", ip, first.port())).transpose()?;
             let tcp = TcpPorts::new(ip, shared.clone());
             let fixed = second.iter().map(|(_, address)| address.port()).collect();
             listeners = Listeners { ip, fixed, of_apps: tcp.open_ports() };
-            let (end, ended) = oneshot::channel();
-            ends.push(end);
-            servers.spawn(tcp.run(ended));
+            servers.spawn(tcp.run(stopped.clone()));
         }
         let ports = [(http, None), (second, None), (https, tls.map(|tls| tls.server))];
         for (listener, tls) in ports.into_iter().filter_map(|(port, tls)| Some((port?.0, tls))) {
-            let (end, ended) = oneshot::channel();
-            ends.push(end);
-            servers.spawn(shared.clone().serve(listener, tls, None, ended));
+            servers.spawn(shared.clone().serve(listener, tls, None, stopped.clone()));
         }
-        Ok(Ingress { addresses, listeners, routes, counters, ends, servers, parts, proxy, drain_timeout })
+        let metrics = IngressMetrics { routes, counters };
+        Ok(Ingress { addresses, listeners, metrics, stop, servers, parts, proxy, drain_timeout })
     }
 
     /// The bound addresses for HTTP and HTTPS, with their actual ports.
@@ -183,26 +189,18 @@ impl Ingress {
         self.addresses
     }
 
-    /// Adds the metrics that [`METRICS`] describes.
-    pub(crate) fn add_metrics(&self, all: &mut Snapshot) {
-        all.gauge_count("gateway/visitors/routes", self.routes.borrow().len());
-        all.counter("gateway/visitors/unknown_hosts", self.counters.unknown.load(Ordering::Relaxed));
-        all.counter("gateway/visitors/unavailable", self.counters.unavailable.load(Ordering::Relaxed));
-    }
-
-    /// Waits until a background task fails. Returns the reason.
-    pub(crate) async fn ended(&mut self) -> IngressError {
+    /// Waits until a background task fails.
+    pub(crate) async fn ended(&mut self) {
         tokio::select! {
             Some(_) = self.parts.join_next() => {}
             Some(_) = self.servers.join_next() => {}
             else => {}
         }
-        IngressError::Ended
     }
 
     /// Closes the ports. Running requests, WebSockets and TCP connections may finish within the drain timeout.
     pub(crate) async fn stop(mut self) {
-        self.ends.clear();
+        drop(self.stop);
         let drained = async {
             while self.servers.join_next().await.is_some() {}
             while self.proxy.statistics().upgrades > 0 {
@@ -252,7 +250,7 @@ fn start_tls(
     Ok(Tls { server, challenges })
 }
 
-/// Makes a new routing table after each change of the cluster.
+/// Rebuilds the routing table after each change in the cluster.
 async fn follow_directory(
     mut directory: watch::Receiver<Directory>,
     mut builder: TableBuilder,

@@ -9,14 +9,14 @@ use serving::server::{
     Clients, ConnectionHandle, Listener, ProxyProtocol, RequestBody, ServerLimits, serve_on,
 };
 use tokio::net::TcpListener;
-use tokio::sync::oneshot;
+use tokio::sync::watch;
 
 use super::handler::Handler;
 
-/// Most connections of a port.
+/// Maximum connections per port.
 const MAX_CONNECTIONS: usize = 16_384;
 
-/// What the servers of all ports share.
+/// State shared by the servers of all ports.
 #[derive(Clone)]
 pub(super) struct Servers {
     pub(super) handler: Arc<Handler>,
@@ -25,14 +25,14 @@ pub(super) struct Servers {
 }
 
 impl Servers {
-    /// Serves a port until the sender of `end` is dropped, and then drains it. `own_port` is its number if it belongs to one
-    /// app.
+    /// Serves a port until the sender of `stop` is dropped, then drains it. `own_port` is its number if it
+    /// belongs to a single app.
     pub(super) async fn serve(
         self,
         socket: TcpListener,
         tls: Option<ServerTls>,
         own_port: Option<u16>,
-        end: oneshot::Receiver<()>,
+        mut stop: watch::Receiver<()>,
     ) {
         let Servers { handler, proxy_protocol, drain_timeout } = self;
         let limits = ServerLimits {
@@ -41,13 +41,13 @@ impl Servers {
             clients: Clients::Public,
             ..ServerLimits::default()
         };
-        let workers = handler.proxy.workers().clone();
+        let workers = handler.proxy.settings().workers.clone();
         // Boxed: otherwise idle connections would reserve memory for the future of a request.
         let answer = move |request: Request<RequestBody>, connection: ConnectionHandle| {
             let handler = handler.clone();
             Box::pin(async move { handler.answer(request, &connection, own_port).await })
         };
-        serve_on(workers, Listener { socket, proxy_protocol }, tls, limits, answer, async { _ = end.await })
-            .await;
+        let stopped = async move { _ = stop.changed().await };
+        serve_on(workers, Listener { socket, proxy_protocol }, tls, limits, answer, stopped).await;
     }
 }

@@ -69,7 +69,8 @@ fn tcp_ports(flags: &IngressFlags) -> Result<Ranges, BadFlag> {
     let parts = text.split(',').map(str::trim).filter(|part| !part.is_empty());
     let range = |part: &str| {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (first, last): (u16, u16) = (first.trim().parse().ok()?, last.trim().parse().ok()?);
+        let first: u16 = first.trim().parse().ok()?;
+        let last: u16 = last.trim().parse().ok()?;
         (0 < first && first <= last).then_some((first.into(), last.into()))
     };
     let ranges: Option<Vec<(u64, u64)>> = parts.map(range).collect();

@@ -1,4 +1,4 @@
-//! Cookies by which clients come back to the same instance of an app.
+//! Sticky sessions: cookies that route a client back to the same instance.
 
 use http::HeaderMap;
 use http::header::{CACHE_CONTROL, HeaderValue, SET_COOKIE};
@@ -15,7 +15,7 @@ pub(super) fn instances(app: &str, request: &HeaderMap) -> Vec<String> {
     security::cookies::values(request, &name(app)).map(str::to_owned).collect()
 }
 
-/// Sets the cookie for an instance. HAProxy: such a response must not be kept by caches.
+/// Sets the cookie for an instance. HAProxy: such a response must not be stored by shared caches.
 pub(super) fn remember(app: &str, instance: &str, response: &mut HeaderMap) {
     let cookie = format!("{}={instance}; Path=/; HttpOnly; SameSite=Lax", name(app));
     if let Ok(cookie) = HeaderValue::try_from(cookie) {

@@ -1,5 +1,5 @@
-//! Ports that belong to one app: service ports, and those in labels. In TCP mode each connection is passed on to an instance
-//! as it is.
+//! Ports that belong to a single app: service ports, and ports in labels. In TCP mode, connections are
+//! proxied at layer 4.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,19 +10,19 @@ use std::time::Duration;
 
 use serving::server::{ProxyProtocol, listen_for_browsers};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::routes::{Route, RoutingTable};
 use super::servers::Servers;
 
-/// Most connections at a time, and of those that wait to be served.
+/// Maximum concurrent connections, and the length of the accept queue.
 const MAX_CONNECTIONS: usize = 10_000;
 const QUEUE_SIZE: usize = 64;
 /// Timeout for the connection to an instance.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Interval of further attempts to open a port that is in use, also by its own former listener.
+/// Retry interval for a port that is in use, possibly still by its previous listener.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Pause after `accept` has failed for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -42,7 +42,7 @@ pub(super) struct TcpPorts {
 struct OpenPort {
     is_tcp: bool,
     /// Dropping it closes the port.
-    _end: oneshot::Sender<()>,
+    _stop: watch::Sender<()>,
 }
 
 /// An accepted connection with its port and peer.
@@ -64,8 +64,9 @@ impl TcpPorts {
         self.numbers.subscribe()
     }
 
-    /// Opens and closes ports as apps come and go, until the sender of `end` is dropped. Connections outlive their port.
-    pub(super) async fn run(mut self, mut end: oneshot::Receiver<()>) {
+    /// Opens and closes ports as apps come and go, until the sender of `stop` is dropped. Connections outlive
+    /// their port.
+    pub(super) async fn run(mut self, mut stop: watch::Receiver<()>) {
         let (sender, mut accepted) = mpsc::channel::<Accepted>(QUEUE_SIZE);
         let mut routes = self.servers.handler.routes.clone();
         let mut connections = JoinSet::new();
@@ -74,7 +75,7 @@ impl TcpPorts {
         routes.mark_changed();
         loop {
             tokio::select! {
-                _ = &mut end => break,
+                _ = stop.changed() => break,
                 Ok(()) = routes.changed() => {}
                 _ = retries.tick(), if !self.refused.is_empty() => {}
                 Some((port, stream, peer)) = accepted.recv() => {
@@ -118,18 +119,18 @@ impl TcpPorts {
             };
             tracing::info!(port, app = route.app, "opened a port for an app");
             self.refused.remove(&port);
-            let (end, ended) = oneshot::channel();
-            entry.insert(OpenPort { is_tcp: route.options.is_tcp, _end: end });
+            let (stop, mut stopped) = watch::channel(());
+            entry.insert(OpenPort { is_tcp: route.options.is_tcp, _stop: stop });
             if route.options.is_tcp {
                 let accepting = accept(port, listener, accepted.clone());
-                self.listeners.spawn(async {
+                self.listeners.spawn(async move {
                     tokio::select! {
                         () = accepting => {}
-                        _ = ended => {}
+                        _ = stopped.changed() => {}
                     }
                 });
             } else {
-                self.listeners.spawn(self.servers.clone().serve(listener, None, Some(port), ended));
+                self.listeners.spawn(self.servers.clone().serve(listener, None, Some(port), stopped));
             }
         }
     }
@@ -144,14 +145,14 @@ async fn accept(port: u16, listener: TcpListener, accepted: mpsc::Sender<Accepte
                 }
             }
             Err(error) => {
-                tracing::warn!(port, %error, "can't accept a connection; if this repeats, raise the limit of open files");
+                tracing::warn!(port, %error, "failed to accept a connection; if this repeats, raise the limit of open files");
                 sleep(ACCEPT_PAUSE).await;
             }
         }
     }
 }
 
-/// Connects a client with an instance until both have ended.
+/// Proxies a connection to an instance until both sides have closed it.
 async fn pass_on(mut client: TcpStream, peer: SocketAddr, proxy_protocol: ProxyProtocol, route: Arc<Route>) {
     if proxy_protocol.read_client(&mut client, peer).await.is_none() {
         return;
@@ -169,7 +170,7 @@ async fn pass_on(mut client: TcpStream, peer: SocketAddr, proxy_protocol: ProxyP
             }
             Err(error) => {
                 instance.load.connection_failed();
-                tracing::debug!(app = route.app, address = %instance.address, %error, "can't connect to an instance");
+                tracing::debug!(app = route.app, address = %instance.address, %error, "failed to connect to an instance");
             }
         }
     }

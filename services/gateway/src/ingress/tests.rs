@@ -134,7 +134,7 @@ impl Cluster {
             let route = table.find(true, "shop.example", "/");
             route.is_some_and(|route| route.instances.choose(std::iter::empty()).len() == instances)
         };
-        self.ingress.routes.wait_for(has_all).await.unwrap();
+        self.ingress.metrics.routes.wait_for(has_all).await.unwrap();
     }
 
     async fn get(&self, host: &str, path: &str) -> String {

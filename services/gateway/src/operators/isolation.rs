@@ -1,8 +1,9 @@
-//! Keeps the pages of services from acting with the operator's session, although they are on the console's host and port.
+//! Keeps service pages from acting with the operator's session, although they share the console's origin.
 //!
-//! A CSP sandbox gives each page an opaque origin. Browsers send no cookie with the requests of such a page, not even with
-//! those for its own scripts. So they are redirected to `/isolated/TICKET/service/NAME/`, where relative URLs carry the
-//! ticket. It has the session's cookie, encrypted, and is valid for that service and client address only.
+//! A CSP sandbox gives each page an opaque origin. Browsers send no cookie with such a page's requests, not
+//! even for its own scripts. The page is therefore redirected to `/isolated/TICKET/service/NAME/`, where
+//! relative URLs carry the ticket. The ticket contains the encrypted session cookie, and is valid only for
+//! that service and client address.
 
 use std::net::IpAddr;
 
@@ -20,7 +21,7 @@ use serving::responses::empty;
 
 use super::{sign_in, with_path};
 
-/// Beginning of paths with a ticket.
+/// Prefix of paths with a ticket.
 pub(super) const PREFIX: &str = "/isolated/";
 /// Everything that pages usually do, but without `allow-same-origin`.
 const SANDBOX: &str = "sandbox allow-scripts allow-forms allow-modals allow-downloads allow-popups allow-popups-to-escape-sandbox";
@@ -73,7 +74,7 @@ pub(super) fn redeem<B>(
         return Err(refusal(request));
     };
     let headers = request.headers_mut();
-    // The ticket takes the place of the check for cross-site requests, which an opaque origin can't pass.
+    // The ticket replaces the cross-site check, which an opaque origin can't pass.
     headers.remove(ORIGIN);
     headers.remove("sec-fetch-site");
     cookies::remove_sessions(headers);

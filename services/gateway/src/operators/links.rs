@@ -16,7 +16,7 @@ use super::sign_in;
 /// The attributes with links. Other text stays as it is, since it may be the user's data.
 const ATTRIBUTES: [&str; 6] = ["href=\"", "href='", "src=\"", "src='", "action=\"", "action='"];
 
-/// Returns whether a request is for a page, and then keeps the service from compressing it.
+/// Returns whether a request is for a page, and if so disables compression of the response.
 pub(super) fn prepare(request: &mut HeaderMap) -> bool {
     let is_page = sign_in::is_browser(&Method::GET, request);
     if is_page {
@@ -50,7 +50,7 @@ struct PageBody {
     /// None after its end.
     body: Option<Body>,
     links: Vec<Link>,
-    /// The end of the last part, if a link may begin with it.
+    /// The tail of the last chunk, if it may be the start of a link.
     held: Vec<u8>,
 }
 

@@ -1,4 +1,4 @@
-//! Adapts redirects of servers that don't know the prefix of their paths at this gateway.
+//! Rewrites the redirects of servers that don't know their path prefix at this gateway.
 
 use http::HeaderMap;
 use http::header::{HeaderValue, LOCATION};

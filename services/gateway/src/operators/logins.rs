@@ -1,7 +1,8 @@
-//! Identifies the users of requests by tokens, cookies or logins, and checks new logins.
+//! Authenticates requests by token, cookie or basic credentials, and issues tokens.
 //!
-//! With a file of logins, the gateway checks them itself, and sends requests to masters and schedulers with its own login,
-//! as long as no grant restricts anything. Without a file, the leading master checks them, and each request goes on with the login of its user.
+//! With a credentials file, the gateway verifies users itself, and calls masters and schedulers with its own
+//! credentials as long as no RBAC grant restricts anything. Without one, the leading master verifies users,
+//! and each request is forwarded with its user's credentials.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use super::logouts::Logouts;
 use super::servers::Master;
 use crate::proxy::TrustedProxies;
 
-/// An endpoint of masters that requires the login for changes, and changes nothing.
+/// A master endpoint that requires write credentials, but changes nothing on GET.
 const PROTECTED_PATH: &str = "/api/v1";
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -36,23 +37,23 @@ pub(super) struct Logins {
     pub logouts: Logouts,
     pub answers: super::revocation::MasterAnswers,
     pub trusted_proxies: TrustedProxies,
-    /// The gateway's own login at masters and schedulers.
+    /// The gateway's own credentials for masters and schedulers.
     pub own: Option<AuthHeader>,
-    /// Whether all requests need a login.
+    /// Whether all requests must be authenticated.
     pub is_required: bool,
     /// Whether the gateway's port uses TLS.
     pub is_encrypted: bool,
     pub master: Master,
-    /// Client for the master, without a login.
+    /// Client for the master, without credentials.
     pub client: HttpClient,
 }
 
 /// The user of a request.
 #[derive(Clone, Debug, Default)]
 pub(super) struct User {
-    /// It has no name if the gateway needs no login, and got none that it knows.
+    /// Anonymous if the gateway requires no authentication and didn't recognize any credentials.
     pub subject: Subject,
-    /// Whether masters and schedulers get the user's login, not the gateway's.
+    /// Whether masters and schedulers get the user's credentials instead of the gateway's.
     pub has_own_login: bool,
     /// Value of `Authorization` for masters and schedulers.
     login: Option<HeaderValue>,
@@ -65,7 +66,7 @@ impl User {
         self.login.as_ref()?.to_str().ok()
     }
 
-    /// Replaces the login for the gateway by the one for masters and schedulers.
+    /// Replaces the credentials for the gateway with those for masters and schedulers.
     pub(super) fn sign(&self, headers: &mut HeaderMap) {
         self.hide_from_apps(headers);
         if let Some(login) = &self.login {
@@ -73,7 +74,7 @@ impl User {
         }
     }
 
-    /// Removes the login for the gateway: an app could use it in the user's name.
+    /// Removes the credentials for the gateway, with which an app could impersonate the user.
     pub(super) fn hide_from_apps(&self, headers: &mut HeaderMap) {
         if self.has_used_header {
             headers.remove(AUTHORIZATION);
@@ -83,13 +84,14 @@ impl User {
 }
 
 impl Logins {
-    /// Whether the gateway has a file of logins.
+    /// Whether the gateway has a credentials file.
     pub(super) fn has_file(&self) -> bool {
         self.guard.authenticator().has_logins()
     }
 
-    /// The user of a request from this address; none if a valid login is missing. DC/OS: the header wins over the cookie.
-    /// With `may_use_own_login`, the gateway's login stands for those in its file.
+    /// Authenticates a request from this address. Returns `None` without valid credentials. DC/OS: the header
+    /// takes precedence over the cookie. With `may_use_own_login`, the gateway's credentials stand in for the
+    /// users in its file.
     pub(super) fn identify(
         &self,
         headers: &HeaderMap,
@@ -116,7 +118,7 @@ impl Logins {
             return user(subject, &bearer);
         }
         if self.has_file() {
-            // A login that was removed from the file ends its tokens, too.
+            // Removing a user from the file also invalidates their tokens.
             let subject = Subject::named(&self.guard.authenticator().login(presented?)?);
             if !may_use_own_login {
                 return user(subject, presented?);
@@ -126,7 +128,7 @@ impl Logins {
         }
         match &login {
             Some(login) => user(Subject::named(&login.name), &login.header),
-            // Masters and schedulers check other logins themselves.
+            // Masters and schedulers verify other credentials themselves.
             None => (!self.is_required).then(User::default),
         }
     }
@@ -136,7 +138,7 @@ impl Logins {
         self.trusted_proxies.identify(connection.into(), headers).address
     }
 
-    /// The login of a token that is neither expired nor logged out.
+    /// Opens a token that is neither expired nor logged out.
     fn open(&self, token: &str, client: IpAddr) -> Option<TokenLogin> {
         self.tokens.open(token, client, now()).ok().filter(|login| !self.logouts.contains(&login.name, token))
     }
@@ -176,7 +178,7 @@ impl Logins {
         if token_in(header).is_some_and(is_token) || self.guard.authenticator().accepts(header) {
             return true;
         }
-        // Only a gateway that requires no credentials lets those of the masters through.
+        // Only a gateway that requires no authentication lets the masters' credentials through.
         !self.is_required
             && self.master_accepts(Some(header)).await.unwrap_or(true)
             && !self.is_open().await.unwrap_or(false)
@@ -189,7 +191,7 @@ impl Logins {
         Some(Subject { name: Some(principal.value?), claimed: None, scope: principal.scope })
     }
 
-    /// The client for single sign-on. A gateway with a file of logins needs the key of the cluster's tokens for that.
+    /// The SSO client. A gateway with a credentials file needs the cluster's token key for SSO.
     pub(super) fn sign_in_client(&self) -> Option<SignInClient> {
         let is_possible = !self.has_file() || self.guard.authenticator().token_key().is_some();
         Some(SignInClient::new(&self.client, self.master.host_port().ok().filter(|_| is_possible)?))
@@ -202,7 +204,7 @@ impl Logins {
         self.tokens.issue(&login, now() + self.token_lifetime.min(Duration::from_secs(signed_in.expires_in)))
     }
 
-    /// Checks a login, and returns a token for it and one for the cookie of this client.
+    /// Verifies a password. Returns an API token, and a cookie token bound to this client.
     pub(super) async fn log_in(
         &self,
         name: &str,
@@ -230,7 +232,8 @@ impl Logins {
         Ok([token(None)?, token(Some(client))?])
     }
 
-    /// Whether masters accept a login. If they accept everyone, a gateway that must protect them can't rely on that.
+    /// Whether the masters accept these credentials. If they accept everyone, a gateway that must protect
+    /// them can't rely on that.
     async fn is_known_to_master(&self, header: &str) -> Result<bool, ErrorResponse> {
         if self.is_required && self.is_open().await? {
             let why = "The masters don't require authentication, so they can't check your credentials. Start them with --authenticate_http_readwrite, \
@@ -240,7 +243,7 @@ impl Logins {
         self.master_accepts(Some(header)).await
     }
 
-    /// Whether the leading master accepts requests without a login.
+    /// Whether the leading master accepts unauthenticated requests.
     pub(super) async fn is_open(&self) -> Result<bool, ErrorResponse> {
         self.master_accepts(None).await
     }
@@ -259,7 +262,8 @@ impl Logins {
     pub(super) fn cookie(&self, token: Option<&str>) -> Option<HeaderValue> {
         let seconds = token.map_or(0, |_| self.token_lifetime.as_secs());
         let secure = if self.is_encrypted { "; Secure" } else { "" };
-        let (name, token) = (cookies::GATEWAY, token.unwrap_or_default());
+        let name = cookies::GATEWAY;
+        let token = token.unwrap_or_default();
         let cookie = format!("{name}={token}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}");
         let mut value = HeaderValue::try_from(cookie).ok()?;
         value.set_sensitive(true);

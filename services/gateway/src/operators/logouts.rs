@@ -1,16 +1,19 @@
-//! Tokens whose users have logged out. A token proves itself, so it would otherwise stay valid until it expires.
+//! A deny list of logged-out tokens. Tokens are self-contained, so they would otherwise stay valid until they
+//! expire.
 //!
-//! Tokens outlive the process only with `--token_key`. Then the lists are also files in a directory beside the key, which
-//! a restarted gateway reads, and so does every gateway that shares that directory.
+//! Tokens outlive the process only with `--token_key`. In that case the lists are also stored in a directory
+//! next to the key, where a restarted gateway, or any gateway that shares the directory, reads them.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::{fs, io};
 
 use ring::digest::{SHA256, digest};
 
-/// Most logouts that are remembered of one user. The limit is per user, so that nobody can displace those of others.
+use crate::lock;
+
+/// Maximum logouts remembered per user. The limit is per user, so that nobody can evict those of others.
 const MAX_PER_USER: usize = 1000;
 
 #[derive(Debug)]
@@ -26,20 +29,15 @@ impl Logouts {
         Logouts { by_user: Mutex::default(), directory }
     }
 
-    /// No code panics while the table is locked, so that a poisoned lock is still consistent.
-    fn by_user(&self) -> MutexGuard<'_, BTreeMap<String, Vec<String>>> {
-        self.by_user.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Whether a token with a valid signature was logged out.
     pub(super) fn contains(&self, user: &str, token: &str) -> bool {
         let id = token_id(token);
-        let is_known = self.by_user().get(user).is_some_and(|ids| ids.contains(&id));
+        let is_known = lock(&self.by_user).get(user).is_some_and(|ids| ids.contains(&id));
         is_known || self.stored(user).contains(&id)
     }
 
     pub(super) fn add(&self, user: &str, token: &str) {
-        let mut by_user = self.by_user();
+        let mut by_user = lock(&self.by_user);
         let ids = by_user.entry(user.to_owned()).or_default();
         let of_others: Vec<String> = self.stored(user).into_iter().filter(|id| !ids.contains(id)).collect();
         ids.extend(of_others);
@@ -65,7 +63,8 @@ fn store(directory: &Path, user: &str, ids: &[String]) -> io::Result<()> {
     atomic_file::write(&directory.join(hash(user)), ids.join("\n"))
 }
 
-/// The hash of a JWT's claims. They are signed as they are spelled, which the signature itself is not.
+/// Hashes a JWT's claims. The signature covers their exact encoding, whereas the signature's own encoding is
+/// malleable.
 fn token_id(token: &str) -> String {
     hash(token.split('.').nth(1).unwrap_or_default())
 }

@@ -1,8 +1,9 @@
-//! The port for operators: Admin Router's routes, a login, and the web console.
+//! The operators' port: Admin Router's routes, authentication, and the web console.
 //!
-//! `routes` finds the destination of a path. `logins` identifies the user, and `sign_in` has the page and the calls for new
-//! logins. Requests to `servers` go on with a login of their own; requests to `services` don't, because any task or framework
-//! can be one, and `isolation` confines their pages. `permissions` has the check of each route.
+//! `routes` maps a path to its destination. `logins` authenticates the user, and `sign_in` has the sign-in
+//! page and API. Requests to `servers` are forwarded with credentials. Requests to `services` are not,
+//! because any task or framework can be a service, and `isolation` sandboxes their pages. `permissions` has
+//! each route's RBAC check.
 
 mod isolation;
 mod links;
@@ -52,7 +53,7 @@ use routes::{Route, ServerName, ServerRoute};
 use servers::{Master, Server};
 use services::{Service, Services};
 
-/// What the port for operators needs from the rest of the gateway.
+/// The dependencies of the operators' port.
 pub(crate) struct Parts {
     pub guard: Arc<RequestGuard>,
     pub tokens: TokenKey,
@@ -77,7 +78,7 @@ struct Exchange<'a> {
     connection: &'a ConnectionHandle,
     client: IpAddr,
     is_browser: bool,
-    /// With it the request comes from a sandboxed page.
+    /// Present if the request comes from a sandboxed page.
     ticket: Option<Ticket>,
 }
 
@@ -98,7 +99,7 @@ pub(crate) struct Operators {
     service_proxy: ReverseProxy,
     console: Option<Pages>,
     cluster: String,
-    /// File with the certificates of the cluster's authorities.
+    /// File with the cluster's CA certificates.
     authorities: Option<PathBuf>,
     address: String,
     metrics: Metrics,
@@ -255,7 +256,7 @@ impl Operators {
         }
     }
 
-    /// Passes a request on to a master or scheduler, with the user's login or the gateway's own.
+    /// Proxies a request to a master or scheduler, with the user's credentials or the gateway's own.
     async fn pass_to_server(
         &self,
         route: ServerRoute<'_>,
@@ -276,7 +277,8 @@ impl Operators {
                 let why = "The address of this server is unknown: start the gateway with --dns=host:port or --ensemble=host:port";
                 return Err(unavailable(why));
             }
-            // The framework of this name. It gets no login, since any framework can have the name.
+            // Fall back to the framework with this name. It gets no credentials, since any framework can take
+            // the name.
             Some((None, name)) => {
                 if self.directory.borrow().is_known() && self.services.borrow().find(name).is_none() {
                     let why = format!(
@@ -322,15 +324,16 @@ impl Operators {
         Ok(if is_summary { named_cluster::with_name(response, &self.cluster) } else { response })
     }
 
-    /// Passes a request on to the service at the beginning of a path. Its pages are below `outside` at this gateway, usually
-    /// `/service/NAME`.
+    /// Proxies a request to the service named at the start of `path`. `outside` is its prefix at this
+    /// gateway, usually `/service/NAME`.
     async fn pass_to_service(
         &self,
         outside: Option<&str>,
         path: &str,
         mut exchange: Exchange<'_>,
     ) -> Result<Response<Body>, ErrorResponse> {
-        let (services, leader) = (self.services.borrow().clone(), self.directory.borrow().leader());
+        let services = self.services.borrow().clone();
+        let leader = self.directory.borrow().leader();
         let (service, name) = services.find(path).ok_or_else(|| self.no_service())?;
         self.admit_to(service, &exchange)?;
         let rest = &path[name.len()..];
@@ -444,7 +447,7 @@ impl Operators {
         Ok(response)
     }
 
-    /// Tells dcoscli whether it needs a login: the masters may want one.
+    /// Tells dcoscli whether it must authenticate, which the masters may require.
     async fn build_info(&self, user: &User, uri: &Uri) -> Result<Response<Body>, ErrorResponse> {
         if user.subject.name.is_none() && !self.logins.is_open().await? {
             return Err(sign_in::unauthorized(false, uri));
@@ -463,7 +466,7 @@ impl Operators {
         ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, why)
     }
 
-    /// Shows a page of the console with the user's login or the gateway's own.
+    /// Serves a console page with the user's credentials or the gateway's own.
     async fn show_console(&self, exchange: Exchange<'_>) -> Result<Response<Body>, ErrorResponse> {
         let Exchange { user, mut request, connection, .. } = exchange;
         let pages = self.console.as_ref().ok_or_else(|| unavailable("This gateway has no web console"))?;
@@ -483,12 +486,10 @@ fn add_slash(uri: &Uri) -> Response<Body> {
     let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
     // A path with two slashes at its beginning would be another host.
     let location = format!("/{}/{query}", uri.path().trim_start_matches('/'));
-    let mut response = responses::empty(StatusCode::MOVED_PERMANENTLY);
-    response.headers_mut().extend(HeaderValue::try_from(location).ok().map(|location| (LOCATION, location)));
-    response
+    crate::redirect(StatusCode::MOVED_PERMANENTLY, &location)
 }
 
-/// Turns an answer of the proxy itself into an error that names the cause: operators may see addresses.
+/// Turns the proxy's own error response into one that names the cause, since operators may see addresses.
 fn without_failure(mut response: Response<Body>) -> Result<Response<Body>, ErrorResponse> {
     let Some(FailureCause(cause)) = response.extensions_mut().remove() else { return Ok(response) };
     let message = match response.body() {

@@ -1,4 +1,4 @@
-//! Answers of the gateway itself: version, metadata, certificates, health and metrics.
+//! The gateway's own endpoints: version, metadata, CA certificates, health and metrics.
 
 use http::{Response, StatusCode};
 use serde_json::json;
@@ -38,12 +38,8 @@ impl Operators {
             Route::BuildInfo => json(json!({})),
             Route::Authorities => self.authorities().await,
             Route::Health => Ok(empty(StatusCode::OK)),
-            Route::Metrics => {
-                Ok(with_type(StatusCode::OK, JSON, self.metrics.snapshot().await.json().into()))
-            }
-            Route::Prometheus => {
-                Ok(with_type(StatusCode::OK, PROMETHEUS, self.metrics.prometheus().await.into()))
-            }
+            Route::Metrics => Ok(with_type(StatusCode::OK, JSON, self.metrics.snapshot().json().into())),
+            Route::Prometheus => Ok(with_type(StatusCode::OK, PROMETHEUS, self.metrics.prometheus().into())),
             Route::Unavailable(why) => Err(unavailable(why)),
             _ => {
                 let why = "There is nothing at this path. Servers are at /mesos/, /marathon/, /service/NAME/ and /agent/ID/";
@@ -52,7 +48,7 @@ impl Operators {
         }
     }
 
-    /// The certificates of the cluster's authorities, by which dcoscli verifies this gateway; 404 without TLS.
+    /// The cluster's CA certificates, with which dcoscli verifies this gateway; 404 without TLS.
     async fn authorities(&self) -> Result<Response<Body>, ErrorResponse> {
         let missing = || ErrorResponse::new(StatusCode::NOT_FOUND, "This gateway has no --ssl_ca_file");
         let file = self.authorities.clone().ok_or_else(missing)?;

@@ -1,4 +1,5 @@
-//! Permissions at the gateway. Masters and schedulers check the requests for them; the gateway checks all others.
+//! RBAC at the gateway. Masters and schedulers authorize their own requests, and the gateway authorizes all
+//! others.
 
 use http::{Method, StatusCode};
 use sdk::grants::UnknownGrants;
@@ -14,7 +15,7 @@ impl Route<'_> {
     /// The permission that a request needs.
     pub(super) fn check(&self, method: &Method) -> Check {
         match self {
-            // DC/OS: these need no login.
+            // DC/OS: these need no authentication.
             Route::ConsoleFile | Route::SignInPage | Route::SingleSignOn | Route::Login | Route::SignOut => {
                 Check::Open
             }
@@ -53,13 +54,14 @@ impl Operators {
 
     /// Checks the permission for each app behind a service.
     pub(super) fn admit_to(&self, service: &Service, exchange: &Exchange<'_>) -> Result<(), ErrorResponse> {
-        let (policy, subject) = (self.or_open(self.grants.current_access_policy())?, &exchange.user.subject);
+        let policy = self.or_open(self.grants.current_access_policy())?;
+        let subject = &exchange.user.subject;
         let mut paths = service.paths.iter().cloned();
         let allowed = paths.try_for_each(|path| policy.require(subject, UseService, &Object::at(path)));
         allowed.map_err(|denied| refusal(denied, exchange))
     }
 
-    /// A gateway that requires no login works before it has reached a master for the first time.
+    /// A gateway that requires no authentication works even before it has first reached a master.
     fn or_open(&self, policy: Result<AccessPolicy, UnknownGrants>) -> Result<AccessPolicy, ErrorResponse> {
         match policy {
             Err(UnknownGrants::NoAnswer(_)) if !self.logins.is_required => Ok(AccessPolicy::default()),

@@ -1,8 +1,8 @@
-//! Ends the streams and WebSockets of users who have lost their credentials or their role. Masters and schedulers do that
-//! themselves for the requests that carry the user's own credentials.
+//! Closes the streams and WebSockets of users whose credentials or role were revoked. Masters and schedulers
+//! do that themselves for requests that carry the user's own credentials.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use security::access::Action::UseService;
@@ -12,14 +12,15 @@ use serving::Revocation;
 use super::logins::{Logins, User};
 use super::routes::Route;
 use super::{Exchange, Operators};
+use crate::lock;
 
-/// How long the master's answer about credentials is used.
+/// How long the master's verdict on credentials is cached.
 const MAX_AGE: Duration = Duration::from_secs(2);
-/// Answers that are older are forgotten.
+/// Age at which cached verdicts are dropped.
 const RETENTION: Duration = Duration::from_secs(600);
 
-/// The master's answers by `Authorization`, for a gateway without credentials of its own. Its tokens would otherwise
-/// open the pages of apps until they expire.
+/// The master's verdicts by `Authorization` header, for a gateway without a credentials file. Without them, a
+/// removed user's token would open app pages until it expires.
 #[derive(Default)]
 pub(super) struct MasterAnswers(Mutex<BTreeMap<String, Answer>>);
 
@@ -36,12 +37,6 @@ impl std::fmt::Debug for MasterAnswers {
     }
 }
 
-impl MasterAnswers {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Answer>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Logins {
     /// Asks the master whether it still knows a user.
     pub(super) async fn ask_master(&self, user: &User) {
@@ -50,12 +45,12 @@ impl Logins {
         }
     }
 
-    /// Whether the master accepts credentials, or requests without any. It isn't asked again at once, and without an
-    /// answer the last one stands.
+    /// Whether the master accepts these credentials, or anonymous requests. Verdicts are cached, and the last
+    /// one stands if the master doesn't respond.
     pub(super) async fn is_accepted(&self, header: Option<&str>) -> bool {
         let key = header.unwrap_or_default();
         let was_known = {
-            let mut answers = self.answers.lock();
+            let mut answers = lock(&self.answers.0);
             let last = answers.get(key).copied();
             if let Some(last) = last.filter(|last| last.asked.elapsed() < MAX_AGE) {
                 return last.is_known;
@@ -67,13 +62,13 @@ impl Logins {
         };
         let answer = tokio::time::timeout(MAX_AGE, self.master_accepts(header)).await;
         let Ok(Ok(is_known)) = answer else { return was_known };
-        self.answers.lock().insert(key.to_owned(), Answer { asked: Instant::now(), is_known });
+        lock(&self.answers.0).insert(key.to_owned(), Answer { asked: Instant::now(), is_known });
         is_known
     }
 
     /// Whether the master has last said that it doesn't know a user.
     pub(super) fn is_removed(&self, user: &User) -> bool {
-        let answer = user.login_for_master().and_then(|header| self.answers.lock().get(header).copied());
+        let answer = user.login_for_master().and_then(|header| lock(&self.answers.0).get(header).copied());
         answer.is_some_and(|answer| !answer.is_known)
     }
 }

@@ -11,7 +11,7 @@ pub(super) enum Route<'a> {
     ConsoleFile,
     /// `/login`: the sign-in page. The console has links to `/ui/sign-in`.
     SignInPage,
-    /// The way to the identity provider, and back.
+    /// The SSO redirect to the identity provider, and its callback.
     SingleSignOn,
     /// `/acs/api/v1/auth/login`
     Login,
@@ -20,7 +20,8 @@ pub(super) enum Route<'a> {
     Version,
     UiConfig,
     Metadata,
-    /// `/pkgpanda/active.buildinfo.full.json`, by which dcoscli finds out whether it needs a login.
+    /// `/pkgpanda/active.buildinfo.full.json`, which dcoscli requests to find out whether it must
+    /// authenticate.
     BuildInfo,
     /// `/ca/dcos-ca.crt`
     Authorities,
@@ -42,9 +43,9 @@ pub(super) enum Route<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ServerRoute<'a> {
     pub server: ServerName,
-    /// Beginning of the path that the server doesn't get.
+    /// Path prefix that is stripped.
     pub prefix: &'a str,
-    /// What it gets instead; usually empty.
+    /// The prefix that replaces it; usually empty.
     pub root: &'static str,
     /// The rest of the path.
     pub path: &'a str,
@@ -59,7 +60,7 @@ pub(super) enum ServerName {
     Ensemble,
 }
 
-/// Paths of their own.
+/// Routes with an exact path.
 const PATHS: &[(&str, Route<'static>)] = &[
     ("/", Route::Home),
     ("/ui", Route::Console),
@@ -81,7 +82,7 @@ const PATHS: &[(&str, Route<'static>)] = &[
     ("/metrics/snapshot", Route::Metrics),
 ];
 
-/// Servers by the beginnings of their paths.
+/// Servers by path prefix.
 const SERVERS: &[(&str, ServerName)] = &[
     ("/mesos", ServerName::Master),
     ("/marathon", ServerName::Marathon),
@@ -139,11 +140,11 @@ pub(super) fn find(path: &str) -> Route<'_> {
     }
     if let Some(id) = path.strip_prefix("/agent/").or_else(|| path.strip_prefix("/slave/")) {
         // The master has the same path, but for the older name.
-        let (server, prefix) = (ServerName::Master, &path[..path.len() - id.len()]);
-        return match id.contains('/') {
-            true => Route::Server(ServerRoute { server, prefix, root: "/agent/", path: id }),
-            false => Route::AddSlash,
-        };
+        if !id.contains('/') {
+            return Route::AddSlash;
+        }
+        let prefix = &path[..path.len() - id.len()];
+        return Route::Server(ServerRoute { server: ServerName::Master, prefix, root: "/agent/", path: id });
     }
     if let Some(service) = path.strip_prefix("/service/").filter(|service| !service.is_empty()) {
         return Route::Service(service);

@@ -1,7 +1,7 @@
 //! Addresses of the servers behind the gateway: the leading master, and servers with a fixed name.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use coordination::{HostPort, MasterLocator};
@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::config::ServerAddress;
+use crate::lock;
 use crate::proxy::Upstream;
 
 /// Time after which a host name is looked up again.
@@ -91,8 +92,7 @@ impl Server {
 
     /// The server's addresses; 502 if its name is unknown.
     pub(super) async fn upstreams(&self) -> Result<Arc<[Upstream]>, ErrorResponse> {
-        // No code panics while it is locked.
-        let known = self.known.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let known = lock(&self.known).clone();
         if let Some(lookup) = known.as_ref().filter(|lookup| lookup.is_current()) {
             return Ok(lookup.upstreams.clone());
         }
@@ -100,7 +100,7 @@ impl Server {
         let found = timeout(LOOKUP_TIMEOUT, tokio::net::lookup_host((host.as_str(), *port))).await;
         let found = match found.ok().and_then(Result::ok).map(|found| upstreams(&self.name, found)) {
             Some(found) if !found.is_empty() => found,
-            // A name server that is away doesn't change addresses.
+            // Keep the last known addresses while DNS is unavailable.
             _ => match known {
                 Some(lookup) => lookup.upstreams,
                 None => {
@@ -110,7 +110,7 @@ impl Server {
             },
         };
         let lookup = Lookup { upstreams: found.clone(), expires: Some(Instant::now() + LOOKUP_INTERVAL) };
-        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = Some(lookup);
+        *lock(&self.known) = Some(lookup);
         Ok(found)
     }
 }

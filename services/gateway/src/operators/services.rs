@@ -19,11 +19,11 @@ use crate::config::ServerAddress;
 use crate::ingress::UpstreamLoad;
 use crate::proxy::Upstream;
 
-/// Shortest time between two versions of the table.
+/// Minimum interval between rebuilds of the table.
 const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// DC/OS: most segments of a path that may be the name of a service.
 const MAX_SEGMENTS: usize = 10;
-/// Name of the framework whose tasks are named like others.
+/// The framework whose tasks can stand in for other frameworks of the same name.
 const MARATHON: &str = "marathon";
 
 /// All services at one moment.
@@ -158,8 +158,8 @@ impl Service {
     }
 }
 
-/// Whether an address that a framework has registered means the same server for the gateway. Otherwise any framework could
-/// lead users to servers that only the gateway's host can reach.
+/// Whether the gateway may connect to an address that a framework has registered. Otherwise any framework
+/// could expose servers that only the gateway's host can reach (SSRF).
 fn is_public(address: IpAddr, is_local_cluster: bool) -> bool {
     let address = address.to_canonical();
     let is_link_local = match address {
@@ -189,7 +189,8 @@ pub(super) async fn publish(
     services: watch::Sender<Arc<Services>>,
 ) {
     loop {
-        let (now, former) = (directory.borrow_and_update().clone(), services.borrow().clone());
+        let now = directory.borrow_and_update().clone();
+        let former = services.borrow().clone();
         services.send_replace(Arc::new(Services::new(&now, &former)));
         tokio::time::sleep(MIN_INTERVAL).await;
         if services.is_closed() || directory.changed().await.is_err() {

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use bytes::Bytes;
 use http::header::{
-    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, LOCATION, SET_COOKIE, WWW_AUTHENTICATE,
+    ACCEPT, CACHE_CONTROL, CONTENT_SECURITY_POLICY, HeaderValue, SET_COOKIE, WWW_AUTHENTICATE,
 };
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::json;
 use serving::ErrorResponse;
 use serving::body::{Body, BodyReader};
-use serving::responses::{bad_request, empty, text, with_type};
+use serving::responses::{bad_request, text, with_type};
 use serving::server::{ConnectionHandle, RequestBody};
 use sso::{BrowserSignIn, Redirect, SIGN_IN_PATH};
 use wire::media::JSON;
@@ -20,7 +20,7 @@ use wire::query::{Query, encode};
 
 use super::logins::Logins;
 
-/// Largest body with a login in bytes.
+/// Maximum size of a sign-in request in bytes.
 const MAX_BODY: usize = 16 << 10;
 /// The page has the look of the web console.
 const PAGE: &str = r#"<!doctype html>
@@ -63,7 +63,7 @@ pub(super) fn is_browser(method: &Method, headers: &HeaderMap) -> bool {
     method.is_safe() && String::from_utf8_lossy(accept).contains("text/html")
 }
 
-/// Answers a request without a valid login: browsers see the sign-in page.
+/// Responds to an unauthenticated request. Browsers are sent to the sign-in page.
 pub(super) fn unauthorized(is_browser: bool, uri: &Uri) -> ErrorResponse {
     if is_browser {
         let here = uri.path_and_query().map_or("/", |path| path.as_str());
@@ -78,9 +78,7 @@ pub(super) fn unauthorized(is_browser: bool, uri: &Uri) -> ErrorResponse {
 
 /// Redirects to another page with GET.
 pub(super) fn go_to(location: &str) -> Response<Body> {
-    let mut response = empty(StatusCode::SEE_OTHER);
-    response.headers_mut().extend(HeaderValue::try_from(location).ok().map(|location| (LOCATION, location)));
-    response
+    crate::redirect(StatusCode::SEE_OTHER, location)
 }
 
 /// Accepts only paths of this gateway: a redirect to another site could imitate it.
@@ -117,10 +115,12 @@ fn page(status: StatusCode, given: &Query, error: &str, provider: Option<&str>) 
     // The console calls it `next`.
     let redirect = own_path(given.get("redirect").or_else(|| given.get("next")));
     above_form.extend(provider.map(|provider| {
-        let (link, provider) = (format!("{SIGN_IN_PATH}?next={}", encode(redirect)), escape(provider));
+        let link = format!("{SIGN_IN_PATH}?next={}", encode(redirect));
+        let provider = escape(provider);
         format!(r#"<p class="acts"><a class="btn pri" id="single-sign-on" href="{link}">Sign in with {provider}</a></p>"#)
     }));
-    let (name, redirect) = (escape(given.get("uid").unwrap_or_default()), escape(redirect));
+    let name = escape(given.get("uid").unwrap_or_default());
+    let redirect = escape(redirect);
     // Each value is inserted only once: it may contain the next placeholder.
     let (first, rest) = PAGE.split_once("{error}").unwrap_or_default();
     let (second, rest) = rest.split_once("{redirect}").unwrap_or_default();
@@ -148,7 +148,8 @@ pub(super) async fn sign_in_page(
     }
     let client = logins.client_address(connection, request.headers());
     let given = Query::parse(&String::from_utf8_lossy(&read(request).await?));
-    let (name, password) = (given.get("uid").unwrap_or_default(), given.get("password").unwrap_or_default());
+    let name = given.get("uid").unwrap_or_default();
+    let password = given.get("password").unwrap_or_default();
     match logins.log_in(name.trim(), password, client).await {
         Ok([_, cookie]) => {
             let mut response = go_to(own_path(given.get("redirect")));
@@ -251,6 +252,8 @@ pub(super) fn providers() -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
+    use http::header::LOCATION;
+
     use super::*;
 
     fn content(response: Response<Body>) -> String {

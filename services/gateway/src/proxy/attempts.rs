@@ -1,4 +1,4 @@
-//! Finds an upstream server that answers a request.
+//! Sends a request upstream, with retries and failover to other servers.
 
 use std::io::ErrorKind;
 use std::pin::pin;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, Response, Uri};
+use http::{Request, Response, request};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
@@ -21,7 +21,7 @@ use crate::ingress::OpenRequest;
 
 /// After this time no further upstream server is tried.
 const MAX_SEARCH: Duration = Duration::from_secs(10);
-/// Largest error in bytes that is received as a whole if it comes before the end of the request.
+/// Maximum size of an error response that is buffered because it arrived before the request was fully sent.
 const MAX_EARLY_ERROR: u64 = 64 << 10;
 
 /// The head of a response, and the connection that has its body.
@@ -57,11 +57,12 @@ impl Answer {
             && body.size_hint().exact().is_some_and(|size| size <= MAX_EARLY_ERROR)
     }
 
-    /// Receives the whole response, and lets go of the request's body. Then the gateway's server reads the rest of that
-    /// before it answers, since many clients see no response as long as they send.
+    /// Buffers the whole response and releases the request body. The gateway's server then drains that body
+    /// before it responds, because many clients don't read a response while they are still sending.
     pub(super) async fn into_whole_response(self) -> Result<Response<Body>, ProxyError> {
         let Answer { response, connection, open, .. } = self;
-        let (address, (head, incoming)) = (connection.address(), response.into_parts());
+        let address = connection.address();
+        let (head, incoming) = response.into_parts();
         let body = UpstreamBody::new(incoming, connection, open).collect().await;
         let broken = |error| ProxyError::Upstream(address, UpstreamError::Broken(error));
         Ok(Response::from_parts(head, Body::from(body.map_err(broken)?.to_bytes())))
@@ -75,30 +76,13 @@ struct Failure {
     request: Option<Box<Request<OutgoingBody>>>,
 }
 
-/// Head of a request that can be sent again.
-struct Repeatable {
-    method: Method,
-    uri: Uri,
-    headers: HeaderMap,
-}
+/// The head of a request that may be retried. Only idempotent requests without a body qualify, because the server
+/// may have handled the first attempt.
+struct Repeatable(request::Parts);
 
 impl Repeatable {
-    /// Only idempotent requests without a body are repeated: the server may have handled the first one.
-    fn new(request: &Request<OutgoingBody>) -> Option<Repeatable> {
-        let is_repeatable = request.method().is_idempotent() && request.body().is_empty();
-        is_repeatable.then(|| Repeatable {
-            method: request.method().clone(),
-            uri: request.uri().clone(),
-            headers: request.headers().clone(),
-        })
-    }
-
     fn request(&self) -> Request<OutgoingBody> {
-        let mut request = Request::new(OutgoingBody::default());
-        *request.method_mut() = self.method.clone();
-        *request.uri_mut() = self.uri.clone();
-        *request.headers_mut() = self.headers.clone();
-        request
+        Request::from_parts(self.0.clone(), OutgoingBody::default())
     }
 }
 
@@ -107,19 +91,23 @@ fn has_failed(upstream: &Upstream) -> bool {
 }
 
 impl ReverseProxy {
-    /// Sends a request to the first upstream server that accepts it. Those to which a connection has just failed come last.
+    /// Sends a request to the first upstream server that accepts it. Servers with a recent connection failure
+    /// come last.
     pub(super) async fn send_to_any(
         &self,
         request: Request<OutgoingBody>,
         upstreams: &[Upstream],
         private: Option<&PrivatePool>,
     ) -> Result<Answer, ProxyError> {
-        let (started, repeatable) = (Instant::now(), Repeatable::new(&request));
+        let started = Instant::now();
+        let (head, body) = request.into_parts();
+        let repeatable = (head.method.is_idempotent() && body.is_empty()).then(|| Repeatable(head.clone()));
+        let request = Request::from_parts(head, body);
         let all = || upstreams.iter().enumerate();
         let first = all().find(|(_, upstream)| !has_failed(upstream)).or_else(|| all().next());
         let (first, upstream) = first.ok_or(ProxyError::NoUpstream)?;
         let spare = repeatable.as_ref().filter(|_| upstreams.len() > 1);
-        let sending = self.send((first, upstream), request, repeatable.as_ref(), private);
+        let sending = self.send(first, upstream, request, repeatable.as_ref(), private);
         let sent = self.unless_host_is_lost(pin!(sending), upstream, spare).await;
         let mut failure = match sent {
             Ok(answer) => return Ok(answer),
@@ -127,10 +115,10 @@ impl ReverseProxy {
         };
         let mut others: Vec<_> = all().filter(|(index, _)| *index != first).collect();
         others.sort_by_key(|(_, upstream)| has_failed(upstream));
-        for other in others {
+        for (index, upstream) in others {
             let Some(request) = failure.request.filter(|_| started.elapsed() < MAX_SEARCH) else { break };
-            let sending = pin!(self.send(other, *request, repeatable.as_ref(), private));
-            failure = match self.unless_host_is_lost(sending, other.1, spare).await {
+            let sending = pin!(self.send(index, upstream, *request, repeatable.as_ref(), private));
+            failure = match self.unless_host_is_lost(sending, upstream, spare).await {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
@@ -160,7 +148,8 @@ impl ReverseProxy {
     /// Sends a request to one upstream server, first over idle connections.
     async fn send(
         &self,
-        (index, upstream): (usize, &Upstream),
+        index: usize,
+        upstream: &Upstream,
         mut request: Request<OutgoingBody>,
         repeatable: Option<&Repeatable>,
         private: Option<&PrivatePool>,

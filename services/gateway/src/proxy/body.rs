@@ -1,4 +1,4 @@
-//! Bodies of requests and responses on their way through the proxy. Nothing is buffered.
+//! Streaming request and response bodies. Nothing is buffered.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -132,7 +132,7 @@ impl Body for UpstreamBody {
         let this = self.get_mut();
         let frame = match &mut this.connection {
             Some(connection) => {
-                // Only the connection brings a next part, and wakes this task for it.
+                // Only the connection produces the next frame, and it wakes this task.
                 let mut quiet = Context::from_waker(Waker::noop());
                 let mut frame = Pin::new(&mut this.incoming).poll_frame(&mut quiet);
                 if frame.is_pending() {

@@ -32,7 +32,7 @@ impl From<&ConnectionHandle> for ClientInfo {
 pub(crate) struct TrustedProxies(Arc<[AllowedNetwork]>);
 
 impl TrustedProxies {
-    /// Reads networks that are separated by commas or blanks.
+    /// Parses a list of networks separated by commas or spaces.
     pub fn parse(list: &str) -> Result<TrustedProxies, String> {
         let networks = list.split([',', ' ', '\n']).filter(|network| !network.is_empty());
         networks.map(str::parse).collect::<Result<_, _>>().map(TrustedProxies)

@@ -1,4 +1,4 @@
-//! A connection to an upstream server. It has no task of its own: it reads and writes when the task of the request polls it.
+//! An HTTP/1.1 connection to an upstream server. It has no task of its own: the request's task polls it.
 
 use std::future::poll_fn;
 use std::io;
@@ -40,12 +40,13 @@ pub(super) struct Connection {
     /// Name by which the server's certificate was verified.
     tls: Option<String>,
     sender: SendRequest<OutgoingBody>,
-    /// None once the connection has ended.
+    /// `None` once the connection is closed.
     driver: Option<Driver>,
     task: Arc<CurrentTask>,
     /// The driver's waker, which wakes `task`.
     waker: Waker,
-    /// Time-out of responses. It is kept for all requests, because moving a timer is cheaper than starting one.
+    /// The response timeout. It is reused across requests, because resetting a timer is cheaper than creating
+    /// one.
     timer: Pin<Box<Sleep>>,
     idle_since: Instant,
     home: Weak<Shard>,
@@ -66,13 +67,13 @@ impl Wake for CurrentTask {
     }
 }
 
-/// A request has no response.
+/// Why a request got no response.
 pub(super) enum SendError {
     /// The connection was closed before it. Nothing of the request was sent.
     Unsent(Box<Request<OutgoingBody>>, hyper::Error),
     /// The connection broke.
     Broken(hyper::Error),
-    /// The time-out has passed.
+    /// The timeout expired.
     Late(Duration),
 }
 
@@ -137,8 +138,8 @@ impl Connection {
         }))
     }
 
-    /// Sends a request, and waits for the head of the response. The time-out begins again with each part of the request's
-    /// body.
+    /// Sends a request and waits for the response head. The timeout restarts whenever the request body makes
+    /// progress.
     pub(super) async fn send(
         mut self: Box<Self>,
         request: Request<OutgoingBody>,
@@ -194,7 +195,7 @@ impl Connection {
         }
     }
 
-    /// Puts the connection back to the idle ones if the last response has been received. Otherwise returns it.
+    /// Returns the connection to the pool if the last response is complete, and to the caller otherwise.
     pub(super) fn keep_if_idle(mut self: Box<Self>) -> Option<Box<Connection>> {
         if !self.is_idle() {
             return Some(self);
@@ -231,7 +232,7 @@ impl Connection {
         self.poll_driver(cx).is_ready()
     }
 
-    /// The bare connection after a switch to another protocol, and what has been received of that.
+    /// Returns the raw stream after a protocol upgrade, with any bytes already received.
     pub(super) async fn into_stream(mut self: Box<Self>) -> Option<(Stream, Bytes)> {
         poll_fn(|cx| self.poll_driver(cx)).await;
         let parts = self.driver.take()?.into_parts();

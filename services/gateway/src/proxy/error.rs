@@ -9,7 +9,7 @@ use model::error_chain;
 use serving::body::Body;
 use serving::responses::text;
 
-/// A request has no response of an upstream server.
+/// Why a request could not be proxied.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProxyError {
     #[error("CONNECT is for proxies that a client has chosen")]
@@ -35,7 +35,7 @@ pub(super) enum UpstreamError {
     Late(Duration),
 }
 
-/// In the extensions of a response of the proxy itself: the cause, with addresses that clients should not see.
+/// A response extension with the cause of a proxy error. It contains addresses that clients must not see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FailureCause(pub String);
 
@@ -59,7 +59,7 @@ impl ProxyError {
             }
         };
         let cause = error_chain(&self);
-        tracing::debug!(cause, "a request could not be passed on");
+        tracing::debug!(cause, "failed to proxy a request");
         let mut response = text(status, message);
         response.extensions_mut().insert(FailureCause(cause));
         response

@@ -1,4 +1,4 @@
-//! Headers of requests and responses on their way through the proxy.
+//! Rewrites the headers of proxied requests and responses.
 
 use std::net::IpAddr;
 
@@ -13,7 +13,7 @@ use http_body::Body;
 
 use super::{ClientInfo, Upstream};
 
-/// Headers that belong to a single connection (RFC 9110, 7.6.1), besides those that `Connection` names.
+/// Hop-by-hop headers (RFC 9110, 7.6.1), in addition to those that `Connection` names.
 static PER_CONNECTION: [HeaderName; 6] = [
     CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -85,7 +85,6 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the headers of a single connection.
 fn remove_per_connection(headers: &mut HeaderMap) {
     // Most requests have none of them. Comparing the names that are there is cheaper than looking up each.
     while let Some(name) = headers.keys().find(|name| PER_CONNECTION.contains(name)).cloned() {
@@ -119,7 +118,7 @@ fn describes_client(name: &HeaderName) -> bool {
         || CLIENT_HEADERS.iter().any(|known| known.len() == name.len() && starts_with(known))
 }
 
-/// Adds the client's address, protocol, host and port. What the request says about them is kept only from a trusted proxy.
+/// Adds the `X-Forwarded-*` headers. The request's own values are kept only if it comes from a trusted proxy.
 fn add_client(headers: &mut HeaderMap, client: &ClientInfo) {
     if client.proxy.is_some() {
         // Many load balancers pass on the client's own value.

@@ -1,11 +1,11 @@
-//! Requests to upstream servers over HTTP/2, as gRPC needs it. All requests to a server share one connection.
+//! Proxies requests over HTTP/2, as gRPC requires. All requests to a server share one connection.
 
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::pin;
+use std::sync::Mutex;
 use std::sync::atomic::Ordering;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use http::header::{HOST, HeaderValue, TE, TRANSFER_ENCODING};
@@ -22,10 +22,11 @@ use super::body::OutgoingBody;
 use super::connection::{SendError, connect};
 use super::error::{ProxyError, UpstreamError};
 use super::{ReverseProxy, Upstream, UsedUpstream};
+use crate::lock;
 
-/// A connection gets no further requests if it had no new one for this time. It closes after its last stream.
+/// A connection is retired after this long without a new request, and closes after its last stream.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Flow-control windows in bytes. That of the connection has room for many streams whose clients don't read.
+/// Flow-control windows in bytes. The connection window has room for many streams whose clients don't read.
 const STREAM_WINDOW_SIZE: u32 = 256 << 10;
 const CONNECTION_WINDOW_SIZE: u32 = 1 << 30;
 
@@ -36,24 +37,19 @@ type Senders = HashMap<(SocketAddr, bool), (SendRequest<OutgoingBody>, Instant)>
 pub(super) struct Http2Pool(Mutex<Senders>);
 
 impl Http2Pool {
-    /// No code panics while the table is locked, so that a poisoned lock is still consistent.
-    fn senders(&self) -> MutexGuard<'_, Senders> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn get(&self, upstream: &Upstream) -> Option<SendRequest<OutgoingBody>> {
-        let mut senders = self.senders();
+        let mut senders = lock(&self.0);
         let (sender, last_use) = senders.get_mut(&(upstream.address, upstream.tls.is_some()))?;
         *last_use = Instant::now();
         Some(sender.clone())
     }
 
     fn put(&self, upstream: &Upstream, sender: SendRequest<OutgoingBody>) {
-        self.senders().insert((upstream.address, upstream.tls.is_some()), (sender, Instant::now()));
+        lock(&self.0).insert((upstream.address, upstream.tls.is_some()), (sender, Instant::now()));
     }
 
     pub(super) fn close_idle(&self) {
-        self.senders()
+        lock(&self.0)
             .retain(|_, (sender, last_use)| !sender.is_closed() && last_use.elapsed() < IDLE_TIMEOUT);
     }
 }

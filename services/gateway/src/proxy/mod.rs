@@ -1,8 +1,9 @@
-//! Reverse proxy: sends requests to upstream servers over HTTP/1.1 (or `http2`), and streams requests and responses in both directions.
+//! The reverse proxy: streams requests to upstream servers over HTTP/1.1 (or `http2`), and their responses
+//! back.
 //!
-//! `connection` is a connection to an upstream server, `pool` keeps the idle ones (`private` those of a single client),
-//! `headers` adapts the headers of both directions, and `upgrade` passes WebSockets through. A request costs no task switch:
-//! the task that serves the client also reads from and writes to the upstream server.
+//! `connection` is one upstream connection, `pool` keeps idle ones (`private` those of a single client),
+//! `headers` rewrites headers in both directions, and `upgrade` passes WebSockets through. A request costs no
+//! task switch: the task that serves the client also drives the upstream connection.
 
 mod attempts;
 mod body;
@@ -20,6 +21,7 @@ mod upgrade;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::header::{EXPECT, HOST, HeaderValue};
@@ -57,16 +59,16 @@ pub(crate) struct UsedUpstream(pub usize);
 /// Settings of a [`ReverseProxy`].
 #[derive(Clone, Debug)]
 pub(crate) struct ProxySettings {
-    /// Threads on which requests are served.
+    /// The threads that serve requests. Each keeps its own upstream connections.
     pub workers: Workers,
     /// TLS for encrypted upstream servers; without it they can't be reached.
     pub tls: Option<ClientTls>,
     /// Whether upstream servers get the `Host` of the client's request instead of their own address.
     pub keeps_host: bool,
-    /// Time-out for opening a connection.
+    /// Timeout for opening a connection.
     pub connect_timeout: Duration,
-    /// Time-out for the head of a response, from the moment at which the last part of the request was sent. Bodies and
-    /// WebSockets have none.
+    /// Timeout for the response head, counted from the last part of the request. Bodies and WebSockets have
+    /// no timeout.
     pub response_timeout: Duration,
     pub trusted_proxies: TrustedProxies,
 }
@@ -99,13 +101,8 @@ impl ReverseProxy {
         ReverseProxy { settings: Arc::new(settings), pool }
     }
 
-    /// Threads on which requests should be served: each keeps its own connections to upstream servers.
-    pub fn workers(&self) -> &Workers {
-        &self.settings.workers
-    }
-
-    pub fn trusted_proxies(&self) -> &TrustedProxies {
-        &self.settings.trusted_proxies
+    pub fn settings(&self) -> &ProxySettings {
+        &self.settings
     }
 
     /// The client of a request with these headers.
@@ -133,10 +130,9 @@ impl ReverseProxy {
         self.pool.statistics()
     }
 
-    /// Sends a request to the first upstream server that accepts it, and passes the response, streams and upgrades
-    /// (WebSockets) through. Path and headers of the request are sent as they are, except for those that belong to a single
-    /// connection. The request goes to the next upstream server if a connection fails before any of it was sent, or if it
-    /// can be repeated.
+    /// Proxies a request to the first upstream server that accepts it, including streams and WebSockets. Path
+    /// and headers are sent unchanged, except for hop-by-hop headers. The request fails over to the next
+    /// server if the connection fails before anything was sent, or if it is safe to retry.
     ///
     /// Failures are answered with 502, 503 or 504, and have a [`FailureCause`] in their extensions.
     pub async fn forward(
@@ -146,13 +142,13 @@ impl ReverseProxy {
         connection: &ConnectionHandle,
         client: &ClientInfo,
     ) -> Response<Body> {
-        let counters = self.pool.own_shard().counters();
-        counters.count_request();
+        let shard = self.pool.own_shard();
+        shard.requests.fetch_add(1, Ordering::Relaxed);
         let private = self.pool.private.get(request.headers(), connection, client);
         match self.exchange(request, upstreams, client, private.as_deref()).await {
             Ok(response) => response,
             Err(error) => {
-                counters.count_failure();
+                shard.failures.fetch_add(1, Ordering::Relaxed);
                 error.into_response()
             }
         }
@@ -178,7 +174,9 @@ impl ReverseProxy {
         if !self.settings.keeps_host || !head.headers.contains_key(HOST) {
             headers::set_host(&mut head.headers, first);
         }
-        let upgrade = upgrade.map(|upgrade| upgrade.announce(&mut head.headers));
+        if let Some(upgrade) = &upgrade {
+            upgrade.announce(&mut head.headers);
+        }
         let mut request = Request::new(OutgoingBody::new(body));
         (*request.method_mut(), *request.uri_mut(), *request.headers_mut()) =
             (head.method, head.uri, head.headers);
@@ -196,7 +194,7 @@ impl ReverseProxy {
             answer.response.extensions_mut().insert(UsedUpstream(answer.upstream));
         }
         match upgrade {
-            Some(client) if upgrade::is_accepted(&answer.response) => client.connect(answer, &self.pool),
+            Some(upgrade) if upgrade::is_accepted(&answer.response) => upgrade.connect(answer, &self.pool),
             _ if answer.is_early_error() => Box::pin(answer.into_whole_response()).await,
             _ => Ok(answer.into_response()),
         }

@@ -1,9 +1,9 @@
-//! Idle connections to upstream servers, and counters. Each thread has its own, so that threads don't wait for each other.
+//! Idle upstream connections and counters, sharded by thread to avoid contention.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -13,19 +13,21 @@ use super::Upstream;
 use super::connection::Connection;
 use super::http2::Http2Pool;
 use super::private::PrivatePools;
+use crate::lock;
 
 /// Threads beyond this number share connections.
 const MAX_SHARDS: usize = 32;
-/// Most idle connections of a thread to one address.
+/// Maximum idle connections per thread and address.
 const MAX_IDLE: usize = 512;
 /// Idle connections are closed after this time.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Interval at which idle connections are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Servers close idle connections, some after two seconds. A request that can't be repeated gets a connection that was idle
-/// for a shorter time.
+/// Servers close idle connections, some after two seconds. A request that can't be retried only gets a
+/// connection that has been idle for less than this.
 const SAFE_IDLE_TIME: Duration = Duration::from_secs(1);
-/// Most WebSockets and other upgraded connections at a time. The server's limit of connections doesn't count them.
+/// Maximum concurrent WebSockets and other upgraded connections, which the server's connection limit doesn't
+/// count.
 const MAX_UPGRADES: usize = 10_000;
 
 static THREADS: AtomicUsize = AtomicUsize::new(0);
@@ -35,7 +37,7 @@ thread_local! {
     static THREAD: usize = THREADS.fetch_add(1, Ordering::Relaxed);
 }
 
-/// Idle connections by address, the one that was used last at the end.
+/// Idle connections by address, most recently used last.
 type IdleConnections = HashMap<SocketAddr, Vec<Box<Connection>>>;
 
 /// The idle connections of a proxy.
@@ -52,13 +54,8 @@ pub(super) struct Pool {
 #[repr(align(128))]
 pub(super) struct Shard {
     idle: Mutex<IdleConnections>,
-    counters: Counters,
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Counters {
-    requests: AtomicU64,
-    failures: AtomicU64,
+    pub(super) requests: AtomicU64,
+    pub(super) failures: AtomicU64,
 }
 
 /// Counters of a proxy since its start.
@@ -71,16 +68,6 @@ pub(crate) struct Statistics {
     pub idle_connections: usize,
     /// Open WebSockets and other upgraded connections.
     pub upgrades: usize,
-}
-
-impl Counters {
-    pub(super) fn count_request(&self) {
-        self.requests.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(super) fn count_failure(&self) {
-        self.failures.fetch_add(1, Ordering::Relaxed);
-    }
 }
 
 impl Default for Pool {
@@ -109,9 +96,9 @@ impl Pool {
     pub(super) fn statistics(&self) -> Statistics {
         let upgrades = MAX_UPGRADES - self.upgrades.available_permits();
         self.shards.iter().fold(Statistics { upgrades, ..Statistics::default() }, |sum, shard| Statistics {
-            requests: sum.requests + shard.counters.requests.load(Ordering::Relaxed),
-            failures: sum.failures + shard.counters.failures.load(Ordering::Relaxed),
-            idle_connections: sum.idle_connections + shard.idle().values().map(Vec::len).sum::<usize>(),
+            requests: sum.requests + shard.requests.load(Ordering::Relaxed),
+            failures: sum.failures + shard.failures.load(Ordering::Relaxed),
+            idle_connections: sum.idle_connections + lock(&shard.idle).values().map(Vec::len).sum::<usize>(),
             ..sum
         })
     }
@@ -129,27 +116,18 @@ impl Pool {
 }
 
 impl Shard {
-    pub(super) fn counters(&self) -> &Counters {
-        &self.counters
-    }
-
-    /// No code panics while the table is locked, so that a poisoned lock is still consistent.
-    fn idle(&self) -> MutexGuard<'_, IdleConnections> {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Takes the connection to a server that was used last. It may be closed by now; without `takes_any` that is unlikely.
+    /// Takes the most recently used connection to a server. It may have been closed; without `takes_any` that
+    /// is unlikely.
     pub(super) fn take(&self, upstream: &Upstream, takes_any: bool) -> Option<Box<Connection>> {
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         let connections = idle.get_mut(&upstream.address)?;
         let last = connections.iter().rposition(|connection| connection.leads_to(upstream))?;
         let is_safe = takes_any || connections[last].idle_time() < SAFE_IDLE_TIME;
         is_safe.then(|| connections.remove(last))
     }
 
-    /// Keeps an idle connection.
     pub(super) fn put(&self, connection: Box<Connection>) {
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         let connections = idle.entry(connection.address()).or_default();
         if connections.len() < MAX_IDLE {
             connections.push(connection);
@@ -158,11 +136,11 @@ impl Shard {
 
     /// The servers with an idle connection.
     pub(super) fn addresses(&self) -> Vec<SocketAddr> {
-        self.idle().iter().filter(|(_, idle)| !idle.is_empty()).map(|(address, _)| *address).collect()
+        lock(&self.idle).iter().filter(|(_, idle)| !idle.is_empty()).map(|(address, _)| *address).collect()
     }
 
     pub(super) fn close_idle(&self) {
-        let mut idle = self.idle();
+        let mut idle = lock(&self.idle);
         for connections in idle.values_mut() {
             connections.retain_mut(|connection| {
                 connection.idle_time() < IDLE_TIMEOUT

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use http::HeaderMap;
 use http::header::{AUTHORIZATION, PROXY_AUTHORIZATION};
@@ -13,6 +13,7 @@ use serving::server::ConnectionHandle;
 use super::ClientInfo;
 use super::http2::Http2Pool;
 use super::pool::Shard;
+use crate::lock;
 
 /// Authentication schemes that apply to the rest of a connection.
 const SCHEMES: [&str; 3] = ["ntlm", "negotiate", "kerberos"];
@@ -37,16 +38,11 @@ struct Owner {
 #[derive(Debug, Default)]
 pub(super) struct PrivatePools {
     pools: Mutex<HashMap<Owner, Arc<PrivatePool>>>,
-    /// Spares requests the lock, which all threads share, while there are no pools.
+    /// Lets requests skip the shared lock while there are no pools.
     has_pools: AtomicBool,
 }
 
 impl PrivatePools {
-    /// No code panics while the table is locked, so that a poisoned lock is still consistent.
-    fn pools(&self) -> MutexGuard<'_, HashMap<Owner, Arc<PrivatePool>>> {
-        self.pools.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The pool of a client, if this request or an earlier one on its connection has used such a scheme.
     pub(super) fn get(
         &self,
@@ -56,9 +52,9 @@ impl PrivatePools {
     ) -> Option<Arc<PrivatePool>> {
         let owner = Owner { connection: connection.id(), address: client.address };
         if !authenticates_connection(headers) {
-            return self.has_pools.load(Ordering::Relaxed).then(|| self.pools().get(&owner).cloned())?;
+            return self.has_pools.load(Ordering::Relaxed).then(|| lock(&self.pools).get(&owner).cloned())?;
         }
-        let mut pools = self.pools();
+        let mut pools = lock(&self.pools);
         self.has_pools.store(true, Ordering::Relaxed);
         let new = || PrivatePool {
             http1: Arc::default(),
@@ -70,7 +66,7 @@ impl PrivatePools {
 
     /// Closes the connections of clients that have left, and those that are idle for long.
     pub(super) fn close_idle(&self) {
-        let mut pools = self.pools();
+        let mut pools = lock(&self.pools);
         pools.retain(|_, pool| !pool.connection.has_ended());
         for pool in pools.values() {
             pool.http1.close_idle();

@@ -1,4 +1,4 @@
-//! Upgraded connections, such as WebSockets: after both sides have agreed, bytes pass in both directions.
+//! Upgraded connections such as WebSockets: once both sides agree, bytes are copied in both directions.
 
 use bytes::Bytes;
 use http::header::{CONNECTION, HeaderValue, UPGRADE};
@@ -16,43 +16,35 @@ use super::pool::Pool;
 /// A client's request for another protocol.
 pub(super) struct Upgrade {
     protocol: HeaderValue,
-    client: UpgradingClient,
-}
-
-/// A client that can be connected to the upstream server once that has accepted the protocol.
-pub(super) struct UpgradingClient {
     connection: OnUpgrade,
     revocation: Revocation,
 }
 
-/// Takes a request for another protocol than HTTP out of a client's request.
+/// Takes the upgrade request, if any, out of a client's request.
 pub(super) fn take<B>(request: &mut Request<B>) -> Option<Upgrade> {
     let client = request.extensions_mut().remove::<OnUpgrade>()?;
     let connection = request.headers().get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
     let is_meant =
         connection.flat_map(|value| value.split(',')).any(|name| name.trim().eq_ignore_ascii_case("upgrade"));
     let protocol = request.headers().get(UPGRADE).filter(|_| is_meant)?.clone();
-    // HTTP/2 would go past all rules for requests.
+    // Upgrading to HTTP/2 would bypass all per-request rules.
     let is_http2 = protocol.as_bytes().to_ascii_lowercase().starts_with(b"h2");
     let revocation = request.extensions_mut().remove().unwrap_or_default();
-    (!is_http2).then_some(Upgrade { protocol, client: UpgradingClient { connection: client, revocation } })
+    (!is_http2).then_some(Upgrade { protocol, connection: client, revocation })
 }
 
-/// Whether the upstream server goes on in the other protocol.
+/// Whether the upstream server has switched protocols.
 pub(super) fn is_accepted<B>(response: &Response<B>) -> bool {
     response.status() == StatusCode::SWITCHING_PROTOCOLS
 }
 
 impl Upgrade {
-    /// Adds the request for the other protocol to the headers for the upstream server.
-    pub(super) fn announce(self, headers: &mut HeaderMap) -> UpgradingClient {
+    /// Adds the upgrade headers to the upstream request.
+    pub(super) fn announce(&self, headers: &mut HeaderMap) {
         headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
-        headers.insert(UPGRADE, self.protocol);
-        self.client
+        headers.insert(UPGRADE, self.protocol.clone());
     }
-}
 
-impl UpgradingClient {
     /// Passes bytes in both directions after the client has received the response.
     pub(super) fn connect(self, answer: Answer, pool: &Pool) -> Result<Response<Body>, ProxyError> {
         let permit = pool.upgrade_permit().ok_or(ProxyError::TooManyUpgrades)?;

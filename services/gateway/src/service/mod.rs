@@ -16,23 +16,23 @@ use serving::address::advertised_ip;
 use serving::server::{
     Clients, ConnectionHandle, RequestBody, ServerLimits, Workers, listen_for_browsers, serve_on,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
 use crate::ingress::{ChallengeRelay, Ingress, IngressError};
-use crate::metrics::{IngressMetricsRequest, Metrics};
+use crate::metrics::Metrics;
 use crate::operators::{Operators, Parts};
 use crate::proxy::{ProxySettings, ReverseProxy};
 
 /// Interval at which the master is asked for VIPs.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// Most connections of operators.
+/// Maximum connections on the operators' port.
 const MAX_CONNECTIONS: usize = 10_000;
-/// Time-out of masters and schedulers. Some calls wait until a container ends.
+/// Timeout for masters and schedulers. Some calls wait until a container exits.
 const CALL_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Why the gateway can't start or has ended.
+/// Why the gateway failed to start or has stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum GatewayError {
     /// Its port for operators can't be opened.
@@ -43,10 +43,9 @@ pub enum GatewayError {
     Secret(#[from] SecretError),
     #[error("can't start threads for connections")]
     Threads(#[source] io::Error),
-    /// The ingress ports can't be opened, or have ended.
     #[error(transparent)]
     Ingress(#[from] IngressError),
-    /// A background task ended that never should.
+    /// A background task exited unexpectedly.
     #[error("a part of the gateway stopped unexpectedly; restart this process")]
     Ended,
 }
@@ -55,10 +54,10 @@ pub enum GatewayError {
 #[derive(Debug)]
 pub struct Gateway {
     address: SocketAddr,
-    /// Dropping it ends the port for operators.
+    /// Dropping it closes the operators' port.
     end: oneshot::Sender<()>,
     server: JoinSet<()>,
-    ingress: IngressPorts,
+    ingress: Option<Ingress>,
     _directory: Arc<DirectoryWatch>,
     _watched_files: JoinSet<()>,
 }
@@ -98,20 +97,20 @@ impl Gateway {
         ));
         let [servers, services, apps] = start_proxies(&config, &workers, client_tls)?;
         let mut proxies = vec![("servers", servers.clone()), ("services", services.clone())];
-        let mut ingress = IngressPorts::default();
+        let mut ingress = None;
         if let Some(settings) = config.ingress.take() {
             proxies.push(("apps", apps.clone()));
             let started = Ingress::start(settings, apps, relay.clone(), directory.directory())?;
             if let Some(ChallengeRelay { client, leader }) = relay {
                 watched_files.spawn(started.listeners.clone().announce(client, leader, grants.clone()));
             }
-            ingress = IngressPorts::new(started);
+            ingress = Some(started);
         }
         let metrics = Metrics {
             started: Instant::now(),
             directory: directory.clone(),
             proxies,
-            ingress: ingress.metrics.take(),
+            ingress: ingress.as_ref().map(|ingress| ingress.metrics.clone()),
         };
         let parts = Parts {
             guard,
@@ -136,12 +135,8 @@ impl Gateway {
             ..ServerLimits::default()
         };
         let (end, ended) = oneshot::channel::<()>();
-        let ended = async {
-            // It ends when its sender is dropped.
-            let _ = ended.await;
-        };
         let mut server = JoinSet::new();
-        server.spawn(serve_on(workers, listener, tls, limits, handler, ended));
+        server.spawn(serve_on(workers, listener, tls, limits, handler, async { _ = ended.await }));
         tracing::info!(%address, "listening");
         Ok(Gateway { address, end, server, ingress, _directory: directory, _watched_files: watched_files })
     }
@@ -153,46 +148,31 @@ impl Gateway {
 
     /// Ingress addresses, for HTTP and HTTPS.
     pub fn ingress_addresses(&self) -> [Option<SocketAddr>; 2] {
-        self.ingress.addresses
+        self.ingress.as_ref().map(Ingress::addresses).unwrap_or_default()
     }
 
     /// Waits until a background task fails. Returns the reason.
     pub async fn ended(&mut self) -> GatewayError {
+        let ingress = async {
+            match &mut self.ingress {
+                Some(ingress) => ingress.ended().await,
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! {
-            Some(ended) = self.ingress.running.join_next() => match ended {
-                Ok(Some(why)) => why.into(),
-                _ => GatewayError::Ended,
-            },
-            _ = self.server.join_next() => GatewayError::Ended,
+            () = ingress => {}
+            _ = self.server.join_next() => {}
         }
+        GatewayError::Ended
     }
 
-    /// Stops it. Running ingress requests have `--ingress_drain_timeout` to finish.
+    /// Stops the gateway. In-flight ingress requests get `--ingress_drain_timeout` to finish.
     pub async fn stop(mut self) {
-        drop((self.end, self.ingress.end));
+        drop(self.end);
+        if let Some(ingress) = self.ingress {
+            ingress.stop().await;
+        }
         while self.server.join_next().await.is_some() {}
-        while self.ingress.running.join_next().await.is_some() {}
-    }
-}
-
-/// The open ingress ports, if there are any.
-#[derive(Debug, Default)]
-struct IngressPorts {
-    /// For HTTP and HTTPS.
-    addresses: [Option<SocketAddr>; 2],
-    /// Dropping it closes them.
-    end: Option<oneshot::Sender<()>>,
-    metrics: Option<mpsc::Sender<IngressMetricsRequest>>,
-    /// Returns the reason if they fail.
-    running: JoinSet<Option<IngressError>>,
-}
-
-impl IngressPorts {
-    fn new(ingress: Ingress) -> IngressPorts {
-        let ((metrics, requests), (end, ended)) = (mpsc::channel(1), oneshot::channel());
-        let (addresses, mut running) = (ingress.addresses(), JoinSet::new());
-        running.spawn(run_ingress(ingress, requests, ended));
-        IngressPorts { addresses, end: Some(end), metrics: Some(metrics), running }
     }
 }
 
@@ -204,7 +184,7 @@ fn start_proxies(
 ) -> Result<[ReverseProxy; 3], ServerError> {
     let apps = ProxySettings {
         workers: workers.clone(),
-        // Apps may have any certificate. They get no logins of the cluster.
+        // Apps may have any certificate, since they get no cluster credentials.
         tls: Some(ClientTls::unverified()?),
         response_timeout: config.response_timeout,
         trusted_proxies: config.trusted_proxies.clone(),
@@ -214,7 +194,7 @@ fn start_proxies(
     Ok([servers, apps.clone(), apps].map(ReverseProxy::new))
 }
 
-/// Reloads certificates and logins when their files change.
+/// Reloads certificates and credentials when their files change.
 fn watch_files(
     config: &Config,
     guard: &RequestGuard,
@@ -230,7 +210,8 @@ fn watch_files(
     files
 }
 
-/// Logs a warning if passwords for the masters can be read on their way to this gateway. The guard warns of those in files.
+/// Warns if the masters' passwords reach this gateway unencrypted. The guard does the same for those in a
+/// credentials file.
 fn warn_of_passwords(config: &Config, guard: &RequestGuard) {
     guard.warn_of_listeners(config.ip, config.tls.as_ref());
     let is_private =
@@ -241,26 +222,4 @@ fn warn_of_passwords(config: &Config, guard: &RequestGuard) {
             config.ip
         );
     }
-}
-
-/// Owns the ingress ports: waits for their end, and adds their metrics.
-async fn run_ingress(
-    mut ingress: Ingress,
-    mut requests: mpsc::Receiver<IngressMetricsRequest>,
-    mut ended: oneshot::Receiver<()>,
-) -> Option<IngressError> {
-    loop {
-        tokio::select! {
-            why = ingress.ended() => return Some(why),
-            Some((mut all, reply)) = requests.recv() => {
-                ingress.add_metrics(&mut all);
-                // The client may have gone.
-                let _ = reply.send(all);
-            }
-            // It ends when its sender is dropped.
-            _ = &mut ended => break,
-        }
-    }
-    ingress.stop().await;
-    None
 }

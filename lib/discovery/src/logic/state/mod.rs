@@ -57,7 +57,7 @@ pub enum Event {
     },
     /// The agents that have not reregistered with the leader yet.
     AgentsRecovered(BTreeSet<AgentId>),
-    /// All named virtual addresses, such as `web.marathon`.
+    /// All named VIPs, such as `web.marathon`.
     VirtualAddresses(BTreeMap<String, IpAddr>),
     /// The time of [`State::next_wakeup`] has come.
     Timer,
@@ -132,17 +132,14 @@ impl State {
             Event::VirtualAddresses(addresses) => self.set_virtual_addresses(addresses),
             Event::Timer => self.remove_expired(now),
         }
-        if !self.changes.is_empty() {
-            self.directory.version += 1;
-        }
     }
 
     fn subscribed(&mut self, now: Timestamp, leader: SocketAddr, state: Snapshot) {
         let former = &self.directory;
-        let (mut kept, mut kept_frameworks) = (BTreeMap::<AgentId, FormerTasks>::new(), BTreeSet::new());
+        let mut kept = BTreeMap::<AgentId, FormerTasks>::new();
+        let mut kept_frameworks = BTreeSet::new();
         let mut next = Directory {
             leader: Some(leader),
-            version: former.version,
             agents: state.agents.into_iter().map(|(id, agent)| (id, Arc::new(agent))).collect(),
             frameworks: state.frameworks.into_iter().map(|(id, one)| (id, Arc::new(one))).collect(),
             virtual_addresses: former.virtual_addresses.clone(),

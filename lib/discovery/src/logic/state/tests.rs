@@ -123,7 +123,7 @@ fn health_stays_until_the_next_result() {
 }
 
 #[test]
-fn the_version_grows_with_changes_only() {
+fn only_real_changes_are_reported() {
     let mut state = State::default();
     state.step(at(0), snapshot(&[1], &[("web.1", 1)], &[]));
     let names = |ip: u8| BTreeMap::from([("web.marathon".to_owned(), IpAddr::from([11, 0, 0, ip]))]);
@@ -143,14 +143,9 @@ fn the_version_grows_with_changes_only() {
         (Event::Timer, false),
     ] {
         state.take_changes();
-        let before = state.directory().version();
         let shown = format!("{event:?}");
         state.step(at(1), event);
-        assert_eq!(
-            (state.directory().version() > before, !state.take_changes().is_empty()),
-            (is_change, is_change),
-            "{shown}"
-        );
+        assert_eq!(!state.take_changes().is_empty(), is_change, "{shown}");
     }
     assert_eq!(*state.directory().virtual_addresses(), names(2));
     state.step(at(2), snapshot(&[], &[], &[]));

@@ -39,7 +39,7 @@ pub const SECTIONS: &[Section] = &[
         legend: "Networks",
         hint: "",
         rows: &[&[Field::line("networks", "Names").hint(
-            "Networks that each instance joins, separated by commas; the page Networks lists them. Leave empty for the \
+            "Networks that each instance joins, separated by commas; see the Networks page. Leave empty for the \
              network of your team, or else the host's.",
         )]],
         list: None,
@@ -79,7 +79,7 @@ pub const SECTIONS: &[Section] = &[
     values::ENVIRONMENT,
 ];
 
-/// Label with the host names of the first port, and that of the load balancers that take the app.
+/// The labels with the first port's host names and with the app's load balancer group.
 const HOSTS_LABEL: &str = "HAPROXY_0_VHOST";
 const GROUP_LABEL: &str = "HAPROXY_GROUP";
 
@@ -133,7 +133,7 @@ fn is_on_host(app: &Value) -> bool {
     list(app, "/networks").iter().all(|network| network["mode"] == "host")
 }
 
-/// The networks that the instances join by name. The others are the host's, and one for each container.
+/// The app's overlay and CNI networks. Host and bridge networking have no name.
 fn named_networks(app: &Value) -> impl Iterator<Item = &Value> {
     list(app, "/networks").iter().filter(|network| network["name"].is_string())
 }
@@ -191,7 +191,7 @@ pub fn write(app: &mut Value, typed: &Typed<'_>) -> Vec<String> {
     errors
 }
 
-/// Writes the names of networks. Without any, an app with mapped ports gets a network for each container.
+/// Writes the network names. Without any, an app with port mappings uses the bridge network.
 fn write_networks(app: &mut Value, typed: &Typed<'_>) {
     let Some(text) = typed.changed("networks") else { return };
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
@@ -230,7 +230,7 @@ fn write_ports(app: &mut Value, typed: &Typed<'_>) -> Result<(), String> {
         if is_mapped {
             set(&mut fields, "port", None);
             fields["containerPort"] = inside.into();
-            // In overlay networks, a port without one on the host is reached only from the network.
+            // On an overlay network, a port without a host port is reachable only from that network.
             if host > 0 || !is_named {
                 fields["hostPort"] = host.into();
             } else if fields["hostPort"] != 0 {

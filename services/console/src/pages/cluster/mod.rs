@@ -7,24 +7,25 @@ use askama::Template;
 use axum::response::Response;
 use http::StatusCode;
 
-use super::app_state::{self, State, ticks};
+use super::app_state::{self, ticks};
 use super::{agent_link, app_link, job_link, link, task_link};
-use crate::amounts::{count, counted, megabytes, number, share, width};
-use crate::data::{Amounts, AppRow, Apps, Cluster, FilledAgent, JobRow, Jobs, RoleUsage, Task};
+use crate::amounts::{count, count_share, counted, megabytes, megabytes_of, number, number_of, share, width};
+use crate::data::{Amounts, AppRow, Apps, Cluster, FilledAgent, JobRow, Jobs, Task};
 use crate::frame::{Frame, NavItem, error_page, page};
-use crate::parts::{Look, Status, Ticks, Time, UsageBar};
+use crate::parts::{Look, Status, Time, UsageBar};
 use crate::roles::Roles;
 use crate::servers::RequestError;
 use crate::session::PageRequest;
+use crate::time;
 
 /// CSS classes of the colours for roles; all further roles share the last one.
 const COLOURS: [&str; 3] = ["s1", "s2", "s3"];
 /// Up to this many agents are listed in a table. With more, a chart has a column for each.
 const FEW_AGENTS: usize = 4;
-/// Time-out for the master; the short one applies if Marathon has no connection to it.
+/// Timeout for the master. The short one applies if Marathon has no connection to it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most listed items of each kind.
+/// Maximum number of listed items of each kind.
 const MAX_ITEMS: usize = 10;
 
 /// Urgency of an item that needs attention, most urgent first.
@@ -62,15 +63,6 @@ struct Share {
     width: String,
 }
 
-struct RoleRow {
-    class: &'static str,
-    name: String,
-    tasks: String,
-    cpus: String,
-    mem: String,
-    share: String,
-}
-
 /// A column of the chart: an agent, or a utilisation range of ten percent.
 struct Column {
     href: String,
@@ -80,51 +72,28 @@ struct Column {
     parts: Vec<Share>,
 }
 
-/// An agent in the table for small clusters.
-struct AgentRow {
-    name: String,
-    href: String,
-    cpus: UsageBar,
-    mem: UsageBar,
-}
-
-struct DeployingApp {
-    name: String,
-    href: String,
-    ticks: Ticks,
-    status: Status,
-}
-
 #[derive(Template)]
 #[template(path = "cluster.html")]
-pub struct ClusterPage {
+pub struct ClusterPage<'a> {
     frame: Frame,
+    cluster: &'a Cluster,
     summary: String,
     problems: Vec<Row>,
+    /// Number of problems that are not listed.
     more: usize,
-    capacities: Vec<Capacity>,
-    roles: Vec<RoleRow>,
-    columns: Vec<Column>,
-    by_agent: bool,
-    /// Shown instead of the chart.
-    few_agents: Vec<AgentRow>,
-    deploying: Vec<DeployingApp>,
+    /// The agents of a small cluster, which get a table instead of the chart.
+    few_agents: &'a [FilledAgent],
+    deploying: Vec<AppRow>,
     failures: Vec<Row>,
-    master: String,
-    release: String,
-    version: String,
-    elected: Time,
-    has_agents: bool,
 }
 
-/// Marathon's apps: those that need attention, and those that are being deployed.
+/// Marathon's apps that need attention, and its apps with a deployment in progress.
 pub type AppLists = Result<[Apps; 2], RequestError>;
 
 async fn apps(request: &PageRequest) -> Option<AppLists> {
     request.console.settings.marathon.as_ref()?;
-    let (some, few) = ((3 * MAX_ITEMS).to_string(), MAX_ITEMS.to_string());
-    let failing = [("state", "attention"), ("limit", some.as_str())];
-    let deploying = [("state", "deploying"), ("limit", few.as_str())];
+    let failing = [("state", "attention"), ("limit", &(3 * MAX_ITEMS).to_string())];
+    let deploying = [("state", "deploying"), ("limit", &MAX_ITEMS.to_string())];
     let (failing, deploying) =
         tokio::join!(app_state::read(request, &failing), app_state::read(request, &deploying));
     Some(failing.and_then(|failing| Ok([failing, deploying?])))
@@ -160,26 +129,27 @@ pub async fn show(request: PageRequest) -> Response {
     }
 }
 
-impl ClusterPage {
+impl<'a> ClusterPage<'a> {
     pub fn new(
         mut frame: Frame,
-        cluster: &Cluster,
+        cluster: &'a Cluster,
         apps: Option<AppLists>,
         jobs: Option<Result<Jobs, RequestError>>,
-    ) -> ClusterPage {
+    ) -> Self {
         let now = cluster.now;
         let mut problems: Vec<(Urgency, Row)> = agents_away(cluster);
         // The master lists only the agents whose problems began first.
         let away = cluster.away.iter().filter(|agent| agent.state != "active").count();
         let unnamed = cluster.agents.disconnected.saturating_sub(away);
-        let (mut found, mut deploying) = (problems.len() + unnamed, Vec::new());
+        let mut found = problems.len() + unnamed;
+        let mut deploying = Vec::new();
         match apps {
             Some(Ok([failing, under_way])) => {
                 frame.failing_apps = failing.counts.attention;
                 problems.extend(scheduler_problem("Marathon", "/ui/apps", failing.problem.as_ref()));
                 found += failing.counts.attention + usize::from(failing.problem.is_some());
                 problems.extend(failing.apps.iter().map(|app| app_row(app, now)));
-                deploying.extend(under_way.apps.iter().map(|app| deploying_app(app, now)));
+                deploying = under_way.apps;
             }
             Some(Err(why)) => frame.notes.push(missing_list("Marathon", "Apps", &why)),
             None => {}
@@ -203,6 +173,7 @@ impl ClusterPage {
             _ => format!("{} things need attention", count(found)),
         };
         frame.cluster = cluster.cluster.clone().unwrap_or_default();
+        let agents = cluster.fill.agents.as_deref().unwrap_or_default();
         ClusterPage {
             summary: format!(
                 "{} on {}.",
@@ -211,18 +182,10 @@ impl ClusterPage {
             ),
             more: found.saturating_sub(problems.len()),
             problems: problems.into_iter().map(|(_, row)| row).collect(),
-            capacities: capacities(cluster),
-            roles: roles(cluster),
-            columns: columns(cluster),
-            by_agent: cluster.fill.tenths.is_empty(),
-            few_agents: few_agents(cluster.fill.agents.as_deref().unwrap_or_default()),
+            cluster,
+            few_agents: if agents.len() > FEW_AGENTS { &[] } else { agents },
             deploying,
             failures: failures(cluster),
-            master: cluster.address.clone(),
-            release: cluster.release.clone(),
-            version: cluster.version.clone(),
-            elected: Time::age(cluster.elected, now),
-            has_agents: cluster.agents.active + cluster.agents.disconnected > 0,
             frame,
         }
     }
@@ -238,9 +201,15 @@ fn missing_list(scheduler: &str, page: &str, why: &RequestError) -> String {
 
 /// The problem that a scheduler reports about itself.
 fn scheduler_problem(name: &str, page: &str, problem: Option<&String>) -> Option<(Urgency, Row)> {
-    let (status, text) = (Status::new(Look::Bad, "Problem"), problem?.clone());
-    let (name, href) = (name.to_owned(), page.to_owned());
-    Some((Urgency::Problem, Row { status, name, href, text, next: "Look at its list" }))
+    let status = Status::new(Look::Bad, "Problem");
+    let row = Row {
+        status,
+        name: name.to_owned(),
+        href: page.to_owned(),
+        text: problem?.clone(),
+        next: "View list",
+    };
+    Some((Urgency::Problem, row))
 }
 
 fn agents_away(cluster: &Cluster) -> Vec<(Urgency, Row)> {
@@ -251,19 +220,16 @@ fn agents_away(cluster: &Cluster) -> Vec<(Urgency, Row)> {
             problem => problem,
         };
         Row {
-            status: Status::new(
-                Look::Bad,
-                format!("{what}, {}", crate::time::words(cluster.now - agent.since)),
-            ),
+            status: Status::new(Look::Bad, format!("{what}, {}", time::words(cluster.now - agent.since))),
             name: agent.hostname.clone(),
             href: agent_link(&agent.id),
             text: text.to_owned(),
-            next: "Look at the agent",
+            next: "View agent",
         }
     });
     let counts = &cluster.agents;
     let lists = [
-        (counts.recovered, "have not come back since this master leads"),
+        (counts.recovered, "have not come back since the master failover"),
         (counts.unreachable, "are unreachable; their tasks are replaced"),
     ];
     let lists = lists.into_iter().filter(|(number, _)| *number > 0).map(|(number, what)| Row {
@@ -278,28 +244,26 @@ fn agents_away(cluster: &Cluster) -> Vec<(Urgency, Row)> {
 }
 
 fn app_row(app: &AppRow, now: f64) -> (Urgency, Row) {
-    let (state, page) = (State::new(app, now), app_link(&app.id));
+    let status = app_state::status(app, now);
+    let page = app_link(&app.id);
     let (href, next) = match app.state.as_str() {
         "waiting" => (format!("{page}#why"), "Agent by agent"),
-        _ => (page, "Look at the app"),
+        _ => (page, "View app"),
     };
-    let urgency = match state.look {
+    let urgency = match status.look {
         _ if app.is_outage() => Urgency::Outage,
         Look::Bad => Urgency::Failure,
         _ => Urgency::Warning,
     };
     let text =
         if app.is_outage() { format!("No instance runs: {}", app.headline) } else { app.headline.clone() };
-    (urgency, Row { status: state.status(), name: app.id.clone(), href, text, next })
+    (urgency, Row { status, name: app.id.clone(), href, text, next })
 }
 
 fn job_row(job: &JobRow, now: f64) -> (Urgency, Row) {
     let (status, text) = super::jobs::state(job, now);
     let urgency = if job.state == "failing" { Urgency::Failure } else { Urgency::Warning };
-    (
-        urgency,
-        Row { status, name: job.name.clone(), href: job_link(&job.name), text, next: "Look at the job" },
-    )
+    (urgency, Row { status, name: job.name.clone(), href: job_link(&job.name), text, next: "View job" })
 }
 
 /// The last failed tasks. Similar failures share a row, which links to the newest.
@@ -326,11 +290,6 @@ fn failures(cluster: &Cluster) -> Vec<Row> {
         }
     };
     alike.into_iter().map(row).collect()
-}
-
-fn deploying_app(app: &AppRow, now: f64) -> DeployingApp {
-    let status = State::new(app, now).status();
-    DeployingApp { name: app.id.clone(), href: app_link(&app.id), ticks: ticks(app), status }
 }
 
 /// Colour of the role at this index.
@@ -374,28 +333,6 @@ fn side_by_side(parts: impl Iterator<Item = (&'static str, f64)>, whole: f64) ->
     shares
 }
 
-fn roles(cluster: &Cluster) -> Vec<RoleRow> {
-    let row = |(at, role): (usize, &RoleUsage)| RoleRow {
-        class: colour(at),
-        name: role.name.clone(),
-        tasks: count(role.tasks),
-        cpus: number(role.used.cpus),
-        mem: megabytes(role.used.mem),
-        share: width(role.share),
-    };
-    cluster.roles.iter().enumerate().map(row).collect()
-}
-
-fn few_agents(agents: &[FilledAgent]) -> Vec<AgentRow> {
-    let row = |agent: &FilledAgent| AgentRow {
-        name: agent.hostname.clone(),
-        href: agent_link(&agent.id),
-        cpus: UsageBar::cpus(agent.used.cpus, agent.total.cpus),
-        mem: UsageBar::megabytes(agent.used.mem, agent.total.mem),
-    };
-    if agents.len() > FEW_AGENTS { Vec::new() } else { agents.iter().map(row).collect() }
-}
-
 fn columns(cluster: &Cluster) -> Vec<Column> {
     let fill = &cluster.fill;
     let most = fill.tenths.iter().copied().max().unwrap_or(0).max(1);
@@ -409,16 +346,11 @@ fn columns(cluster: &Cluster) -> Vec<Column> {
         ),
         top: count(*agents),
         label: (at * 10 + 10).to_string(),
-        parts: vec![upward("s2", 0.0, of(*agents, most))],
+        parts: vec![upward("s2", 0.0, count_share(*agents, most))],
     };
     let names: Vec<&str> = cluster.roles.iter().map(|role| role.name.as_str()).collect();
     let tenths = fill.tenths.iter().enumerate().map(tenth);
     tenths.chain(fill.agents.iter().flatten().map(|agent| column(agent, &names))).collect()
-}
-
-#[allow(clippy::cast_precision_loss)]
-fn of(part: usize, whole: usize) -> f64 {
-    share(part as f64, whole as f64)
 }
 
 /// A segment of a column. SVG coordinates begin at the top.
@@ -437,7 +369,9 @@ fn short_name(hostname: &str) -> &str {
 }
 
 fn column(agent: &FilledAgent, roles: &[&str]) -> Column {
-    let (total, mut before, mut parts) = (agent.total.mem, 0.0, Vec::new());
+    let total = agent.total.mem;
+    let mut before = 0.0;
+    let mut parts = Vec::new();
     let used = agent.roles.iter().map(|(role, amount)| {
         let at = roles.iter().position(|known| known == role).unwrap_or(COLOURS.len());
         (colour(at), *amount)
@@ -448,10 +382,8 @@ fn column(agent: &FilledAgent, roles: &[&str]) -> Column {
         before += height;
     }
     let is_away = agent.state != "active";
-    let (mem, cpus) = (
-        crate::amounts::megabytes_of(agent.used.mem, total),
-        crate::amounts::number_of(agent.used.cpus, agent.total.cpus),
-    );
+    let mem = megabytes_of(agent.used.mem, total);
+    let cpus = number_of(agent.used.cpus, agent.total.cpus);
     Column {
         href: agent_link(&agent.id),
         title: format!("{}{}: {mem}, {cpus} cpus", agent.hostname, if is_away { ", away" } else { "" }),

@@ -1,4 +1,4 @@
-//! Names below `thisdcos.directory`, as in DC/OS: those of VIPs, and further names for records of the own domain.
+//! DC/OS names below `thisdcos.directory`: the names of VIPs, and aliases for records in the cluster's domain.
 //!
 //! | name | the same as |
 //! |---|---|
@@ -44,7 +44,7 @@ pub(super) fn node<'a>(directory: &'a Directory, name: &str) -> Option<&'a Node>
     }
 }
 
-/// The records of a name in the own domain.
+/// The records of a name in the cluster's domain.
 fn own_node<'a>(directory: &'a Directory, below: &str) -> Option<&'a Node> {
     directory.zone().get(&joined(below, &directory.rules.domain))
 }

@@ -97,7 +97,8 @@ pub(super) fn of_masters(
     for protocol in ["tcp", "udp"] {
         all.service(&format!("_leader._{protocol}"), &target, leader.port());
     }
-    let (mut number, mut known) = (0, Vec::new());
+    let mut number = 0;
+    let mut known = Vec::new();
     for mut addresses in masters.chain([vec![leader.ip()]]) {
         let is_resolved = !addresses.is_empty();
         addresses.retain(|ip| !known.contains(ip));

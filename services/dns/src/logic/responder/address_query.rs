@@ -1,5 +1,5 @@
-//! The short way for plain queries about the addresses of a name, which are nearly all queries. It allocates nothing: the
-//! response is written byte by byte.
+//! The fast path for plain A and AAAA queries, which are nearly all queries. It writes the response byte by
+//! byte, without allocating.
 
 use core::net::IpAddr;
 
@@ -86,7 +86,7 @@ impl Responder {
         true
     }
 
-    /// The records of a name in the own domain, or of a VIP.
+    /// The records of a name in the cluster's domain, or of a VIP.
     fn plain_node<'a>(&self, directory: &'a Directory, name: &str) -> Option<&'a Node> {
         let below = name.strip_suffix('.')?.strip_suffix(directory.rules.domain.as_str());
         if below.is_some_and(|below| below.is_empty() || below.ends_with('.')) {

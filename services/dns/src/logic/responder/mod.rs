@@ -1,4 +1,4 @@
-//! Answers DNS queries for names of the own domain, and for those of DC/OS.
+//! Answers DNS queries for the cluster's domain and the DC/OS zones.
 
 mod address_query;
 
@@ -50,18 +50,18 @@ pub struct Authority {
     pub minimum: u32,
     /// Whether responses set the flag RA: queries for other domains are answered, too.
     pub recursion_available: bool,
-    /// Whether cut responses set the flag TC, so that clients query again by TCP.
+    /// Whether truncated responses set the TC flag, so that clients retry over TCP.
     pub sets_truncated: bool,
 }
 
-/// What the server does with a received packet.
+/// The action for a received packet.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Sends this response.
     Reply(Vec<u8>),
     /// Forwards the query: the name is in another domain.
     Forward(Name),
-    /// Drops the packet: it is no query.
+    /// Drops the packet, which is not a query.
     Ignore,
 }
 
@@ -104,8 +104,8 @@ impl Responder {
         self.respond_to_any(directory, packet, by_tcp, random)
     }
 
-    /// As [`Responder::respond`], without the short way for queries that
-    /// [`answer_addresses`](Responder::answer_addresses) takes.
+    /// Like [`Responder::respond`], but without the fast path of
+    /// [`answer_addresses`](Responder::answer_addresses).
     pub fn respond_to_any(
         &self,
         directory: &Directory,
@@ -165,7 +165,8 @@ impl Responder {
         limit: u16,
         random: &mut SeededRng,
     ) -> ResponseCode {
-        let (name, kind) = (query.name(), query.query_type());
+        let name = query.name();
+        let kind = query.query_type();
         if matches!(kind, RecordType::AXFR | RecordType::IXFR) {
             return ResponseCode::Refused;
         }
@@ -225,7 +226,8 @@ impl Responder {
         };
         let targets: BTreeSet<_> = services.iter().filter_map(target).collect();
         let addresses = |target: &Arc<str>| {
-            let (node, name) = (directory.zone().get(target)?, name_of(target)?);
+            let node = directory.zone().get(target)?;
+            let name = name_of(target)?;
             let first = [node.a().first(), node.aaaa().first()].into_iter().flatten();
             Some(first.filter_map(|(data, _)| self.record(&name, data)).collect::<Vec<_>>())
         };
@@ -281,7 +283,7 @@ pub(super) fn name_of(text: &str) -> Option<Name> {
     Name::from_labels(labels.map(str::as_bytes)).ok()
 }
 
-/// An error response to a packet that may be truncated; none if it is no query.
+/// Builds an error response to a possibly truncated packet. Returns `None` if it is not a query.
 pub fn failure(packet: &[u8], code: ResponseCode) -> Option<Vec<u8>> {
     let [high, low, flags, ..] = *packet else { return None };
     if packet.len() < 12 || flags & 0x80 != 0 {

@@ -47,10 +47,11 @@ impl State {
     /// Applies events, and then changes the records of all changed rows.
     pub fn apply(&mut self, now: Timestamp, events: impl IntoIterator<Item = Event>) {
         events.into_iter().for_each(|event| self.tables.step(now, event));
-        let (changes, tables) = (self.tables.take_changes(), self.tables.directory().clone());
+        let changes = self.tables.take_changes();
         if changes.is_empty() {
             return;
         }
+        let tables = self.tables.directory().clone();
         let has_new_names = changes.is_everything || changes.virtual_addresses;
         if changes.is_everything {
             self.directory.tables = tables;

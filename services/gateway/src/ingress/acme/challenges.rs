@@ -1,4 +1,4 @@
-//! Answers to the challenges by which an ACME server checks that a host name leads here.
+//! Responses to the challenges with which an ACME server validates a host name.
 
 use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
@@ -8,9 +8,9 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::sign::CertifiedKey;
 use security::acme::Challenge;
 
-/// Protocol of TLS connections that only ask for [`Challenges::certificate`]. RFC 8737.
+/// ALPN protocol of the TLS connections that ask for [`Challenges::certificate`]. RFC 8737.
 pub(in crate::ingress) const ALPN_CHALLENGE: &[u8] = b"acme-tls/1";
-/// Beginning of the paths of [`Challenges::response`]. RFC 8555.
+/// Path prefix of [`Challenges::response`]. RFC 8555.
 const PATH: &str = "/.well-known/acme-challenge/";
 
 /// The challenges of all running orders. Clones share them.
@@ -20,11 +20,11 @@ pub(in crate::ingress) struct Challenges(Arc<RwLock<Answers>>);
 #[derive(Debug, Default)]
 struct Answers {
     own: Vec<Challenge>,
-    /// Those of all gateways, oldest first.
+    /// The challenges of all gateways, oldest first.
     relayed: Vec<Challenge>,
 }
 
-/// Keeps an answer until it is dropped.
+/// Keeps a challenge response published until dropped.
 #[derive(Debug)]
 pub(super) struct PublishedAnswer {
     challenges: Challenges,

@@ -1,8 +1,9 @@
-//! Certificates from an ACME server, such as Let's Encrypt, for the host names of apps. One is ordered when a name appears
-//! that has no certificate, and again when a third of its time is left, or earlier if the server suggests that (ARI).
+//! Obtains certificates for the apps' host names from an ACME server such as Let's Encrypt. A certificate is
+//! ordered when a name without one appears, and renewed when a third of its lifetime is left, or earlier if
+//! the server suggests it (ARI).
 //!
-//! `schedule` decides which name is next, `order` talks to the server, and `storage` keeps account and certificates. These
-//! are then read like all other certificates. Nothing is sent without `--acme_directory`.
+//! `schedule` picks the next name, `order` talks to the server, and `storage` keeps the account and
+//! certificates, which are then loaded like any others. Nothing is sent without `--acme_directory`.
 
 mod challenges;
 mod order;
@@ -47,11 +48,11 @@ const LOAD_TIME: Duration = Duration::from_secs(20);
 pub(super) struct AcmeSettings {
     /// URL of the server's directory.
     pub(super) directory: String,
-    /// Receives warnings of the server.
+    /// Contact address for the server's warnings.
     pub(super) email: Option<String>,
-    /// Keeps account and certificates.
+    /// Directory for the account and certificates.
     pub(super) dir: PathBuf,
-    /// Authority of the server's own certificate, if the host doesn't trust it.
+    /// CA of the server's own certificate, if the host doesn't trust it.
     pub(super) ca_file: Option<PathBuf>,
     pub(super) external_account: Option<ExternalAccount>,
 }
@@ -90,8 +91,15 @@ impl AcmeClient {
     /// Opens the directory with account and certificates.
     pub(super) fn open(settings: AcmeSettings, relay: Option<ChallengeRelay>) -> io::Result<AcmeClient> {
         let storage = Storage::open(&settings.dir, &settings.directory)?;
-        let (schedule, challenges) = (Schedule::default(), Challenges::default());
-        Ok(AcmeClient { settings, storage, http: None, relay, account: None, schedule, challenges })
+        Ok(AcmeClient {
+            settings,
+            storage,
+            http: None,
+            relay,
+            account: None,
+            schedule: Schedule::default(),
+            challenges: Challenges::default(),
+        })
     }
 
     /// The directory in which new certificates appear.
@@ -99,8 +107,8 @@ impl AcmeClient {
         self.storage.certificates()
     }
 
-    /// Orders certificates for the host names in the routes until these end. After a failure the next of the `kinds` of
-    /// challenges is tried.
+    /// Orders certificates for the routes' host names until the sender of `routes` is dropped. After a
+    /// failure, the next challenge type in `kinds` is tried.
     pub(super) async fn run(
         mut self,
         store: CertificateStore,
@@ -109,7 +117,8 @@ impl AcmeClient {
     ) {
         loop {
             let step = {
-                let (table, certificates) = (routes.borrow_and_update().clone(), store.now());
+                let table = routes.borrow_and_update().clone();
+                let certificates = store.now();
                 let dir = self.certificates();
                 let names = table.host_names().filter(|name| is_public(name)).map(|name| {
                     let certificate = certificates.of_name(name);
@@ -174,7 +183,7 @@ impl AcmeClient {
         // Boxed, because it is large and rare.
         let ordering = Box::pin(tokio::time::timeout(ORDER_TIMEOUT, self.order(wanted)));
         let result =
-            ordering.await.unwrap_or_else(|_| Err(OrderError::Server("it took too long".to_owned())));
+            ordering.await.unwrap_or_else(|_| Err(OrderError::Server("the order timed out".to_owned())));
         let retry_at = self.http.as_ref().map_or(0, AcmeHttp::take_retry_time);
         let Err(error) = result else {
             tracing::info!(name, "there is a new certificate");
@@ -197,7 +206,7 @@ impl AcmeClient {
             // The next order creates a new one.
             self.account = None;
             if let Err(error) = self.write(Storage::remove_account).await {
-                tracing::error!("can't remove the old account: {error}");
+                tracing::error!("failed to remove the old account: {error}");
             }
         }
     }
@@ -260,7 +269,7 @@ impl AcmeClient {
     }
 }
 
-/// Whether an ACME server may know a host name.
+/// Whether a public CA could issue a certificate for this host name.
 fn is_public(name: &str) -> bool {
     name.contains('.') && name.parse::<IpAddr>().is_err() && !name.ends_with(".localhost")
 }

@@ -11,19 +11,17 @@ use security::acme::Challenge;
 use super::challenges::{Challenges, PublishedAnswer};
 use super::relay::ChallengeRelay;
 
-/// How long the server may take to check the challenge, and then to make the certificate.
+/// Timeout for the server to validate the challenge, and then to issue the certificate.
 const SERVER_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Error: an order has no certificate.
+/// Why an order failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum OrderError {
-    /// The server refused this host name, mostly because the name doesn't lead here.
+    /// The server rejected this host name, usually because it doesn't resolve to this gateway.
     #[error("the server refused it: {0}")]
     Refused(String),
-    /// The server limits orders.
     #[error("the server limits orders: {0}")]
     Limited(String),
-    /// The server doesn't know the account any more.
     #[error("the server doesn't know this account")]
     UnknownAccount,
     /// The server can't be reached, or sent something unexpected.
@@ -51,7 +49,7 @@ impl From<Error> for OrderError {
     }
 }
 
-/// The sentence in a problem, without its URN.
+/// The human-readable details of a problem, without its URN.
 fn describe(problem: &Problem) -> String {
     let parts = problem.subproblems.iter().filter_map(|part| part.detail.as_deref());
     let parts: Vec<&str> = problem.detail.as_deref().into_iter().chain(parts).collect();
@@ -74,17 +72,17 @@ pub(super) async fn order_certificate(
     relay: Option<&ChallengeRelay>,
 ) -> Result<String, OrderError> {
     let identifiers = [Identifier::Dns(wanted.name.to_owned())];
-    let renewal = match wanted.replaces.clone() {
-        Some(old) => Some(
-            account.new_order(&NewOrder::new(&identifiers).replaces(old)).await.map_err(OrderError::from),
-        ),
-        None => None,
-    };
+    let mut renewal = None;
+    if let Some(old) = wanted.replaces.clone() {
+        match account.new_order(&NewOrder::new(&identifiers).replaces(old)).await.map_err(OrderError::from) {
+            Err(limited @ OrderError::Limited(_)) => return Err(limited),
+            // The server may lack ARI, or the old certificate may be another account's or already replaced.
+            other => renewal = other.ok(),
+        }
+    }
     let mut order = match renewal {
-        Some(Ok(order)) => order,
-        Some(Err(limited @ OrderError::Limited(_))) => return Err(limited),
-        // The server may have no ARI, or the old certificate may be of another account or already replaced.
-        _ => account.new_order(&NewOrder::new(&identifiers)).await?,
+        Some(order) => order,
+        None => account.new_order(&NewOrder::new(&identifiers)).await?,
     };
     // The answers stay until the server has checked them.
     let answers = answer_challenges(&mut order, wanted, challenges, relay).await?;

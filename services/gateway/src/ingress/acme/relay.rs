@@ -14,7 +14,7 @@ use super::Challenges;
 /// The master answers at the next challenge, or after 30 seconds.
 const POLL_TIMEOUT: Duration = Duration::from_secs(40);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// Most attempts while other gateways have their turn with the same host name.
+/// Maximum attempts while another gateway is validating the same host name.
 const MAX_ATTEMPTS: usize = 60;
 /// Time for the other gateways to receive a challenge, including one retry.
 const DELIVERY_TIME: Duration = Duration::from_millis(2500);
@@ -33,7 +33,8 @@ impl ChallengeRelay {
         self.client.send_request(&master, request).await.map_err(|error| model::error_chain(&error))
     }
 
-    /// Sends a challenge to the other gateways. After a failure the order goes on: there may be no others.
+    /// Sends a challenge to the other gateways. The order continues if this fails, since there may be no
+    /// others.
     pub(super) async fn share(&self, challenge: &Challenge) {
         let body = serde_json::json!(challenge).to_string();
         let request = HttpRequest::post(CHALLENGES_PATH, wire::media::JSON, body.into());

@@ -1,5 +1,5 @@
-//! Decides which host name gets a certificate next: within the limits of ACME servers, with longer and longer pauses after
-//! failures. It does no I/O, and time is an argument, in seconds since 1970.
+//! Decides which host name gets a certificate next, within the rate limits of ACME servers and with
+//! exponential backoff after failures. No I/O; times are arguments, as Unix time in seconds.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -8,22 +8,22 @@ use security::tls::Validity;
 
 use super::transport::RenewalWindow;
 
-/// A certificate is renewed when less than this fraction of its time (a third) is left.
+/// A certificate is renewed when less than a third of its lifetime is left.
 const RENEWAL_FRACTION: u64 = 3;
-/// Most orders within a time. Let's Encrypt: 300 within three hours.
+/// Maximum orders per [`ORDERS_TIME`]. Let's Encrypt allows 300 in three hours.
 const MAX_ORDERS: usize = 250;
 const ORDERS_TIME: u64 = 3 * 3600;
-/// First and longest pause after a failure. Let's Encrypt: five failures an hour for a name.
+/// Initial backoff for a name. Let's Encrypt allows five failures per name and hour.
 const FIRST_PAUSE: u64 = 5 * 60;
-/// First pause of a name that has reached a limit of the server.
+/// Initial backoff for a name that has hit a rate limit.
 const LIMIT_PAUSE: u64 = 3600;
 const MAX_PAUSE: u64 = 86_400;
-/// First and longest pause of all orders when the server fails.
+/// Initial and maximum backoff for all orders when the server fails.
 const FIRST_SERVER_PAUSE: u64 = 10;
 const MAX_SERVER_PAUSE: u64 = 3600;
-/// Time in which a new certificate is read from its file.
+/// Time allowed for loading a new certificate from its file.
 const LOAD_TIME: u64 = 30;
-/// Longest wait. Certificates may change meanwhile.
+/// Maximum wait, since certificates may change in the meantime.
 const MAX_WAIT: u64 = 600;
 /// Usual and shortest interval at which the renewal window of a certificate is fetched.
 const WINDOW_INTERVAL: u64 = 6 * 3600;
@@ -36,8 +36,8 @@ const MAX_RETRY_AFTER: u64 = 7 * 86_400;
 pub(super) struct HostName<'a> {
     pub(super) name: &'a str,
     pub(super) validity: Option<Validity>,
-    /// Whether the certificate came from the ACME server. Others are renewed by their owner, and replaced when they have
-    /// expired.
+    /// Whether the certificate came from the ACME server. Other certificates are renewed by their owner, and
+    /// replaced only once they have expired.
     pub(super) is_own: bool,
 }
 
@@ -50,7 +50,6 @@ impl HostName<'_> {
     }
 }
 
-/// What to do now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// Order a certificate for this name. The number counts its failed orders.
@@ -60,7 +59,7 @@ pub(super) enum Step {
     Wait(Duration),
 }
 
-/// What the server has said about the renewal of a certificate.
+/// The server's renewal information (ARI) for a certificate.
 #[derive(Clone, Copy, Debug)]
 struct Advice {
     /// Identifies the certificate.
@@ -69,7 +68,7 @@ struct Advice {
     fetch_at: u64,
 }
 
-/// Pause with the number of failures that led to it.
+/// Exponential backoff.
 #[derive(Clone, Copy, Debug, Default)]
 struct Pause {
     failures: u32,
@@ -85,7 +84,7 @@ impl Pause {
     }
 }
 
-/// Past orders, as far as they matter for the next ones.
+/// The order history that determines rate limiting and backoff.
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     pauses: BTreeMap<String, Pause>,

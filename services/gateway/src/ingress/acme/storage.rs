@@ -1,5 +1,5 @@
-//! Account and certificates on disk, readable by their owner only. Each ACME server has a directory of its own, so that
-//! certificates of a test server are never used in earnest.
+//! Stores the account and certificates on disk, readable only by their owner. Each ACME server has its own
+//! directory, so that certificates from a staging server are never used in production.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions, TryLockError};
 use std::io;
@@ -13,7 +13,7 @@ const ACCOUNT: &str = "account.json";
 pub(super) struct Storage(PathBuf);
 
 impl Storage {
-    /// Creates the directory of a server, which is known by the URL of its directory.
+    /// Creates the directory for the server with this directory URL.
     pub(super) fn open(root: &Path, directory: &str) -> io::Result<Storage> {
         let server = directory.split_once("://").map_or(directory, |(_, server)| server).trim_matches('/');
         let to_file_name =
@@ -41,7 +41,8 @@ impl Storage {
         }
     }
 
-    /// Locks the directory for an order until the file is dropped; none while another gateway that shares it has the lock.
+    /// Locks the directory for an order until the file is dropped. Returns `None` while another gateway holds
+    /// the lock.
     pub(super) fn try_lock(&self) -> io::Result<Option<File>> {
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(self.0.join(".lock"))?;
         match file.try_lock() {

@@ -1,5 +1,5 @@
-//! HTTP client for the ACME server. Unlike the library's own it keeps `Retry-After` of errors, and fetches renewal
-//! information (ARI, RFC 9773) without an X.509 parser.
+//! HTTP client for the ACME server. Unlike the library's own, it keeps the `Retry-After` of errors, and
+//! fetches renewal information (ARI, RFC 9773) without an X.509 parser.
 
 use std::path::Path;
 use std::pin::Pin;
@@ -54,7 +54,7 @@ impl AcmeHttp {
         Ok(AcmeHttp { client: builder.build()?, retry_at: Arc::default() })
     }
 
-    /// The time before which the server wants no retry; 0 if it has named none since the last call.
+    /// Takes the server's last `Retry-After`; 0 if it has sent none since the previous call.
     pub(super) fn take_retry_time(&self) -> u64 {
         self.retry_at.swap(0, Ordering::Relaxed)
     }

@@ -1,6 +1,6 @@
-//! Finds certificates with their keys in a directory. File names don't matter: a key belongs to a certificate with the same
-//! public key in the same directory. So one file may have both, or `shop.crt` and `shop.key` may lie beside each other, or
-//! `fullchain.pem` and `privkey.pem` in a directory of their own as certbot makes them.
+//! Finds certificates and their keys in a directory. File names don't matter: a key belongs to the
+//! certificate with the same public key in the same directory. This covers one file with both, `shop.crt`
+//! next to `shop.key`, and certbot's `fullchain.pem` and `privkey.pem` in a subdirectory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,7 +16,7 @@ use webpki::EndEntityCert;
 
 /// Largest file that is read.
 const MAX_SIZE: u64 = 1 << 20;
-/// Most levels of directories within the directory, and most files.
+/// Limits on directory depth and the number of files.
 const MAX_DEPTH: usize = 4;
 const MAX_FILES: usize = 20_000;
 
@@ -63,27 +63,29 @@ fn collect(dir: &Path, depth: usize, found: &mut Vec<PathBuf>) -> io::Result<()>
         } else if depth > 0 && found.len() < MAX_FILES {
             // A directory that can't be read hides only its own certificates.
             if let Err(error) = collect(&path, depth - 1, found) {
-                tracing::warn!(%error, "can't read certificates in {}", path.display());
+                tracing::warn!(%error, "failed to read certificates in {}", path.display());
             }
         }
     }
     Ok(())
 }
 
-/// Reads certificates and keys. The second result has a sentence for each file that can't be used.
+/// Reads certificates and keys. Also returns a message for each unusable file.
 pub(super) fn read(files: &[PathBuf]) -> (Vec<Certificate>, Vec<String>) {
     let mut dirs: BTreeMap<&Path, Vec<&PathBuf>> = BTreeMap::new();
     for file in files {
         dirs.entry(file.parent().unwrap_or(Path::new(""))).or_default().push(file);
     }
-    let (mut found, mut problems) = (Vec::new(), Vec::new());
+    let mut found = Vec::new();
+    let mut problems = Vec::new();
     dirs.values().for_each(|files| read_dir(files, &mut found, &mut problems));
     (found, problems)
 }
 
 fn read_dir(files: &[&PathBuf], found: &mut Vec<Certificate>, problems: &mut Vec<String>) {
     let provider = rustls::crypto::ring::default_provider();
-    let (mut chains, mut keys) = (Vec::new(), BTreeMap::new());
+    let mut chains = Vec::new();
+    let mut keys = BTreeMap::new();
     for file in files {
         let pem = PemFile::read(file).unwrap_or_else(|why| {
             problems.push(format!("{}: {why}", file.display()));
@@ -119,7 +121,8 @@ fn public_key(key: &dyn SigningKey) -> Option<Vec<u8>> {
     key.public_key().map(|public| public.to_vec())
 }
 
-/// Joins a certificate with its key. None for the certificate of an authority, which has neither key nor host names.
+/// Pairs a certificate with its key. Returns `None` for a CA certificate, which has neither a key nor host
+/// names.
 fn certificate(
     file: &Path,
     own: &CertificateDer<'static>,
@@ -155,7 +158,8 @@ impl PemFile {
         if keys.as_ref().map_or(true, Vec::is_empty) && has(b"ENCRYPTED") {
             return Err("the key is encrypted; store it without a password, for root only".to_owned());
         }
-        let (chain, keys) = (chain.map_err(damage)?, keys.map_err(damage)?);
+        let chain = chain.map_err(damage)?;
+        let keys = keys.map_err(damage)?;
         let is_named = path
             .extension()
             .is_some_and(|end| ["pem", "crt", "cer", "key"].iter().any(|known| end == *known));
@@ -171,7 +175,7 @@ impl PemFile {
     }
 }
 
-/// Describes an error. The library's own text may have parts of the file.
+/// Describes a PEM error. The library's own message may quote parts of the file.
 fn damage(error: pem::Error) -> String {
     match error {
         pem::Error::Base64Decode(_) => "the file is damaged: its base64 is invalid",

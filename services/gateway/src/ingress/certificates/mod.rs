@@ -1,5 +1,5 @@
-//! Certificates for the host names of apps: from directories, chosen by the name that a browser asks for (SNI), and read again
-//! when files change.
+//! Certificates for the apps' host names: loaded from directories, selected by SNI, and reloaded when files
+//! change.
 
 mod dir;
 mod resolver;
@@ -19,7 +19,7 @@ pub(super) use resolver::server_config;
 /// Interval of warnings about certificates that expire.
 const WARNING_INTERVAL: Duration = Duration::from_secs(12 * 3600);
 
-/// Error: a directory with certificates can't be read.
+/// A directory with certificates can't be read.
 #[derive(Debug, thiserror::Error)]
 #[error("--{flag}={}: can't be read; give the directory with the certificates", .dir.display())]
 pub struct DirError {
@@ -31,9 +31,9 @@ pub struct DirError {
 /// Certificates by host name.
 #[derive(Debug, Default)]
 pub(super) struct CertificateTable {
-    /// Names with a `*` are here without it: `.example.com`.
+    /// Wildcard names are stored without the `*`: `.example.com`.
     by_name: HashMap<String, Vec<Arc<Certificate>>>,
-    /// For clients that name no host, or an unknown one.
+    /// The default, for clients that send no SNI or an unknown name.
     first: Option<Arc<Certificate>>,
 }
 
@@ -50,8 +50,8 @@ impl CertificateTable {
         table
     }
 
-    /// The certificate for a host name in lower case. One that is valid now wins, then one for the name itself, and then the
-    /// one that expires last.
+    /// Finds the certificate for a lower-case host name. Prefers one that is currently valid, then an exact
+    /// match, then the latest expiry.
     pub(super) fn of_name(&self, name: &str) -> Option<&Arc<Certificate>> {
         let now = now();
         // A `*` stands for one label.
@@ -71,7 +71,7 @@ impl CertificateTable {
     }
 }
 
-/// The certificates of some directories, as they are now.
+/// The current certificates of some directories.
 #[derive(Clone, Debug)]
 pub(super) struct CertificateStore(Arc<HotReload<Arc<CertificateTable>>>);
 

@@ -1,6 +1,5 @@
 //! TLS configuration of the ingress, with a certificate for each host name.
 
-use std::fmt;
 use std::sync::Arc;
 
 use rustls::ServerConfig;
@@ -12,18 +11,13 @@ use rustls::sign::CertifiedKey;
 use super::CertificateStore;
 use crate::ingress::acme::{ALPN_CHALLENGE, Challenges};
 
-/// Chooses the certificate of each connection.
+/// Selects the certificate for each connection.
+#[derive(Debug)]
 struct CertificateResolver {
     store: CertificateStore,
     challenges: Challenges,
-    /// For as long as there is no other certificate. Browsers warn of it.
+    /// A fallback until there is a real certificate. Browsers warn about it.
     self_signed: Option<Arc<CertifiedKey>>,
-}
-
-impl fmt::Debug for CertificateResolver {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("CertificateResolver")
-    }
 }
 
 impl ResolvesServerCert for CertificateResolver {
@@ -47,7 +41,7 @@ pub(in crate::ingress) fn server_config(
     let resolver = CertificateResolver { store, challenges, self_signed };
     let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), ALPN_CHALLENGE.to_vec()];
-    // Returning clients save a round trip.
+    // Session tickets save returning clients a round trip.
     config.ticketer = rustls::crypto::ring::Ticketer::new()?;
     Ok(Arc::new(config))
 }

@@ -1,4 +1,4 @@
-//! Makes routing tables from the live view of the cluster.
+//! Builds routing tables from the live view of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -17,9 +17,9 @@ use super::claims::{AppClaims, Claim, Claims, Place};
 use crate::ingress::instances::Instance;
 use crate::ingress::labels::{self, EntryPoints, Exposure, Exposures, PortChoice, RouteOptions};
 
-/// How long an app without any task keeps its routes, whose clients get 503: it may start again.
+/// How long an app without tasks keeps its routes, which answer 503, in case it starts again.
 const ABSENCE: Duration = Duration::from_secs(600);
-/// Most routes of all apps of a team. The master limits their names, but many apps may repeat the same ones.
+/// Maximum routes per team. The master limits the names, but many apps may repeat the same ones.
 const MAX_TEAM_ROUTES: usize = 20_000;
 
 /// The tasks that share their routes.
@@ -31,7 +31,7 @@ struct AppId {
     team: Option<String>,
 }
 
-/// What is remembered of an app.
+/// An app's state between builds.
 #[derive(Debug)]
 struct App {
     /// Apps with lower numbers were there earlier.
@@ -45,15 +45,15 @@ struct App {
 struct Version {
     labels: BTreeMap<String, String>,
     exposures: Exposures,
-    /// The names that the master has checked, and found to be the app's. No other gets a route.
+    /// The claims that the master has granted to the app. Only these get routes.
     owned: BTreeSet<Name>,
 }
 
 /// The tasks of an app.
 type Tasks<'a> = Vec<(&'a TaskKey, &'a Task)>;
 
-/// Makes one table after the other. It remembers which app was first, and the load of all instances.
-#[derive(Debug)]
+/// Builds successive tables, remembering the age of each app and the load of each instance.
+#[derive(Debug, Default)]
 pub(in crate::ingress) struct TableBuilder {
     /// Apps of this group get routes.
     group: String,
@@ -62,26 +62,18 @@ pub(in crate::ingress) struct TableBuilder {
     apps: BTreeMap<AppId, App>,
     next_number: u64,
     instances: BTreeMap<(TaskKey, SocketAddr), Arc<Instance>>,
-    /// Conflicts that are in the log.
+    /// Conflicts that have already been logged.
     pub(super) conflicts: BTreeSet<String>,
-    /// Hash of all that the last table was made from.
+    /// Hash of the last table's inputs.
     last_hash: Option<u64>,
 }
 
 impl TableBuilder {
     pub(in crate::ingress) fn new(group: String) -> TableBuilder {
-        TableBuilder {
-            group,
-            allowed_ports: Ranges::default(),
-            apps: BTreeMap::new(),
-            next_number: 0,
-            instances: BTreeMap::new(),
-            conflicts: BTreeSet::new(),
-            last_hash: None,
-        }
+        TableBuilder { group, ..TableBuilder::default() }
     }
 
-    /// Makes a table; none if it would be the same as the last one.
+    /// Builds a table, or returns `None` if nothing has changed.
     pub(in crate::ingress) fn build(&mut self, directory: &Directory, now: Instant) -> Option<RoutingTable> {
         let (tasks, hash) = exposed_tasks(directory);
         let apps = self.apps.len();
@@ -110,8 +102,8 @@ impl TableBuilder {
                 || !names.any(|name| new_hosts.get(name).is_some_and(|team| **team != id.team))
         });
         let former = std::mem::take(&mut self.instances);
-        let (mut claims, mut instances) =
-            (Claims::default(), InstanceTable { former, present: BTreeMap::new() });
+        let mut claims = Claims::default();
+        let mut instances = InstanceTable { former, present: BTreeMap::new() };
         let mut apps: Vec<(&AppId, &App)> = self.apps.iter().collect();
         apps.sort_by_key(|(id, app)| (!tasks.contains_key(*id), app.number));
         let mut used = BTreeMap::<&str, usize>::new();
@@ -188,14 +180,16 @@ fn remove_forbidden_ports(exposures: &mut Exposures, allowed: &Ranges, app: &str
 
 /// The tasks with labels about load balancing, by app, and a hash of everything that matters for their routes.
 fn exposed_tasks(directory: &Directory) -> (BTreeMap<AppId, Tasks<'_>>, u64) {
-    let (mut apps, mut hasher) = (BTreeMap::<AppId, Tasks<'_>>::new(), DefaultHasher::new());
+    let mut apps = BTreeMap::<AppId, Tasks<'_>>::new();
+    let mut hasher = DefaultHasher::new();
     for (key, task) in directory.tasks().filter(|(_, task)| labels::has_any(&task.labels)) {
         let standing = Standing::read(&task.labels);
         (key, directory.endpoint(task), task.addresses.first(), &standing).hash(&mut hasher);
         let id = AppId { framework: key.0.clone(), name: app_name(task), team: standing.team };
         apps.entry(id).or_default().push((key, task));
     }
-    // Tasks on unreachable agents may be replaced long ago. Their labels count only while they are the fallback.
+    // Tasks on unreachable agents may have been replaced long ago. Their labels count only while they are the
+    // fallback.
     for tasks in apps.values_mut() {
         if serving(tasks, directory) != Some(EndpointStatus::Unreachable) {
             tasks.retain(|(_, task)| directory.endpoint(task).status != EndpointStatus::Unreachable);
@@ -229,7 +223,7 @@ struct InstanceTable {
 }
 
 impl InstanceTable {
-    /// The instance, which keeps its load as long as it exists.
+    /// Gets or creates an instance. An existing one keeps its load counters.
     fn get(&mut self, task: &TaskKey, address: SocketAddr) -> Arc<Instance> {
         let key = (task.clone(), address);
         let known = self.former.remove(&key);
@@ -267,7 +261,8 @@ impl App {
                 instances,
             };
             for exposure in &version.exposures.http {
-                // During an update they would get the requests of the newer, open route, perhaps at another port.
+                // During a rolling update, instances of a closed route would get the requests of the newer,
+                // open one, perhaps on another port.
                 let is_closed = exposure.options.closed_by.is_some();
                 let instances = if is_closed { Vec::new() } else { instances_of(&exposure.port) };
                 let claim = claim(&exposure.options, exposure.weight, instances);
@@ -337,7 +332,8 @@ fn port_index(task: &Task, port: &PortChoice) -> Option<usize> {
     }
 }
 
-/// Positions of the ports that the app's definition has. One for TCP and UDP is there twice.
+/// Positions of the ports in the app's definition. A port with both TCP and UDP is listed twice, and counts
+/// once.
 fn first_protocols(ports: &[DiscoveryPort]) -> Vec<usize> {
     let is_other_protocol = |at: usize| {
         let (Some(port), Some(before)) =

@@ -1,5 +1,5 @@
-//! Collects what apps claim: a host with a path, or a port. If two apps claim the same, one of them gets it, and the log
-//! names the other one.
+//! Resolves the apps' claims to host paths and ports. If two apps claim the same one, one wins and the other
+//! is logged.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use super::{Route, RoutingTable};
 use crate::ingress::instances::{Instance, Instances};
 use crate::ingress::labels::{HostPattern, PathPattern, RouteOptions};
 
-/// What an app can claim.
+/// The target of a claim.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Place {
     /// On the HTTP port, or with `true` on the HTTPS port.
@@ -44,9 +44,9 @@ pub(super) struct Claim {
 pub(super) struct AppClaims(BTreeMap<Place, (usize, Claim)>);
 
 impl AppClaims {
-    /// Adds a claim of the tasks with a set of labels. Sets with higher numbers are newer. During an update, the instances
-    /// with old and new labels share the requests, and the options are the new ones. Two claims in the same labels are a
-    /// mistake, and the first one counts.
+    /// Adds a claim from one version of the app's labels; higher numbers are newer. During a rolling update,
+    /// old and new instances share the requests, with the new options. Of duplicate claims within one
+    /// version, the first wins.
     pub(super) fn add(&mut self, place: Place, labels: usize, claim: &Claim) {
         let Some((of_labels, known)) = self.0.get_mut(&place) else {
             self.0.insert(place, (labels, claim.clone()));
@@ -66,7 +66,7 @@ impl AppClaims {
     }
 }
 
-/// The app that has a place so far.
+/// The current winner of a place.
 struct Owner {
     app: String,
     /// Apps with lower numbers are older.
@@ -78,12 +78,12 @@ struct Owner {
 #[derive(Default)]
 pub(super) struct Claims {
     owners: BTreeMap<Place, Owner>,
-    /// Sentences about apps that didn't get what they claimed.
+    /// Messages about apps that lost a conflict.
     pub(super) conflicts: Vec<String>,
 }
 
 impl Claims {
-    /// Adds the claims of an app. The larger weight wins, then the older app. Those without any task come last.
+    /// Adds an app's claims. The larger weight wins, then the older app. Apps without tasks come last.
     pub(super) fn add(&mut self, app: &str, number: u64, claims: AppClaims) {
         for (place, (_, claim)) in claims.0 {
             let mut owner = Owner { app: app.to_owned(), number, claim };

@@ -1,5 +1,5 @@
-//! The routing table: which app gets a request, by host name and path. A new table is made when tasks or their labels
-//! change (`builder`), and replaces the old one at once.
+//! The routing table, which maps host name and path to an app. `builder` makes a new table when tasks or
+//! their labels change, and it is swapped in atomically.
 
 mod builder;
 mod claims;
@@ -13,7 +13,6 @@ use super::labels::{HostPattern, PathPattern, RouteOptions};
 
 pub(super) use builder::TableBuilder;
 
-/// Where requests go.
 #[derive(Debug, Default)]
 pub(super) struct RoutingTable {
     /// Whether the state of the cluster is known. Before that, a missing route doesn't mean that there is no such app.
@@ -24,7 +23,6 @@ pub(super) struct RoutingTable {
     pub(super) tcp: BTreeMap<u16, Arc<Route>>,
 }
 
-/// A route to an app.
 #[derive(Debug)]
 pub(super) struct Route {
     /// Name of the app, for the log.
@@ -57,7 +55,6 @@ impl RoutingTable {
         self.https.exact.keys().map(String::as_str)
     }
 
-    /// Number of routes.
     pub(super) fn len(&self) -> usize {
         let HostTable { exact, below, any } = &self.https;
         exact.values().chain(below.values()).map(Vec::len).sum::<usize>() + any.len()
@@ -93,13 +90,17 @@ fn parent(name: &str) -> Option<&str> {
     name.split_once('.').map(|(_, domain)| domain)
 }
 
-/// The host name in lower case, without its port and a dot at its end.
-fn host_name(host: &str) -> Cow<'_, str> {
-    let name = match host.rsplit_once(':') {
-        // IPv6 addresses have colons, too.
+pub(super) fn without_port(host: &str) -> &str {
+    match host.rsplit_once(':') {
+        // IPv6 addresses contain colons too.
         Some((name, port)) if !port.ends_with(']') => name,
         _ => host,
-    };
+    }
+}
+
+/// The host name in lower case, without its port and trailing dot.
+fn host_name(host: &str) -> Cow<'_, str> {
+    let name = without_port(host);
     let name = name.strip_suffix('.').unwrap_or(name);
     if name.bytes().any(|byte| byte.is_ascii_uppercase()) {
         Cow::Owned(name.to_ascii_lowercase())
