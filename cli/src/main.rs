@@ -36,7 +36,7 @@ fn main() -> ExitCode {
     let arguments: Vec<OsString> = std::env::args_os().collect();
     if arguments.get(1).is_some_and(|word| word == "supervise") {
         commands::forbid_core_files();
-        runtime::supervise_main();
+        network::supervise_main();
     }
     serving::version::set_commit(env!("TEPUI_COMMIT"));
     match commands::run(&Invocation::read(arguments)) {

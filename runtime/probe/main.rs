@@ -27,7 +27,7 @@ use runtime::{ContainerSpec, Exit, Isolation, Runtime, RuntimeConfig};
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     match args.iter().map(String::as_str).collect::<Vec<_>>().as_slice() {
-        ["supervise"] => runtime::supervise_main(),
+        ["supervise"] => runtime::supervise_main(None),
         ["run", spec, runtime_dir] => run(spec, runtime_dir, "mesos"),
         ["run", spec, runtime_dir, root] => run(spec, runtime_dir, root),
         ["time", spec, runtime_dir, count] => finish(time(Path::new(spec), runtime_dir, count).map(|()| 0)),

@@ -18,7 +18,7 @@
 //!
 //! // First thing in `main`, before any thread exists:
 //! if std::env::args().nth(1).as_deref() == Some("supervise") {
-//!     runtime::supervise_main();
+//!     runtime::supervise_main(None);
 //! }
 //! let config = RuntimeConfig::new("/run/tepui");
 //! let host = Runtime::probe(&Isolation::default())?;
@@ -43,7 +43,6 @@
 //!     keeper.sock   the keeper's socket (0600); peers are checked by uid and pid namespace
 //!     keeper.log    the keeper's warnings; locked while it runs
 //!     exit.json     the exit record, written by rename before the exit is reported
-//! <runtime_dir>/dns_forwarder.log     errors of the DNS forwarder, while one runs
 //! <cgroups_root>/<id>                 the container's cgroup, in each hierarchy that is used
 //! <cgroups_root>/keepers              the keepers' cgroup
 //! ```
@@ -90,18 +89,13 @@ pub use kernel::priority::set_realtime_priority;
 pub use launch::{KeeperHandle, LaunchError, Runtime, Started};
 #[doc(hidden)]
 pub use liveness::mark_starting as announce_start;
-pub use network::{
-    DnsForwarder, HostAddresses, HostNetwork, HostState, Ipv4Range, IsolatedTeam, IsolationRules,
-    NamedNetwork, NetworkError, NetworkInterface, NetworkNamespace, NetworkSwitch, VirtualAddressChanges,
-    VirtualAddressTable, VirtualInstances, VirtualService, firewall_advice, interface_mtu,
-    remove_stale_tables,
-};
+pub use liveness::wait_until;
+pub use network::{NetworkHooks, NetworkNamespace, NetworkPlugin};
 pub use outcome::{ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, KillReason, Shortage, Stage};
 pub use recover::{CleanupError, ContainerState, RecoveredContainer};
 pub use requests::ResizeError;
 pub use spec::{
-    Capability, ContainerId, ContainerKind, ContainerSpec, Controller, HugetlbLimit, IdRange, InvalidId,
-    IoMax, Isolation, Limits, MemoryDir, Network, PortMapping, PreparedNetwork, Protocol, PublishedPorts,
-    Rlimit, Rootfs, RotateBy, Rotation, SandboxMount, Secret, Stdin, VethNetwork, Volume, VolumeSource,
-    WindowSize,
+    AttachedNetwork, Capability, ContainerId, ContainerKind, ContainerSpec, Controller, HugetlbLimit,
+    IdRange, InvalidId, IoMax, Isolation, Limits, MemoryDir, Network, Rlimit, Rootfs, RotateBy, Rotation,
+    SandboxMount, Secret, Stdin, Volume, VolumeSource, WindowSize,
 };

@@ -79,7 +79,7 @@ pub(crate) fn keeper_state(path: &Path) -> KeeperState {
 }
 
 /// Polls `done` until it returns a value, for at most `timeout`.
-pub(crate) fn wait_until<T>(timeout: Duration, mut done: impl FnMut() -> Option<T>) -> Option<T> {
+pub fn wait_until<T>(timeout: Duration, mut done: impl FnMut() -> Option<T>) -> Option<T> {
     let end = Instant::now() + timeout;
     loop {
         if let Some(value) = done() {

@@ -10,13 +10,17 @@ use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use crate::cgroups::{Cgroups, Error as CgroupError, Statistics};
 use crate::config::ContainerDir;
 use crate::keeper::{finish, through_dir};
-use crate::launch::{KEEPER_START_TIMEOUT, Runtime};
+use crate::launch::{KEEPER_START_TIMEOUT, KeeperHandle, Runtime};
 use crate::liveness::{self, KeeperState, wait_until};
 use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage};
+use crate::protocol::Command;
 use crate::spec::{ContainerId, ContainerSpec};
 
 /// How long removing a cgroup is tried, and how long to wait for a keeper that is about to exit.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Timeout for a container's exit after SIGKILL. Mesos: `--cgroups_destroy_timeout`, 60 s.
+const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longest record that is read, in bytes.
 const MAX_RECORD: u64 = 1 << 20;
@@ -49,6 +53,12 @@ pub enum CleanupError {
     /// The keeper still runs.
     #[error("the container {0} still has a keeper; kill it first")]
     Running(ContainerId),
+    /// The container has survived SIGKILL.
+    #[error(
+        "it is still there {} s after SIGKILL; look for its processes in state D (ps), which wait for a disk or a network mount",
+        KILL_TIMEOUT.as_secs()
+    )]
+    Unkillable,
     /// Processes could not be killed or cgroups not removed.
     #[error("can't remove the cgroups of {id}")]
     Cgroups {
@@ -193,6 +203,24 @@ impl Runtime {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         through_dir(&self.config.directory(id).join(ContainerDir::SOCKET), |short| UnixStream::connect(short))
+    }
+
+    /// Sends SIGKILL to a container that has a keeper, waits until both have exited, and [cleans up](Self::cleanup).
+    pub fn destroy(&self, id: &ContainerId) -> Result<(), CleanupError> {
+        if let Ok(stream) = self.connect(id) {
+            // Fails only for a timeout of zero.
+            let _ = stream.set_read_timeout(Some(KILL_TIMEOUT));
+            let mut keeper = KeeperHandle::new(id.clone(), stream);
+            // Fails if the container is exiting already.
+            let _ = keeper.send(&Command::Kill { grace_ms: Some(0), why: None });
+            let closed = std::iter::repeat_with(|| keeper.report()).find_map(Result::err);
+            if closed.is_some_and(|error| {
+                matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
+            }) {
+                return Err(CleanupError::Unkillable);
+            }
+        }
+        self.cleanup(id)
     }
 
     /// Removes the remains of a container: processes, cgroups, its directory. Missing ones are no error.

@@ -72,7 +72,7 @@ impl Runtime {
     /// The container doesn't run, or its keeper doesn't respond.
     pub fn network_namespace(&self, id: &ContainerId) -> io::Result<NetworkNamespace> {
         let first = self.first_process(id)?;
-        parents::open_network(&first, &self.config).map(NetworkNamespace::new)
+        parents::open_network(&first, &self.config).map(NetworkNamespace)
     }
 
     /// Finds the first processes of the containers whose network or IPC a new one is to use. Waits for those that are

@@ -1,92 +1,23 @@
-//! Flags about networks of containers.
+//! Flags for container networking.
 
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs as _};
 use std::path::PathBuf;
 
 use model::flags::{BadFlag, Json, Setting};
-use runtime::Ipv4Range;
+use model::networks::BUILT_IN_NETWORK;
+use network::{CniSettings, Dns, NetworkDns, NetworkSettings, parse_range};
 use serde_json::Value;
 
 use crate::Flags;
 
-/// Marathon's name for the host's own bridge network (`--mesos_bridge_name`): here the built-in network.
-pub(crate) const BUILT_IN_NETWORK: &str = "mesos-bridge";
-
 /// MTUs that the kernel accepts; IPv6 needs at least 1280 bytes.
 const MTU_RANGE: std::ops::RangeInclusive<u32> = 1280..=65_535;
 
-/// Settings of the containers' networks.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct ContainerNetworks {
-    /// Address ranges of the built-in network; each agent on a host uses a part of them.
-    pub ranges: Vec<Ipv4Range>,
-    /// MTU of containers in bytes, if not that of the host's route to the outside.
-    pub mtu: Option<u32>,
-    /// DNS servers to which the agent forwards queries that containers send to their gateway. If empty, containers
-    /// don't use the gateway.
-    pub dns: Vec<SocketAddr>,
-    /// DNS settings of containers of type MESOS.
-    pub dns_of_mesos: Option<Dns>,
-    /// DNS settings of containers of type DOCKER.
-    pub dns_of_docker: Option<Dns>,
-    /// DNS settings of named networks.
-    pub dns_of_named: Vec<NetworkDns>,
-    /// UDP port of VXLAN, by which the agents connect named networks.
-    pub vxlan_port: u16,
-    /// Plugins and configuration of CNI networks, if there are any.
-    pub cni: Option<CniSettings>,
-}
-
-impl ContainerNetworks {
-    /// The operator's DNS settings for containers of type DOCKER or MESOS in a named network. Settings without a name
-    /// are those of all other networks.
-    pub(crate) fn dns_of(&self, docker: bool, network: &str) -> Option<&Dns> {
-        let find = |name: Option<&str>| {
-            self.dns_of_named.iter().find(|one| one.is_docker == docker && one.network.as_deref() == name)
-        };
-        find(Some(network)).or_else(|| find(None)).map(|found| &found.dns)
-    }
-}
-
-/// DNS settings of a named network.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct NetworkDns {
-    /// For containers of type DOCKER, else of type MESOS.
-    pub is_docker: bool,
-    /// None: all networks without settings of their own.
-    pub network: Option<String>,
-    pub dns: Dns,
-}
-
-/// Settings of CNI networks, under the names of Mesos' flags.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct CniSettings {
-    /// Directories of plugins, first one first. `--network_cni_plugins_dir`, separated by colons.
-    pub plugins: Vec<PathBuf>,
-    /// Directory of the networks' configuration files. `--network_cni_config_dir`.
-    pub config_dir: PathBuf,
-    /// Records of connected containers survive a reboot. `--network_cni_root_dir_persist`.
-    pub persists: bool,
-}
-
-/// How a container resolves names.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Dns {
-    /// Name servers.
-    pub nameservers: Vec<IpAddr>,
-    /// Search domains for short names.
-    pub search: Vec<String>,
-    /// Options of resolv.conf.
-    pub options: Vec<String>,
-}
-
-pub(super) fn networks(flags: &Flags) -> Result<ContainerNetworks, BadFlag> {
+pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
     let text = flags.container_network_ranges.text();
-    let ranges =
-        text.split(',').map(str::trim).filter(|range| !range.is_empty()).map(str::parse::<Ipv4Range>);
-    let ranges: Vec<Ipv4Range> = ranges
-        .collect::<Result<_, _>>()
-        .map_err(|why: String| flags.container_network_ranges.invalid(why))?;
+    let ranges = text.split(',').map(str::trim).filter(|range| !range.is_empty()).map(parse_range);
+    let ranges = ranges.collect::<Result<Vec<_>, _>>();
+    let ranges = ranges.map_err(|error| flags.container_network_ranges.invalid(error.to_string()))?;
     if ranges.is_empty() {
         return Err(flags.container_network_ranges.invalid("expected a range such as 10.215.0.0/16"));
     }
@@ -104,7 +35,7 @@ pub(super) fn networks(flags: &Flags) -> Result<ContainerNetworks, BadFlag> {
         entry["network_mode"] == "CNI" && name.is_none_or(|name| name == BUILT_IN_NETWORK)
     })?;
     let dns_of_docker = defaults.find("docker", |entry| entry["network_mode"] == "BRIDGE")?;
-    Ok(ContainerNetworks {
+    Ok(NetworkSettings {
         ranges,
         mtu,
         dns,
@@ -187,7 +118,7 @@ impl DefaultDns<'_> {
         self.entries(containers).find(|entry| fits(entry)).map(|entry| self.dns(entry)).transpose()
     }
 
-    /// The DNS settings of networks with names. Mesos: those of the mode CNI, and USER for type DOCKER.
+    /// The DNS settings of overlay and CNI networks. Mesos: those of the mode CNI, and USER for type DOCKER.
     fn of_named(&self) -> Result<Vec<NetworkDns>, BadFlag> {
         let kinds = [("mesos", "CNI"), ("docker", "USER")].into_iter();
         let entries = kinds.flat_map(|(containers, mode)| {
@@ -224,7 +155,7 @@ mod tests {
 
     use super::*;
 
-    fn with(name: &str, value: &str) -> Result<ContainerNetworks, BadFlag> {
+    fn with(name: &str, value: &str) -> Result<NetworkSettings, BadFlag> {
         let mut values = FlagValues::default();
         values.set(name, value);
         networks(&Flags::from(&values))
@@ -232,7 +163,7 @@ mod tests {
 
     #[test]
     fn ranges_and_packets() {
-        let texts = |networks: ContainerNetworks| {
+        let texts = |networks: NetworkSettings| {
             networks.ranges.iter().map(ToString::to_string).collect::<Vec<String>>().join(" ")
         };
         let ranges = |value| with("container_network_ranges", value);
@@ -286,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn name_servers_of_named_networks() {
+    fn name_servers_of_overlay_networks() {
         let entry = |mode: &str, name: &str, server: &str| {
             format!(r#"{{"network_mode": "{mode}", {name} "dns": {{"nameservers": ["{server}"]}}}}"#)
         };
@@ -304,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn name_servers_of_the_built_in_network() {
+    fn name_servers_of_the_bridge_network() {
         let dns = |text: &str| with("default_container_dns", text);
         let found = dns(
             r#"{"mesos": [{"network_mode": "CNI", "network_name": "other", "dns": {"nameservers": ["10.0.0.1"]}},

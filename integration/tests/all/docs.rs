@@ -407,7 +407,7 @@ fn anchor(line: &str) -> String {
 fn sources() -> String {
     let root = repository();
     let mut directories: Vec<_> =
-        ["cli", "master", "agent", "images", "runtime", "lib", "frameworks", "services"]
+        ["cli", "master", "agent", "images", "runtime", "network", "lib", "frameworks", "services"]
             .map(|name| root.join(name))
             .into();
     let mut text = String::new();

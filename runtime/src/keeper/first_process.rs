@@ -10,6 +10,7 @@ use crate::cgroups::Cgroups;
 use crate::checks::Probe;
 use crate::kernel::linux::{self, Child};
 use crate::launch_request::LaunchRequest;
+use crate::network::NetworkHooks;
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::setup::parents::Parent;
 use crate::setup::{Builder, CGROUP_JOIN_FAILED, NotifySocket};
@@ -33,6 +34,7 @@ pub(super) fn spawn(
     request: &LaunchRequest,
     parents: Vec<Parent>,
     cgroups: &Cgroups,
+    hooks: Option<&dyn NetworkHooks>,
     foreign: &[RawFd],
 ) -> Result<StartingContainer, Failure> {
     let (ours, theirs) = UnixStream::pair().or_failure(Stage::Prepare, "failed to create a socket")?;
@@ -53,7 +55,7 @@ pub(super) fn spawn(
     else {
         linux::close_in_clone(foreign);
         drop((cgroup, ours, report, outputs, input));
-        Builder { request, cgroups, notify_socket: &notify_socket, keeper_pid }
+        Builder { request, cgroups, hooks, notify_socket: &notify_socket, keeper_pid }
             .run(parents, theirs, report_end, ends)
     };
     drop((theirs, report_end));

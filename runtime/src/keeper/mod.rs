@@ -26,7 +26,7 @@ use crate::isolators::seccomp::Filter;
 use crate::kernel::{linux, open_dir};
 use crate::launch_request::{self, LaunchRequest};
 use crate::liveness;
-use crate::network::dns_forwarder;
+use crate::network::{self, NetworkPlugin};
 use crate::outcome::{ContainerOutcome, Failure, OrFailure, Stage, chain};
 use crate::protocol::Report;
 use crate::setup::parents;
@@ -44,24 +44,22 @@ mod join;
 mod log;
 mod output;
 pub(crate) mod output_times;
-mod ports;
 mod sessions;
 
 use clients::Clients;
 use event_loop::EventLoop;
-use ports::HostPorts;
 
 /// How long the keeper waits for slow callers before it exits.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs the zygote, which forks keepers, and the keepers themselves, or else the DNS forwarder; never returns. Call it
+/// Runs the zygote, which forks keepers, and the keepers themselves, or else the plugin's daemon; never returns. Call it
 /// first thing in `main`, before any thread exists, when the program was started by a [`crate::Runtime`].
-pub fn supervise_main() -> ! {
+pub fn supervise_main(plugin: Option<NetworkPlugin>) -> ! {
     linux::limit_allocator();
-    if let Ok(settings) = std::env::var(dns_forwarder::SETTINGS_VARIABLE) {
-        let ended =
-            dns_forwarder::run(&settings).inspect_err(|error| eprintln!("the DNS forwarder failed: {error}"));
-        linux::exit_immediately(ended.is_err().into());
+    if let Some((plugin, daemon)) = plugin.zip(std::env::var(network::DAEMON_VARIABLE).ok()) {
+        let result =
+            network::run_daemon(plugin, &daemon).inspect_err(|error| eprintln!("the daemon failed: {error}"));
+        linux::exit_immediately(result.is_err().into());
     }
     linux::clear_environment();
     let served = linux::reset_signals().and_then(|()| launch_request::take_socket()).and_then(|socket| {
@@ -72,7 +70,7 @@ pub fn supervise_main() -> ! {
         zygote::serve(socket)
     });
     match served {
-        Ok(Some(fds)) => linux::exit_immediately(run_keeper(fds)),
+        Ok(Some(fds)) => linux::exit_immediately(run_keeper(fds, plugin)),
         Ok(None) => linux::exit_immediately(0),
         Err(error) => {
             eprintln!("supervise is started by `tepui agent` with a socket on descriptor 0: {error}");
@@ -81,7 +79,7 @@ pub fn supervise_main() -> ! {
     }
 }
 
-fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>) -> i32 {
+fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>, plugin: Option<NetworkPlugin>) -> i32 {
     let caller = UnixStream::from(caller);
     let request = match launch_request::read(request) {
         Ok(request) => request,
@@ -100,7 +98,7 @@ fn run_keeper([request, caller, log]: KeeperFds<OwnedFd>) -> i32 {
     daemonize();
     let directory = request.config.directory(&request.spec.id);
     let mut clients = Clients::new(caller);
-    let (outcome, mounts) = run_container(request, &directory, &mut clients);
+    let (outcome, mounts) = run_container(request, plugin, &directory, &mut clients);
     clients.announce(&match outcome {
         ContainerOutcome::Exited(record) => Report::Exited(record),
         ContainerOutcome::Failed(failure) => Report::Failed(failure),
@@ -129,6 +127,7 @@ fn daemonize() {
 /// Runs a container from the launch request to the outcome, and cleans up all but its mount namespace.
 fn run_container(
     request: LaunchRequest,
+    plugin: Option<NetworkPlugin>,
     directory: &ContainerDir,
     clients: &mut Clients,
 ) -> (ContainerOutcome, Option<File>) {
@@ -139,7 +138,7 @@ fn run_container(
         .and_then(|()| make_cgroups(&request));
     match prepared {
         Ok(cgroups) => {
-            let ended = supervise(request, &cgroups, clients);
+            let ended = supervise(request, plugin, &cgroups, clients);
             let (outcome, mounts) = ended.unwrap_or_else(|failure| (ContainerOutcome::Failed(failure), None));
             (finish::finish(outcome, directory, Some(&cgroups)), mounts)
         }
@@ -157,17 +156,18 @@ fn make_cgroups(request: &LaunchRequest) -> Result<Cgroups, Failure> {
 /// Starts the container and waits for its end.
 fn supervise(
     mut request: LaunchRequest,
+    plugin: Option<NetworkPlugin>,
     cgroups: &Cgroups,
     clients: &mut Clients,
 ) -> Result<(ContainerOutcome, Option<File>), Failure> {
     let signals = linux::watch_signals().or_failure(Stage::Prepare, "the keeper can't watch for signals")?;
     let parents = parents::open(&mut request)?;
-    // Held until the container's end.
-    let ports = HostPorts::reserve(&request.spec.isolation.network)?;
+    // Held until the container has exited.
+    let hooks = network::open_hooks(plugin, &request.spec.isolation.network)?;
     let mut foreign = clients.numbers();
     foreign.push(signals.as_raw_fd());
-    foreign.extend(ports.numbers());
-    let builder = first_process::spawn(&request, parents, cgroups, &foreign)?;
+    foreign.extend(hooks.iter().flat_map(|hooks| hooks.descriptors()).map(AsRawFd::as_raw_fd));
+    let builder = first_process::spawn(&request, parents, cgroups, hooks.as_deref(), &foreign)?;
     // The builder has them, and secrets must not stay in memory twice.
     request.spec.volumes.clear();
     let (layout, root) = (request.layout, request.config.cgroups_root);

@@ -1,156 +1,102 @@
-//! Sets up the networks of containers through netlink, without external programs or libraries.
+//! The runtime's part in container networking: it joins or creates the network namespace, and leaves interfaces, addresses
+//! and ports to its caller.
 //!
-//! ```text
-//! container   eth0 10.215.0.2 ---------- tepui0ad70002   host    its routes, and a table of nftables with its ports
-//! ```
+//! Normally the caller passes a ready namespace. Three things can't be done by the caller in advance, so its program
+//! supplies them as a [`NetworkPlugin`]:
 //!
-//! The caller reserves a range of addresses and creates the table ([`HostNetwork`]). A container's builder creates its
-//! interfaces and maps its ports, as its last step as root of the host. The container's keeper reserves the ports and
-//! removes their mapping at the end.
-//!
-//! Virtual addresses lead to one of several instances, on any host ([`VirtualAddressTable`]).
-//!
-//! A named network spans several hosts. On each it has a namespace, which is that of a container as above. The caller
-//! connects other containers to it before they start ([`NetworkSwitch`]).
-//!
-//! Both kinds of networks can keep containers away from the cluster's hosts ([`IsolationRules`]).
-//!
-//! A namespace per overlay network keeps equal subnets apart, and hides switched traffic from the host's firewall.
-//! Since that namespace is a container in the bridge network, egress and port mappings reuse the same code.
-//!
-//! The netlink messages are our own: crates for nftables either run `nft`, which takes 10 ms per change, or need a C
-//! library.
-use std::fs::File;
+//! * connecting a namespace that must belong to the container's user namespace, which exists only during the setup;
+//! * holding the host's mapped ports, and unmapping them when the container exits while the caller is down;
+//! * a daemon that outlives the caller, like the keepers.
 use std::io;
-use std::os::fd::AsFd;
+use std::os::fd::OwnedFd;
+use std::process::Command;
 
-use rustix::io::Errno;
-use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
-use crate::spec::{ContainerId, Network, Protocol, Published};
+use crate::cgroups::Layout;
+use crate::kernel::linux;
+use crate::launch::Runtime;
+use crate::outcome::{Failure, FailureKind, Stage, chain};
+use crate::spec::{AttachedNetwork, ContainerId, ContainerSpec, Network};
+use crate::zygote;
 
-mod access;
-mod connections;
-mod devices;
-pub(crate) mod dns_forwarder;
-mod error;
-mod firewalls;
-mod forwarding;
-mod host;
-mod host_addresses;
-mod isolation;
-mod links;
 mod namespace;
-mod netlink;
-mod nftables;
-mod range;
-mod routes;
-mod stale_tables;
-mod switch;
-mod table;
-mod virtual_addresses;
-mod vxlan;
 
-pub use dns_forwarder::DnsForwarder;
-pub use error::NetworkError;
-pub use firewalls::firewall_advice;
-pub use host::{HostNetwork, HostState, interface_mtu};
-pub use host_addresses::HostAddresses;
-pub use isolation::{IsolatedTeam, IsolationRules};
 pub use namespace::NetworkNamespace;
-use netlink::Netlink;
-pub use range::Ipv4Range;
-pub use stale_tables::remove_stale_tables;
-pub use switch::{NamedNetwork, NetworkInterface, NetworkSwitch};
-pub use virtual_addresses::{VirtualAddressChanges, VirtualAddressTable, VirtualInstances, VirtualService};
 
-/// The network namespace of the calling thread.
-pub(crate) fn current() -> io::Result<File> {
-    File::open("/proc/thread-self/ns/net")
+/// The variable that turns `supervise` into the plugin's daemon, with a [`Daemon`] as JSON.
+pub(crate) const DAEMON_VARIABLE: &str = "TEPUI_NETWORK_DAEMON";
+
+/// Networking code that [`supervise_main`](crate::supervise_main) runs for its program.
+#[derive(Clone, Copy, Debug)]
+pub struct NetworkPlugin {
+    /// Called in the keeper with [`AttachedNetwork::plugin`], before the container has a process. Must not start threads.
+    pub open: fn(Value) -> io::Result<Box<dyn NetworkHooks>>,
+    /// The main function of a process from [`Runtime::daemon_command`].
+    pub run_daemon: fn(Value) -> io::Result<()>,
 }
 
-/// Completes the network namespace that the calling process is in: creates the interfaces, if the runtime's caller has
-/// not done so, and maps the ports of `home`, the host's namespace. The process must have one thread. After an error it
-/// may be in either namespace.
-pub(crate) fn connect(network: &Network, id: &ContainerId, home: &File) -> io::Result<()> {
-    let inside = match network {
-        Network::Veth(_) | Network::Prepared(_) => current()?,
-        _ => return links::set_up_inside(None),
-    };
-    if let Network::Veth(veth) = network {
-        enter(home)?;
-        links::make_pair(&Netlink::route()?, veth, inside.as_fd(), id.as_str())?;
-        enter(&inside)?;
-        links::set_up_inside(Some(veth))?;
-    }
-    let Some(published) = network.published() else { return Ok(()) };
-    // Only the host's namespace shows which addresses are the host's.
-    enter(home)?;
-    publish(&published)?;
-    enter(&inside)
+/// The plugin's state for one container. The keeper drops it when the container has exited.
+pub trait NetworkHooks {
+    /// Descriptors that the container must not inherit.
+    fn descriptors(&self) -> &[OwnedFd];
+
+    /// Called in the container's first process, in its network namespace, as the last step as root of the host.
+    fn connect(&self, container: &ContainerId, host: &NetworkNamespace) -> io::Result<()>;
 }
 
-/// Moves the calling thread into a network namespace.
-pub(crate) fn enter(namespace: &File) -> io::Result<()> {
-    Ok(move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network))?)
+/// Opens the hooks of a container, if it needs any.
+pub(crate) fn open_hooks(
+    plugin: Option<NetworkPlugin>,
+    network: &Network,
+) -> Result<Option<Box<dyn NetworkHooks>>, Failure> {
+    let Network::Attached(AttachedNetwork { plugin: Some(setup), .. }) = network else { return Ok(None) };
+    let plugin =
+        plugin.ok_or_else(|| Failure::refused(Stage::Prepare, "the keeper has no network plugin"))?;
+    let opened = (plugin.open)(setup.clone());
+    opened.map(Some).map_err(|error| Failure::new(Stage::Prepare, FailureKind::Host, error.to_string()))
 }
 
-/// Maps ports of the calling thread's namespace into a container.
-fn publish(published: &Published<'_>) -> io::Result<()> {
-    let filter = Netlink::netfilter()?;
-    table::publish(&filter, published).map_err(|errno| match errno {
-        Errno::NOENT => io::Error::other(format!(
-            "the table {} of nftables is gone, as after `nft flush ruleset`; the agent makes it again",
-            published.table
-        )),
-        Errno::EXIST => io::Error::other("one of the ports of the host leads to another container already"),
-        errno => errno.into(),
-    })?;
-    let udp = published.ports.iter().filter(|port| port.protocol == Protocol::Udp);
-    let udp: Vec<u16> = udp.map(|port| port.host_port).collect();
-    if let Err(errno) = connections::forget_udp(&filter, &udp) {
-        tracing::warn!(%errno, "clients that sent to these UDP ports before may not reach the container");
+/// Completes the network namespace that the container's first process is in. After an error the process may be in the
+/// host's.
+pub(crate) fn connect(
+    spec: &ContainerSpec,
+    hooks: Option<&dyn NetworkHooks>,
+    host: &NetworkNamespace,
+) -> io::Result<()> {
+    if let Network::None | Network::Attached(AttachedNetwork { namespace: None, .. }) = spec.isolation.network
+    {
+        namespace::initialize()?;
     }
-    Ok(())
+    hooks.map_or(Ok(()), |hooks| hooks.connect(&spec.id, host))
 }
 
-/// Removes the mapping of the host's ports into a container.
-pub(crate) fn withdraw(published: &Published<'_>) -> io::Result<()> {
-    Ok(table::withdraw(&Netlink::netfilter()?, published)?)
+#[derive(Serialize, Deserialize)]
+struct Daemon {
+    layout: Layout,
+    cgroups_root: String,
+    settings: Value,
 }
 
-#[cfg(test)]
-pub(crate) mod tests {
-    use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
-    use std::time::Duration;
-
-    use super::*;
-
-    /// Runs a test in its own network namespace, with an active loopback interface.
-    pub(crate) fn on_another_host(act: impl FnOnce() + Send) {
-        testkit::require_root();
-        NetworkNamespace::create().unwrap().run(act).unwrap();
+impl Runtime {
+    /// The command that runs [`NetworkPlugin::run_daemon`] with these settings, in its own session and in the keepers' cgroup.
+    pub fn daemon_command(&self, settings: Value) -> io::Result<Command> {
+        let cgroups_root = self.config.cgroups_root.clone();
+        let daemon = Daemon { layout: self.host.layout.clone(), cgroups_root, settings };
+        let mut command = zygote::command(&self.executable, &self.config.supervise_args);
+        command.env(DAEMON_VARIABLE, serde_json::to_string(&daemon)?);
+        Ok(command)
     }
+}
 
-    /// A UDP socket that gives up reading soon.
-    pub(crate) fn socket(port: u16) -> UdpSocket {
-        let socket = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).unwrap();
-        socket.set_read_timeout(Some(testkit::timeout(Duration::from_millis(100)))).unwrap();
-        socket
+/// Runs the plugin's daemon. Must be called before any thread or file exists.
+pub(crate) fn run_daemon(plugin: NetworkPlugin, daemon: &str) -> io::Result<()> {
+    let daemon: Daemon = serde_json::from_str(daemon)?;
+    linux::close_all_but(3, &[])?;
+    rustix::process::setsid()?;
+    if let Err(error) = daemon.layout.join_keepers_cgroup(&daemon.cgroups_root) {
+        eprintln!("the daemon stays in the agent's cgroup: {}", chain(&error));
     }
-
-    /// Sends a packet until the server has received it and the client its response. Returns the sender that the server
-    /// sees.
-    pub(crate) fn exchange(client: &UdpSocket, to: SocketAddr, server: &UdpSocket) -> Option<IpAddr> {
-        let mut byte = [0];
-        // Packets of earlier tries.
-        while server.recv_from(&mut byte).is_ok() {}
-        (0..50).find_map(|_| {
-            // Fails as long as there is no route.
-            let _ = client.send_to(&byte, to);
-            let (_, sender) = server.recv_from(&mut [0]).ok()?;
-            server.send_to(&[0], sender).ok()?;
-            client.recv_from(&mut [0]).ok().map(|_| sender.ip())
-        })
-    }
+    (plugin.run_daemon)(daemon.settings)
 }

@@ -35,10 +35,10 @@ use crate::isolators::{filesystem, lies_in, namespaces, rlimits};
 use crate::kernel::Mounts;
 use crate::kernel::linux::{self, Linux};
 use crate::launch_request::LaunchRequest;
-use crate::network;
+use crate::network::{self, NetworkHooks, NetworkNamespace};
 use crate::outcome::{Failure, OrFailure, Stage};
 use crate::plan::{self, ExecUser};
-use crate::spec::{ContainerKind, ContainerSpec, Network, Stdin};
+use crate::spec::{AttachedNetwork, ContainerKind, ContainerSpec, Network, Stdin};
 
 /// The builder's only message: the user that the command runs as, or why it can't run.
 pub(crate) type StartResult = Result<ExecUser, Failure>;
@@ -47,6 +47,7 @@ pub(crate) type StartResult = Result<ExecUser, Failure>;
 pub(crate) struct Builder<'a> {
     pub request: &'a LaunchRequest,
     pub cgroups: &'a Cgroups,
+    pub hooks: Option<&'a dyn NetworkHooks>,
     pub notify_socket: &'a NotifySocket,
     /// The keeper's pid, or 0 in another pid namespace.
     pub keeper_pid: i32,
@@ -79,17 +80,19 @@ impl Builder<'_> {
         let spec = &self.request.spec;
         process::leave_keeper(self.keeper_pid, self.cgroups)?;
         let no_network = "can't set up the container's network (it takes CAP_NET_ADMIN)";
-        let home = spec.isolation.network.is_own().then(network::current);
-        let home = home.transpose().or_failure(Stage::Build, no_network)?;
+        let has_own_network = matches!(spec.isolation.network, Network::None | Network::Attached(_));
+        let host = has_own_network
+            .then(NetworkNamespace::current)
+            .transpose()
+            .or_failure(Stage::Build, no_network)?;
         let shared = parents::join(&Linux, &parents)?;
         let joined = parents::kinds(&parents) | join_prepared(&spec.isolation.network)?;
         let users = make_namespaces(spec, joined)?;
         drop(parents);
         let scratch = ScratchDirs::new(Path::new(CGROUPS));
         let (identity, files, root) = self.mount(&scratch, users.as_ref(), ends, shared)?;
-        if let Some(home) = home {
-            network::connect(&spec.isolation.network, &spec.id, &home)
-                .or_failure(Stage::Build, no_network)?;
+        if let Some(host) = host {
+            network::connect(spec, self.hooks, &host).or_failure(Stage::Build, no_network)?;
         }
         let process = ContainerProcess {
             action: action(spec, &identity)?,
@@ -135,9 +138,7 @@ impl Builder<'_> {
         let output = ends.directory.take();
         filesystems::mount(mounts, spec, root, &limits, output.as_ref(), shared.memory.as_ref())?;
         match &spec.isolation.network {
-            Network::Veth(_) | Network::Prepared(_) => {
-                network_files::bind(mounts, spec, root, &scratch.files)?;
-            }
+            Network::Attached(network) => network_files::bind(mounts, spec, network, root, &scratch.files)?,
             Network::Container(_) => network_files::bind_shared(mounts, spec, &shared.files, root)?,
             Network::Host if spec.rootfs.is_image() => host_files::bind(mounts, root)?,
             Network::Host | Network::None => {}
@@ -162,9 +163,11 @@ impl Builder<'_> {
 
 /// Joins the network namespace that the caller has prepared, if any. Returns the kinds of joined namespaces.
 fn join_prepared(network: &Network) -> Result<CloneFlags, Failure> {
-    let Network::Prepared(network) = network else { return Ok(CloneFlags::empty()) };
-    let what = format_args!("can't join the network namespace {}", network.namespace.display());
-    let joined = File::open(&network.namespace).and_then(|namespace| network::enter(&namespace));
+    let Network::Attached(AttachedNetwork { namespace: Some(path), .. }) = network else {
+        return Ok(CloneFlags::empty());
+    };
+    let what = format_args!("can't join the network namespace {}", path.display());
+    let joined = File::open(path).and_then(|file| NetworkNamespace(file).enter());
     joined.or_failure(Stage::Build, what).map(|()| CloneFlags::CLONE_NEWNET)
 }
 

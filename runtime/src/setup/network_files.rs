@@ -12,20 +12,21 @@ use rustix::fs::CWD;
 use super::host_files;
 use crate::kernel::{Mounts, chown};
 use crate::outcome::{Failure, OrFailure, Stage};
-use crate::spec::ContainerSpec;
+use crate::spec::{AttachedNetwork, ContainerSpec};
 
 /// Creates the files in `directory`, which is removed with the container, and binds them over the files of that name below
 /// `root`.
 pub(crate) fn bind(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
+    network: &AttachedNetwork,
     root: BorrowedFd<'_>,
     directory: &Path,
 ) -> Result<(), Failure> {
-    let (name, network) = (host_name(spec), &spec.isolation.network);
+    let name = host_name(spec);
     let files = [
-        ("resolv.conf", network.resolv_conf().to_owned()),
-        ("hosts", hosts(&network.named_addresses(), &name)),
+        ("resolv.conf", network.resolv_conf.clone()),
+        ("hosts", hosts(&network.addresses, &name)),
         ("hostname", format!("{name}\n")),
     ];
     files.iter().try_for_each(|(file, content)| {

@@ -18,8 +18,7 @@ mod volume;
 pub use capability::Capability;
 pub use isolation::{Controller, IdRange, Isolation};
 pub use limits::{HugetlbLimit, IoMax, Limits};
-pub(crate) use network::{DEVICES, Published, device_name, in_ipv6, mac_address};
-pub use network::{Network, PortMapping, PreparedNetwork, Protocol, PublishedPorts, VethNetwork};
+pub use network::{AttachedNetwork, Network};
 pub use rotation::{RotateBy, Rotation};
 pub use volume::{MemoryDir, Secret, Volume, VolumeSource};
 

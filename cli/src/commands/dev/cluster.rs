@@ -17,7 +17,7 @@ use gateway::Gateway;
 use master::{Master, MasterError, RunningMaster};
 use model::Resources;
 use model::flags::{FlagGroup as _, FlagValues, Setting};
-use runtime::HostAddresses;
+use network::HostAddresses;
 use scheduling::{SchedulerError, SchedulerProcess};
 use sdk::http::HttpClient;
 use serde_json::{Value, json};

@@ -1,11 +1,13 @@
 //! Creates namespaces through libcontainer. The pid namespace comes from `clone3`, and the user namespace from
 //! [`super::users`].
 use std::io;
+use std::os::fd::AsRawFd;
 
 use libcontainer::namespaces::{NamespaceError, Namespaces};
 use libcontainer::syscall::SyscallError;
 use nix::sched::CloneFlags;
 use oci_spec::runtime::get_default_namespaces;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, socket_with};
 
 /// Moves the calling thread into new namespaces of these kinds: cgroup, IPC, mount, network or UTS.
 pub(crate) fn create_namespaces(kinds: CloneFlags) -> io::Result<()> {
@@ -15,4 +17,16 @@ pub(crate) fn create_namespaces(kinds: CloneFlags) -> io::Result<()> {
         NamespaceError::Syscall(SyscallError::Nix(errno)) => errno.into(),
         other => io::Error::other(other),
     })
+}
+
+/// Brings up the loopback interface of the calling thread's network namespace.
+pub(crate) fn set_loopback_up() -> io::Result<()> {
+    let socket = socket_with(AddressFamily::INET, SocketType::DGRAM, SocketFlags::CLOEXEC, None)?;
+    // SAFETY: an `ifreq` consists of numbers and raw pointers, for which zero is valid.
+    let mut request: libc::ifreq = unsafe { std::mem::zeroed() };
+    request.ifr_name[..2].copy_from_slice(&b"lo".map(|byte| libc::c_char::from_ne_bytes([byte])));
+    request.ifr_ifru.ifru_flags = libc::IFF_UP as libc::c_short;
+    // SAFETY: `SIOCSIFFLAGS` reads one `ifreq`, which outlives the call.
+    super::check(unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCSIFFLAGS as _, &raw const request) })
+        .map(drop)
 }

@@ -1,0 +1,107 @@
+//! `/network`: describes the network of a container, and tests its connectivity.
+//!
+//! The tests connect only to servers of the cluster, unless a client of `/api/network` names one. Such clients need the
+//! same permission as those that run commands in the container.
+
+use std::fs::File;
+use std::io::Read as _;
+use std::time::Duration;
+
+use http::{Response, StatusCode};
+use model::{ContainerId, error_chain};
+use network::{Server, Target};
+use runtime::copy;
+use runtime::protocol::JoinRequest;
+use security::Caller;
+use tokio::time::timeout;
+use wire::media;
+use wire::query::Query;
+
+use super::checks::network_actions;
+use super::{Api, Body, ErrorResponse, bad_request, blocking, containers, required, with_type};
+use crate::containerizer::Containerizer;
+use crate::joined::Joined;
+use crate::logic::View;
+
+/// Timeout for reading the container's `/etc/resolv.conf`.
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// Longest `/etc/resolv.conf` in bytes that is read.
+const MAX_RESOLV_CONF: u64 = 64 << 10;
+
+/// Tests the network of a container. Only with `takes_name` the client may name a server.
+pub(super) async fn handle(
+    api: &Api,
+    query: &Query,
+    takes_name: bool,
+    caller: &Caller,
+) -> Result<Response<Body>, ErrorResponse> {
+    let id = required(query.get("container_id"), "container_id")?;
+    let server =
+        query.get("name").map(Server::parse).transpose().map_err(|error| bad_request(error.to_string()))?;
+    if server.is_some() && !takes_name {
+        let why = "A 'name' is tested only by POST /api/network, which needs the right to run commands";
+        return Err(bad_request(why));
+    }
+    api.check_container(caller, &ContainerId::new(id), network_actions(takes_name), None).await?;
+    let view = api.view(caller).await?;
+    let container = view.resolve(&ContainerId::new(id));
+    if !view.is_live(&container) {
+        return Err(containers::unknown(&container));
+    }
+    let pid = view.containers.get(&container).and_then(|found| found.pid);
+    let not_running = || {
+        let why = format!("Container {container} does not run now");
+        ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why)
+    };
+    let pid = pid.ok_or_else(not_running)?;
+    let target = Target {
+        owner: network_owner(&view, &container),
+        pid,
+        agent: view.settings.address.parse().ok(),
+        master: api.context.master.borrow().clone(),
+        server,
+    };
+    let containerizer = &*api.context.containers;
+    let network = containerizer.network().ok_or_else(not_running)?;
+    let failed = |why: String| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why);
+    let tested = network.diagnose(target, read_resolv_conf(containerizer, &container)).await;
+    let tested = tested.map_err(|error| failed(error_chain(&error)))?;
+    let json = serde_json::to_vec(&tested).map_err(|error| failed(error.to_string()))?;
+    Ok(with_type(StatusCode::OK, media::JSON, json.into()))
+}
+
+/// The container whose network a container uses: the outermost one around it, or itself.
+fn network_owner(view: &View, container: &ContainerId) -> ContainerId {
+    let mut owner = container;
+    while let Some(parent) = view.containers.get(owner).and_then(|found| found.parent.as_ref()) {
+        owner = parent;
+    }
+    owner.clone()
+}
+
+/// Reads `/etc/resolv.conf` as the container's command sees it, or returns why it can't be read.
+async fn read_resolv_conf(
+    containerizer: &dyn Containerizer,
+    container: &ContainerId,
+) -> Result<String, String> {
+    let request = JoinRequest {
+        argv: [copy::PROGRAM, copy::GET, "/etc/resolv.conf"].map(str::to_owned).into(),
+        cwd: Some("/".into()),
+        ..JoinRequest::default()
+    };
+    let reading = async {
+        // The process is killed when it is dropped.
+        let Joined { ends, process: _process, .. } =
+            containerizer.join(container, request).await.map_err(|error| error.to_string())?;
+        let mut ends = ends.into_iter();
+        let output = ends.nth(1).ok_or("it can't be joined without a terminal")?;
+        let read = blocking(move || {
+            let mut text = Vec::new();
+            copy::receive_content(&mut File::from(output).take(MAX_RESOLV_CONF), &mut text).map(|()| text)
+        });
+        let text =
+            read.await.map_err(|_| "the agent is shutting down")?.map_err(|error| error.to_string())?;
+        Ok::<String, String>(String::from_utf8_lossy(&text).into_owned())
+    };
+    timeout(READ_TIMEOUT, reading).await.unwrap_or_else(|_| Err("the container does not answer".to_owned()))
+}

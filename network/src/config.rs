@@ -1,0 +1,87 @@
+//! The configuration of an agent's networks.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use model::networks::Subnet;
+
+/// What the networks need to know of their agent.
+#[derive(Clone, Debug)]
+pub struct Config {
+    pub settings: NetworkSettings,
+    /// For records that last until a reboot, like the networks themselves.
+    pub runtime_dir: PathBuf,
+    /// For records that survive a reboot.
+    pub work_dir: PathBuf,
+    /// The address at which other hosts reach this one, if it is an IPv4 address.
+    pub address: Option<Ipv4Addr>,
+    /// The isolation of the agent's containers.
+    pub isolation: runtime::Isolation,
+    /// The directory of all sandboxes, which is hidden from the containers of overlay networks as from any other.
+    pub sandboxes: PathBuf,
+}
+
+/// Settings of the containers' networks.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NetworkSettings {
+    /// Address ranges of the bridge network; each agent on a host uses a part of them.
+    pub ranges: Vec<Subnet>,
+    /// MTU of containers in bytes, if not that of the host's route to the outside.
+    pub mtu: Option<u32>,
+    /// DNS servers to which the agent forwards queries that containers send to their gateway. If empty, containers
+    /// don't use the gateway.
+    pub dns: Vec<SocketAddr>,
+    /// DNS settings of containers of type MESOS.
+    pub dns_of_mesos: Option<Dns>,
+    /// DNS settings of containers of type DOCKER.
+    pub dns_of_docker: Option<Dns>,
+    /// DNS settings of overlay and CNI networks.
+    pub dns_of_named: Vec<NetworkDns>,
+    /// UDP port of VXLAN, by which the agents connect overlay networks.
+    pub vxlan_port: u16,
+    /// Plugins and configuration of CNI networks, if there are any.
+    pub cni: Option<CniSettings>,
+}
+
+impl NetworkSettings {
+    /// The operator's DNS settings for containers of type DOCKER or MESOS in such a network. Settings without a name
+    /// are those of all other networks.
+    pub fn dns_of(&self, docker: bool, network: &str) -> Option<&Dns> {
+        let find = |name: Option<&str>| {
+            self.dns_of_named.iter().find(|one| one.is_docker == docker && one.network.as_deref() == name)
+        };
+        find(Some(network)).or_else(|| find(None)).map(|found| &found.dns)
+    }
+}
+
+/// DNS settings of an overlay or CNI network.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NetworkDns {
+    /// For containers of type DOCKER, else of type MESOS.
+    pub is_docker: bool,
+    /// None: all networks without settings of their own.
+    pub network: Option<String>,
+    pub dns: Dns,
+}
+
+/// Settings of CNI networks, under the names of Mesos' flags.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct CniSettings {
+    /// Directories of plugins, first one first. `--network_cni_plugins_dir`, separated by colons.
+    pub plugins: Vec<PathBuf>,
+    /// Directory of the networks' configuration files. `--network_cni_config_dir`.
+    pub config_dir: PathBuf,
+    /// Records of connected containers survive a reboot. `--network_cni_root_dir_persist`.
+    pub persists: bool,
+}
+
+/// How a container resolves names.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Dns {
+    /// Name servers.
+    pub nameservers: Vec<IpAddr>,
+    /// Search domains for short names.
+    pub search: Vec<String>,
+    /// Options of resolv.conf.
+    pub options: Vec<String>,
+}

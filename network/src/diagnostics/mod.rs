@@ -1,0 +1,254 @@
+//! Diagnoses the network of a container: tests its published ports, and whether it reaches its gateway, the host, the
+//! leading master and a server that the client names.
+//!
+//! The tests run in parallel in the container's network namespace.
+
+mod probe;
+mod proc_net;
+mod resolver;
+mod server;
+
+use std::fs;
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use coordination::HostPort;
+use model::ContainerId;
+use model::overview::{ContainerInterface, ContainerNetwork, PublishedPort};
+use runtime::NetworkNamespace;
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+
+use crate::connections::Interface;
+use crate::error::{Context as _, Error};
+use crate::firewall;
+use crate::manager::NetworkManager;
+use crate::ports::PortMapping;
+use probe::{Finding, Outcome, Probe, in_parallel, reach_host, reach_server};
+use proc_net::{Listeners, has_answered};
+pub use server::Server;
+
+/// Timeout for the address of the master.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
+/// Why the ways to host and master are not tested.
+const ISOLATED: &str = "it blocks the hosts of agents and masters, and other teams (rule cluster-access)";
+
+/// A container to diagnose, and the servers that it should reach.
+#[derive(Debug)]
+pub struct Target {
+    /// The container that owns the network: for a nested one its outermost parent.
+    pub owner: ContainerId,
+    /// A process of the container.
+    pub pid: u32,
+    /// The agent's own address. Tests that need only a host connect to its port.
+    pub agent: Option<SocketAddr>,
+    /// The leading master, while the agent is connected to one.
+    pub master: Option<HostPort>,
+    pub server: Option<Server>,
+}
+
+impl NetworkManager {
+    /// Tests the network of a running container, which takes seconds. `resolv_conf` yields the container's
+    /// `/etc/resolv.conf`, or why it can't be read; it is awaited only for [`Target::server`].
+    pub async fn diagnose(
+        &self,
+        target: Target,
+        resolv_conf: impl Future<Output = Result<String, String>>,
+    ) -> Result<ContainerNetwork, Error> {
+        let Target { owner, pid, agent, master, server } = target;
+        let permit = self.0.diagnoses.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let (interfaces, _) = self.interfaces(&owner).await;
+        let namespace = self.namespace(&owner).await;
+        let isolation = self.blocking(move |networks| networks.isolation.filter_of(&owner)).await?;
+        let isolation = isolation.filter(|_| !interfaces.is_empty());
+        let mut probes = Vec::new();
+        if let Some((policy, _)) = &isolation {
+            probes.push(Probe::untested("host", format!("workload policy of {policy}"), ISOLATED));
+        } else if !interfaces.is_empty() {
+            probes.extend(probe_gateways(&interfaces, agent.map_or(0, |own| own.port())));
+            probes.push(probe_host(agent, *self.gateway().borrow()));
+            probes.push(probe_master(master).await);
+        }
+        if let Some(server) = server {
+            let resolv_conf = resolv_conf.await;
+            let ranges = self.0.config.settings.ranges.clone();
+            probes.push(Probe::new("name", server.to_string(), move || {
+                server.test(resolv_conf, &ranges, isolation.as_ref())
+            }));
+        }
+        let tested = self.blocking(move |networks| {
+            // Kept until the threads have finished, also if the client disconnects.
+            let _permit = permit;
+            test(pid, namespace, &interfaces, probes, networks.config.settings.vxlan_port)
+        });
+        tested.await?.context("The network can't be tested")
+    }
+}
+
+/// Tests of the ways to all gateways.
+fn probe_gateways(interfaces: &[Interface], port: u16) -> Vec<Probe> {
+    let probe = |interface: &Interface| {
+        let gateway = interface.gateway?;
+        let target = format!("{gateway} ({})", interface.network);
+        Some(Probe::new("gateway", target, move || match reach_host(SocketAddr::new(gateway, port)) {
+            // Many routers drop packets to their own ports.
+            Outcome::Lost(_) if has_answered(gateway) => Outcome::Works(String::new()),
+            outcome => outcome,
+        }))
+    };
+    interfaces.iter().filter_map(probe).collect()
+}
+
+/// The test of the way to the host.
+fn probe_host(own: Option<SocketAddr>, gateway: Option<Ipv4Addr>) -> Probe {
+    let address = match (own, gateway) {
+        // The host's address in the bridge network, at which the agent listens for executors.
+        (Some(own), Some(gateway)) if own.ip().is_loopback() => {
+            Some(SocketAddr::new(gateway.into(), own.port()))
+        }
+        _ => own.filter(|own| !own.ip().is_loopback()),
+    };
+    match address {
+        Some(address) => Probe::new("host", address.ip().to_string(), move || reach_host(address)),
+        None => {
+            Probe::untested("host", "this agent", "it listens only on the loopback interface of its host")
+        }
+    }
+}
+
+/// The test of the way to other hosts: to the leading master.
+async fn probe_master(master: Option<HostPort>) -> Probe {
+    const KIND: &str = "outside";
+    let Some(master) = master else {
+        return Probe::untested(KIND, "leading master", "this agent is not connected to a master now");
+    };
+    let target = format!("leading master {master}");
+    let found = timeout(LOOKUP_TIMEOUT, lookup_host((master.host.as_str(), master.port))).await;
+    let addresses: Vec<SocketAddr> = found.ok().and_then(Result::ok).into_iter().flatten().collect();
+    let address = addresses.iter().find(|address| address.is_ipv4()).or(addresses.first()).copied();
+    match address {
+        None => Probe::untested(KIND, target, "the agent's host can't resolve the name of the master"),
+        Some(address) if address.ip().is_loopback() => Probe::untested(
+            KIND,
+            target,
+            "the master listens on a loopback address, which no container reaches",
+        ),
+        Some(address) => {
+            let place = if serving::address::is_own(address.ip()) { ", on the same host" } else { "" };
+            Probe::new(KIND, format!("{target}{place}"), move || reach_server(address))
+        }
+    }
+}
+
+/// Makes the tests in the network namespace of the container with this process. Blocks for seconds.
+fn test(
+    pid: u32,
+    namespace: Option<NetworkNamespace>,
+    interfaces: &[Interface],
+    probes: Vec<Probe>,
+    vxlan_port: u16,
+) -> io::Result<ContainerNetwork> {
+    let gone = || io::Error::other("the container does not run now");
+    let is_of_host = namespace_id(&pid.to_string()).map_err(|_| gone())? == namespace_id("self")?;
+    let (kind, headline) = match interfaces {
+        _ if is_of_host => {
+            ("host", "It uses the network of its host: its addresses and ports are those of the host")
+        }
+        [] => ("none", "It has no network, only a loopback interface: it reaches no other container or host"),
+        _ => ("own", ""),
+    };
+    let is_here = is_of_host || interfaces.is_empty() && probes.is_empty();
+    let make = || {
+        let mut findings = in_parallel(probes, Probe::run);
+        findings.extend(check_ports(interfaces));
+        findings
+    };
+    let findings = if is_here { make() } else { namespace.ok_or_else(gone)?.run(make)? };
+    let advice =
+        if findings.iter().any(Finding::is_lost) { firewall::advice(vxlan_port) } else { Vec::new() };
+    Ok(ContainerNetwork {
+        kind: kind.to_owned(),
+        headline: headline.to_owned(),
+        interfaces: interfaces.iter().map(describe).collect(),
+        tests: findings.into_iter().map(|finding| finding.into_answer(&advice)).collect(),
+    })
+}
+
+/// Identifies the network namespace of a process.
+fn namespace_id(process: &str) -> io::Result<PathBuf> {
+    fs::read_link(format!("/proc/{process}/ns/net"))
+}
+
+/// Checks in the container's network namespace whether servers listen on the published ports.
+fn check_ports(interfaces: &[Interface]) -> Vec<Finding> {
+    if interfaces.iter().all(|interface| interface.ports.is_empty()) {
+        return Vec::new();
+    }
+    let listeners = Listeners::read();
+    let ports =
+        interfaces.iter().flat_map(|interface| interface.ports.iter().map(move |port| (interface, port)));
+    let finding = |(interface, port): (&Interface, &PortMapping)| {
+        let PortMapping { host_port, container_port, .. } = port;
+        let target = format!("{host_port} -> {container_port}/{}", port.protocol.as_str());
+        Finding::new("port", target, listeners.check(port, &interface.addresses))
+    };
+    ports.map(finding).collect()
+}
+
+fn describe(interface: &Interface) -> ContainerInterface {
+    let port = |port: &PortMapping| PublishedPort {
+        protocol: port.protocol.as_str().to_owned(),
+        host_port: port.host_port,
+        container_port: port.container_port,
+    };
+    ContainerInterface {
+        name: interface.name.clone(),
+        network: interface.network.clone(),
+        addresses: interface.addresses.iter().map(ToString::to_string).collect(),
+        gateway: interface.gateway.map(|gateway| gateway.to_string()),
+        ports: interface.ports.iter().map(port).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_in_the_network_of_its_host_is_recognised() {
+        let probe = || Probe::untested("name", "web", "no test");
+        let network = test(std::process::id(), None, &[], vec![probe()], 4789).unwrap();
+        assert_eq!((network.kind.as_str(), network.tests.len()), ("host", 1));
+        assert!(network.headline.contains("the network of its host"), "{}", network.headline);
+        // No process has this id.
+        let why = test(u32::MAX, None, &[], vec![probe()], 4789).unwrap_err();
+        assert_eq!(why.to_string(), "the container does not run now");
+    }
+
+    #[test]
+    fn published_ports_are_checked_at_the_address_of_their_interface() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = server.local_addr().unwrap();
+        let port = PortMapping {
+            protocol: crate::ports::Protocol::Tcp,
+            host_port: 31_000,
+            container_port: address.port(),
+        };
+        let interface = |address: std::net::IpAddr| Interface {
+            network: "vnet1".to_owned(),
+            vni: None,
+            name: "eth0".to_owned(),
+            addresses: vec![address],
+            gateway: None,
+            ports: vec![port],
+        };
+        let interfaces = [interface(address.ip()), interface([10, 0, 0, 2].into())];
+        let answers = check_ports(&interfaces).into_iter().map(|finding| finding.into_answer(&[]));
+        let states: Vec<(String, String)> = answers.map(|test| (test.target, test.state)).collect();
+        let target = format!("31000 -> {}/tcp", address.port());
+        assert_eq!(states, [(target.clone(), "ok".to_owned()), (target, "failed".to_owned())]);
+        assert_eq!(describe(&interfaces[1]).addresses, ["10.0.0.2"]);
+    }
+}

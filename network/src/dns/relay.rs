@@ -1,0 +1,154 @@
+//! Copies DNS messages between containers and name servers without parsing them, with a thread for each open query.
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread;
+use std::time::Duration;
+
+use model::networks::Subnet;
+
+/// Timeout for a server, before the next one is tried. Most clients retry after five seconds.
+const SERVER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Largest DNS message in bytes.
+const MAX_MESSAGE: usize = 65_535;
+/// Timeout for an idle TCP connection.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Most concurrent queries and connections. More are dropped, and clients retry. Together they need fewer than the 1024
+/// descriptors that a process has by default.
+const MAX_QUERIES: usize = 700;
+const MAX_CONNECTIONS: usize = 128;
+/// Pause after an error that may persist.
+const ERROR_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) struct Relay {
+    clients: Subnet,
+    servers: Vec<SocketAddr>,
+    udp: UdpSocket,
+    queries: Arc<AtomicUsize>,
+    connections: Arc<AtomicUsize>,
+}
+
+/// Counts an open query or connection until it is dropped.
+struct Permit(Arc<AtomicUsize>);
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+impl Relay {
+    /// Serves both sockets until the process exits.
+    pub(super) fn start(
+        udp: UdpSocket,
+        tcp: TcpListener,
+        clients: Subnet,
+        servers: Vec<SocketAddr>,
+    ) -> io::Result<Arc<Self>> {
+        let relay =
+            Arc::new(Self { clients, servers, udp, queries: Arc::default(), connections: Arc::default() });
+        let own = relay.clone();
+        thread::Builder::new().spawn(move || own.receive_queries())?;
+        let own = relay.clone();
+        thread::Builder::new().spawn(move || own.accept_connections(&tcp))?;
+        Ok(relay)
+    }
+
+    /// Whether no query or connection is open.
+    pub(super) fn is_idle(&self) -> bool {
+        [&self.queries, &self.connections].iter().all(|open| open.load(Ordering::Relaxed) == 0)
+    }
+
+    /// Serves a client on a new thread, unless it is not a container or `limit` others are being served.
+    fn serve(
+        &self,
+        client: SocketAddr,
+        open: &Arc<AtomicUsize>,
+        limit: usize,
+        work: impl FnOnce() + Send + 'static,
+    ) {
+        // Other hosts could reach the address through this host.
+        let is_container = matches!(client.ip(), IpAddr::V4(address) if self.clients.contains(address));
+        let others = open.fetch_add(1, Ordering::Relaxed);
+        let permit = Permit(open.clone());
+        if is_container && others < limit {
+            // Without a thread the query is dropped as well.
+            let _ = thread::Builder::new().spawn(move || {
+                let _permit = permit;
+                work();
+            });
+        }
+    }
+
+    fn receive_queries(self: &Arc<Self>) {
+        let mut packet = vec![0; MAX_MESSAGE];
+        loop {
+            let Ok((length, client)) = self.udp.recv_from(&mut packet) else {
+                thread::park_timeout(ERROR_PAUSE);
+                continue;
+            };
+            let own = self.clone();
+            let query = packet[..length].to_vec();
+            self.serve(client, &self.queries, MAX_QUERIES, move || {
+                if let Some(answer) = own.servers.iter().find_map(|server| query_server(*server, &query).ok())
+                {
+                    // Fails if the client is gone.
+                    let _ = own.udp.send_to(&answer, client);
+                }
+            });
+        }
+    }
+
+    fn accept_connections(self: &Arc<Self>, listener: &TcpListener) {
+        loop {
+            let Ok((stream, client)) = listener.accept() else {
+                thread::park_timeout(ERROR_PAUSE);
+                continue;
+            };
+            let own = self.clone();
+            // The client sees the closed connection after any error.
+            self.serve(client, &self.connections, MAX_CONNECTIONS, move || _ = own.relay_connection(&stream));
+        }
+    }
+
+    fn relay_connection(&self, client: &TcpStream) -> io::Result<()> {
+        let connect = |server| TcpStream::connect_timeout(server, SERVER_TIMEOUT).ok();
+        let Some(server) = self.servers.iter().find_map(connect) else { return Ok(()) };
+        for stream in [client, &server] {
+            stream.set_read_timeout(Some(CONNECTION_TIMEOUT))?;
+            stream.set_write_timeout(Some(CONNECTION_TIMEOUT))?;
+        }
+        thread::scope(|scope| {
+            thread::Builder::new().spawn_scoped(scope, || copy(client, &server, Shutdown::Write))?;
+            // Without the server nothing more has to be read from the client.
+            copy(&server, client, Shutdown::Both);
+            Ok(())
+        })
+    }
+}
+
+/// Copies until the sender closes its side, fails or times out.
+fn copy(mut from: &TcpStream, mut to: &TcpStream, then: Shutdown) {
+    let _ = io::copy(&mut from, &mut to);
+    let _ = to.shutdown(then);
+}
+
+/// A UDP socket that receives only a server's responses, and to which errors are reported.
+pub(crate) fn connect_udp(server: SocketAddr) -> io::Result<UdpSocket> {
+    let any: IpAddr =
+        if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(server)?;
+    Ok(socket)
+}
+
+fn query_server(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
+    let socket = connect_udp(server)?;
+    socket.set_read_timeout(Some(SERVER_TIMEOUT))?;
+    socket.send(query)?;
+    let mut answer = vec![0; MAX_MESSAGE];
+    let length = socket.recv(&mut answer)?;
+    answer.truncate(length);
+    Ok(answer)
+}

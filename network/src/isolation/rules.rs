@@ -1,0 +1,152 @@
+//! The nftables tables of network isolation. Each function creates its table if `before` is none, and else changes only
+//! the elements of its sets.
+use std::collections::BTreeSet;
+use std::net::Ipv4Addr;
+
+use model::networks::Subnet;
+use rustix::io::Errno;
+
+use super::table::{IsolatedTeam, IsolationRules};
+use crate::kernel::links::{GATEWAY_MAC, device_name};
+use crate::kernel::netlink::Netlink;
+use crate::kernel::nftables::{BRIDGE, Hook, INET, IPV4, Part, SERVICE, Transaction, Verdict, service_key};
+
+/// After connection tracking, and before the DNAT of VIPs and mapped ports.
+const PRIORITY: i32 = -150;
+const ETHERTYPE_IPV4: u16 = 0x0800;
+const ETHERTYPE_ARP: u16 = 0x0806;
+
+/// Writes the table for packets that the namespace routes or receives.
+pub(super) fn write_routed(
+    filter: &Netlink,
+    table: &str,
+    subnet: Option<Subnet>,
+    before: Option<&IsolationRules>,
+    after: &IsolationRules,
+) -> Result<(), Errno> {
+    let mut all = Transaction::new(INET, table);
+    match before {
+        None => create_routed(&mut all, subnet, after),
+        // The chain exists. Older kernels don't answer an empty transaction.
+        Some(_) => all.chain("refuse"),
+    }
+    let nothing = IsolationRules::default();
+    let before = before.unwrap_or(&nothing);
+    let address_key = |address: Ipv4Addr| address.octets();
+    all.update_set("hosts", &before.hosts, &after.hosts, address_key);
+    all.update_set("open", &before.open, &after.open, service_key);
+    all.update_set("interfaces", &containers(before), &containers(after), interface_key);
+    let new_team = IsolatedTeam::default();
+    let former = before.teams.values().chain(std::iter::repeat(&new_team));
+    for (number, (new, old)) in after.teams.values().zip(former).enumerate() {
+        all.update_set(&format!("containers-{number}"), &old.containers, &new.containers, address_key);
+        all.update_set(&format!("open-{number}"), &old.open, &new.open, service_key);
+    }
+    all.commit(filter)
+}
+
+fn create_routed(all: &mut Transaction<'_>, subnet: Option<Subnet>, rules: &IsolationRules) {
+    all.create_table();
+    all.set("hosts", &[Part::Ipv4Address], &[]);
+    all.set("open", &SERVICE, &[]);
+    all.set("interfaces", &[Part::InterfaceName], &[]);
+
+    all.chain("refuse");
+    // A reply that connection tracking finds invalid gets here, too. A reset would abort its connection.
+    all.rule("refuse", |rule| rule.begins_connection().reset());
+    all.rule("refuse", |rule| rule.begins_connection().prohibit());
+    all.rule("refuse", |rule| rule.end(Verdict::Drop));
+
+    all.chain("outside");
+    all.rule("outside", |rule| rule.sent_to_host().end(Verdict::Goto("refuse")));
+    all.rule("outside", |rule| rule.sent_to_any("hosts").end(Verdict::Goto("refuse")));
+    for range in &rules.ranges {
+        all.rule("outside", |rule| rule.family(IPV4).sent_to_range(*range).end(Verdict::Goto("refuse")));
+    }
+    all.rule("outside", |rule| rule.end(Verdict::Accept));
+
+    all.base_chain("egress", "filter", Hook::Prerouting, PRIORITY);
+    all.rule("egress", |rule| rule.replies().end(Verdict::Accept));
+    for (number, team) in rules.teams.values().enumerate() {
+        let chain = format!("team-{number}");
+        let containers = format!("containers-{number}");
+        let open = format!("open-{number}");
+        all.set(&containers, &[Part::Ipv4Address], &[]);
+        all.set(&open, &SERVICE, &[]);
+        all.chain(&chain);
+        // A source route would replace the destination after this check.
+        all.rule(&chain, |rule| rule.has_ip_options().end(Verdict::Drop));
+        if let Some(subnet) = subnet {
+            all.rule(&chain, |rule| rule.family(IPV4).sent_to_range(subnet).end(Verdict::Accept));
+        }
+        for set in ["open", &open] {
+            all.rule(&chain, |rule| rule.family(IPV4).sent_to_service(set).end(Verdict::Accept));
+        }
+        let rest = if team.reaches_outside { "outside" } else { "refuse" };
+        all.rule(&chain, |rule| rule.end(Verdict::Goto(rest)));
+        all.rule("egress", |rule| {
+            rule.sent_by_container().sent_by_any(&containers).end(Verdict::Goto(&chain));
+        });
+    }
+    // IPv6 in the bridge network.
+    all.rule("egress", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("refuse")));
+}
+
+/// Writes the table for the bridge of an overlay network. The routed table knows containers only by their addresses,
+/// which this one verifies.
+pub(super) fn write_switched(
+    filter: &Netlink,
+    table: &str,
+    subnet: Subnet,
+    before: Option<&IsolationRules>,
+    after: &IsolationRules,
+) -> Result<(), Errno> {
+    let old = before.map(containers).unwrap_or_default();
+    let new = containers(after);
+    if old == new {
+        return Ok(());
+    }
+    let mut all = Transaction::new(BRIDGE, table);
+    if before.is_none() {
+        create_switched(&mut all, subnet);
+    }
+    all.update_set("interfaces", &old, &new, interface_key);
+    all.update_set("senders", &old, &new, |address| {
+        [&interface_key(address)[..], &address.octets()].concat()
+    });
+    all.commit(filter)
+}
+
+fn create_switched(all: &mut Transaction<'_>, subnet: Subnet) {
+    all.create_table();
+    all.set("interfaces", &[Part::InterfaceName], &[]);
+    all.set("senders", &[Part::InterfaceName, Part::Ipv4Address], &[]);
+
+    // Another host would route a frame that is addressed to a device of its bridge, and it has no rules for this sender.
+    all.chain("verified");
+    all.rule("verified", |rule| rule.sent_to_mac(GATEWAY_MAC).end(Verdict::Accept));
+    all.rule("verified", |rule| rule.carries(ETHERTYPE_IPV4).sent_to_range(subnet).end(Verdict::Accept));
+    all.rule("verified", |rule| rule.sent_to_mac_group().end(Verdict::Accept));
+    all.rule("verified", |rule| rule.end(Verdict::Drop));
+
+    all.chain("isolated");
+    all.rule("isolated", |rule| rule.carries(ETHERTYPE_ARP).end(Verdict::Accept));
+    all.rule("isolated", |rule| {
+        rule.carries(ETHERTYPE_IPV4).has_interface_and_sender("senders").end(Verdict::Goto("verified"));
+    });
+    all.rule("isolated", |rule| rule.end(Verdict::Drop));
+
+    all.base_chain("ports", "filter", Hook::Prerouting, PRIORITY);
+    all.rule("ports", |rule| rule.received_by_any("interfaces").end(Verdict::Goto("isolated")));
+}
+
+fn containers(rules: &IsolationRules) -> BTreeSet<Ipv4Addr> {
+    rules.teams.values().flat_map(|team| &team.containers).copied().collect()
+}
+
+/// The name of the outer end of a container's interface, padded to `IFNAMSIZ`.
+fn interface_key(container: Ipv4Addr) -> Vec<u8> {
+    let mut name = device_name(container).into_bytes();
+    name.resize(16, 0);
+    name
+}

@@ -1,0 +1,179 @@
+//! The host's routes: finds addresses that are free for containers, and the external interface.
+use std::collections::BTreeSet;
+use std::net::{IpAddr, Ipv4Addr};
+
+use model::networks::Subnet;
+use rustix::io::Errno;
+
+use super::links::{self, LOOPBACK, family, in_ipv6};
+use super::netlink::{Batch, CREATE, EXCLUSIVE, Netlink, find, ignore, native};
+
+const NEW_ROUTE: u16 = 24;
+const DELETE_ROUTE: u16 = 25;
+const GET_ROUTE: u16 = 26;
+const IPV4: u8 = 2;
+const IPV6: u8 = 10;
+/// `RTN_UNREACHABLE`: packets to such addresses are rejected at once.
+const UNREACHABLE: u8 = 7;
+/// `RTN_UNICAST`
+const UNICAST: u8 = 1;
+/// `RT_SCOPE_LINK`: there is no gateway.
+const SCOPE_LINK: u8 = 253;
+/// `RT_TABLE_MAIN`
+const MAIN: u8 = 254;
+/// `RT_TABLE_LOCAL`: the host's own addresses and its broadcast addresses.
+const LOCAL: u8 = 255;
+/// Marks tepui's routes in `ip route`. No other program is known to use this number.
+const PROTOCOL: u8 = 215;
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Route {
+    to: Subnet,
+    table: u8,
+    protocol: u8,
+    gateway: Option<Ipv4Addr>,
+    /// The outgoing interface.
+    device: Option<u32>,
+    /// Metric: the route with the lowest one is used.
+    priority: u32,
+}
+
+impl Route {
+    /// Whether it leads to VIPs.
+    pub(crate) fn is_for_vips(&self) -> bool {
+        self.protocol == PROTOCOL && self.device == Some(LOOPBACK)
+    }
+
+    /// Its destination, if that is the host itself, the containers of one of its agents, or VIPs.
+    pub(crate) fn ends_on_host(&self) -> Option<Subnet> {
+        (self.table == LOCAL || self.protocol == PROTOCOL).then_some(self.to)
+    }
+
+    /// Whether it reserves the range that begins at this address for the containers of an agent.
+    pub(crate) fn reserves(&self, first: Ipv4Addr) -> bool {
+        self.protocol == PROTOCOL && self.to.network() == first
+    }
+}
+
+/// All IPv4 routes except those through the interfaces of containers.
+pub(crate) fn all(socket: &Netlink) -> Result<Vec<Route>, Errno> {
+    let header = [IPV4, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0];
+    let mut routes = socket.dump(
+        GET_ROUTE,
+        &header,
+        |_| (),
+        |message| {
+            let attributes = message.get(12..)?;
+            let address = |kind| find(attributes, kind)?.first_chunk::<4>().copied().map(Ipv4Addr::from);
+            Some(Route {
+                to: Subnet::around(address(1).unwrap_or(Ipv4Addr::UNSPECIFIED), message[1]),
+                table: message[4],
+                protocol: message[5],
+                gateway: address(5),
+                device: find(attributes, 4).and_then(native),
+                priority: find(attributes, 6).and_then(native).unwrap_or(0),
+            })
+        },
+    )?;
+    let of_containers = routes.iter().filter(|route| route.protocol == PROTOCOL && !route.is_for_vips());
+    let of_containers: BTreeSet<u32> = of_containers.filter_map(|route| route.device).collect();
+    routes.retain(|route| route.device.is_none_or(|device| !of_containers.contains(&device)));
+    Ok(routes)
+}
+
+/// Whether a part of a range is in use already. A route to more addresses than the whole range, such as that of a VPN
+/// to all of 10.0.0.0/8, doesn't count: the kernel prefers the route with the longest prefix.
+pub(crate) fn is_used(range: Subnet, part: Subnet, routes: &[Route]) -> bool {
+    routes.iter().any(|route| {
+        let counts = route.to.prefix() >= range.prefix() || route.protocol == PROTOCOL;
+        counts && route.to.overlaps(part) || route.gateway.is_some_and(|gateway| part.contains(gateway))
+    })
+}
+
+/// The MTU of the external interface in bytes, if there is one.
+pub(crate) fn outside_mtu(socket: &Netlink, routes: &[Route]) -> Option<u32> {
+    let defaults = routes.iter().filter(|route| route.to.prefix() == 0 && route.device.is_some());
+    links::mtu(socket, defaults.min_by_key(|route| route.priority)?.device?)
+}
+
+/// Adds a route to one address on the interface, or the default route through a gateway.
+pub(crate) fn add(batch: &mut Batch, index: u32, to: Option<IpAddr>, by: Option<IpAddr>) {
+    let (family, length) = to.or(by).map(family).unwrap_or_default();
+    let scope = if by.is_some() { 0 } else { SCOPE_LINK };
+    let header =
+        [family, if to.is_some() { length } else { 0 }, 0, 0, MAIN, PROTOCOL, scope, UNICAST, 0, 0, 0, 0];
+    batch.add(NEW_ROUTE, CREATE | EXCLUSIVE, &header, |route| {
+        if let Some(to) = to {
+            route.address(1, to);
+        }
+        if let Some(by) = by {
+            route.address(5, by);
+        }
+        route.native(4, index);
+    });
+}
+
+/// Reserves a range by a route that rejects packets. Other agents see the route, and packets to former containers don't
+/// leave the host.
+///
+/// # Errors
+/// `EXIST` when the range is reserved already, by this agent or another one.
+pub(crate) fn reserve(socket: &Netlink, range: Subnet, ipv6: bool) -> Result<(), Errno> {
+    change(socket, NEW_ROUTE, CREATE | EXCLUSIVE, range, ipv6)
+}
+
+/// Whether the host or its network uses a part of a range for anything else than VIPs.
+pub(crate) fn is_used_elsewhere(socket: &Netlink, range: Subnet) -> Result<bool, Errno> {
+    let mut routes = all(socket)?;
+    routes.retain(|route| !route.is_for_vips());
+    Ok(is_used(range, range, &routes))
+}
+
+/// Lets programs of this host send to VIPs, which otherwise may have no route. The packets get another
+/// receiver before they leave. `source` is their sender; by default the kernel chooses one. All agents of a host share
+/// the route.
+pub(crate) fn add_vip_route(socket: &Netlink, range: Subnet, source: Option<Ipv4Addr>) -> Result<(), Errno> {
+    ignore(Errno::EXIST, change_vip_route(socket, NEW_ROUTE, CREATE | EXCLUSIVE, range, source))
+}
+
+/// Removes all routes to VIPs.
+pub(crate) fn remove_vip_routes(socket: &Netlink) -> Result<(), Errno> {
+    for route in all(socket)?.iter().filter(|route| route.is_for_vips()) {
+        // Another agent may have removed it.
+        ignore(Errno::SRCH, change_vip_route(socket, DELETE_ROUTE, 0, route.to, None))?;
+    }
+    Ok(())
+}
+
+fn change_vip_route(
+    socket: &Netlink,
+    kind: u16,
+    flags: u16,
+    range: Subnet,
+    source: Option<Ipv4Addr>,
+) -> Result<(), Errno> {
+    let header = [IPV4, range.prefix(), 0, 0, MAIN, PROTOCOL, SCOPE_LINK, UNICAST, 0, 0, 0, 0];
+    socket.request_one(kind, flags, &header, |route| {
+        route.address(1, range.network().into()).native(4, LOOPBACK);
+        if let Some(source) = source {
+            route.address(7, source.into());
+        }
+    })?;
+    Ok(())
+}
+
+/// Releases a range.
+pub(crate) fn release(socket: &Netlink, range: Subnet, ipv6: bool) -> Result<(), Errno> {
+    ignore(Errno::SRCH, change(socket, DELETE_ROUTE, 0, range, ipv6))
+}
+
+fn change(socket: &Netlink, kind: u16, flags: u16, range: Subnet, ipv6: bool) -> Result<(), Errno> {
+    let first = range.network();
+    let (family, length, to) = match ipv6 {
+        false => (IPV4, range.prefix(), IpAddr::V4(first)),
+        true => (IPV6, 96 + range.prefix(), IpAddr::V6(in_ipv6(first))),
+    };
+    // Universe scope.
+    let header = [family, length, 0, 0, MAIN, PROTOCOL, 0, UNREACHABLE, 0, 0, 0, 0];
+    socket.request_one(kind, flags, &header, |route| _ = route.address(1, to)).map(drop)
+}

@@ -1,0 +1,286 @@
+//! The agent's handle of its networks: recovery, updates from the master, and the repairs in the background.
+//! [`crate::attach`] and [`crate::diagnostics`] add the methods for single containers.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use model::{ContainerId, error_chain};
+use runtime::Runtime;
+use security::access::{AccessPolicy, Path};
+use serving::logging::warn_once;
+use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::time::sleep;
+use wire::link;
+
+use crate::attach::ExecutorSocket;
+use crate::bridge::Bridge;
+use crate::cni::CniNetworks;
+use crate::config::Config;
+use crate::connections::Connections;
+use crate::error::{Context as _, Error};
+use crate::firewall;
+use crate::isolation::{EgressFilter, Isolation};
+use crate::overlay::{Overlay, is_overlay_container};
+use crate::request::Request;
+use crate::stale_tables::remove_stale_tables;
+use crate::vip::Vips;
+
+/// Time between two repairs of the host's networks.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(3);
+/// Pause between two changes of VIPs, since many instances may start and stop at once.
+const VIP_BATCH_PAUSE: Duration = Duration::from_millis(20);
+/// Most containers that are diagnosed at the same time. Each takes several threads for seconds.
+const MAX_DIAGNOSES: usize = 4;
+
+/// The networks of one agent. Clones share them. Methods block only where they say so.
+///
+/// A container's start calls [`check`](Self::check), [`register`](Self::register) and [`attach`](Self::attach); its
+/// cleanup calls [`detach`](Self::detach) and [`unregister`](Self::unregister).
+#[derive(Clone)]
+pub struct NetworkManager(pub(crate) Arc<Networks>);
+
+pub(crate) struct Networks {
+    pub config: Arc<Config>,
+    pub runtime: Arc<Runtime>,
+    pub bridge: Arc<Bridge>,
+    pub overlay: Overlay,
+    pub cni: Option<CniNetworks>,
+    pub connections: Arc<Connections>,
+    pub isolation: Arc<Isolation>,
+    pub vips: Vips,
+    /// Receives the sockets of custom executors.
+    pub sockets: OnceLock<mpsc::UnboundedSender<ExecutorSocket>>,
+    pub diagnoses: Arc<Semaphore>,
+}
+
+impl NetworkManager {
+    /// Reads the records of an earlier agent process, and warns of firewalls that are in the way of containers. `policy`
+    /// has the workload policies. Blocks.
+    ///
+    /// # Errors
+    /// The CNI configuration can't be read.
+    pub fn new(
+        config: Config,
+        runtime: Arc<Runtime>,
+        policy: watch::Receiver<AccessPolicy>,
+    ) -> Result<Self, Error> {
+        let config = Arc::new(config);
+        firewall::advice(config.settings.vxlan_port).iter().for_each(|line| warn_once(line));
+        let cni = config.settings.cni.as_ref();
+        let cni = cni.map(|cni| CniNetworks::new(cni, &config.runtime_dir, &config.work_dir)).transpose()?;
+        let connections = Arc::new(Connections::load(&config.runtime_dir));
+        let bridge = Arc::new(Bridge::new(config.clone(), runtime.clone(), connections.published()));
+        let isolation =
+            Arc::new(Isolation::new(config.clone(), policy, connections.clone(), bridge.gateway()));
+        let overlay = Overlay::new(
+            config.clone(),
+            runtime.clone(),
+            bridge.clone(),
+            isolation.clone(),
+            connections.clone(),
+        );
+        let vips = Vips::new(&config);
+        let sockets = OnceLock::new();
+        let diagnoses = Arc::new(Semaphore::new(MAX_DIAGNOSES));
+        Ok(Self(Arc::new(Networks {
+            config,
+            runtime,
+            bridge,
+            overlay,
+            cni,
+            connections,
+            isolation,
+            vips,
+            sockets,
+            diagnoses,
+        })))
+    }
+
+    /// Refuses a request that is invalid, or that the container's workload policy forbids.
+    pub fn check(&self, request: &Request<'_>) -> Result<(), Error> {
+        request.check(|name| self.0.overlay.is_cni_network(name))
+    }
+
+    /// Subjects a container to network isolation, now or when a policy is set later. For an isolated one it waits for the
+    /// addresses of the cluster, until `cancelled` is ready. So it must precede any download for the container.
+    pub async fn register(&self, request: &Request<'_>, cancelled: impl Future) -> Result<(), Error> {
+        let is_isolated = self.0.isolation.applies_at(request.path);
+        if request.parent.is_some() || !(request.mode().has_addresses() || is_isolated) {
+            return Ok(());
+        }
+        let container = request.container.clone();
+        let path = request.path.clone();
+        let recorded = self.blocking(move |networks| {
+            networks.isolation.add(container, path)?;
+            if is_isolated {
+                networks.report_isolation_needs();
+            }
+            Ok::<(), Error>(())
+        });
+        recorded.await??;
+        if !is_isolated {
+            return Ok(());
+        }
+        tokio::select! {
+            received = self.0.isolation.wait_for_snapshot(request.path) => received,
+            _ = cancelled => Err(Error::Cancelled),
+        }
+    }
+
+    /// Undoes [`register`](Self::register). Blocks.
+    pub fn unregister(&self, container: &ContainerId) -> Result<(), Error> {
+        self.0.isolation.remove(container)
+    }
+
+    /// The containers that may have to be detached or unregistered, also those from before a reboot. Blocks.
+    #[must_use]
+    pub fn containers(&self) -> Vec<ContainerId> {
+        let mut all = self.0.bridge.containers();
+        all.extend(self.0.connections.all().keys().cloned());
+        all.extend(self.0.cni.iter().flat_map(CniNetworks::containers));
+        all.extend(self.0.isolation.containers());
+        all
+    }
+
+    /// Takes over the devices and rules of an earlier agent process, and repairs them. Containers that are gone must have
+    /// been detached before. Blocks.
+    pub fn recover(&self) {
+        self.0.overlay.recover();
+        if let Err(error) = remove_stale_tables(&self.0.vips.table_name()) {
+            tracing::warn!("ports and VIPs may lead to former containers: {}", error_chain(&error));
+        }
+        self.0.repair();
+    }
+
+    /// Applies the master's updates, and repairs the host's networks, until the agent exits: a firewall removes the rules
+    /// of other programs when it is restarted.
+    pub async fn run(self) {
+        // None of them waits for another one, which may take long.
+        tokio::select! {
+            _ = self.repair_networks() => {}
+            _ = self.apply_vips() => {}
+            () = self.0.isolation.follow(|| self.blocking(Networks::isolate)) => {}
+            _ = self.clean_up_cni(), if self.0.cni.is_some() => {}
+        }
+    }
+
+    async fn repair_networks(&self) -> Result<(), Error> {
+        loop {
+            tokio::select! {
+                () = sleep(REPAIR_INTERVAL) => {}
+                () = self.0.overlay.wait_for_repairs() => {}
+            }
+            self.blocking(Networks::repair).await?;
+            self.0.vips.request_repair();
+        }
+    }
+
+    async fn apply_vips(&self) -> Result<(), Error> {
+        loop {
+            self.0.vips.wait_for_changes().await;
+            self.blocking(|networks| networks.vips.maintain(&networks.connections.cni_ports())).await?;
+            sleep(VIP_BATCH_PAUSE).await;
+        }
+    }
+
+    async fn clean_up_cni(&self) -> Result<(), Error> {
+        loop {
+            sleep(REPAIR_INTERVAL).await;
+            self.blocking(|networks| networks.cni.iter().for_each(CniNetworks::clean_up)).await?;
+        }
+    }
+
+    /// Removes from the host what no container needs, because the agent exits. Blocks.
+    pub fn shut_down(&self) {
+        let Networks { runtime, bridge, overlay, isolation, vips, .. } = &*self.0;
+        overlay.shut_down();
+        bridge.shut_down();
+        self.0.isolate();
+        isolation.remove_empty();
+        if !runtime.containers().iter().any(|id| runtime.has_keeper(id)) {
+            vips.shut_down();
+        }
+    }
+
+    /// Reports what the agent needs from the master, now and whenever that changes. Called once, after the recovery.
+    pub fn report_needs(&self, report: impl Fn(link::NetworkNeeds) + Send + Sync + 'static) {
+        self.0.overlay.report_to(Box::new(report));
+    }
+
+    /// Applies the master's answer to those needs: the agent's addresses in overlay networks.
+    pub fn update_assignments(&self, message: link::NetworkAssignments) {
+        self.0.overlay.assign(message);
+    }
+
+    /// Applies changes of the cluster's VIPs.
+    pub fn update_vips(&self, message: link::VirtualAddresses) {
+        self.0.vips.receive(message);
+    }
+
+    /// Applies changes of what isolated containers may reach.
+    pub fn update_isolation(&self, message: link::Isolation) {
+        self.0.isolation.receive(message);
+    }
+
+    /// What the isolated containers at a path may reach.
+    pub async fn egress_filter(&self, path: Path) -> Result<EgressFilter, Error> {
+        self.blocking(move |networks| networks.isolation.filter_at(&path)).await?
+    }
+
+    /// This host's address in the bridge network, as long as that has containers.
+    #[must_use]
+    pub fn gateway(&self) -> watch::Receiver<Option<Ipv4Addr>> {
+        self.0.bridge.gateway()
+    }
+
+    /// The container in the bridge network that has an address. Those in an overlay network share one, so none is found.
+    pub async fn container_at(&self, address: IpAddr) -> Option<ContainerId> {
+        self.0.bridge.container_at(address).await.filter(|id| !is_overlay_container(id))
+    }
+
+    /// The sockets of custom executors in overlay and CNI networks. Called once, before the recovery.
+    #[must_use]
+    pub fn executor_sockets(&self) -> mpsc::UnboundedReceiver<ExecutorSocket> {
+        let (sender, sockets) = mpsc::unbounded_channel();
+        let _ = self.0.sockets.set(sender);
+        sockets
+    }
+
+    /// Runs blocking work on another thread.
+    pub(crate) async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Networks) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let networks = self.0.clone();
+        tokio::task::spawn_blocking(move || work(&networks)).await.context("The agent is shutting down")
+    }
+}
+
+impl Networks {
+    /// Restores what other programs have removed, and looks for changes of the CNI configuration. Blocks.
+    fn repair(&self) {
+        self.bridge.maintain();
+        if let Some(cni) = &self.cni {
+            self.overlay.set_cni_networks(cni.names());
+        }
+        self.overlay.maintain();
+        self.isolate();
+    }
+
+    /// Brings the isolation rules in line with policies, the master's messages and this host's addresses. Blocks.
+    fn isolate(&self) {
+        self.report_isolation_needs();
+        let results = [self.bridge.isolate(&self.isolation), self.overlay.isolate(), self.isolation.save()];
+        for error in results.into_iter().filter_map(Result::err) {
+            warn_once(&format!(
+                "containers may reach more than their workload policy allows: {}",
+                error_chain(&error)
+            ));
+        }
+    }
+
+    fn report_isolation_needs(&self) {
+        self.isolation.report_needs(|needs| self.overlay.set_isolation_needs(needs));
+    }
+}

@@ -1,0 +1,375 @@
+//! An overlay network on this host: a network of containers on several hosts, with a subnet of its own.
+//!
+//! ```text
+//! elsewhere                       in the network's own namespace
+//! host           tepui0ad70009 -- eth0
+//! other agents   ================ vxlan -----------+
+//! container      eth1 ----------- tepui0a000064 ---+-- tepui-bridge 10.0.0.1
+//! ```
+//!
+//! So subnets of different networks may overlap, and no firewall of the host sees what containers send to each other.
+//! The gateway has the same address and MAC address on all hosts, and each container uses the one of its host. To the
+//! host, the namespace is a container. To its own containers it is what the host is to that one: it forwards, and has the
+//! same nftables table.
+use std::fs;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use runtime::{NetworkNamespace, wait_until};
+use rustix::io::Errno;
+use rustix::net::netdevice::name_to_index;
+
+use super::ipam::OverlayNetwork;
+use super::vxlan;
+use crate::error::Error;
+use crate::isolation::{IsolationRules, IsolationTable};
+use crate::kernel::links::{
+    self, Address, Device, GATEWAY_MAC, NEW_LINK, Pair, UP, device_name, link_header, mac_address,
+};
+use crate::kernel::netlink::{Batch, CREATE, EXCLUSIVE, Netlink, filter_socket, route_socket};
+use crate::kernel::nftables::{self, INET};
+use crate::kernel::routes;
+use crate::nat;
+use crate::ports::{PortMapping, Published};
+
+/// Name of the bridge. The rules for interfaces of containers apply to it, because of its prefix.
+const BRIDGE: &str = "tepui-bridge";
+/// Name of the nftables table in the network's namespace.
+const TABLE: &str = "tepui";
+const ISOLATION_TABLE: &str = "tepui-isolation";
+
+/// Settings of the network's namespace, below `/proc/sys/net`. Those for IPv6 and `br_netfilter` may not exist.
+const SETTINGS: [(&str, &str); 4] = [
+    ("ipv4/ip_forward", "1"),
+    // Interfaces get no IPv6 addresses by themselves.
+    ("ipv6/conf/default/addr_gen_mode", "1"),
+    // Otherwise the table would change packets between two ports of the bridge, and a container couldn't reach its own
+    // mapped ports by the gateway's address.
+    ("bridge/bridge-nf-call-iptables", "0"),
+    ("bridge/bridge-nf-call-ip6tables", "0"),
+];
+
+/// For messages.
+const MAP_PORTS: &str = "map the ports of a container";
+
+/// How long the bridge may take until it forwards packets of a new port. Usually it does so at once.
+const FORWARDING_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// An interface of a container in an overlay network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OverlayInterface {
+    /// Its name in the container.
+    pub name: String,
+    pub address: Ipv4Addr,
+    /// Whether the container reaches other networks through this one.
+    pub is_default_route: bool,
+    /// From ports of the host, which reach the network's namespace under the same number, to those of the container.
+    pub ports: Vec<PortMapping>,
+}
+
+impl OverlayInterface {
+    /// Its port mappings in the network's namespace.
+    fn published(&self) -> Published<'_> {
+        let addresses = vec![IpAddr::V4(self.address)];
+        Published { table: TABLE, addresses, ports: &self.ports, is_shared: false }
+    }
+}
+
+/// The devices and firewall rules of an overlay network on this host. All methods block, usually for milliseconds, and must
+/// be called in the host's network namespace.
+#[derive(Debug)]
+pub(crate) struct Switch {
+    namespace: NetworkNamespace,
+    isolation: IsolationTable,
+}
+
+impl Switch {
+    /// Uses the namespace of the network's own container, which has an address of the bridge network.
+    pub(crate) fn new(namespace: NetworkNamespace) -> Self {
+        Self { namespace, isolation: IsolationTable::new(ISOLATION_TABLE.to_owned()) }
+    }
+
+    /// Sets what the isolated containers of this network may reach. Their interfaces need not exist yet.
+    pub(crate) fn isolate(&mut self, network: &OverlayNetwork, rules: IsolationRules) -> Result<(), Error> {
+        let open = || run_in(&self.namespace, filter_socket);
+        self.isolation.write(open, Some(network.subnet), rules)
+    }
+
+    /// Creates missing parts, at first or after another program has removed them, and updates the addresses of other
+    /// agents. `mtu` is that of the path to them. Interfaces of containers that are gone can't be restored here
+    /// ([`Switch::is_connected`]).
+    ///
+    /// # Errors
+    /// If only the VXLAN device fails, the containers of this host can reach each other and the outside.
+    pub(crate) fn maintain(
+        &self,
+        network: &OverlayNetwork,
+        mtu: u32,
+        interfaces: &[OverlayInterface],
+    ) -> Result<(), Error> {
+        let host = route_socket()?;
+        let mtu = inner_mtu(mtu);
+        run_in(&self.namespace, || {
+            change_settings().map_err(Error::of("turn on forwarding for a network"))?;
+            let socket = route_socket()?;
+            let bridge = restore_bridge(&socket, network, mtu)?;
+            restore_ports(&socket, bridge, interfaces)
+                .map_err(Error::of("restore the interfaces of containers"))?;
+            restore_table(interfaces)?;
+            vxlan::Tunnel { network, host: &host, inside: &socket, namespace: self.namespace.as_fd(), mtu }
+                .restore(bridge)
+        })
+    }
+
+    /// Creates an interface in a container's namespace, with its address, routes and port mappings. `about` is the
+    /// container's id.
+    pub(crate) fn connect(
+        &self,
+        network: &OverlayNetwork,
+        mtu: u32,
+        interface: &OverlayInterface,
+        container: &NetworkNamespace,
+        about: &str,
+    ) -> Result<(), Error> {
+        let socket = run_in(&self.namespace, route_socket)?;
+        let mtu = inner_mtu(mtu);
+        let bridge = restore_bridge(&socket, network, mtu)?;
+        create_interface(&socket, interface, mtu, container)?;
+        let connected = attach_interface(&socket, bridge, interface, about)
+            .and_then(|()| set_up_interface(&socket, network, interface, container))
+            .map_err(Error::of("set up the interface of a container"))
+            .and_then(|()| self.publish(interface));
+        if connected.is_err() {
+            // The caller gets the first error.
+            let _ = self.disconnect(interface);
+        }
+        connected
+    }
+
+    fn publish(&self, interface: &OverlayInterface) -> Result<(), Error> {
+        if interface.ports.is_empty() {
+            return Ok(());
+        }
+        run_in(&self.namespace, || publish_ports(interface).map_err(Error::of(MAP_PORTS)))
+    }
+
+    /// Whether a container's interface exists. Its end in the container and that in the network exist only together.
+    pub(crate) fn is_connected(&self, interface: &OverlayInterface) -> bool {
+        let device = device_name(interface.address);
+        run_in(&self.namespace, route_socket)
+            .is_ok_and(|socket| matches!(Device::find(&socket, &device), Ok(Some(_))))
+    }
+
+    /// Removes an interface and its port mappings, if they exist.
+    pub(crate) fn disconnect(&self, interface: &OverlayInterface) -> Result<(), Error> {
+        run_in(&self.namespace, || {
+            if !interface.ports.is_empty() {
+                let withdrawn = withdraw_ports(interface);
+                withdrawn.map_err(Error::of("take back the ports of a container"))?;
+            }
+            let removed = remove_interface(&route_socket()?, interface);
+            removed.map_err(Error::of("remove the interface of a container"))
+        })
+    }
+}
+
+/// Calls a function in a network's namespace.
+fn run_in<T: Send>(
+    namespace: &NetworkNamespace,
+    act: impl FnOnce() -> Result<T, Error> + Send,
+) -> Result<T, Error> {
+    namespace.run(act).map_err(Error::of("enter the namespace of a network"))?
+}
+
+/// Longest packet in an overlay network, where the path to other agents has this MTU.
+fn inner_mtu(mtu: u32) -> u32 {
+    mtu.saturating_sub(vxlan::OVERHEAD)
+}
+
+/// Sets [`SETTINGS`] in the calling thread's namespace.
+fn change_settings() -> io::Result<()> {
+    for (name, value) in SETTINGS {
+        let path = format!("/proc/sys/net/{name}");
+        match fs::read_to_string(&path) {
+            Ok(present) if present.trim() == value => {}
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            _ => fs::write(&path, value)?,
+        }
+    }
+    Ok(())
+}
+
+/// Restores the bridge with the gateway's address, and returns its index.
+fn restore_bridge(socket: &Netlink, network: &OverlayNetwork, mtu: u32) -> Result<u32, Error> {
+    find_or_create_bridge(socket, mtu)
+        .and_then(|bridge| {
+            bridge.restore(socket, mtu, 0)?;
+            restore_gateway(socket, bridge.index, network)?;
+            Ok(bridge.index)
+        })
+        .map_err(|errno| match errno {
+            Errno::OPNOTSUPP => Error::NoDevices("bridge"),
+            _ => Error::of("make a bridge")(errno),
+        })
+}
+
+fn find_or_create_bridge(socket: &Netlink, mtu: u32) -> Result<Device, Errno> {
+    if let Some(bridge) = Device::find(socket, BRIDGE)? {
+        return Ok(bridge);
+    }
+    socket.request_one(NEW_LINK, CREATE | EXCLUSIVE, &link_header(0, 0), |link| {
+        link.text(3, BRIDGE).bytes(1, &GATEWAY_MAC).native(4, mtu);
+        // `IFLA_BR_MCAST_SNOOPING` is off: it needs a router that sends queries.
+        link.nest(18, |info| _ = info.text(1, "bridge").nest(2, |to| _ = to.bytes(23, &[0])));
+    })?;
+    Device::find(socket, BRIDGE)?.ok_or(Errno::NODEV)
+}
+
+/// Gives the bridge the gateway's address, and no other one.
+fn restore_gateway(socket: &Netlink, bridge: u32, network: &OverlayNetwork) -> Result<(), Errno> {
+    let wanted = Address { index: bridge, address: network.gateway, prefix: network.subnet.prefix() };
+    let present = links::addresses(socket)?;
+    let mut batch = Batch::default();
+    for other in present.iter().filter(|address| address.index == bridge && **address != wanted) {
+        links::remove_address(&mut batch, *other);
+    }
+    if !present.contains(&wanted) {
+        links::add_subnet_address(&mut batch, bridge, network.gateway, network.subnet);
+    }
+    socket.request(batch).map(drop)
+}
+
+/// Restores the network's end of existing interfaces.
+fn restore_ports(socket: &Netlink, bridge: u32, interfaces: &[OverlayInterface]) -> Result<(), Errno> {
+    let mut neighbours = Batch::default();
+    for interface in interfaces {
+        if let Some(device) = Device::find(socket, &device_name(interface.address))? {
+            device.restore(socket, device.mtu, bridge)?;
+            add_container(&mut neighbours, bridge, interface);
+        }
+    }
+    socket.request(neighbours).map(drop)
+}
+
+/// Lets the gateway send to a container without asking for its MAC address.
+fn add_container(batch: &mut Batch, bridge: u32, interface: &OverlayInterface) {
+    links::add_neighbour(batch, bridge, interface.address.into(), mac_address(interface.address));
+}
+
+/// Creates the table with the ports of these interfaces in the calling thread's namespace, if it is missing.
+fn restore_table(interfaces: &[OverlayInterface]) -> Result<(), Error> {
+    let filter = filter_socket()?;
+    if nftables::has_table(&filter, INET, TABLE).map_err(Error::of_nftables)? {
+        return Ok(());
+    }
+    nat::create_for_bridge(&filter, TABLE).map_err(Error::of_nftables)?;
+    // An error of one container must not prevent the others.
+    let all: Vec<io::Result<()>> =
+        interfaces.iter().filter(|interface| !interface.ports.is_empty()).map(publish_ports).collect();
+    all.into_iter().collect::<io::Result<()>>().map_err(Error::of(MAP_PORTS))
+}
+
+/// Maps the ports of a container in the calling thread's namespace.
+fn publish_ports(interface: &OverlayInterface) -> io::Result<()> {
+    nat::publish(&interface.published())?;
+    if interface.is_default_route {
+        return Ok(());
+    }
+    // The container would respond to others through another network.
+    Ok(nat::mask_senders(&Netlink::netfilter()?, TABLE, interface.address, true)?)
+}
+
+fn withdraw_ports(interface: &OverlayInterface) -> io::Result<()> {
+    nat::withdraw(&interface.published())?;
+    Ok(nat::mask_senders(&Netlink::netfilter()?, TABLE, interface.address, false)?)
+}
+
+/// Creates a container's interface, and its other end in the network's namespace.
+fn create_interface(
+    socket: &Netlink,
+    interface: &OverlayInterface,
+    mtu: u32,
+    container: &NetworkNamespace,
+) -> Result<(), Error> {
+    let inside_mac = mac_address(interface.address);
+    let [first, _, a, b, c, d] = inside_mac;
+    let pair = Pair {
+        name: &device_name(interface.address),
+        mac: [first, 1, a, b, c, d],
+        namespace: container.as_fd(),
+        inside_name: &interface.name,
+        inside_mac,
+        mtu,
+    };
+    pair.create(socket).map_err(|errno| match errno {
+        Errno::EXIST => Error::InterfaceExists(interface.name.clone()),
+        _ => Error::of("make the interface of a container")(errno),
+    })
+}
+
+/// Makes the network's end of an interface a port of the bridge.
+fn attach_interface(
+    socket: &Netlink,
+    bridge: u32,
+    interface: &OverlayInterface,
+    about: &str,
+) -> io::Result<()> {
+    let index = name_to_index(socket, &device_name(interface.address))?;
+    let mut batch = Batch::default();
+    batch.add(NEW_LINK, 0, &link_header(index, UP), |link| _ = link.native(10, bridge).text(20, about));
+    add_container(&mut batch, bridge, interface);
+    socket.request(batch)?;
+    Ok(())
+}
+
+/// Changes settings of an interface in the calling thread's namespace, and returns a socket there.
+fn prepare_interface(name: &str) -> io::Result<Netlink> {
+    // Sends a gratuitous ARP packet when the MAC address is set.
+    links::set_sysctl("ipv4", name, "arp_notify", "1")?;
+    links::set_optional_sysctl("ipv6", name, "addr_gen_mode", "1")?;
+    Ok(Netlink::route()?)
+}
+
+/// Activates the container's end of an interface, with its address and routes.
+fn set_up_interface(
+    socket: &Netlink,
+    network: &OverlayNetwork,
+    interface: &OverlayInterface,
+    container: &NetworkNamespace,
+) -> io::Result<()> {
+    let OverlayInterface { ref name, address, .. } = *interface;
+    let inside = container.run(|| prepare_interface(name))??;
+    let index = name_to_index(&inside, name)?;
+    let mut batch = Batch::default();
+    links::add_subnet_address(&mut batch, index, address, network.subnet);
+    batch.add(NEW_LINK, 0, &link_header(index, UP), |_| ());
+    inside.request(batch)?;
+
+    let devices = [device_name(address), vxlan::DEVICE.to_owned()];
+    let is_forwarding =
+        |device: &String| matches!(Device::find(socket, device), Ok(Some(device)) if device.is_forwarding);
+    let _ = wait_until(FORWARDING_TIMEOUT, || devices.iter().all(is_forwarding).then_some(()));
+    let mut batch = Batch::default();
+    // The address is announced again, now that the packet passes the bridge. Otherwise other agents would go on to send
+    // to the host on which another container had this address.
+    batch.add(NEW_LINK, 0, &link_header(index, 0), |link| _ = link.bytes(1, &mac_address(address)));
+    links::add_neighbour(&mut batch, index, network.gateway.into(), GATEWAY_MAC);
+    if interface.is_default_route {
+        routes::add(&mut batch, index, None, Some(network.gateway.into()));
+    }
+    inside.request(batch)?;
+    Ok(())
+}
+
+/// Removes both ends of an interface, and what the network knows of the container.
+fn remove_interface(socket: &Netlink, interface: &OverlayInterface) -> Result<(), Errno> {
+    if let Some(bridge) = Device::find(socket, BRIDGE)? {
+        links::remove_neighbour(socket, bridge.index, interface.address.into())?;
+    }
+    links::remove(socket, &device_name(interface.address))
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,180 @@
+//! The chains and sets in the table of VIPs. A change of services is one transaction.
+use std::collections::BTreeSet;
+use std::net::{Ipv4Addr, SocketAddrV4};
+
+use model::networks::Subnet;
+use rustix::io::Errno;
+
+use super::table::Services;
+use crate::kernel::netlink::Netlink;
+use crate::kernel::nftables::{self, Hook, IPV4, Part, SERVICE, Transaction, Verdict, service_key};
+use crate::ports::{Protocol, Service};
+
+/// The map from services to their chains, and the set of services without instances.
+const SERVICES: &str = "services";
+const IDLE: &str = "idle";
+/// The set of the addresses of all services.
+const ADDRESSES: &str = "addresses";
+/// The set of this host's containers in CNI networks.
+const CNI_CONTAINERS: &str = "cni";
+
+/// Creates the table, replacing an existing one.
+pub(super) fn create(filter: &Netlink, table: &str, range: Subnet, services: &Services) -> Result<(), Errno> {
+    let mut all = Transaction::new(IPV4, table);
+    all.create_table();
+    all.set(SERVICES, &SERVICE, &[Part::Verdict]);
+    all.set(IDLE, &SERVICE, &[]);
+    redirect(&mut all);
+    refuse(&mut all, range);
+    translate_senders(&mut all);
+    addresses(services).iter().for_each(|address| all.add_element(ADDRESSES, &address.octets(), &[]));
+    for (service, instances) in services {
+        add(&mut all, *service, &instances.backends);
+    }
+    all.commit(filter)
+}
+
+/// Redirects connections, before the tables that map ports do.
+fn redirect(all: &mut Transaction<'_>) {
+    for (chain, hook) in [("arriving", Hook::Prerouting), ("local", Hook::Output)] {
+        all.base_chain(chain, "nat", hook, -105);
+        // Tasks can choose addresses. They must not take over those of the host.
+        all.rule(chain, |rule| rule.sent_to_host().end(Verdict::Return));
+        all.rule(chain, |rule| rule.verdict_by_service(SERVICES));
+    }
+}
+
+/// Replaces the sender of redirected connections whose responses would not be translated back otherwise.
+fn translate_senders(all: &mut Transaction<'_>) {
+    all.set(ADDRESSES, &[Part::Ipv4Address], &[]);
+    all.set(CNI_CONTAINERS, &[Part::Ipv4Address], &[]);
+    all.base_chain("leaving", "nat", Hook::Postrouting, 95);
+    all.base_chain("received", "nat", Hook::Input, 95);
+    // Responses of a CNI container to itself or to a neighbour would bypass the host. Plugins masquerade only what their
+    // own rules redirect.
+    all.rule("leaving", |rule| {
+        rule.translated().addressed_to_any(ADDRESSES).within(CNI_CONTAINERS).masquerade();
+    });
+    // A UDP server that listens on all addresses of this host responds from the one that is closest to its client, which
+    // has to be the one that it was reached at.
+    all.rule("leaving", |rule| {
+        rule.sent_by("lo").uses(Protocol::Udp).translated().addressed_to_any(ADDRESSES).send_from_receiver();
+    });
+    all.rule("received", |rule| {
+        rule.sent_by_container()
+            .uses(Protocol::Udp)
+            .translated()
+            .addressed_to_any(ADDRESSES)
+            .send_from_receiver();
+    });
+}
+
+fn addresses(services: &Services) -> BTreeSet<Ipv4Addr> {
+    services.keys().map(|service| service.address).collect()
+}
+
+/// Writes the addresses of this host's containers in CNI networks, if they have changed.
+pub(super) fn set_cni_containers(
+    filter: &Netlink,
+    table: &str,
+    containers: &BTreeSet<Ipv4Addr>,
+) -> Result<(), Errno> {
+    let present = nftables::addresses(filter, IPV4, table, CNI_CONTAINERS)?;
+    if present == *containers {
+        return Ok(());
+    }
+    let mut all = Transaction::new(IPV4, table);
+    all.update_set(CNI_CONTAINERS, &present, containers, |address| address.octets());
+    all.commit(filter)
+}
+
+/// Refuses connections that were not redirected. Those of instances that get no new ones go on: here they already have
+/// another receiver.
+fn refuse(all: &mut Transaction<'_>, range: Subnet) {
+    all.chain("refuse");
+    all.rule("refuse", |rule| rule.reset());
+    all.rule("refuse", |rule| rule.reject());
+    for (chain, hook) in [("forwarded", Hook::Forward), ("sent", Hook::Output)] {
+        all.base_chain(chain, "filter", hook, -10);
+        all.rule(chain, |rule| rule.established().end(Verdict::Accept));
+        all.rule(chain, |rule| rule.sent_to_host().end(Verdict::Accept));
+        all.rule(chain, |rule| rule.sent_to_service(IDLE).end(Verdict::Goto("refuse")));
+        // Unknown ports: the host itself would answer, as the route leads to its loopback interface.
+        all.rule(chain, |rule| rule.sent_by("lo").sent_to_range(range).end(Verdict::Goto("refuse")));
+    }
+}
+
+/// Writes the services that have changed.
+pub(super) fn update(
+    filter: &Netlink,
+    table: &str,
+    before: &Services,
+    after: &Services,
+) -> Result<(), Errno> {
+    let services: BTreeSet<&Service> = before.keys().chain(after.keys()).collect();
+    let changes = services.into_iter().map(|service| {
+        let [before, after] = [before, after].map(|all| all.get(service).map(|all| &all.backends));
+        (*service, before, after)
+    });
+    let changes: Vec<_> = changes.filter(|(_, before, after)| before != after).collect();
+    if changes.is_empty() {
+        return Ok(());
+    }
+    let mut all = Transaction::new(IPV4, table);
+    all.update_set(ADDRESSES, &addresses(before), &addresses(after), |address| address.octets());
+    for (service, before, after) in changes {
+        match (before, after) {
+            (Some(before), Some(after)) if !before.is_empty() && !after.is_empty() => {
+                distribute(&mut all, service, after);
+            }
+            _ => {
+                before.into_iter().for_each(|backends| remove(&mut all, service, backends));
+                after.into_iter().for_each(|backends| add(&mut all, service, backends));
+            }
+        }
+    }
+    all.commit(filter)
+}
+
+fn add(all: &mut Transaction<'_>, service: Service, backends: &BTreeSet<SocketAddrV4>) {
+    if backends.is_empty() {
+        return all.add_element(IDLE, &service_key(service), &[]);
+    }
+    let chain = chain_name(service);
+    all.chain(&chain);
+    distribute(all, service, backends);
+    all.add_verdict(SERVICES, &service_key(service), Verdict::Goto(&chain));
+}
+
+fn distribute(all: &mut Transaction<'_>, service: Service, backends: &BTreeSet<SocketAddrV4>) {
+    let backends: Vec<SocketAddrV4> = backends.iter().copied().collect();
+    all.distribute(&chain_name(service), service.protocol, &backends);
+}
+
+fn remove(all: &mut Transaction<'_>, service: Service, backends: &BTreeSet<SocketAddrV4>) {
+    if backends.is_empty() {
+        return all.delete_element(IDLE, &service_key(service));
+    }
+    let chain = chain_name(service);
+    all.delete_element(SERVICES, &service_key(service));
+    all.flush(&chain);
+    all.delete_chain(&chain);
+}
+
+fn chain_name(service: Service) -> String {
+    format!("{}-{}-{}", service.protocol.as_str(), service.address, service.port)
+}
+
+/// The services in a table; none if it doesn't exist.
+pub(super) fn services(filter: &Netlink, table: &str) -> Result<Vec<Service>, Errno> {
+    let mut all = nftables::elements(filter, IPV4, table, SERVICES)?;
+    all.extend(nftables::elements(filter, IPV4, table, IDLE)?);
+    Ok(all.iter().filter_map(|(key, _)| read_key(key)).collect())
+}
+
+fn read_key(key: &[u8]) -> Option<Service> {
+    let address = Ipv4Addr::from(*key.first_chunk::<4>()?);
+    let protocol = Protocol::from_number(*key.get(4)?)?;
+    let port = u16::from_be_bytes(*key.get(8..)?.first_chunk()?);
+    Some(Service { address, protocol, port })
+}
