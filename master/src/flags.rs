@@ -33,11 +33,11 @@ model::flags! {
         /// Where to keep the master's persistent state: file (in --work_dir), zookeeper (in --zk) or in_memory. Mesos'
         /// replicated_log means the default: zookeeper with --zk, else file.
         registry: Option<String>,
-        /// Time limit for loading the registry.
+        /// Timeout for loading the registry.
         registry_fetch_timeout: Duration = "1mins",
-        /// Time limit for one write to the registry.
+        /// Timeout for one write to the registry.
         registry_store_timeout: Duration = "20secs",
-        /// ZooKeeper URL, for several masters that elect their leader and keep the registry there:
+        /// ZooKeeper URL for high availability (leader election and the registry):
         /// zk://[user:password@]host1:2181,host2:2181/path.
         zk: Option<String>,
         /// ZooKeeper session timeout. Another master takes over if the leader loses contact for this long.
@@ -65,16 +65,16 @@ model::flags! {
         /// After a failover, exit instead of marking agents unreachable if more than this share of them has not
         /// reregistered.
         recovery_agent_removal_limit | recovery_slave_removal_limit: String = "100%",
-        /// Most connections to the operator event stream at a time. Beyond that the oldest is closed.
+        /// Maximum number of connections to the operator event stream at a time. Beyond that the oldest is closed.
         max_operator_event_stream_subscribers: usize = "1000",
         /// Interval between removals of old unreachable and gone agents from the registry.
         registry_gc_interval: Duration = "15mins",
         /// Age at which unreachable and gone agents are removed from the registry.
         registry_max_agent_age: Duration = "2weeks",
-        /// Most unreachable and gone agents to keep in the registry. Beyond that the oldest are removed.
+        /// Maximum number of unreachable and gone agents to keep in the registry. Beyond that the oldest are removed.
         registry_max_agent_count: usize = "102400",
-        /// Subnet of the virtual addresses for tasks whose ports have labels such as VIP_0=/web:80, or none to turn
-        /// virtual addresses off. Hosts can't reach other servers in it.
+        /// Subnet of the virtual IPs (VIPs) for tasks whose ports have labels such as VIP_0=/web:80, or none to turn
+        /// VIPs off. Hosts can't reach other servers in it.
         virtual_addresses: String = "11.0.0.0/8",
         /// Include metrics of each framework.
         publish_per_framework_metrics: bool = "true",
@@ -84,17 +84,18 @@ model::flags! {
         /// Weights of roles, as role=weight,role=weight. Used only while the registry has no weights; change them with
         /// `tepui quota set`.
         weights: Option<String>,
-        /// The only roles besides * for frameworks, quota and weights, as a,b. Default: any role.
+        /// Roles that are allowed besides * for frameworks, quota and weights, as a,b. Default: any role.
         roles: Option<String>,
         /// Allow quota for roles such as eng/web, which Mesos refuses.
         quota_for_subroles: bool,
-        /// The least that an offer has, as alternatives such as cpus:1;mem:128|disk:1000. Empty: no minimum.
+        /// Minimum size of an offer, as alternatives such as cpus:1;mem:128|disk:1000. Empty: no minimum.
         min_allocatable_resources: String = "cpus:0.01|mem:32",
         /// Resources that don't count in the shares of roles and frameworks, such as gpus, separated by commas.
         fair_sharing_excluded_resource_names: Option<String>,
         /// Offer agents with GPUs only to frameworks with the capability GPU_RESOURCES.
         filter_gpu_resources: bool = "true",
-        /// Largest regular expression in offer constraints, in instructions of RE2: about one for each character.
+        /// Maximum size of a regular expression in offer constraints, in instructions of RE2: about one for each
+        /// character.
         offer_constraints_re2_max_program_size: usize = "100",
         /// Accept frameworks whose user is root.
         root_submissions: bool = "true",
@@ -102,23 +103,24 @@ model::flags! {
         domain: Option<Json>,
         /// Refuse agents without a --domain.
         require_agent_domain: bool,
-        /// Require a login or token for HTTP requests that can change something. Needs --credentials or
+        /// Require authentication for HTTP requests that can make changes. Needs --credentials or
         /// --jwt_secret_key.
         authenticate_http_readwrite | authenticate_http: bool,
-        /// Require a login or token for read-only HTTP requests. Needs --credentials or --jwt_secret_key.
+        /// Require authentication for read-only HTTP requests. Needs --credentials or --jwt_secret_key.
         authenticate_http_readonly: bool,
-        /// Require a login or token from schedulers. It sets the principal of their frameworks. Needs --credentials or
+        /// Require authentication from schedulers. The user becomes their frameworks' principal. Needs --credentials or
         /// --jwt_secret_key.
         authenticate_http_frameworks: bool,
-        /// Require a login in --credentials from schedulers on libmesos. --authenticate_http_frameworks requires one
-        /// from all schedulers.
+        /// Require schedulers on libmesos to authenticate against --credentials. --authenticate_http_frameworks
+        /// requires that of all schedulers.
         authenticate_frameworks | authenticate: bool,
         /// Accept schedulers on libmesos, such as Spark. The master connects back to their hosts.
         libmesos: bool = "true",
         /// Accept only agents whose --credential is in --credentials.
         authenticate_agents | authenticate_slaves: bool,
         credentials: shared::Credentials,
-        /// File with the logins of agents, which then open nothing else. Default: agents use those in --credentials.
+        /// File with credentials that are valid only for registering agents. Default: agents use those in
+        /// --credentials.
         agent_credentials: Option<PathBuf>,
         /// Marathon whose apps the web console shows, as host:port or http(s)://host:port.
         marathon: Option<String>,
@@ -126,7 +128,7 @@ model::flags! {
         chronos: Option<String>,
         jwt_secret_key: shared::JwtSecretKey,
         firewall_rules: shared::FirewallRules,
-        /// Calls a second that schedulers on libmesos may make, by principal, as JSON or a file:
+        /// Rate limits in calls per second for schedulers on libmesos, by principal, as JSON or a file:
         /// {"limits":[{"principal":"p","qps":10,"capacity":1000}],"aggregate_default_qps":50}.
         rate_limits: Option<Json>,
         audit: AuditFlags,

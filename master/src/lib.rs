@@ -24,7 +24,7 @@ mod view;
 mod tests;
 
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use coordination::{HostPort, LeaderContender, LeaderDetector, Standalone};
@@ -51,17 +51,16 @@ pub enum MasterError {
     /// TLS is enabled, but can't be set up.
     #[error(transparent)]
     Tls(#[from] security::TlsError),
-    /// Files with logins can't be used.
+    /// Files with credentials can't be used.
     #[error(transparent)]
     Guard(#[from] security::GuardError),
-    /// The audit log can't be written.
     #[error(transparent)]
     Audit(#[from] serving::audit::AuditError),
     /// The registry can't be opened, read or written.
     #[error(transparent)]
     Registry(#[from] RegistryError),
     /// An operation on the registry timed out.
-    #[error("{what} took longer than {limit:?}; look at the disk of --work_dir, or raise --{flag}")]
+    #[error("{what} took longer than {limit:?}; check the disk of --work_dir, or raise --{flag}")]
     Slow {
         /// Name of the operation.
         what: &'static str,
@@ -72,17 +71,14 @@ pub enum MasterError {
     /// The registry failed, or another master leads now.
     #[error("this master stopped leading: {0}; start it again")]
     SteppedDown(String),
-    /// The operating system returned no random bytes.
     #[error("can't get random bytes from the operating system: {0}")]
     Random(String),
     /// An environment variable is invalid.
     #[error("{0}")]
     Environment(String),
-    /// The operating system can't start another thread.
     #[error("can't start a thread: {0}; raise the limit of processes (ulimit -u, TasksMax of the unit)")]
     Thread(std::io::Error),
-    /// A task or thread of the master ended unexpectedly.
-    #[error("the master's {0} ended unexpectedly")]
+    #[error("the master's {0} stopped unexpectedly")]
     Ended(&'static str),
 }
 
@@ -138,7 +134,7 @@ impl RunningMaster {
         &self.id
     }
 
-    /// Waits until the master leads and has read its registry. Returns false if it ended before.
+    /// Waits until the master leads and has read its registry. Returns false if it stopped before.
     pub async fn wait_until_leading(&self) -> bool {
         self.leading.clone().wait_for(|leading| *leading).await.is_ok()
     }
@@ -148,7 +144,7 @@ impl RunningMaster {
         self.service_metrics.longest_iteration()
     }
 
-    /// Waits until the master ends, which it does by itself only after a failure.
+    /// Waits until the master stops, which it does by itself only after a failure.
     pub async fn wait_until_ended(&mut self) -> Result<(), MasterError> {
         (&mut self.task).await.unwrap_or(Err(MasterError::Ended("task")))
     }
@@ -157,7 +153,7 @@ impl RunningMaster {
     /// if the master had failed before.
     pub async fn stop(mut self) -> Result<(), MasterError> {
         if let Some(stop) = self.stop.take() {
-            // There is no receiver if the master has ended by itself. Then the result below has the reason.
+            // There is no receiver if the master has stopped by itself. Then the result below has the reason.
             let _ = stop.send(());
         }
         self.wait_until_ended().await
@@ -176,6 +172,11 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()>) -> Result<(
         ended = running.wait_until_ended() => return ended,
         () = shutdown => {}
     }
-    tracing::info!("ending");
+    tracing::info!("shutting down");
     running.stop().await
+}
+
+/// Locks a mutex even if it is poisoned. No code of the master leaves the data inconsistent when it panics.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -2,32 +2,31 @@
 //! libmesos only, not to those on the HTTP API.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use model::flags::BadFlag;
 use tokio::time::Instant;
 use wire::v1;
 
-use crate::Flags;
+use crate::{Flags, lock};
 
-/// Longest interval between two calls.
+/// Maximum interval between two calls.
 const MAX_INTERVAL: Duration = Duration::from_secs(86_400);
 
 /// The limits of all principals. Clones share their queues.
 #[derive(Clone, Debug, Default)]
 pub struct RateLimits {
-    /// Listed principals. Those without `qps` have no limit.
+    /// Listed principals. A principal without `qps` has no limit.
     listed: BTreeMap<String, Option<Arc<Throttle>>>,
     /// One limit for all other frameworks together.
     others: Option<Arc<Throttle>>,
 }
 
-/// One limit.
 #[derive(Debug)]
 pub struct Throttle {
     interval: Duration,
-    /// Most calls that may wait.
+    /// Maximum number of calls that may wait.
     pub capacity: Option<u64>,
     /// The turn of the last call.
     last: Mutex<Option<Instant>>,
@@ -76,8 +75,7 @@ impl Throttle {
 
     /// Returns the turn of a call that arrives now; none if too many wait already.
     pub fn reserve(&self, now: Instant) -> Option<Instant> {
-        // No code panics while it is locked.
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = lock(&self.last);
         let backlog = last.map_or(Duration::ZERO, |last| last.saturating_duration_since(now));
         let waiting = backlog.as_nanos().div_ceil(self.interval.as_nanos());
         if self.capacity.is_some_and(|capacity| waiting >= u128::from(capacity)) {

@@ -24,7 +24,6 @@ pub struct ServerInfo {
     pub hostname: String,
     /// Address that is published in the leader election.
     pub address: HostPort,
-    /// Start time of the process.
     pub started: Timestamp,
     pub config: Config,
 }
@@ -95,7 +94,6 @@ impl ServerInfo {
             .collect()
     }
 
-    /// Builds the MasterInfo message.
     pub fn master_info(&self) -> v1::MasterInfo {
         v1::MasterInfo {
             id: self.id.to_string(),

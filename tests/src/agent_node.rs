@@ -55,9 +55,9 @@ pub struct AgentNode {
     pub leaving: bool,
     /// Whether it leaves because its machine is down. Operators remove the id of an agent that was marked gone.
     pub is_machine_down: bool,
-    /// Addresses of containers in named networks.
+    /// Addresses of containers in overlay networks.
     pub networks: HostNetworks,
-    /// Virtual addresses in the host's kernel.
+    /// VIPs in the host's kernel.
     pub virtual_ports: HostVirtualPorts,
 }
 

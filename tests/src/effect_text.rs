@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use master::logic::{
-    Framework, NetworkChange, OfferOut, OperatorEvent, RegistryOperation, SchedulerEvent,
-    VirtualAddressChange,
+    Framework, NetworkChange, OfferOut, OperatorEvent, RegistryOperation, SchedulerEvent, VipChange,
 };
 use model::Resources;
 use wire::link::from_master::Body;
@@ -36,13 +35,13 @@ pub fn change_text(change: &RegistryOperation) -> String {
         RegistryOperation::ChangeSecret(change) => format!("change secret {}", change.path),
         RegistryOperation::ChangeClaims(changes) => format!("change {} claims", changes.len()),
         RegistryOperation::SetGrants(grants) => format!("set grants {}", grants.version),
-        RegistryOperation::ChangeVirtualAddresses(changes) => {
+        RegistryOperation::ChangeVips(changes) => {
             changes.iter().map(address_change_text).collect::<Vec<_>>().join(", ")
         }
     }
 }
 
-fn address_change_text(change: &VirtualAddressChange) -> String {
+fn address_change_text(change: &VipChange) -> String {
     let name = &change.name;
     let Some(kept) = &change.kept else { return format!("forget virtual address {name}") };
     let owner = kept.owner.as_ref().map(|owner| format!(" of {} with role {}", owner.framework, owner.role));

@@ -200,7 +200,7 @@ impl Launches {
         Ok(())
     }
 
-    /// A task has ended.
+    /// A task has terminated.
     pub fn end(&mut self, now: Timestamp, launch: &ContainerId, state: TaskState, is_recorded: bool) {
         if let Some(launched) = self.rows.get_mut(launch).filter(|launched| launched.end.is_none()) {
             (launched.end, launched.is_recorded) = (Some((state, now)), is_recorded);

@@ -156,7 +156,7 @@ impl MasterFuzzer {
         }
     }
 
-    /// Labels for virtual addresses, which some tasks have.
+    /// Labels for VIPs, which some tasks have.
     fn discovery(&mut self) -> Option<v1::DiscoveryInfo> {
         let labels = ["/web:80", "/web:81", "11.0.0.1:80", "10.0.0.1:80", "[fd01::1]:80", "web"];
         let label = labels.get(usize::try_from(self.random.below(12)).expect("small"))?;

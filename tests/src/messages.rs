@@ -148,7 +148,7 @@ pub fn task(id: &str, agent: &AgentId, cpus: i64, mem: i64) -> v1::TaskInfo {
     }
 }
 
-/// The description of a port of a task, with a label that asks for a virtual address, such as `/web:80`.
+/// The description of a port of a task, with a label that asks for a VIP, such as `/web:80`.
 pub fn discovery(label: &str, number: u32) -> v1::DiscoveryInfo {
     let label = v1::Label { key: "VIP_0".to_owned(), value: Some(label.to_owned()) };
     let labels = Some(v1::Labels { labels: vec![label] });

@@ -1,4 +1,4 @@
-//! Simulates containers in named networks: some ask for an address, their agents state what they need, and operators
+//! Simulates containers in overlay networks: some ask for an address, their agents state what they need, and operators
 //! create and remove networks.
 //!
 //! Invariants: no address ever belongs to running containers on two hosts, until the agent of one of them is removed or
@@ -44,7 +44,7 @@ struct NetworkRequest {
     chosen: Option<String>,
 }
 
-/// The named networks of a host.
+/// The overlay networks of a host.
 #[derive(Debug, Default)]
 pub struct HostNetworks {
     requests: BTreeMap<ContainerId, NetworkRequest>,

@@ -1,6 +1,6 @@
 //! Checks that everything requested is done after a minute without faults: launched tasks have a status, ends are
 //! reported, kills and shutdowns are carried out, groups share their fate, containers have their addresses, and agents
-//! know the tasks behind virtual addresses.
+//! know the tasks behind VIPs.
 
 use std::time::Duration;
 

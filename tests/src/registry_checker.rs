@@ -77,7 +77,7 @@ impl RegistryChecker {
         Ok(())
     }
 
-    /// Checks that the virtual addresses of a message are in the registry.
+    /// Checks that the VIPs of a message are in the registry.
     fn check_virtual_addresses(&self, message: &VirtualAddresses) -> Result<(), String> {
         let kept = self.contents.virtual_addresses.values().map(|kept| kept.address.to_string());
         let kept: BTreeSet<String> = kept.collect();

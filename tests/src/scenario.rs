@@ -151,7 +151,7 @@ impl Scenario {
         self.now = end;
     }
 
-    /// Records the list of ended tasks, as pages show it.
+    /// Records the list of terminal tasks, as pages show it.
     pub fn list_ended(&mut self, name: &str) {
         let framework = self.schedulers[name].id.clone().expect("an id");
         let row = self.state.frameworks.get(&framework).expect("a framework");
@@ -219,7 +219,7 @@ impl Scenario {
             }
             Effect::Answer { outcome: Ok(()), .. } => "answer: ok".to_owned(),
             Effect::Answer { outcome: Err(refused), .. } => {
-                format!("answer: {} {}", refused.status(), refused.text())
+                format!("answer: {} {refused}", refused.status())
             }
             Effect::RecordDenial { action, .. } => format!("audit log: {action} is denied"),
             Effect::StepDown { why } => format!("the master steps down: {why}"),

@@ -54,7 +54,7 @@ pub struct Scheduler {
     pub launched: u64,
     /// Whether it launches executors, too.
     pub runs_executors: bool,
-    /// Whether it uses the ids of ended tasks again.
+    /// Whether it uses the ids of terminal tasks again.
     pub reuses_ids: bool,
     offers: BTreeMap<OfferId, OfferOut>,
     /// Number of sent calls, and the number of the latest that has arrived.

@@ -93,7 +93,7 @@ fn task(words: &[&str], head: &[&str], scenario: &Scenario) -> v1::TaskInfo {
     }
 }
 
-/// The options `vip=/web:80 port=31000`: a port of the task with a label for a virtual address.
+/// The options `vip=/web:80 port=31000`: a port of the task with a label for a VIP.
 pub fn discovery(words: &[&str]) -> Option<v1::DiscoveryInfo> {
     let number = option(words, "port").map_or(0, |port| port.parse().expect("a number"));
     option(words, "vip").map(|label| messages::discovery(label, number))

@@ -342,7 +342,7 @@ fn network_need(text: &str) -> NetworkNeed {
 fn proof(options: &[&str]) -> PeerAuthentication {
     let principal = option(options, "login").map(str::to_owned);
     let identity = Identity { principal, ..Default::default() };
-    PeerAuthentication { by_login: identity.principal.is_some(), identity, ..Default::default() }
+    PeerAuthentication { by_credentials: identity.principal.is_some(), identity, ..Default::default() }
 }
 
 fn state(text: &str) -> TaskState {

@@ -11,7 +11,7 @@ pub struct SubscriberChecker {
     subscribed: bool,
     agents: BTreeSet<AgentId>,
     frameworks: BTreeSet<FrameworkId>,
-    /// Tasks of frameworks that are not completed, including ended tasks.
+    /// Tasks of frameworks that are not completed, including terminal tasks.
     tasks: BTreeMap<TaskKey, TaskState>,
 }
 
@@ -31,7 +31,7 @@ impl SubscriberChecker {
             | OperatorEvent::EndpointRemoved(..) => Ok(()),
             OperatorEvent::TaskAdded(task) => {
                 let key = task.key();
-                // Ids of ended tasks may be reused, and a lost agent may return after it was forgotten.
+                // Ids of terminal tasks may be reused, and a lost agent may return after it was forgotten.
                 let may_be_again = |state: TaskState| state.is_terminal() || state == TaskState::Unreachable;
                 new(self.tasks.insert(key, task.latest_state).is_none_or(may_be_again))
             }

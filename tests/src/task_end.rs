@@ -7,7 +7,7 @@
 //! | yes | no | as the first, but states that the master reports because the agent's link was lost (also as an answer) count only while this master leads: the next one knows only what the agent reports |
 //! | no | no | both exceptions |
 //!
-//! In all cases an answer to RECONCILE (reason RECONCILIATION) may report an ended task as unknown. If the master has
+//! In all cases an answer to RECONCILE (reason RECONCILIATION) may report a terminal task as unknown. If the master has
 //! reported a task as unknown, its agent may report the same. An agent whose disk refused the end of a task reports it
 //! all the same. If the agent's process dies before the acknowledgement is written, the next process may report another
 //! end. A task that a drain with `mark_gone` kills is KILLED or GONE_BY_OPERATOR. An agent whose machine was down keeps

@@ -1,4 +1,4 @@
-//! Simulates virtual addresses: some tasks have ports with labels for them, and agents apply what masters send.
+//! Simulates VIPs: some tasks have ports with labels for them, and agents apply what masters send.
 //!
 //! Invariant: without faults each running task is behind its virtual port on all registered agents, one that is being
 //! killed gets no new connections, and none that has ended is there, also after failovers.
@@ -113,7 +113,7 @@ fn fallback_instances(state: &State) -> BTreeSet<String> {
 }
 
 impl World {
-    /// Gives some tasks a port with a label for a virtual address. `number` counts the tasks of the scheduler.
+    /// Gives some tasks a port with a label for a VIP. `number` counts the tasks of the scheduler.
     pub(crate) fn random_discovery(&mut self, scheduler: usize, number: u64) -> Option<v1::DiscoveryInfo> {
         // Schedulers with operations have different roles, which can't share a fixed address.
         if self.outcomes.is_some() || !self.percent(IS_LABELLED) {

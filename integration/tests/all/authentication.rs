@@ -271,7 +271,7 @@ fn agents_and_commands_log_in() {
         });
     };
     cluster.launch_agent();
-    expect_log("takes only agents with a login");
+    expect_log("accepts only agents with credentials");
     cluster.kill_agent();
     let wrong = file(&cluster, "wrong", r#"{"principal": "agents", "secret": "hush-1"}"#);
     cluster.options().agent = vec![format!("--credential={}", wrong.display())];

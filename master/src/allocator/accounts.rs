@@ -128,7 +128,7 @@ impl Allocator {
         agents.held_back.remove(&slot);
     }
 
-    /// Has the next round look at an agent, if a framework may want its free resources.
+    /// Queues an agent for the next round, if a framework may want its free resources.
     pub(super) fn reconsider(&mut self, slot: AgentSlot) {
         let agents = &mut self.agents;
         if agents.idle.contains(slot) || !self.modest.is_empty() && agents.remnants.contains(slot) {
@@ -182,11 +182,12 @@ impl Allocator {
         self.agents.missing.insert(agent.clone(), scalars);
     }
 
-    /// Ends the count of a missing agent, if it is one.
+    /// Stops counting an agent as missing.
     pub fn remove_missing_agent(&mut self, agent: &AgentId) {
         if let Some(scalars) = self.agents.missing.remove(agent) {
             self.roles.missing.subtract(&scalars);
-            (self.roles.is_order_outdated, self.roles.has_eased) = (true, true);
+            self.roles.is_order_outdated = true;
+            self.roles.has_eased = true;
         }
     }
 

@@ -12,7 +12,7 @@ use wire::v1::scheduler::{AttributeConstraint, OfferConstraints};
 
 use super::pattern;
 
-/// Most constraints of a framework, and most different regular expressions among them.
+/// Maximum number of constraints per framework, and of distinct regular expressions among them.
 const MAX_CONSTRAINTS: usize = 10_000;
 const MAX_PATTERNS: usize = 500;
 
@@ -59,7 +59,8 @@ pub fn parse_constraints(
     if groups.map(|group| group.attribute_constraints.len()).sum::<usize>() > MAX_CONSTRAINTS {
         return Err(format!("'OfferConstraints' has more than {MAX_CONSTRAINTS} constraints"));
     }
-    let (mut all, mut patterns) = (BTreeMap::new(), Patterns::new());
+    let mut all = BTreeMap::new();
+    let mut patterns = Patterns::new();
     for (name, of_role) in &constraints.role_constraints {
         let role = name.escape_default();
         if of_role.groups.is_empty() {
@@ -141,7 +142,8 @@ impl RoleConstraints {
 impl Constraint {
     fn accepts(&self, agent: &AgentInfo) -> bool {
         let domain = || agent.domain.as_ref().and_then(|domain| domain.fault_domain.as_ref());
-        // None if the agent lacks the attribute, and none within if it is no text. Mesos: the first of a name counts.
+        // None if the agent lacks the attribute, and `Some(None)` if it is not a string. Mesos: the first attribute of
+        // a name counts.
         let value: Option<Option<&str>> = match &self.selector {
             Selector::Attribute(name) => {
                 let attribute = agent.attributes.iter().find(|attribute| attribute.name == *name);
@@ -154,7 +156,7 @@ impl Constraint {
         let holds = match (&self.predicate, value) {
             (_, None) => false,
             (Predicate::Exists, Some(_)) => true,
-            // Mesos: an attribute that is no text meets every constraint on its text, negated or not.
+            // Mesos: an attribute that is not a string meets every string constraint, negated or not.
             (_, Some(None)) => return true,
             (Predicate::Equals(wanted), Some(Some(text))) => wanted == text,
             (Predicate::Matches(pattern), Some(Some(text))) => pattern.1.is_match(text),

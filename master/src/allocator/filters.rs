@@ -8,7 +8,7 @@ use model::{Resources, Timestamp};
 use super::accounts::AgentSlot;
 use super::roles::MemberId;
 
-/// Maximum number of filters for one framework, role and agent. Beyond it, the one that ends first is removed.
+/// Maximum number of filters for one framework, role and agent. Beyond it, the one that expires first is removed.
 const MAX_PER_AGENT: usize = 16;
 
 /// Declined resources, not allocated to a role.
@@ -20,18 +20,18 @@ pub(super) struct Filter {
 
 #[derive(Clone, Debug, Default)]
 struct AgentFilters {
-    /// The lists are ordered by the end, and not empty.
+    /// The lists are ordered by expiry, and not empty.
     by_member: BTreeMap<MemberId, Vec<Filter>>,
     /// Most frameworks decline the same resources, which are then stored once.
     last_refused: Arc<Resources>,
 }
 
-/// All filters, by agent, and indexed by member and by their end.
+/// All filters, by agent, and indexed by member and by expiry.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Filters {
     by_agent: Vec<AgentFilters>,
     by_member: BTreeMap<MemberId, (usize, BTreeSet<AgentSlot>)>,
-    /// The first end of each list.
+    /// The earliest expiry of each list.
     ends: BTreeSet<(Timestamp, AgentSlot, MemberId)>,
 }
 
@@ -89,12 +89,12 @@ impl Filters {
         self.by_member.iter().map(|(member, (count, _))| (*member, *count))
     }
 
-    /// When the next filter ends.
+    /// When the next filter expires.
     pub(super) fn next_expiry(&self) -> Option<Timestamp> {
         self.ends.first().map(|(end, ..)| *end)
     }
 
-    /// Removes the ended filters of one list, and returns their agent; none if no filter has ended.
+    /// Removes the expired filters of one list, and returns their agent; none if no filter has expired.
     pub(super) fn expire_next(&mut self, now: Timestamp) -> Option<AgentSlot> {
         let (_, agent, member) = *self.ends.first().filter(|(end, ..)| *end <= now)?;
         self.edit(agent, member, |filters| filters.retain(|filter| filter.until > now));

@@ -8,8 +8,8 @@
 //! eased, and after a REVIVE it asks only the framework that sent it. So its work grows with the changes, not with the
 //! cluster.
 //!
-//! Agents on which a task has ended get an early round of their own. All other changes wait for the next batch, as in
-//! Mesos, so that a framework that declines without a filter isn't offered the same again and again.
+//! Agents on which a task has terminated get an early round of their own. All other changes wait for the next batch, as
+//! in Mesos, so that a framework that declines without a filter isn't offered the same again and again.
 
 mod accounts;
 mod constraints;
@@ -44,7 +44,7 @@ use accounts::{Accounts, AgentSlot, is_unreserved, set_contains, unreserved_scal
 use filters::Filters;
 use roles::{MemberId, RoleTree};
 
-/// Time from the end of a task to the round that offers its resources. Tasks that end meanwhile share the round.
+/// Delay between a task's exit and the round that offers its resources. Tasks that exit meanwhile share the round.
 const EARLY_ROUND_DELAY: Duration = Duration::from_millis(10);
 
 /// Decision of a round to offer resources to a framework.
@@ -113,7 +113,6 @@ impl Allocator {
         }
     }
 
-    /// Sets the weight and the quota of a role.
     pub fn configure_role(&mut self, role: &Role, weight: f64, quota: Quota) {
         self.roles.configure(role, weight, quota);
         self.urgent = true;
@@ -127,7 +126,7 @@ impl Allocator {
         }
     }
 
-    /// Ends the count of resources that a framework was offered or has used.
+    /// Stops counting resources that a framework was offered or has used.
     pub fn release(&mut self, framework: &FrameworkId, resources: &Resources) {
         for (role, all, unreserved) in by_role(resources) {
             let Some(member) = self.roles.find_member(framework, role) else { continue };
@@ -220,7 +219,6 @@ impl Allocator {
         }
     }
 
-    /// Number of filters by role.
     pub fn filters_by_role(&self) -> BTreeMap<Role, usize> {
         let mut counts = BTreeMap::new();
         for (member, count) in self.filters.counts() {

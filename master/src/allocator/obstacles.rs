@@ -100,7 +100,8 @@ impl Allocator {
 
     /// Names the cause if a member can use too little of an agent, whatever its quota.
     fn size_obstacle(&self, agent: AgentSlot, member: MemberId) -> Obstacle {
-        let (free, row) = (&self.agents.rows[agent].free, &self.roles.members[member]);
+        let free = &self.agents.rows[agent].free;
+        let row = &self.roles.members[member];
         let Some(requirements) = &row.requirements else { return Obstacle::Disconnected };
         let minimum = requirements.minimum.as_ref().unwrap_or(&self.roles.settings.minimum);
         let is_enough = |resources: &Resources| minimum.is_met(resources, &Quantities::of(resources));
@@ -127,10 +128,12 @@ impl Allocator {
         let mut found = None;
         let missing = self.roles.missing.get(name);
         let to_others = self.roles.visit_quotas(self.roles.members[member].role, |row, quota, to_others| {
-            let (limit, consumed) = (quota.limit.get(name), row.consumed.get(name));
+            let limit = quota.limit.get(name);
+            let consumed = row.consumed.get(name);
             let promised = to_others.get(name);
             if limit - consumed - promised - missing <= allowance.get(name) {
-                let (role, name) = (row.name.clone(), name.to_owned());
+                let role = row.name.clone();
+                let name = name.to_owned();
                 found.get_or_insert(Obstacle::Limit { role, name, limit, consumed, promised, missing });
             }
         });

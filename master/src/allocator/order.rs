@@ -10,11 +10,11 @@ use super::roles::{Held, MemberId, ROOT, RoleId, RoleTree};
 /// Lists of a role with the places of its subroles and its own frameworks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum List {
-    /// Those that want offers and may take unreserved resources.
+    /// Entries that want offers and may take unreserved resources.
     Ready,
-    /// Those of `Ready` with an unmet guarantee at or below them.
+    /// Entries of `Ready` with an unmet guarantee at or below them.
     Claims,
-    /// Those that want offers, but whose limits leave less than the usual minimum.
+    /// Entries that want offers, but whose limits leave less than the usual minimum.
     AtLimit,
 }
 
@@ -119,7 +119,8 @@ impl RoleTree {
             self.frameworks.values().flat_map(|roles| roles.values().copied()).collect();
         for (rank, member) in members.into_iter().enumerate() {
             let order = &mut self.members[member].order;
-            (order.rank, order.place) = (rank, None);
+            order.rank = rank;
+            order.place = None;
             self.place_member(member);
         }
         // The name of a parent sorts before those of its subroles.
@@ -130,7 +131,8 @@ impl RoleTree {
         self.rows[ROOT].order.has(List::Claims)
     }
 
-    /// The place after `last` in a list of a role. If its id is the role's, it is that of the own frameworks.
+    /// The place after `last` in a list of a role. If its id is the role's, it is the place of the role's own
+    /// frameworks.
     pub(super) fn next_in(&self, role: RoleId, list: List, last: Option<Place>) -> Option<Place> {
         self.rows[role].order.lists[list as usize].after(last)
     }
@@ -147,7 +149,7 @@ impl RoleTree {
         path
     }
 
-    /// The same for a member.
+    /// The path of a member's role, followed by the member's own places.
     pub(super) fn path_of_member(&self, member: MemberId) -> Vec<Place> {
         let member = &self.members[member];
         let mut path = self.path_of_role(member.role);

@@ -1,11 +1,12 @@
-//! Regular expressions of offer constraints. Mesos uses RE2, so these have its syntax, its limit and its error texts.
+//! Regular expressions of offer constraints. Mesos uses RE2, so these have its syntax, its limit and its error
+//! messages.
 
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::{self, Ast, ClassSet, ClassSetItem, ErrorKind, RepetitionKind, RepetitionRange};
 
-/// Longest pattern, in bytes.
+/// Maximum length of a pattern, in bytes.
 const MAX_LENGTH: usize = 4096;
-/// Most memory of a compiled pattern.
+/// Maximum memory of a compiled pattern.
 const MAX_COMPILED_BYTES: usize = 256 << 10;
 /// RE2: the largest count of a repetition.
 const MAX_REPETITIONS: u32 = 1000;
@@ -13,7 +14,7 @@ const MAX_REPETITIONS: u32 = 1000;
 const EMPTY_SIZE: usize = 4;
 const NON_ASCII_SIZE: usize = 6;
 
-/// Compiles a pattern that must match a whole text. `max_size` limits the number of RE2's instructions.
+/// Compiles a pattern that must match a whole string. `max_size` limits the number of RE2's instructions.
 pub(super) fn compile(pattern: &str, max_size: usize) -> Result<Regex, String> {
     if pattern.len() > MAX_LENGTH {
         return Err(format!("A regex is longer than {MAX_LENGTH} bytes"));
@@ -50,7 +51,8 @@ fn ascii_class(letter: char) -> Option<&'static str> {
 
 /// Replaces `\Q…\E` by the escaped text, and other escapes as `replace` returns.
 fn rewrite(pattern: &str, replace: fn(char) -> Option<&'static str>) -> String {
-    let (mut out, mut rest) = (String::new(), pattern);
+    let mut out = String::new();
+    let mut rest = pattern;
     while let Some((before, after)) = rest.split_once('\\') {
         out += before;
         let letter = after.chars().next();
@@ -70,7 +72,8 @@ fn rewrite(pattern: &str, replace: fn(char) -> Option<&'static str>) -> String {
 }
 
 fn describe(error: &ast::Error) -> String {
-    let (pattern, span) = (error.pattern(), error.span());
+    let pattern = error.pattern();
+    let span = error.span();
     let from = pattern.get(span.start.offset..).unwrap_or_default();
     let part = pattern.get(span.start.offset..span.end.offset).unwrap_or_default();
     match error.kind() {

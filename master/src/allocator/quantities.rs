@@ -39,7 +39,7 @@ impl Quantities {
         sum
     }
 
-    /// The same amounts, but these in place of those of the same names.
+    /// Overrides the amounts of some names.
     #[must_use]
     pub fn with<'a>(mut self, amounts: impl IntoIterator<Item = (&'a str, Milli)>) -> Quantities {
         for (name, amount) in amounts {
@@ -88,7 +88,7 @@ impl Quantities {
         all
     }
 
-    /// The same as numbers, for answers.
+    /// The positive amounts as floats, for API responses.
     pub fn named(&self) -> NamedAmounts {
         self.positive().into_iter().map(|(name, amount)| (name.to_owned(), amount.as_f64())).collect()
     }

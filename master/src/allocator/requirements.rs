@@ -13,7 +13,6 @@ use super::quantities::Quantities;
 pub(crate) const MIN_CPUS: Milli = Milli::from_millis(10);
 pub(crate) const MIN_MEM: Milli = Milli::from_millis(32_000);
 
-/// Settings of the allocator.
 #[derive(Clone, Debug)]
 pub struct AllocatorSettings {
     /// The minimum of frameworks that have none of their own.
@@ -38,7 +37,7 @@ impl AllocatorSettings {
     }
 }
 
-/// The least that an offer must have: all amounts of one of the alternatives. Mesos: without any there is no minimum.
+/// The minimum size of an offer: all amounts of one of the alternatives. Mesos: without any there is no minimum.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Minimum(Vec<Quantities>);
 

@@ -229,13 +229,13 @@ impl RoleTree {
         self.prune(role);
     }
 
-    /// Sets the weight and the quota of a role.
     pub(super) fn configure(&mut self, name: &Role, weight: f64, quota: Quota) {
         let role = self.row(name);
         let row = &mut self.rows[role];
         row.weight = weight;
         row.quota = (quota != Quota::default()).then(|| Box::new(quota));
-        (self.has_eased, self.has_tightened) = (true, true);
+        self.has_eased = true;
+        self.has_tightened = true;
         self.update(role);
         self.prune(role);
     }
@@ -363,7 +363,8 @@ impl RoleTree {
         if self.all_promised().is_zero() && self.chain(role).all(|row| row.quota.is_none()) {
             return Allowance { scalars: available.clone(), claim: Quantities::default() };
         }
-        let (mut limit, mut claim) = (Quantities::unlimited(), Quantities::default());
+        let mut limit = Quantities::unlimited();
+        let mut claim = Quantities::default();
         let to_others = self.visit_quotas(role, |row, quota, to_others| {
             let taken = row.consumed.clone().plus(to_others);
             limit = quota.limit.clone().minus(&taken).minus(&self.missing).at_most(&limit);

@@ -90,7 +90,8 @@ impl Allocator {
         if !agents.is_empty() {
             self.roles.sort();
             random.shuffle(&mut agents);
-            let (ceiling, largest) = (Quantities::unlimited(), Quantities::default());
+            let ceiling = Quantities::unlimited();
+            let largest = Quantities::default();
             let mut round = Round {
                 allocator: self,
                 now,
@@ -169,7 +170,8 @@ impl Allocator {
 impl Round<'_> {
     /// Offers the free resources of an agent to all members, or only to some.
     fn share_out(&mut self, agent: AgentSlot, only: Option<&[MemberId]>) {
-        (self.agent, self.is_cut) = (agent, false);
+        self.agent = agent;
+        self.is_cut = false;
         let first = self.grants.len();
         self.yielding = Some(Vec::new());
         match only {
@@ -232,7 +234,8 @@ impl Round<'_> {
 
     /// Whether the agent still has resources for a pass.
     fn is_worthwhile(&self, pass: Pass) -> bool {
-        let (roles, account) = (&self.allocator.roles, &self.allocator.agents.rows[self.agent]);
+        let roles = &self.allocator.roles;
+        let account = &self.allocator.agents.rows[self.agent];
         match pass {
             Pass::Claims => account.unreserved.overlaps(roles.all_promised()),
             Pass::Everybody => {
@@ -267,7 +270,7 @@ impl Round<'_> {
         ControlFlow::Continue(())
     }
 
-    /// The same, and then those at their limits.
+    /// Walks the ready members, and then the members at their limits.
     fn walk_all(&mut self, role: RoleId, pass: Pass) -> ControlFlow<()> {
         self.walk(role, List::Ready, pass)?;
         self.walk(role, List::AtLimit, pass)
@@ -345,7 +348,8 @@ impl Round<'_> {
             yielding.push((until, member));
             return false;
         }
-        let (framework, role) = (row.framework.clone(), self.allocator.roles.rows[row.role].name.clone());
+        let framework = row.framework.clone();
+        let role = self.allocator.roles.rows[row.role].name.clone();
         let part = match exclusive {
             Cow::Borrowed(_) => None,
             Cow::Owned(part) => Some(part),

@@ -45,9 +45,11 @@ impl Allocator {
         allowance: &Quantities,
         now: Timestamp,
     ) -> Result<Selection<'_>, Refusal> {
-        let (account, row) = (&self.agents.rows[agent], &self.roles.members[member]);
+        let account = &self.agents.rows[agent];
+        let row = &self.roles.members[member];
         let requirements = wanted(row)?;
-        let (capabilities, settings) = (requirements.capabilities, &self.roles.settings);
+        let capabilities = requirements.capabilities;
+        let settings = &self.roles.settings;
         if account.has_gpus && settings.filter_gpus && !capabilities.gpus {
             return Err(Refusal::Gpus);
         } else if account.is_remote && !capabilities.regions {
@@ -67,7 +69,9 @@ impl Allocator {
         }
         let role = &self.roles.rows[row.role].name;
         let minimum = requirements.minimum.as_ref().unwrap_or(&settings.minimum);
-        let is_usable = |resource: &Resource| is_for(resource, role) && is_supported(resource, capabilities);
+        let is_usable = |resource: &Resource| {
+            is_for(resource, role) && missing_capability(resource, capabilities).is_none()
+        };
         let is_whole = account.unreserved.fits_in(allowance);
         let exclusive = if is_whole && account.free.iter().all(is_usable) {
             Cow::Borrowed(&account.free)
@@ -110,10 +114,6 @@ pub(super) fn missing_capability(resource: &Resource, capabilities: Capabilities
     } else {
         (kind.reservations.len() > 1 && !capabilities.refinement).then_some("RESERVATION_REFINEMENT")
     }
-}
-
-fn is_supported(resource: &Resource, capabilities: Capabilities) -> bool {
-    missing_capability(resource, capabilities).is_none()
 }
 
 /// Reduces the unreserved scalars among these resources to an allowance.

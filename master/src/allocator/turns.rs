@@ -1,4 +1,4 @@
-//! Lets teams take turns at an agent.
+//! Round-robin access of teams to an agent.
 //!
 //! DRF serves the smallest share first, so a framework that uses nothing could get an agent back each time it returns
 //! it, and starve all others. So after an offer its team yields: for a time it is asked last for that agent. The time
@@ -14,7 +14,7 @@ use super::accounts::AgentSlot;
 
 /// How long a team yields for each offer, and again for each second that it holds one.
 const YIELD_SECS: u32 = 3;
-/// The longest that a team yields after its last offer.
+/// Maximum time for which a team yields after its last offer.
 const MAX_YIELD: Duration = Duration::from_secs(60);
 
 /// For each agent, the time until which each team yields. A team is a top-level role.

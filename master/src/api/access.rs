@@ -3,29 +3,28 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, StatusCode};
 use security::Caller;
 use security::access::{
     AccessChange, AccessPolicy, AccessRecord, Action, Decision, Grant, Grants, Object, Path, PathPolicy,
     Role, Subject, TokenScope, Who, allows,
 };
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use serving::refusals;
-use serving::routes::{self, NoRoute};
-use serving::server::{ConnectionHandle, RequestBody};
+use serving::server::ConnectionHandle;
 use wire::query::Query;
 
-use super::networks::{is_read, not_allowed};
-use super::routes::ROUTES;
-use super::{Api, Body, ErrorResponse, bad_request, operator, query_of, with_type};
+use super::{
+    Api, ErrorResponse, HttpRequest, HttpResult, bad_request, is_read, json_response, not_allowed, operator,
+    query_of, routes,
+};
 use crate::config::READONLY;
 use crate::logic::{GrantsRequest, OperatorAction};
 
 /// Time after which a request that waits for a change gets the unchanged grants.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// Longest validity of a token: ten years.
+/// Maximum lifetime of a token: ten years.
 const MAX_VALID_SECS: u64 = 3650 * 24 * 3600;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,7 +33,6 @@ pub enum AccessPage {
     Grants,
     /// `/access/may`: `action` or `role`, `path`, `object`, `name`.
     May,
-    /// `/access/tokens`
     Tokens,
 }
 
@@ -51,15 +49,14 @@ struct TokenRequest {
 pub async fn handle(
     api: &Api,
     page: AccessPage,
-    request: Request<RequestBody>,
+    request: HttpRequest,
     caller: Caller,
     connection: &ConnectionHandle,
-) -> Result<Response<Body>, ErrorResponse> {
+) -> HttpResult {
     api.need_leader(request.uri())?;
-    if !routes::find(ROUTES, "master", request.uri().path())?.rest.is_empty() {
-        return Err(NoRoute::Unknown.into());
-    }
-    let (query, method) = (query_of(request.uri()), request.method().clone());
+    routes::need_exact_path(request.uri().path())?;
+    let query = query_of(request.uri());
+    let method = request.method().clone();
     let answer = match page {
         AccessPage::Grants if is_read(&method) && query.get("followers") == Some("true") => {
             api.policy().require(&caller.subject(), Action::ChangeGrants, &Object::cluster())?;
@@ -75,8 +72,8 @@ pub async fn handle(
             None => json!(visible(&api.policy(), &caller)),
         },
         AccessPage::Grants if method == Method::POST => {
-            let change =
-                read(api, request, r#"{"grant": {"who": "anna", "role": "edit", "path": "/shop"}}"#).await?;
+            let example = r#"{"grant": {"who": "anna", "role": "edit", "path": "/shop"}}"#;
+            let change = api.read_json(request, example).await?;
             apply(api, change, query.get("force") == Some("true"), &caller).await?;
             json!(visible(&api.policy(), &caller))
         }
@@ -84,23 +81,13 @@ pub async fn handle(
         AccessPage::Tokens if method == Method::POST => {
             let example = r#"{"name": "ci", "role": "edit", "path": "/shop", "valid_seconds": 86400}"#;
             let own_expiry = api.guard.authenticator().token_expiry(request.headers());
-            make_token(api, read(api, request, example).await?, &caller, own_expiry).await?
+            make_token(api, api.read_json(request, example).await?, &caller, own_expiry).await?
         }
         AccessPage::Grants => return Err(not_allowed(&method, "GET, POST")),
         AccessPage::May => return Err(not_allowed(&method, "GET")),
         AccessPage::Tokens => return Err(not_allowed(&method, "POST")),
     };
-    Ok(with_type(StatusCode::OK, wire::media::JSON, answer.to_string().into()))
-}
-
-async fn read<T: DeserializeOwned>(
-    api: &Api,
-    request: Request<RequestBody>,
-    example: &str,
-) -> Result<T, ErrorResponse> {
-    let body = api.bodies.read(request).await?;
-    serde_json::from_slice(&body)
-        .map_err(|why| bad_request(format!("Expecting JSON such as {example}: {why}")))
+    Ok(json_response(&answer))
 }
 
 async fn apply(api: &Api, change: AccessChange, force: bool, caller: &Caller) -> Result<(), ErrorResponse> {
@@ -116,7 +103,8 @@ async fn apply(api: &Api, change: AccessChange, force: bool, caller: &Caller) ->
 
 /// Waits until the grants have another version, for a limited time.
 async fn wait_for_change(api: &Api, version: &str, connection: &ConnectionHandle) {
-    let (mut policy, mut leading) = (api.handle.policy().subscribe(), api.leading.clone());
+    let mut policy = api.handle.policy().subscribe();
+    let mut leading = api.leading.clone();
     let known = version.parse::<u64>().ok();
     tokio::select! {
         _ = policy.wait_for(|policy| Some(policy.grants.version) != known) => {}
@@ -126,8 +114,8 @@ async fn wait_for_change(api: &Api, version: &str, connection: &ConnectionHandle
     }
 }
 
-/// All grants, for a server that keeps a copy. While they restrict nothing it needs no login, and gets only that fact
-/// and the workload policies.
+/// All grants, for a server that keeps a copy. While they restrict nothing it needs no credentials, and gets only that
+/// fact and the workload policies.
 fn copy(api: &Api, caller: &Caller) -> Result<AccessRecord, ErrorResponse> {
     let policy = api.policy();
     if caller.principal.is_none() && policy.grants.is_open() {
@@ -226,7 +214,9 @@ async fn make_token(
 ) -> Result<Value, ErrorResponse> {
     let TokenRequest { name: who, role, path, valid_seconds } = request;
     serving::audit::set_target([format!("{who} {role} {path}")]);
-    let (policy, author, authenticator) = (api.policy(), caller.subject(), api.guard.authenticator());
+    let policy = api.policy();
+    let author = caller.subject();
+    let authenticator = api.guard.authenticator();
     policy.require(&author, Action::ChangeGrants, &Object::at(path.clone()))?;
     let Who::Name(name) = &who else {
         return Err(bad_request("A token is for a name, not for a team or everyone"));
@@ -266,7 +256,8 @@ async fn make_token(
         );
         return Err(ErrorResponse::new(StatusCode::FORBIDDEN, &why));
     }
-    let (token, name) = (key.issue(name, &scope, now + valid_seconds), name.clone());
+    let token = key.issue(name, &scope, now + valid_seconds);
+    let name = name.clone();
     apply(api, AccessChange::Grant(Grant { who, role, path }), false, caller).await?;
     Ok(json!({ "name": name, "token": token, "expires": now + valid_seconds }))
 }

@@ -5,21 +5,23 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, StatusCode};
 use security::acme::Challenge;
 use serde_json::json;
-use serving::server::{ConnectionHandle, RequestBody};
+use serving::server::ConnectionHandle;
 use tokio::sync::watch;
 
-use super::networks::{is_read, not_allowed};
-use super::{Api, Body, ErrorResponse, bad_request, empty, query_of, with_type};
+use super::{
+    Api, ErrorResponse, HttpRequest, HttpResult, bad_request, empty, is_read, json_response, not_allowed,
+    query_of,
+};
 
 /// Each gateway has one order at a time.
 const MAX_CHALLENGES: usize = 256;
 const LIFETIME: Duration = Duration::from_secs(120);
 /// A host name has only one answer to tls-alpn-01. Another gateway may replace it after this time.
 const ALPN_TURN: Duration = Duration::from_secs(15);
-/// Longest wait for a new challenge.
+/// Timeout of a long poll for new challenges.
 const POLL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Recent challenges with their arrival, oldest first.
@@ -46,11 +48,7 @@ impl Challenges {
     }
 }
 
-pub async fn handle(
-    api: &Api,
-    request: Request<RequestBody>,
-    connection: &ConnectionHandle,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn handle(api: &Api, request: HttpRequest, connection: &ConnectionHandle) -> HttpResult {
     if is_read(request.method()) {
         if let Some(after) = query_of(request.uri()).get("after") {
             tokio::select! {
@@ -59,8 +57,7 @@ pub async fn handle(
                 () = connection.server_ends() => {}
             }
         }
-        let all = json!(api.challenges.borrow().recent(Instant::now())).to_string();
-        return Ok(with_type(StatusCode::OK, wire::media::JSON, all.into()));
+        return Ok(json_response(&json!(api.challenges.borrow().recent(Instant::now()))));
     }
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "GET, POST"));

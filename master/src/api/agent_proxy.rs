@@ -1,6 +1,6 @@
 //! Proxy for `/agent/{id}/…`: the HTTP API of an agent, for clients that reach only the master.
 //!
-//! The agent gets the request without the client's login, and the information whether this master has authenticated the
+//! The agent gets the request without the client's credentials, and is told whether this master has authenticated the
 //! client. Only listed headers of the response reach the client, because an agent's pages must not act in the name of
 //! this master.
 
@@ -8,10 +8,10 @@ use http::header::{CONTENT_SECURITY_POLICY, HOST, HeaderValue, X_CONTENT_TYPE_OP
 use http::{HeaderMap, Request, Response, StatusCode, Uri};
 use model::AgentId;
 use security::{Caller, TlsPeer};
-use serving::server::{ConnectionHandle, RequestBody};
+use serving::server::ConnectionHandle;
 use wire::media::FROM_AGENT;
 
-use super::{Api, Body, ErrorResponse};
+use super::{Api, Body, ErrorResponse, HttpRequest, HttpResult};
 use crate::config::{READONLY, READWRITE};
 use crate::service::{ClientRights, TunnelError};
 
@@ -57,11 +57,11 @@ pub fn may_change(path: &str) -> bool {
 /// Forwards a request to an agent.
 pub async fn handle(
     api: &Api,
-    request: Request<RequestBody>,
+    request: HttpRequest,
     may_write: bool,
     caller: Caller,
     connection: &ConnectionHandle,
-) -> Result<Response<Body>, ErrorResponse> {
+) -> HttpResult {
     api.need_leader(request.uri())?;
     let Some((id, path)) = target(request.uri().path()) else {
         return Err(ErrorResponse::new(StatusCode::NOT_FOUND, "Expecting /agent/ID/PATH"));
@@ -71,7 +71,7 @@ pub async fn handle(
     let query = request.uri().query().map(|query| format!("?{query}")).unwrap_or_default();
     let uri: Uri = format!("{path}{query}").parse().map_err(bad)?;
     let agent = AgentId::new(id.as_str());
-    // Read-only requests accept either login.
+    // Read-only requests accept the credentials of either realm.
     let has_login = api.guard.protects(READWRITE) || !may_write && api.guard.protects(READONLY);
     let authenticated =
         has_login || caller.principal.is_some() || matches!(connection.tls_peer(), TlsPeer::Certified(_));

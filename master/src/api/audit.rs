@@ -1,4 +1,4 @@
-//! What the master's requests contribute to their entries in the audit log.
+//! Audit log entries for the master's requests: their actions and targets.
 
 use http::Uri;
 use model::FrameworkId;
@@ -76,8 +76,8 @@ fn targets_of(kind: Type, call: &Call) -> Option<Vec<String>> {
     })
 }
 
-/// Begins the entry of a scheduler's call, if it starts or ends something or changes resources. It takes the place of the
-/// request's entry, since calls on libmesos have none.
+/// Begins the entry of a scheduler's call, if it launches or stops something or changes resources. It takes the place
+/// of the request's entry, since calls on libmesos have none.
 pub fn begin_scheduler_call(
     log: &AuditLog,
     caller: &Caller,
@@ -110,7 +110,6 @@ fn operation_names(operation: &v1::offer::Operation) -> Vec<String> {
 pub struct SubscriptionAudit {
     log: AuditLog,
     caller: Caller,
-    /// Name of the framework.
     name: String,
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::{HeaderMap, Response, StatusCode};
+use http::{HeaderMap, StatusCode};
 use security::Caller;
 use security::access::Rights;
 use serving::responses::{EncodePermit, blocking, with_type};
@@ -11,7 +11,7 @@ use wire::media::ContentType;
 use wire::v1::master::call::Type;
 
 use super::routes::LegacyEndpoint;
-use super::{Api, Body, ErrorResponse, stopped};
+use super::{Api, HttpResult, stopped};
 use crate::server_info::ServerInfo;
 use crate::service::SharedView;
 use crate::view::ClientView;
@@ -35,8 +35,9 @@ impl Api {
         headers: &HeaderMap,
         caller: Caller,
         write: impl FnOnce(&ServerInfo, &ClientView<'_>, Vec<u8>) -> (&'static str, Vec<u8>) + Send + 'static,
-    ) -> Result<Response<Body>, ErrorResponse> {
-        let (rights, about) = (self.policy().rights(caller.subject()), self.about.clone());
+    ) -> HttpResult {
+        let rights = self.policy().rights(caller.subject());
+        let about = self.about.clone();
         let key = ((request, rights.clone()), serving::gzip::is_accepted(headers));
         let read = || async {
             // The permit comes before the view, so that waiting requests use no memory.

@@ -14,13 +14,11 @@ use crate::logic::{SchedulerAction, Subscription};
 /// A call that was validated as far as possible without the state.
 #[derive(Debug)]
 pub enum ParsedCall {
-    /// SUBSCRIBE.
     Subscribe(Box<Subscription>),
-    /// Any other call.
     Act { framework: FrameworkId, action: SchedulerAction },
 }
 
-/// Parses and validates a call. Errors are texts for status 400.
+/// Parses and validates a call. The error is the body of a 400 response.
 pub fn parse_call(call: Call) -> Result<ParsedCall, String> {
     // Mesos: an unknown number counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok()).ok_or_else(|| missing("type"))?;
@@ -163,7 +161,7 @@ fn kill(kill: call::Kill) -> Result<SchedulerAction, String> {
     Ok(SchedulerAction::Kill { task: checked_id(&kill.task_id.value, "kill.task_id")?, agent, grace })
 }
 
-/// Mesos: this text.
+/// Mesos: same message.
 fn check_uuid(uuid: &[u8]) -> Result<(), String> {
     if uuid.len() == 16 { Ok(()) } else { Err("Not a valid UUID".to_owned()) }
 }

@@ -10,13 +10,12 @@ use wire::v1::offer::operation;
 
 use super::access::AccessPage;
 use super::maintenance::MaintenancePage;
-use super::networks::is_read;
 use super::overview::OverviewPage;
 use super::routes::{LegacyEndpoint, Route};
-use super::{Api, ErrorResponse};
+use super::{Api, ErrorResponse, is_read};
 use crate::config::{READONLY, READWRITE};
 
-/// What lists of the whole state leave out.
+/// The filter for responses that list the whole state.
 const STATE: Check =
     Check::Filter(&[Action::ViewFramework, Action::ViewTask, Action::ViewExecutor, Action::ViewRole]);
 const TASKS: Check = Check::Filter(&[Action::ViewFramework, Action::ViewTask]);
@@ -49,13 +48,9 @@ impl Route {
                 LegacyEndpoint::Tasks => TASKS,
                 LegacyEndpoint::Registry => Check::Gate(&[Action::ViewServers]),
             },
-            Route::Overview(page) => match page {
-                OverviewPage::Cluster | OverviewPage::Agents | OverviewPage::Frameworks => STATE,
-                OverviewPage::Reservations => STATE,
-                OverviewPage::Roles => STATE,
-                OverviewPage::Tasks | OverviewPage::Task => TASKS,
-            },
-            Route::Offers => STATE,
+            Route::Overview(OverviewPage::Tasks | OverviewPage::Task) => TASKS,
+            Route::Overview(OverviewPage::Cluster | OverviewPage::Agents | OverviewPage::Frameworks) => STATE,
+            Route::Overview(OverviewPage::Reservations | OverviewPage::Roles) | Route::Offers => STATE,
             Route::Quota => by_method(call_check(Type::GetQuota), call_check(Type::UpdateQuota)),
             Route::Weights => by_method(call_check(Type::GetWeights), call_check(Type::UpdateWeights)),
             Route::Networks => {
@@ -68,7 +63,7 @@ impl Route {
             // The action stands for its role: edit for the whole cluster.
             Route::AcmeChallenges => Check::Gate(&[Action::ChangeNetworks]),
             Route::Ingress => Check::Gate(&[Action::ViewServers]),
-            Route::VirtualAddresses => TASKS,
+            Route::Vips => TASKS,
             Route::Audit => Check::Gate(&[Action::ViewRecord]),
             Route::Maintenance(page) => call_check(match page {
                 MaintenancePage::Schedule if is_read(method) => Type::GetMaintenanceSchedule,
@@ -129,12 +124,11 @@ fn call_check(kind: Type) -> Check {
 }
 
 impl Api {
-    /// The current policy.
     pub(super) fn policy(&self) -> AccessPolicy {
         self.handle.policy().borrow().clone()
     }
 
-    /// Requires what a route needs before its handler runs.
+    /// Checks the permission that a route needs before its handler runs.
     pub(super) async fn check_route(
         &self,
         route: Route,
@@ -157,7 +151,7 @@ impl Api {
         admitted.map_err(|denied| refusals::refusal(&self.guard, &denied, route.realm().unwrap_or(READONLY)))
     }
 
-    /// Requires what an operator call needs before it is executed.
+    /// Checks the permission that an operator call needs before it is executed.
     pub(super) fn check_call(&self, kind: Type, caller: &Caller) -> Result<(), ErrorResponse> {
         let admitted = self.policy().admit(&caller.subject(), call_check(kind), None);
         admitted.map_err(|denied| refusals::refusal(&self.guard, &denied, READWRITE))

@@ -12,7 +12,8 @@ use crate::view::View;
 
 /// The first message of a subscription; none if it can't be decoded.
 pub fn snapshot(state: &State) -> Option<Event> {
-    let (view, mut encoded) = (View::of(state), Vec::new());
+    let view = View::of(state);
+    let mut encoded = Vec::new();
     MessageWriter::write(ContentType::Protobuf, &mut encoded, |out| {
         state_writer::subscribed_to_endpoints(out, &view, 0.0);
     });

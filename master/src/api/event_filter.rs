@@ -12,14 +12,14 @@ use super::events::message;
 use crate::logic::{Framework, OperatorEvent, TaskKey};
 use crate::view::{View, Visibility};
 
-/// What one subscriber has been shown so far.
+/// The frameworks and tasks that one subscriber has seen so far.
 #[derive(Debug)]
 pub struct EventFilter {
     rights: Arc<Rights>,
     /// All frameworks, also hidden ones.
     frameworks: BTreeMap<FrameworkId, Arc<Framework>>,
     shown_frameworks: BTreeSet<FrameworkId>,
-    /// Shown tasks that have not ended.
+    /// Shown tasks that are not terminal.
     shown_tasks: BTreeSet<TaskKey>,
 }
 

@@ -32,7 +32,6 @@ use crate::server_info::ServerInfo;
 use crate::service::{OperatorStreamItem, SharedView, StreamReceiver};
 use crate::view::{ClientView, View, Visibility};
 
-/// The event stream of one subscription.
 #[derive(Debug)]
 pub struct OperatorEventStream {
     items: StreamReceiver<OperatorStreamItem>,
@@ -53,7 +52,7 @@ pub struct OperatorEventStream {
     pub follower: Option<Arc<()>>,
 }
 
-/// What a subscriber asks for beyond Mesos' events.
+/// Extensions to Mesos' events that a subscriber can request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StreamExtensions {
     /// AGENT_REMOVED for agents that are marked unreachable or gone.
@@ -104,18 +103,17 @@ impl OperatorEventStream {
         caller: Caller,
         connection: ConnectionHandle,
     ) -> OperatorEventStream {
-        let (about, encoders, states) = (api.about.clone(), api.encoders.clone(), api.states.clone());
-        let (first, mut policy) = (InitialState::Idle, api.handle.policy().subscribe());
+        let mut policy = api.handle.policy().subscribe();
         let rights = Arc::new(policy.borrow_and_update().rights(caller.subject()));
         OperatorEventStream {
             items,
             media,
-            about,
-            encoders,
-            states,
+            about: api.about.clone(),
+            encoders: api.encoders.clone(),
+            states: api.states.clone(),
             caller,
             connection,
-            first,
+            first: InitialState::Idle,
             policy,
             rights,
             filter: None,
@@ -135,8 +133,11 @@ impl OperatorEventStream {
     }
 
     fn encode(&self, view: Arc<SharedView>) -> JoinHandle<Option<EncodedState>> {
-        let (encoders, states, media) = (self.encoders.clone(), self.states.clone(), self.media);
-        let (interval, caller) = (self.about.config.settings.heartbeat_interval, self.caller.clone());
+        let encoders = self.encoders.clone();
+        let states = self.states.clone();
+        let media = self.media;
+        let interval = self.about.config.settings.heartbeat_interval;
+        let caller = self.caller.clone();
         let rights = self.rights.clone();
         let write_state = match self.extensions.endpoints {
             true => state_writer::subscribed_to_endpoints,
@@ -183,9 +184,10 @@ impl Stream for OperatorEventStream {
                 },
                 InitialState::Encoding(encoding) => match ready!(Pin::new(encoding).poll(cx)) {
                     Ok(Some((rest, room, filter))) => {
-                        (this.first, this.filter) = (InitialState::Sending(this.send(rest, room)), filter);
+                        this.first = InitialState::Sending(this.send(rest, room));
+                        this.filter = filter;
                     }
-                    // The master is ending.
+                    // The master is shutting down.
                     Ok(None) | Err(_) => return Poll::Ready(None),
                 },
                 InitialState::Idle => match ready!(Pin::new(&mut this.items).poll_next(cx)) {

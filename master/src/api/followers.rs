@@ -2,11 +2,13 @@
 //! `tepui team create` asks for them, so that they keep their access when it closes the cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use security::Caller;
 use security::access::AccessPolicy;
 use serde_json::{Value, json};
+
+use crate::lock;
 
 /// Maximum number of principals that are recorded.
 const MAX_NAMES: usize = 100;
@@ -23,7 +25,7 @@ impl Followers {
     /// Records a follower. One without credentials counts as long as the result is kept.
     pub fn record(&self, policy: &AccessPolicy, caller: &Caller) -> Option<Arc<()>> {
         let Some(name) = &caller.principal else { return Some(self.anonymous.clone()) };
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = lock(&self.names);
         // A client with a limited token must not gain a role.
         let is_limited = caller.scope.as_ref().is_some_and(|scope| scope.limits.is_some());
         if names.len() < MAX_NAMES && policy.grants.is_open() && !is_limited {
@@ -34,7 +36,7 @@ impl Followers {
 
     /// The answer to `GET /access?followers=true`.
     pub fn to_json(&self) -> Value {
-        let names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = lock(&self.names);
         json!({"names": *names, "anonymous": Arc::strong_count(&self.anonymous) - 1})
     }
 }

@@ -35,12 +35,10 @@ impl<'a> Index<'a> {
         self.used.get(framework).cloned().unwrap_or_default()
     }
 
-    /// Resources that are offered to a framework.
     pub fn offered(&self, framework: &FrameworkId) -> Resources {
         self.offered.get(framework).cloned().unwrap_or_default()
     }
 
-    /// The outstanding offers of a framework.
     pub fn offers(&self, framework: &FrameworkId) -> &[&'a Offer] {
         self.offers.get(framework).map_or(&[], Vec::as_slice)
     }

@@ -7,27 +7,26 @@
 
 use std::time::Duration;
 
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, StatusCode};
 use model::networks::{IngressPorts, MAX_HOST_ADDRESSES};
 use security::Caller;
 use security::access::{Action, Object};
-use serving::server::{ConnectionHandle, RequestBody};
+use serving::server::ConnectionHandle;
 
-use super::networks::not_allowed;
-use super::{Api, Body, ErrorResponse, bad_request, empty};
+use super::{Api, HttpRequest, HttpResult, bad_request, empty, not_allowed};
 use crate::logic::GatewayPorts;
 
 /// Time after which a gateway has to repeat its request, in case its host has failed.
 const LIFETIME: Duration = Duration::from_secs(300);
-/// Most combinations of address and port of one gateway.
+/// Maximum number of combinations of address and port of one gateway.
 const MAX_ENTRIES: usize = 100_000;
 
 pub async fn handle(
     api: &Api,
-    request: Request<RequestBody>,
+    request: HttpRequest,
     caller: &Caller,
     connection: &ConnectionHandle,
-) -> Result<Response<Body>, ErrorResponse> {
+) -> HttpResult {
     api.need_leader(request.uri())?;
     if request.method() != Method::POST {
         return Err(not_allowed(request.method(), "POST"));

@@ -2,14 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use http::{Method, Request, Response};
+use http::Method;
 use model::{AgentId, FrameworkId, Timestamp};
 use security::Caller;
 use security::access::Action;
 use serving::audit::set_target;
-use serving::jsonp;
 use serving::responses::need_method;
-use serving::server::RequestBody;
 use wire::json::JsonError;
 use wire::query::Query;
 use wire::v1;
@@ -20,33 +18,24 @@ use wire::v1::maintenance::cluster_status::DrainingMachine;
 use wire::v1::master::Call;
 use wire::v1::master::call::Type;
 
-use super::{Api, Body, ErrorResponse, audit, bad_request, messages, need_post, operator, query_of};
+use super::{Api, ErrorResponse, HttpRequest, HttpResult, audit, bad_request, messages, need_post, operator};
 use crate::logic::{Framework, InverseOffer, MaintenanceAction, OperatorAction, time_info};
 use crate::view::{ClientView, View};
 
-/// Most characters of an invalid body that an error shows.
+/// Maximum number of characters of an invalid body that an error shows.
 const MAX_SHOWN: usize = 200;
 
 /// The older routes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum MaintenancePage {
-    /// `/maintenance/schedule`
     Schedule,
-    /// `/maintenance/status`
     Status,
-    /// `/machine/down`
     MachineDown,
-    /// `/machine/up`
     MachineUp,
 }
 
 /// Handles a request to one of the older routes. The Content-Type is ignored, as in Mesos.
-pub async fn handle(
-    api: &Api,
-    page: MaintenancePage,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn handle(api: &Api, page: MaintenancePage, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
     match page {
         MaintenancePage::Schedule => need_method(request.method(), &[Method::GET, Method::POST])?,
@@ -54,15 +43,11 @@ pub async fn handle(
         MaintenancePage::MachineDown | MaintenancePage::MachineUp => need_post(request.method())?,
     }
     if request.method() == Method::GET {
-        let function = jsonp::callback(&query_of(request.uri())).map_err(bad_request)?;
-        let json = move |view: &ClientView<'_>| match page {
-            MaintenancePage::Schedule => wire::json::to_vec(&schedule(view)),
-            _ => wire::json::to_vec(&status(view)),
+        let json: fn(&ClientView<'_>) -> Vec<u8> = match page {
+            MaintenancePage::Schedule => |view| wire::json::to_vec(&schedule(view)),
+            _ => |view| wire::json::to_vec(&status(view)),
         };
-        let encoders = &api.small_encoders;
-        return api
-            .encode(encoders, caller, move |_, view| jsonp::response(function.as_deref(), json(view)))
-            .await;
+        return api.encode_jsonp(request.uri(), caller, json).await;
     }
     let body = api.bodies.read(request).await?;
     let action = match page {
@@ -83,7 +68,7 @@ pub async fn handle(
     operator::operate(api, OperatorAction::Maintenance(action), caller).await
 }
 
-/// Mesos: these texts for the bodies of the older routes.
+/// Mesos: same messages for the bodies of the older routes.
 fn describe(error: &JsonError, body: &[u8]) -> String {
     match error {
         JsonError::Syntax { at, .. } => {
@@ -194,7 +179,6 @@ pub fn inverse_offer(offer: &InverseOffer) -> v1::InverseOffer {
     }
 }
 
-/// The outstanding inverse offers of a framework.
 pub fn inverse_offers_of(framework: &Framework, view: &View) -> Vec<v1::InverseOffer> {
     let all = view.inverse_offers.range((framework.id.clone(), AgentId::from(""))..);
     let own = all.take_while(|(key, _)| key.0 == framework.id);

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use model::endpoints::{ENDPOINT_LABEL, Endpoint};
-use model::{ExecutorId, Resource, Resources};
+use model::{Resource, Resources};
 use routing::claims::Standing;
 use wire::v1;
 use wire::v1::master::response::{get_agents, get_executors, get_frameworks};
@@ -11,32 +11,19 @@ use wire::v1::master::response::{get_agents, get_executors, get_frameworks};
 use super::index::Index;
 use super::maintenance;
 use crate::logic::{
-    Agent, AgentFacts, Executor, ExecutorKey, Framework, Offer, OfferOut, Task, executor_ids, time_info,
+    Agent, AgentFacts, Executor, ExecutorKey, Framework, OfferOut, Task, executor_ids, time_info,
 };
 use crate::view::View;
 
-/// Builds the message of an offer for its scheduler.
-pub fn offer_out(out: &OfferOut) -> v1::Offer {
-    let shape = Shape { multi_role: out.multi_role, refinement: out.refinement };
-    v1::Offer { unavailability: out.unavailability, ..offer(&out.offer, &out.agent, &out.executors, shape) }
-}
-
-/// Format of an offer's message, from the capabilities of its framework.
-#[derive(Clone, Copy)]
-struct Shape {
-    /// Whether the framework has MULTI_ROLE. Mesos: others get no `allocation_info`.
-    multi_role: bool,
-    /// Whether the framework has RESERVATION_REFINEMENT. Mesos: others get `role` and `reservation` instead of
-    /// `reservations`.
-    refinement: bool,
-}
-
-fn offer(offer: &Offer, agent: &AgentFacts, executors: &[ExecutorId], shape: Shape) -> v1::Offer {
+/// Builds the message of an offer. Mesos: frameworks without MULTI_ROLE get no `allocation_info`, and frameworks without
+/// RESERVATION_REFINEMENT get `role` and `reservation` instead of `reservations`.
+pub fn offer(out: &OfferOut) -> v1::Offer {
+    let OfferOut { offer, agent, executors, .. } = out;
     let resources = offer.resources.iter().filter(|resource| &*resource.name != "ephemeral_ports");
     let message = |resource: &Resource| {
         let mut message =
-            if shape.refinement { Some(resource.to_wire()) } else { resource.to_wire_before_refinement() };
-        if let Some(message) = message.as_mut().filter(|_| !shape.multi_role) {
+            if out.refinement { Some(resource.to_wire()) } else { resource.to_wire_before_refinement() };
+        if let Some(message) = message.as_mut().filter(|_| !out.multi_role) {
             message.allocation_info = None;
         }
         message
@@ -52,8 +39,8 @@ fn offer(offer: &Offer, agent: &AgentFacts, executors: &[ExecutorId], shape: Sha
         resources: resources.filter_map(message).collect(),
         attributes: agent.info.attributes.clone(),
         executor_ids: executors.iter().map(Into::into).collect(),
-        unavailability: None,
-        allocation_info: shape.multi_role.then_some(v1::resource::AllocationInfo { role: Some(role) }),
+        unavailability: out.unavailability,
+        allocation_info: out.multi_role.then_some(v1::resource::AllocationInfo { role: Some(role) }),
     }
 }
 
@@ -84,7 +71,6 @@ pub fn used(agent: &Agent) -> Resources {
     sum(agent.used.values())
 }
 
-/// Sum of the offered resources of an agent.
 pub fn offered(agent: &Agent) -> Resources {
     sum(agent.offers.values())
 }
@@ -100,7 +86,6 @@ fn in_both_formats(resources: &Resources) -> Vec<v1::Resource> {
     resources.iter().map(Resource::to_wire_in_both_formats).collect()
 }
 
-/// Builds an agent of GET_AGENTS.
 pub fn agent(agent: &Agent) -> get_agents::Agent {
     let facts = &agent.facts;
     let capability = |name: &String| {
@@ -128,12 +113,14 @@ pub fn agent(agent: &Agent) -> get_agents::Agent {
 
 /// Builds a framework of GET_FRAMEWORKS.
 pub fn framework(framework: &Framework, view: &View, index: &Index<'_>) -> get_frameworks::Framework {
-    let shape = Shape { multi_role: true, refinement: true };
     let offers = index.offers(&framework.id).iter().filter_map(|out| {
-        let agent = view.agents.get(&out.agent)?;
+        let agent = view.agents.get(&out.agent)?.facts.clone();
         let executors = executor_ids(&view.executors, &out.framework, &out.agent);
-        let unavailability = view.schedule.machine_of(&agent.facts).map(|machine| machine.unavailability);
-        Some(v1::Offer { unavailability, ..offer(out, &agent.facts, &executors, shape) })
+        let unavailability = view.schedule.machine_of(&agent).map(|machine| machine.unavailability);
+        let row = (*out).clone();
+        let out =
+            OfferOut { offer: row, agent, unavailability, executors, multi_role: true, refinement: true };
+        Some(offer(&out))
     });
     let mut framework_info = (*framework.info).clone();
     if let Some(standing) = view.claims.standing_of_framework(framework) {

@@ -30,13 +30,14 @@ mod scheduler;
 mod secrets;
 mod state_writer;
 mod stream;
-mod virtual_addresses;
+mod vips;
 
 use std::sync::Arc;
 
 use coordination::Leader;
-use http::header::{ACCEPT, HeaderValue, LOCATION, RETRY_AFTER};
-use http::{HeaderMap, Request, Response, StatusCode, Uri};
+use http::header::{ACCEPT, ALLOW, HeaderValue, LOCATION, RETRY_AFTER};
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 pub use drivers::Drivers;
@@ -44,8 +45,9 @@ pub use drivers::Drivers;
 pub use routes::ROUTES;
 
 use crate::config::{READONLY, READWRITE, SCHEDULER};
+use crate::logic::CallError;
 use crate::server_info::ServerInfo;
-use crate::service::{Handle, StandbyGrants, Stopped, TunnelServer, Tunnels};
+use crate::service::{Handle, StandbyGrants, Stopped, Tunnels};
 use crate::view::{ClientView, View};
 use access::AccessPage;
 use routes::Route;
@@ -62,7 +64,7 @@ use serving::responses::{
 };
 use serving::routes::NoRoute;
 use serving::server::{ConnectionHandle, RequestBody};
-use serving::{process_api, refusals};
+use serving::{jsonp, process_api, refusals};
 use wire::query::Query;
 
 /// `Retry-After` in seconds, for requests during an election or recovery.
@@ -74,10 +76,13 @@ const MAX_ENCODERS: usize = 4;
 const HOME: &str = "<!DOCTYPE html><html lang=\"en\"><meta charset=\"utf-8\"><title>tepui master</title><h1>tepui master</h1>\
     <p>Pages in JSON: <a href=\"/state-summary\">summary</a>, <a href=\"/slaves\">agents</a>, \
     <a href=\"/frameworks\">frameworks</a>, <a href=\"/tasks\">tasks</a>, <a href=\"/networks\">networks</a>, \
-    <a href=\"/virtual_addresses\">virtual addresses</a>, \
+    <a href=\"/virtual_addresses\">VIPs</a>, \
     <a href=\"/metrics/snapshot\">metrics</a>, <a href=\"/flags\">flags</a>.</p></html>\n";
-/// Largest body of a request.
+/// Maximum size of a request body.
 pub const MAX_BODY: usize = 8 << 20;
+
+type HttpRequest = Request<RequestBody>;
+type HttpResult = Result<Response<Body>, ErrorResponse>;
 
 /// HTTP API of a master.
 #[derive(Debug)]
@@ -98,11 +103,11 @@ pub struct Api {
     /// Rate limit of `/metrics/snapshot`.
     metrics_rate: RateLimiter,
     guard: Arc<RequestGuard>,
-    audit: AuditLog,
+    pub audit: AuditLog,
     limits: ClientLimits,
     standby_grants: StandbyGrants,
     followers: followers::Followers,
-    tunnels: Tunnels,
+    pub tunnels: Tunnels,
     challenges: watch::Sender<acme::Challenges>,
     pub gateways: crate::service::Gateways,
 }
@@ -116,9 +121,7 @@ impl Api {
         metrics_rate: RateLimiter,
         guard: Arc<RequestGuard>,
     ) -> Result<Api, AuditError> {
-        let [encoders, small_encoders] = [(); 2].map(|()| Encoders::new(MAX_ENCODERS));
-        let (states, responses) = (ResponseBudget::default(), ResponseBudget::default());
-        let (bodies, tunnels) = (BodyReader::new(MAX_BODY), Tunnels::default());
+        let responses = ResponseBudget::default();
         Ok(Api {
             audit: AuditLog::open(&about.config.audit)?,
             limits: ClientLimits::new(about.config.http_rate_limit),
@@ -126,37 +129,25 @@ impl Api {
             handle,
             leader,
             leading,
-            encoders,
-            small_encoders,
-            states,
+            encoders: Encoders::new(MAX_ENCODERS),
+            small_encoders: Encoders::new(MAX_ENCODERS),
+            states: ResponseBudget::default(),
             cache: ResponseCache::new(responses.clone()),
             responses,
-            bodies,
+            bodies: BodyReader::new(MAX_BODY),
             metrics_rate,
             guard,
             standby_grants: StandbyGrants::default(),
             followers: followers::Followers::default(),
-            tunnels,
+            tunnels: Tunnels::default(),
             challenges: watch::Sender::default(),
             gateways: Default::default(),
         })
     }
 
-    pub fn audit_log(&self) -> AuditLog {
-        self.audit.clone()
-    }
-
-    /// Service through which agents open the tunnels that this master requests.
-    pub fn tunnel_server(&self) -> TunnelServer {
-        self.tunnels.server()
-    }
-
-    pub async fn handle(
-        &self,
-        request: Request<RequestBody>,
-        connection: ConnectionHandle,
-    ) -> Response<Body> {
-        let (method, uri) = (request.method().clone(), request.uri().clone());
+    pub async fn handle(&self, request: HttpRequest, connection: ConnectionHandle) -> Response<Body> {
+        let method = request.method().clone();
+        let uri = request.uri().clone();
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
         let respond = |request| async { self.respond(request, &connection).await.unwrap_or_else(Into::into) };
         let response = self.audit.record(request, connection.peer().ip(), respond).await;
@@ -166,12 +157,9 @@ impl Api {
     }
 
     /// Authenticates the client, counts the request against its limit, and dispatches it.
-    async fn respond(
-        &self,
-        mut request: Request<RequestBody>,
-        connection: &ConnectionHandle,
-    ) -> Result<Response<Body>, ErrorResponse> {
-        let (found, peer) = (routes::find(request.uri().path()), connection.peer().ip());
+    async fn respond(&self, mut request: HttpRequest, connection: &ConnectionHandle) -> HttpResult {
+        let found = routes::find(request.uri().path());
+        let peer = connection.peer().ip();
         audit::describe_route(found.ok(), request.uri());
         let principal = self.admit(&request, found.ok())?;
         let revocation = match principal {
@@ -194,90 +182,77 @@ impl Api {
     async fn dispatch(
         &self,
         found: Result<Route, NoRoute>,
-        request: Request<RequestBody>,
+        mut request: HttpRequest,
         caller: Caller,
         connection: ConnectionHandle,
-    ) -> Result<Response<Body>, ErrorResponse> {
-        if let Ok(route) = found {
-            self.check_route(route, request.method(), request.uri(), &caller).await?;
-        }
-        match found {
-            Ok(Route::Access(page)) => {
-                Box::pin(access::handle(self, page, request, caller, &connection)).await
-            }
-            Ok(Route::Scheduler) => scheduler::handle(self, request, caller, connection).await,
-            Ok(Route::Operator) => operator::handle(self, request, caller, connection).await,
-            Ok(Route::Teardown) => legacy::teardown(self, request, caller).await,
-            Ok(Route::Operation(kind)) => Box::pin(reservations::route(self, kind, request, caller)).await,
-            Ok(Route::Agent { may_write }) => {
+    ) -> HttpResult {
+        let route = found.map_err(|none| match none {
+            // Mesos: same message.
+            NoRoute::Unknown => ErrorResponse::new(StatusCode::NOT_FOUND, "404 Not Found."),
+            none => none.into(),
+        })?;
+        self.check_route(route, request.method(), request.uri(), &caller).await?;
+        match route {
+            Route::Access(page) => Box::pin(access::handle(self, page, request, caller, &connection)).await,
+            Route::Scheduler => scheduler::handle(self, request, caller, connection).await,
+            Route::Operator => operator::handle(self, request, caller, connection).await,
+            Route::Teardown => legacy::teardown(self, request, caller).await,
+            Route::Operation(kind) => Box::pin(reservations::route(self, kind, request, caller)).await,
+            Route::Agent { may_write } => {
                 // The agent records the request, since it knows whether the call changes something.
                 serving::audit::set_is_change(false);
                 Box::pin(agent_proxy::handle(self, request, may_write, caller, &connection)).await
             }
-            Ok(Route::Legacy(page)) => {
-                legacy::page(self, page, request.uri(), request.headers(), caller).await
-            }
-            Ok(Route::Maintenance(page)) => maintenance::handle(self, page, request, caller).await,
-            Ok(Route::Audit) => self.audit.page(&query_of(request.uri())).await,
-            Ok(Route::Quota) => quota::quota(self, request, caller).await,
-            Ok(Route::Weights) => quota::weights(self, request, caller).await,
-            Ok(Route::Offers) => overview::explain(self, request.uri(), caller).await,
-            Ok(Route::AcmeChallenges) => Box::pin(acme::handle(self, request, &connection)).await,
-            Ok(Route::Ingress) => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
-            Ok(Route::Claims) => claims::handle(self, request, caller).await,
-            Ok(Route::Secrets) => secrets::handle(self, request, caller).await,
-            Ok(Route::Networks) => networks::handle(self, request, caller).await,
-            Ok(Route::VirtualAddresses) => virtual_addresses::handle(self, request, caller).await,
-            Ok(Route::Overview(page)) => overview::page(self, page, request.uri(), caller).await,
-            Ok(Route::Process(page)) => {
-                process_api::page(self, page, query_of(request.uri()), connection).await
-            }
-            Ok(Route::Prometheus) => process::prometheus(self).await,
-            Ok(Route::Health) => Ok(empty(StatusCode::OK)),
-            Ok(Route::Redirect) => Ok(self.redirect("")),
-            Ok(Route::Home) if self.about.config.console.is_some() && is_browser(request.headers()) => {
+            Route::Legacy(page) => legacy::page(self, page, request.uri(), request.headers(), caller).await,
+            Route::Maintenance(page) => maintenance::handle(self, page, request, caller).await,
+            Route::Audit => self.audit.page(&query_of(request.uri())).await,
+            Route::Quota => quota::quota(self, request, caller).await,
+            Route::Weights => quota::weights(self, request, caller).await,
+            Route::Offers => overview::explain(self, request.uri(), caller).await,
+            Route::AcmeChallenges => Box::pin(acme::handle(self, request, &connection)).await,
+            Route::Ingress => Box::pin(ingress::handle(self, request, &caller, &connection)).await,
+            Route::Claims => claims::handle(self, request, caller).await,
+            Route::Secrets => secrets::handle(self, request, caller).await,
+            Route::Networks => networks::handle(self, request, caller).await,
+            Route::Vips => vips::handle(self, request, caller).await,
+            Route::Overview(page) => overview::page(self, page, request.uri(), caller).await,
+            Route::Process(page) => process_api::page(self, page, query_of(request.uri()), connection).await,
+            Route::Prometheus => process::prometheus(self).await,
+            Route::Health => Ok(empty(StatusCode::OK)),
+            Route::Redirect => Ok(self.redirect("")),
+            Route::Home if self.about.config.console.is_some() && is_browser(request.headers()) => {
                 let mut response = empty(StatusCode::SEE_OTHER);
                 response.headers_mut().insert(LOCATION, HeaderValue::from_static("/ui/"));
                 Ok(response)
             }
-            Ok(Route::Console) => match &self.about.config.console {
+            Route::Console => match &self.about.config.console {
                 Some(pages) => {
                     // Single sign-on needs to know which groups have a grant.
-                    let mut request = request;
                     request.extensions_mut().insert(self.policy().grants);
                     Ok(Box::pin(serving::answer_by(pages, &self.guard, request, &connection)).await)
                 }
                 None => Err(NoRoute::Unknown.into()),
             },
-            Ok(Route::Home) => Ok(with_type(StatusCode::OK, "text/html; charset=utf-8", HOME.into())),
-            // Mesos: this text.
-            Err(NoRoute::Unknown) => Err(ErrorResponse::new(StatusCode::NOT_FOUND, "404 Not Found.")),
-            Err(none) => Err(none.into()),
+            Route::Home => Ok(with_type(StatusCode::OK, "text/html; charset=utf-8", HOME.into())),
         }
     }
 
     /// Authenticates the client where its route requires that. Mesos: clients that change something need a principal
     /// with a name.
-    fn admit(
-        &self,
-        request: &Request<RequestBody>,
-        found: Option<Route>,
-    ) -> Result<Option<Principal>, ErrorResponse> {
+    fn admit(&self, request: &HttpRequest, found: Option<Route>) -> Result<Option<Principal>, ErrorResponse> {
         let is_open = self.handle.policy().borrow().grants.is_open();
         let realm = match found {
-            // Files of tasks and the audit log are more sensitive than this master's own pages. So if only the realm for changes needs a
-            // login, that login is required here too.
+            // Files of tasks and the audit log are more sensitive than this master's own pages. So if only the realm
+            // for changes requires authentication, its credentials are required here too.
             Some(Route::Agent { .. } | Route::Audit) if !self.guard.protects(READONLY) => Some(READWRITE),
-            // Schedulers that keep a copy of the grants need no login while these restrict nothing.
+            // Schedulers that keep a copy of the grants need no credentials while these restrict nothing.
             Some(Route::Access(AccessPage::Grants))
-                if is_open
-                    && networks::is_read(request.method())
-                    && query_of(request.uri()).get("after").is_some() =>
+                if is_open && is_read(request.method()) && query_of(request.uri()).get("after").is_some() =>
             {
                 None
             }
             Some(Route::Secrets | Route::Claims | Route::Networks | Route::Access(_))
-                if !networks::is_read(request.method()) =>
+                if !is_read(request.method()) =>
             {
                 Some(READWRITE)
             }
@@ -291,7 +266,7 @@ impl Api {
                 principal.clone().named()?;
                 Ok(Some(principal))
             }
-            // Mesos ignores logins in a realm that requires none. Grants need them there, too.
+            // Mesos ignores credentials in a realm that requires none. Grants need them there, too.
             None if (needs_name || !is_open) && realm != Some(SCHEDULER) => {
                 Ok(self.guard.optional_principal(request.headers()))
             }
@@ -318,20 +293,20 @@ impl Api {
             return unavailable("This master leads and has not yet recovered");
         }
         let Ok(location) = HeaderValue::try_from(format!("//{}{to}", leader.shown())) else {
-            return text(StatusCode::INTERNAL_SERVER_ERROR, "The leader's address makes no URL");
+            return text(StatusCode::INTERNAL_SERVER_ERROR, "The leader's address is not valid in a URL");
         };
         let mut response = empty(StatusCode::TEMPORARY_REDIRECT);
         response.headers_mut().insert(LOCATION, location);
         response
     }
 
-    /// Builds a response for a client from the current tables. Those that are always small use `small_encoders`.
+    /// Builds a response for a client from the current tables. Responses that are always small use `small_encoders`.
     async fn encode(
         &self,
         encoders: &Encoders,
         caller: Caller,
         work: impl FnOnce(&ServerInfo, &ClientView<'_>) -> Response<Body> + Send + 'static,
-    ) -> Result<Response<Body>, ErrorResponse> {
+    ) -> HttpResult {
         let rights = self.policy().rights(caller.subject());
         let work = move |about: &ServerInfo, view: &View| {
             ClientView::with(view, &caller, &rights, |view| {
@@ -341,6 +316,29 @@ impl Api {
         };
         let (permit, response) = self.read_view(encoders, work).await?;
         Ok(permit.held_by(response))
+    }
+
+    /// Responds with JSON from the current tables, wrapped in the JSONP callback of the query if it has one.
+    async fn encode_jsonp(
+        &self,
+        uri: &Uri,
+        caller: Caller,
+        json: fn(&ClientView<'_>) -> Vec<u8>,
+    ) -> HttpResult {
+        let callback = jsonp::callback(&query_of(uri)).map_err(bad_request)?;
+        let work =
+            move |_: &ServerInfo, view: &ClientView<'_>| jsonp::response(callback.as_deref(), json(view));
+        self.encode(&self.small_encoders, caller, work).await
+    }
+
+    /// Reads a JSON body. The error shows `example`.
+    async fn read_json<T: DeserializeOwned>(
+        &self,
+        request: HttpRequest,
+        example: &str,
+    ) -> Result<T, ErrorResponse> {
+        let parsed = serde_json::from_slice(&self.bodies.read(request).await?);
+        parsed.map_err(|why| bad_request(format!("Expecting JSON such as {example}: {why}")))
     }
 
     /// Reads the current tables on a thread for blocking work.
@@ -357,7 +355,22 @@ impl Api {
     }
 }
 
-/// Whether the client is a browser.
+fn is_read(method: &Method) -> bool {
+    [Method::GET, Method::HEAD].contains(method)
+}
+
+fn json_response(json: &serde_json::Value) -> Response<Body> {
+    with_type(StatusCode::OK, wire::media::JSON, json.to_string().into())
+}
+
+/// 405 with the allowed methods.
+fn not_allowed(method: &Method, allowed: &'static str) -> ErrorResponse {
+    let why = format!("{method} isn't possible here; use {allowed}");
+    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, &why);
+    response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
+    response.into()
+}
+
 fn is_browser(headers: &HeaderMap) -> bool {
     headers.get(ACCEPT).is_some_and(|accept| String::from_utf8_lossy(accept.as_bytes()).contains("text/html"))
 }
@@ -367,7 +380,7 @@ fn query_of(uri: &Uri) -> Query {
 }
 
 fn stopped(_: Stopped) -> ErrorResponse {
-    unavailable("This master is ending, or no longer leads").into()
+    unavailable("This master is shutting down, or no longer leads").into()
 }
 
 /// 503 for a temporary failure. Unlike Mesos it has a `Retry-After` header, so that clients can distinguish it from a
@@ -378,11 +391,10 @@ fn unavailable(message: &str) -> Response<Body> {
     response
 }
 
-/// Converts an error of the logic into a response.
-fn call_error(error: &crate::logic::CallError) -> ErrorResponse {
-    if let crate::logic::CallError::Denied(denied) = error {
+fn call_error(error: &CallError) -> ErrorResponse {
+    if let CallError::Denied(denied) = error {
         return refusals::forbidden(denied);
     }
     let status = StatusCode::from_u16(error.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
-    ErrorResponse::new(status, &error.text())
+    ErrorResponse::new(status, &error.to_string())
 }

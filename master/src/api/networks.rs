@@ -1,38 +1,28 @@
-//! `/networks`: lists named networks, and lets operators create and remove them.
+//! `/networks`: lists, creates and removes overlay networks.
 
 use std::collections::BTreeSet;
 
-use http::header::{ALLOW, HeaderValue};
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, StatusCode};
 use model::AgentId;
 use model::overview::{NamedNetwork, NetworkAgent, Networks};
 use security::Caller;
 use serde_json::json;
-use serving::routes::{self, NoRoute};
-use serving::server::RequestBody;
+use serving::routes::NoRoute;
 
-use super::routes::ROUTES;
-use super::{Api, Body, ErrorResponse, bad_request, operator, text, with_type};
+use super::{
+    Api, HttpRequest, HttpResult, bad_request, is_read, json_response, not_allowed, operator, routes, text,
+};
 use crate::logic::{Network, NetworkAction, NewNetwork, OperatorAction};
 use crate::view::View;
 
-/// Whether a request only reads.
-pub fn is_read(method: &Method) -> bool {
-    [Method::GET, Method::HEAD].contains(method)
-}
-
 /// Handles a request for all networks, or for the one in its path.
-pub async fn handle(
-    api: &Api,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
-    let path = routes::find(ROUTES, "master", request.uri().path())?.rest;
+    let path = routes::subpath(request.uri().path())?;
     let method = request.method().clone();
     match path.as_slice() {
         [] if is_read(&method) => {
-            api.encode(&api.small_encoders, caller, |_, view| answer(&json!(list(view)))).await
+            api.encode(&api.small_encoders, caller, |_, view| json_response(&json!(list(view)))).await
         }
         [] if method == Method::POST => create(api, request, caller).await,
         [name] if method == Method::DELETE => {
@@ -45,12 +35,8 @@ pub async fn handle(
     }
 }
 
-/// Creates a network. The request has the fields of the answer, without those that the operator leaves open.
-async fn create(
-    api: &Api,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+/// Creates a network. The request has the fields of the response; omitted ones get defaults.
+async fn create(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     let body = api.bodies.read(request).await?;
     let wanted: NamedNetwork = serde_json::from_slice(&body)
         .map_err(|why| bad_request(format!("Expecting a network in JSON, such as {EXAMPLE}: {why}")))?;
@@ -60,25 +46,13 @@ async fn create(
     let action = OperatorAction::Network(NetworkAction::Create(new.into()));
     operator::operate(api, action, caller.clone()).await?;
     api.encode(&api.small_encoders, caller, move |_, view| match view.networks.get(&name) {
-        Some(network) => answer(&json!(describe(&name, network, view))),
+        Some(network) => json_response(&json!(describe(&name, network, view))),
         None => text(StatusCode::NOT_FOUND, "The network was removed again"),
     })
     .await
 }
 
 const EXAMPLE: &str = r#"{"name": "vnet1", "subnet": "10.0.0.0/24"}"#;
-
-fn answer(json: &serde_json::Value) -> Response<Body> {
-    with_type(StatusCode::OK, wire::media::JSON, json.to_string().into())
-}
-
-/// 405 with the methods that are possible.
-pub fn not_allowed(method: &Method, allowed: &'static str) -> ErrorResponse {
-    let why = format!("{method} isn't possible here; use {allowed}");
-    let mut response = text(StatusCode::METHOD_NOT_ALLOWED, &why);
-    response.headers_mut().insert(ALLOW, HeaderValue::from_static(allowed));
-    response.into()
-}
 
 /// All networks, by name.
 fn list(view: &View) -> Networks {
@@ -99,7 +73,7 @@ fn describe(name: &str, network: &Network, view: &View) -> NamedNetwork {
     NamedNetwork { agents: agents.collect(), ..network.overview(name) }
 }
 
-/// Hostname of an agent, also of one that is away.
+/// Hostname of an agent, even if it is disconnected.
 fn hostname(agent: &AgentId, view: &View) -> String {
     let registered = view.agents.get(agent).map(|row| &row.facts.info.hostname);
     let recovered = || view.recovered.get(agent).map(|info| &info.hostname);

@@ -1,11 +1,11 @@
 //! `POST /api/v1`: calls of operators.
 
 use http::header::{CONTENT_TYPE, HeaderValue};
-use http::{Request, Response, StatusCode};
+use http::{Response, StatusCode};
 use security::Caller;
 use serving::process_api;
 use serving::responses::{encoded, not_implemented};
-use serving::server::{ConnectionHandle, RequestBody};
+use serving::server::ConnectionHandle;
 use wire::MessageWriter;
 use wire::media::{self, ContentType};
 use wire::query::Query;
@@ -17,8 +17,8 @@ use super::events::{OperatorEventStream, StreamExtensions};
 use super::legacy::roles;
 use super::scheduler::read;
 use super::{
-    Api, Body, ErrorResponse, bad_request, call_error, empty, maintenance, need_post, query_of, state_writer,
-    stopped, text,
+    Api, Body, HttpRequest, HttpResult, bad_request, call_error, empty, maintenance, need_post, query_of,
+    state_writer, stopped, text,
 };
 use crate::logic::{Event, OperatorAction};
 use crate::server_info::ServerInfo;
@@ -28,10 +28,10 @@ use crate::view::ClientView;
 /// code.
 pub async fn handle(
     api: &Api,
-    request: Request<RequestBody>,
+    request: HttpRequest,
     caller: Caller,
     connection: ConnectionHandle,
-) -> Result<Response<Body>, ErrorResponse> {
+) -> HttpResult {
     api.need_leader(request.uri())?;
     need_post(request.method())?;
     let headers = request.headers().clone();
@@ -50,9 +50,12 @@ pub async fn handle(
     }
     match kind {
         Type::Teardown | Type::MarkAgentGone => change(api, call, caller).await,
-        kind if super::reservations::is_call(kind) => {
-            Box::pin(super::reservations::call(api, call, caller)).await
-        }
+        Type::ReserveResources
+        | Type::UnreserveResources
+        | Type::CreateVolumes
+        | Type::DestroyVolumes
+        | Type::GrowVolume
+        | Type::ShrinkVolume => Box::pin(super::reservations::call(api, call, caller)).await,
         Type::UpdateQuota | Type::SetQuota | Type::RemoveQuota | Type::UpdateWeights => {
             operate(api, super::quota::action(kind, call), caller).await
         }
@@ -81,7 +84,7 @@ async fn subscribe(
     query: &Query,
     caller: Caller,
     connection: ConnectionHandle,
-) -> Result<Response<Body>, ErrorResponse> {
+) -> HttpResult {
     let items = api.handle.watch(connection.clone(), caller.clone()).await.map_err(stopped)?;
     let is_set = |name: &str| query.get(name) == Some("true");
     let follower = is_set("endpoints").then(|| api.followers.record(&api.policy(), &caller)).flatten();
@@ -94,7 +97,8 @@ async fn subscribe(
     Ok(response)
 }
 
-/// Validates a call. Errors are texts for status 400. Mesos: there must be a type, and the field that belongs to it.
+/// Validates a call. The error is the body of a 400 response. Mesos: there must be a type, and the field that belongs
+/// to it.
 fn checked(call: &Call) -> Result<Type, String> {
     // Mesos: an unknown number counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok());
@@ -135,7 +139,7 @@ fn unsupported(kind: Type) -> String {
 
 /// Handles a call that changes something. Mesos: 200 with an empty body when it is done; for MARK_AGENT_GONE that is
 /// when the registry has stored it.
-async fn change(api: &Api, call: Call, caller: Caller) -> Result<Response<Body>, ErrorResponse> {
+async fn change(api: &Api, call: Call, caller: Caller) -> HttpResult {
     let action = match (call.teardown, call.mark_agent_gone) {
         (Some(teardown), _) => OperatorAction::Teardown { framework: (&teardown.framework_id).into() },
         (None, Some(gone)) => OperatorAction::MarkAgentGone { agent: (&gone.agent_id).into() },
@@ -145,11 +149,7 @@ async fn change(api: &Api, call: Call, caller: Caller) -> Result<Response<Body>,
 }
 
 /// Passes a change by an operator to the event loop, and waits for the result.
-pub async fn operate(
-    api: &Api,
-    action: OperatorAction,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn operate(api: &Api, action: OperatorAction, caller: Caller) -> HttpResult {
     let answer = api.handle.call(|call| Event::Operator { call, caller, action }).await;
     answer.map_err(stopped)?.map_err(|why| call_error(&why))?;
     Ok(empty(StatusCode::OK))

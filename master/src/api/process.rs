@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use http::{Response, StatusCode};
+use http::StatusCode;
 use serving::files::AttachedPaths;
 use serving::metrics::{PROMETHEUS, RateLimiter, Snapshot};
 use serving::process_api::MesosProcess;
 
-use super::{Api, Body, ErrorResponse, blocking, with_type};
+use super::{Api, ErrorResponse, HttpResult, blocking, with_type};
 use crate::metrics::{self, MetricInputs};
 use crate::server_info::ServerInfo;
 use crate::view::View;
@@ -23,7 +23,7 @@ impl MesosProcess for Api {
         &self.metrics_rate
     }
 
-    /// Those of the cluster are included only while this master leads.
+    /// Cluster metrics are included only while this master leads.
     async fn metrics(&self) -> Result<Snapshot, ErrorResponse> {
         let inputs = MetricInputs {
             now: self.handle.clock().now(),
@@ -46,7 +46,7 @@ impl MesosProcess for Api {
 }
 
 /// Handles `/metrics`, for Prometheus.
-pub async fn prometheus(api: &Api) -> Result<Response<Body>, ErrorResponse> {
+pub async fn prometheus(api: &Api) -> HttpResult {
     let text = api.metrics().await?.prometheus(metrics::DESCRIPTIONS);
     Ok(with_type(StatusCode::OK, PROMETHEUS, text.into()))
 }

@@ -1,12 +1,9 @@
 //! `/quota`, `/weights` and the operator calls about quota and weights.
 
-use http::{Method, Request, Response};
+use http::Method;
 use security::Caller;
 use security::access::Action;
-use serving::jsonp;
 use serving::responses::need_method;
-use serving::routes;
-use serving::server::RequestBody;
 use wire::json::JsonError;
 use wire::media::ContentType;
 use wire::v1;
@@ -14,20 +11,15 @@ use wire::v1::master::call::Type;
 use wire::v1::master::{Call, response};
 use wire::v1::quota::{QuotaInfo, QuotaRequest, QuotaStatus};
 
-use super::routes::ROUTES;
-use super::{Api, Body, ErrorResponse, bad_request, operator, query_of};
+use super::{Api, ErrorResponse, HttpRequest, HttpResult, bad_request, operator, routes};
 use crate::logic::{OperatorAction, RoleAction};
 use crate::view::ClientView;
 
-/// Most characters of an invalid body that an error shows.
+/// Maximum number of characters of an invalid body that an error shows.
 const MAX_SHOWN: usize = 1000;
 
 /// Handles `/quota` and `/quota/ROLE`.
-pub async fn quota(
-    api: &Api,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn quota(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
     let action = match *request.method() {
         Method::POST => {
@@ -40,8 +32,8 @@ pub async fn quota(
         }
         Method::DELETE => removal(request.uri().path())?,
         _ => {
-            return read(api, &request, &[Method::GET, Method::POST, Method::DELETE], caller, quota_json)
-                .await;
+            need_read(request.method(), &[Method::GET, Method::POST, Method::DELETE])?;
+            return api.encode_jsonp(request.uri(), caller, quota_json).await;
         }
     };
     change(api, action, caller).await
@@ -49,7 +41,7 @@ pub async fn quota(
 
 /// Mesos: errors show the path with `/master` in front.
 fn removal(path: &str) -> Result<RoleAction, ErrorResponse> {
-    let role = routes::find(ROUTES, "master", path)?.rest.join("/");
+    let role = routes::subpath(path)?.join("/");
     if role.is_empty() {
         let slash = if path.ends_with('/') { "/" } else { "" };
         return Err(bad_request(format!(
@@ -59,15 +51,11 @@ fn removal(path: &str) -> Result<RoleAction, ErrorResponse> {
     Ok(RoleAction::RemoveQuota { path: Some(format!("/master/quota/{}", role.escape_default())), role })
 }
 
-/// Handles `/weights`.
-pub async fn weights(
-    api: &Api,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn weights(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
     if request.method() != Method::PUT {
-        return read(api, &request, &[Method::GET, Method::PUT], caller, weights_json).await;
+        need_read(request.method(), &[Method::GET, Method::PUT])?;
+        return api.encode_jsonp(request.uri(), caller, weights_json).await;
     }
     let body = api.bodies.read(request).await?;
     let converting = "Failed to convert weights JSON array to protobuf";
@@ -76,24 +64,14 @@ pub async fn weights(
     change(api, RoleAction::UpdateWeights(weights), caller).await
 }
 
-async fn change(api: &Api, action: RoleAction, caller: Caller) -> Result<Response<Body>, ErrorResponse> {
+async fn change(api: &Api, action: RoleAction, caller: Caller) -> HttpResult {
     serving::audit::set_target(action.roles());
     operator::operate(api, OperatorAction::Roles(action), caller).await
 }
 
-async fn read(
-    api: &Api,
-    request: &Request<RequestBody>,
-    methods: &[Method],
-    caller: Caller,
-    json: fn(&ClientView<'_>) -> Vec<u8>,
-) -> Result<Response<Body>, ErrorResponse> {
-    if request.method() != Method::HEAD {
-        need_method(request.method(), methods)?;
-    }
-    let function = jsonp::callback(&query_of(request.uri())).map_err(bad_request)?;
-    api.encode(&api.small_encoders, caller, move |_, view| jsonp::response(function.as_deref(), json(view)))
-        .await
+/// Requires HEAD or one of `methods`.
+fn need_read(method: &Method, methods: &[Method]) -> Result<(), ErrorResponse> {
+    if method == Method::HEAD { Ok(()) } else { need_method(method, methods) }
 }
 
 fn quota_json(view: &ClientView<'_>) -> Vec<u8> {
@@ -106,8 +84,8 @@ fn weights_json(view: &ClientView<'_>) -> Vec<u8> {
     json
 }
 
-/// 400 for the body of a request. Mesos: one text for a body that is no JSON of the right type, and `converting` for
-/// one whose fields don't fit.
+/// 400 for the body of a request. Mesos: one message for a body that is not JSON of the right type, and `converting`
+/// for one whose fields don't fit.
 fn invalid_body(request: &str, converting: &str, body: &[u8], error: &JsonError) -> ErrorResponse {
     let shown: String = String::from_utf8_lossy(body).chars().take(MAX_SHOWN).collect();
     let parsing = format!("Failed to parse {request} request JSON '{shown}'");
@@ -156,7 +134,7 @@ fn field_error(body: &[u8], error: &JsonError) -> String {
     }
 }
 
-/// The string at a path such as `[0].weight` in a JSON text.
+/// The string at a path such as `[0].weight` in a JSON document.
 fn text_at(body: &[u8], path: &str) -> Option<String> {
     let pointer: String =
         path.split(['.', '[', ']']).filter(|part| !part.is_empty()).flat_map(|part| ["/", part]).collect();

@@ -1,10 +1,9 @@
 //! Operators' changes of reservations and persistent volumes: the v1 calls and the older routes.
 
-use http::{Request, Response, StatusCode};
+use http::StatusCode;
 use model::AgentId;
 use security::Caller;
 use serde_json::Value;
-use serving::server::RequestBody;
 use wire::query::Query;
 use wire::v1;
 use wire::v1::master::Call;
@@ -12,25 +11,17 @@ use wire::v1::master::call::Type as CallType;
 use wire::v1::offer::Operation;
 use wire::v1::offer::operation::{Create, Destroy, GrowVolume, Reserve, ShrinkVolume, Type, Unreserve};
 
-use super::{Api, Body, ErrorResponse, bad_request, empty, need_post, operator};
+use super::{Api, ErrorResponse, HttpRequest, HttpResult, bad_request, empty, need_post, operator};
 use crate::logic::{OperatorAction, valid_resource};
 
-/// Whether a v1 call is one of this module.
-pub fn is_call(kind: CallType) -> bool {
-    use CallType::{CreateVolumes, DestroyVolumes, ReserveResources, UnreserveResources};
-    matches!(kind, ReserveResources | UnreserveResources | CreateVolumes | DestroyVolumes)
-        || matches!(kind, CallType::GrowVolume | CallType::ShrinkVolume)
-}
-
-/// Handles a v1 call.
-pub async fn call(api: &Api, call: Call, caller: Caller) -> Result<Response<Body>, ErrorResponse> {
+/// Handles a v1 call, which has the field of its type.
+pub async fn call(api: &Api, call: Call, caller: Caller) -> HttpResult {
     let invalid = |why: String| bad_request(format!("Failed to validate master::Call: {why}"));
     let (agent, operation) = parse_call(call).map_err(invalid)?;
     operate(api, AgentId::from(&agent), operation, caller).await
 }
 
 fn parse_call(call: Call) -> Result<(v1::AgentId, Operation), String> {
-    let missing = |field: &str| format!("Expecting '{field}' to be present");
     let check = |all: &[v1::Resource]| all.iter().try_for_each(|message| valid_resource(message).map(drop));
     let agent_of = |agent: Option<v1::AgentId>| {
         let why = "Expecting 'agent_id' to be present; only agent default resources are supported right now";
@@ -38,30 +29,30 @@ fn parse_call(call: Call) -> Result<(v1::AgentId, Operation), String> {
     };
     Ok(match call.r#type() {
         CallType::ReserveResources => {
-            let it = call.reserve_resources.ok_or_else(|| missing("reserve_resources"))?;
+            let it = call.reserve_resources.unwrap_or_default();
             check(&it.resources)?;
             (it.agent_id, new_operation(Type::Reserve, it.resources, it.source))
         }
         CallType::UnreserveResources => {
-            let it = call.unreserve_resources.ok_or_else(|| missing("unreserve_resources"))?;
+            let it = call.unreserve_resources.unwrap_or_default();
             check(&it.resources)?;
             (it.agent_id, new_operation(Type::Unreserve, it.resources, Vec::new()))
         }
         CallType::CreateVolumes => {
-            let it = call.create_volumes.ok_or_else(|| missing("create_volumes"))?;
+            let it = call.create_volumes.unwrap_or_default();
             (it.agent_id, new_operation(Type::Create, it.volumes, Vec::new()))
         }
         CallType::DestroyVolumes => {
-            let it = call.destroy_volumes.ok_or_else(|| missing("destroy_volumes"))?;
+            let it = call.destroy_volumes.unwrap_or_default();
             (it.agent_id, new_operation(Type::Destroy, it.volumes, Vec::new()))
         }
         CallType::GrowVolume => {
-            let it = call.grow_volume.ok_or_else(|| missing("grow_volume"))?;
+            let it = call.grow_volume.unwrap_or_default();
             let grow_volume = Some(GrowVolume { volume: it.volume, addition: it.addition });
             (agent_of(it.agent_id)?, Operation { grow_volume, ..of_type(Type::GrowVolume) })
         }
         _ => {
-            let it = call.shrink_volume.ok_or_else(|| missing("shrink_volume"))?;
+            let it = call.shrink_volume.unwrap_or_default();
             let shrink_volume = Some(ShrinkVolume { volume: it.volume, subtract: it.subtract });
             (agent_of(it.agent_id)?, Operation { shrink_volume, ..of_type(Type::ShrinkVolume) })
         }
@@ -86,12 +77,7 @@ fn new_operation(kind: Type, resources: Vec<v1::Resource>, source: Vec<v1::Resou
 
 /// Handles `/reserve`, `/unreserve`, `/create-volumes` and `/destroy-volumes`. The body is a form with `slaveId` and a
 /// list of resources in JSON. The Content-Type is ignored, as in Mesos.
-pub async fn route(
-    api: &Api,
-    kind: Type,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn route(api: &Api, kind: Type, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
     need_post(request.method())?;
     let bytes = api.bodies.read(request).await?;
@@ -108,7 +94,7 @@ pub async fn route(
     operate(api, agent, new_operation(kind, resources, source), caller).await
 }
 
-/// Mesos: these texts, apart from those of syntax errors.
+/// Mesos: same messages, apart from those of syntax errors.
 fn parse_list(kind: Type, name: &str, text: &str) -> Result<Vec<v1::Resource>, ErrorResponse> {
     let one = |value: Value| match value {
         Value::Object(_) => {
@@ -128,12 +114,7 @@ fn parse_list(kind: Type, name: &str, text: &str) -> Result<Vec<v1::Resource>, E
 }
 
 /// Mesos: 202.
-async fn operate(
-    api: &Api,
-    agent: AgentId,
-    operation: Operation,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+async fn operate(api: &Api, agent: AgentId, operation: Operation, caller: Caller) -> HttpResult {
     let action = OperatorAction::Operation { agent, operation: Box::new(operation) };
     operator::operate(api, action, caller).await.map(|_| empty(StatusCode::ACCEPTED))
 }

@@ -12,19 +12,12 @@ use wire::v1::offer::operation;
 /// Destination of a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Route {
-    /// `/api/v1`
     Operator,
-    /// `/api/v1/scheduler`
     Scheduler,
-    /// `/teardown`
     Teardown,
-    /// `/reserve`, `/unreserve`, `/create-volumes` and `/destroy-volumes`
     Operation(operation::Type),
-    /// `/health`
     Health,
-    /// `/redirect`
     Redirect,
-    /// `/`
     Home,
     /// One of the older JSON pages.
     Legacy(LegacyEndpoint),
@@ -32,33 +25,21 @@ pub enum Route {
     Process(ProcessPage),
     /// `/metrics`, for Prometheus.
     Prometheus,
-    /// `/overview`
     Overview(OverviewPage),
-    /// `/maintenance/…` and `/machine/…`
     Maintenance(MaintenancePage),
     /// `/audit`: the audit log of this master, whether it leads or not.
     Audit,
-    /// `/overview/offers`
     Offers,
-    /// `/quota` and `/quota/{role}`
     Quota,
-    /// `/weights`
     Weights,
-    /// `/networks` and `/networks/{name}`
     Networks,
-    /// `/secrets` and `/secrets/{path}`
     Secrets,
-    /// `/claims`
     Claims,
-    /// `/acme/challenges`
     AcmeChallenges,
-    /// `/isolation/ingress`
     Ingress,
-    /// `/virtual_addresses`
-    VirtualAddresses,
-    /// `/access`
+    Vips,
     Access(AccessPage),
-    /// `/ui/…`: the web console, which has its own logins.
+    /// `/ui/…`: the web console, which has its own authentication.
     Console,
     /// `/agent/{id}/…`: the API of an agent.
     Agent {
@@ -70,25 +51,18 @@ pub enum Route {
 /// The older JSON pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LegacyEndpoint {
-    /// `/state`
     State,
-    /// `/state-summary`
     StateSummary,
-    /// `/slaves`
     Slaves,
-    /// `/frameworks`
     Frameworks,
-    /// `/tasks`
     Tasks,
-    /// `/roles`
     Roles,
-    /// `/registrar(1)/registry`
     Registry,
 }
 
 impl Route {
-    /// The realm in which requests may need a login. Mesos: endpoints without information about the cluster are never
-    /// protected. Requests that change networks or grants need the login for changes instead.
+    /// The realm in which requests may need authentication. Mesos: endpoints without information about the cluster are
+    /// never protected. Requests that change networks or grants use the read-write realm instead.
     pub fn realm(self) -> Option<&'static str> {
         match self {
             Route::Health
@@ -96,8 +70,8 @@ impl Route {
             | Route::Console
             | Route::Redirect
             | Route::Process(ProcessPage::Version | ProcessPage::System) => None,
-            Route::Operator | Route::Teardown | Route::Process(ProcessPage::Logging) => Some(READWRITE),
-            Route::Operation(_) => Some(READWRITE),
+            Route::Operator | Route::Teardown | Route::Operation(_) => Some(READWRITE),
+            Route::Process(ProcessPage::Logging) => Some(READWRITE),
             Route::Maintenance(MaintenancePage::Status) => Some(READONLY),
             Route::Maintenance(_) => Some(READWRITE),
             Route::Agent { may_write: true } => Some(READWRITE),
@@ -115,7 +89,7 @@ impl Route {
             | Route::Secrets
             | Route::Claims
             | Route::Access(_)
-            | Route::VirtualAddresses
+            | Route::Vips
             | Route::Overview(_) => Some(READONLY),
         }
     }
@@ -172,9 +146,19 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("teardown", Route::Teardown),
     ("unreserve", Route::Operation(operation::Type::Unreserve)),
     ("version", Route::Process(ProcessPage::Version)),
-    ("virtual_addresses", Route::VirtualAddresses),
+    ("virtual_addresses", Route::Vips),
     ("weights", Route::Weights),
 ];
+
+/// The segments of a path that follow its route.
+pub fn subpath(path: &str) -> Result<Vec<String>, NoRoute> {
+    Ok(serving::routes::find(ROUTES, "master", path)?.rest)
+}
+
+/// Requires that nothing follows the route in a path.
+pub fn need_exact_path(path: &str) -> Result<(), NoRoute> {
+    if subpath(path)?.is_empty() { Ok(()) } else { Err(NoRoute::Unknown) }
+}
 
 /// Finds the route of a request's path, with or without `/master` in front.
 pub fn find(path: &str) -> Result<Route, NoRoute> {

@@ -1,12 +1,13 @@
 //! `POST /api/v1/scheduler`: calls of schedulers.
 
+use futures_util::StreamExt as _;
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
-use http::{HeaderMap, Request, Response, StatusCode};
+use http::{HeaderMap, Response, StatusCode};
 use model::FrameworkId;
 use security::Caller;
 use serving::Revocation;
 use serving::responses::not_implemented;
-use serving::server::{ConnectionHandle, RequestBody};
+use serving::server::ConnectionHandle;
 use wire::media;
 use wire::v1::FrameworkInfo;
 use wire::v1::scheduler::Call;
@@ -14,8 +15,9 @@ use wire::v1::scheduler::call::Type;
 
 use super::audit::{SubscriptionAudit, begin_scheduler_call};
 use super::calls::{self, ParsedCall};
-use super::stream::SchedulerEventStream;
-use super::{Api, Body, ErrorResponse, bad_request, call_error, empty, need_post, stopped};
+use super::{
+    Api, Body, ErrorResponse, HttpRequest, HttpResult, bad_request, call_error, empty, need_post, stopped,
+};
 use crate::leader_readiness;
 use crate::logic::{CallError, Event, SchedulerAction, SchedulerEvent, Subscription};
 use crate::service::{StreamReceiver, uuid};
@@ -27,10 +29,10 @@ const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
 /// code.
 pub async fn handle(
     api: &Api,
-    mut request: Request<RequestBody>,
+    mut request: HttpRequest,
     caller: Caller,
     connection: ConnectionHandle,
-) -> Result<Response<Body>, ErrorResponse> {
+) -> HttpResult {
     leader_readiness::wait(&api.about, &api.leading, &api.leader).await;
     api.need_leader(request.uri())?;
     need_post(request.method())?;
@@ -59,7 +61,7 @@ pub async fn handle(
             act(api, caller, framework, stream_id(&headers), action).await?;
             // This is the connection for calls of a subscribed scheduler, which must stay open while idle.
             connection.keep_when_idle();
-            // Mesos: such a call ends the master.
+            // Mesos: such a call crashes the master.
             if is_unknown {
                 return Err(not_implemented());
             }
@@ -68,7 +70,7 @@ pub async fn handle(
     }
 }
 
-/// Passes a call other than SUBSCRIBE to the logic. Calls from libmesos take this way, too.
+/// Passes a call other than SUBSCRIBE to the logic. Calls from libmesos use this, too.
 pub(super) async fn act(
     api: &Api,
     caller: Caller,
@@ -86,7 +88,7 @@ pub(super) async fn act(
     outcome
 }
 
-/// Passes a subscription to the logic, and returns its stream id and events. Those from libmesos take this way, too.
+/// Passes a subscription to the logic, and returns its stream id and events. Subscriptions from libmesos use this, too.
 pub(super) async fn open_stream(
     api: &Api,
     caller: Caller,
@@ -100,15 +102,15 @@ pub(super) async fn open_stream(
     Ok((token, api.handle.stream(connection, subscribe).await.map_err(stopped)?))
 }
 
-/// Checks that the framework's principal, if it has one, is that of the login. Otherwise the framework gets that of the
-/// login, as in Mesos.
+/// Checks that the framework's principal, if it has one, is the authenticated one. A framework without one gets that
+/// principal, as in Mesos.
 pub(super) fn check_principal(
     principal: Option<String>,
     info: &mut FrameworkInfo,
 ) -> Result<(), ErrorResponse> {
     match (principal, &info.principal) {
         (Some(caller), Some(owner)) if caller != *owner => {
-            Err(invalid(&CallError::OtherPrincipal { caller, owner: owner.clone() }.text()))
+            Err(invalid(&CallError::OtherPrincipal { caller, owner: owner.clone() }.to_string()))
         }
         (Some(caller), None) => {
             info.principal = Some(caller);
@@ -118,13 +120,13 @@ pub(super) fn check_principal(
     }
 }
 
-/// 400 for a call that is refused for its content. Mesos: this text.
+/// 400 for a call that is refused for its content. Mesos: same message.
 fn invalid(why: &str) -> ErrorResponse {
     bad_request(format!("Failed to validate scheduler::Call: {why}"))
 }
 
 /// Reads and decodes a v1 body. The Content-Type must be there (400) and supported (415), and the body valid (400).
-pub async fn read<T: wire::V1Message>(api: &Api, request: Request<RequestBody>) -> Result<T, ErrorResponse> {
+pub async fn read<T: wire::V1Message>(api: &Api, request: HttpRequest) -> Result<T, ErrorResponse> {
     let media = media::content_type(request.headers())?;
     let bytes = api.bodies.read(request).await?;
     wire::calls::decode(media, &bytes).map_err(bad_request)
@@ -141,7 +143,7 @@ async fn subscribe(
     connection: ConnectionHandle,
     subscription: Subscription,
     revocation: Revocation,
-) -> Result<Response<Body>, ErrorResponse> {
+) -> HttpResult {
     // Mesos validates Accept only for SUBSCRIBE, before the stream id.
     let media = media::accept(headers)?;
     if headers.contains_key(STREAM_ID) {
@@ -151,7 +153,12 @@ async fn subscribe(
     let (token, mut events) = open_stream(api, caller, connection, subscription).await?;
     events.revocation = revocation;
     let header = HeaderValue::try_from(token).expect("a UUID is a header value");
-    let stream = SchedulerEventStream::new(events, media, api.about.clone(), audit);
+    let about = api.about.clone();
+    // Events are encoded only when the connection can take them.
+    let stream = events.map(move |event| {
+        audit.observe(&event);
+        media::encode_record(media, &super::stream::message(event, &about))
+    });
     let mut response = Response::new(Body::records(stream));
     // Mesos: the Content-Type of the records, although the body is in recordio format.
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media.content_type()));

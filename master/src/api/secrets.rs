@@ -2,28 +2,23 @@
 
 use std::sync::Arc;
 
-use http::{Method, Request, Response, StatusCode};
+use http::{Method, Response, StatusCode};
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
 use security::Caller;
 use security::access::{Action, Object, Path};
 use serde_json::json;
-use serving::routes;
-use serving::server::RequestBody;
 
-use super::networks::{is_read, not_allowed};
-use super::routes::ROUTES;
-use super::{Api, Body, ErrorResponse, bad_request, operator, stopped, with_type};
+use super::{
+    Api, Body, ErrorResponse, HttpRequest, HttpResult, bad_request, is_read, json_response, not_allowed,
+    operator, routes, stopped,
+};
 use crate::logic::{OperatorAction, SecretChange, StoredSecret};
 use crate::view::ClientView;
 
 /// Handles a request for all secrets, or for the one in its path.
-pub async fn handle(
-    api: &Api,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
-    let names = routes::find(ROUTES, "master", request.uri().path())?.rest;
+    let names = routes::subpath(request.uri().path())?;
     let method = request.method().clone();
     if names.is_empty() {
         return match is_read(&method) {
@@ -44,7 +39,7 @@ pub async fn handle(
 async fn seal(
     api: &Api,
     path: &SecretPath,
-    request: Request<RequestBody>,
+    request: HttpRequest,
     caller: &Caller,
 ) -> Result<Arc<StoredSecret>, ErrorResponse> {
     let value = api.bodies.read(request).await?;
@@ -83,5 +78,5 @@ fn list(view: &ClientView<'_>) -> Response<Body> {
     if !view.rights.may_all(&[Action::ListSecrets]) {
         answer["partial"] = true.into();
     }
-    with_type(StatusCode::OK, wire::media::JSON, answer.to_string().into())
+    json_response(&answer)
 }

@@ -31,7 +31,7 @@ pub fn subscribed(out: &mut MessageWriter<'_>, view: &View, heartbeat_seconds: f
     });
 }
 
-/// The same for a subscriber that asks for endpoints. It gets no executors and completed tasks.
+/// Writes SUBSCRIBED for a subscriber that asks for endpoints. It gets no executors and completed tasks.
 pub fn subscribed_to_endpoints(out: &mut MessageWriter<'_>, view: &View, heartbeat_seconds: f64) {
     let row = |out: &mut MessageWriter<'_>, task: &Task| {
         let endpoint = task.endpoint(&view.agents, &view.unreachable);
@@ -92,7 +92,6 @@ fn tasks(out: &mut MessageWriter<'_>, view: &View) {
     out.list((3, "completed_tasks"), view.completed_tasks(), |out, row| task(out, row));
 }
 
-/// Writes the fields of a task.
 pub(super) fn task(out: &mut MessageWriter<'_>, task: &Task) {
     labelled_task(out, task, task.info.labels.as_ref());
 }

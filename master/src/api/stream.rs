@@ -1,58 +1,15 @@
-//! Response body with the event stream of a scheduler. Events are encoded only when the connection can take them.
+//! Converts the events of a scheduler into v1 messages.
 
-use std::pin::Pin;
-use std::sync::Arc;
-use std::task::{Context, Poll};
-
-use bytes::Bytes;
-use futures_util::Stream;
-use wire::media::{self, ContentType};
 use wire::v1::scheduler::Event;
 use wire::v1::scheduler::event::{
     Error, Failure, InverseOffers, Offers, Rescind, RescindInverseOffer, Subscribed, Type, Update,
     UpdateOperationStatus,
 };
 
-use super::audit::SubscriptionAudit;
 use super::{maintenance, messages};
 use crate::logic::SchedulerEvent;
 use crate::server_info::ServerInfo;
-use crate::service::StreamReceiver;
 
-/// The event stream of one subscription.
-#[derive(Debug)]
-pub struct SchedulerEventStream {
-    events: StreamReceiver<SchedulerEvent>,
-    media: ContentType,
-    about: Arc<ServerInfo>,
-    audit: SubscriptionAudit,
-}
-
-impl SchedulerEventStream {
-    /// Creates a stream in a format that the scheduler accepts.
-    pub fn new(
-        events: StreamReceiver<SchedulerEvent>,
-        media: ContentType,
-        about: Arc<ServerInfo>,
-        audit: SubscriptionAudit,
-    ) -> SchedulerEventStream {
-        SchedulerEventStream { events, media, about, audit }
-    }
-}
-
-impl Stream for SchedulerEventStream {
-    type Item = Bytes;
-
-    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
-        let event = Pin::new(&mut self.events).poll_next(cx);
-        if let Poll::Ready(Some(event)) = &event {
-            self.audit.observe(event);
-        }
-        event.map(|event| event.map(|event| media::encode_record(self.media, &message(event, &self.about))))
-    }
-}
-
-/// Converts an event into its message.
 pub(super) fn message(event: SchedulerEvent, about: &ServerInfo) -> Event {
     let of = |kind: Type| Event { r#type: Some(kind.into()), ..Event::default() };
     match event {
@@ -65,7 +22,7 @@ pub(super) fn message(event: SchedulerEvent, about: &ServerInfo) -> Event {
             Event { subscribed: Some(subscribed), ..of(Type::Subscribed) }
         }
         SchedulerEvent::Offers(offers) => {
-            let offers = offers.iter().map(messages::offer_out).collect();
+            let offers = offers.iter().map(messages::offer).collect();
             Event { offers: Some(Offers { offers }), ..of(Type::Offers) }
         }
         SchedulerEvent::Rescind(offer) => {

@@ -50,13 +50,12 @@ pub enum RegistryBackend {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Libmesos {
     pub is_enabled: bool,
-    /// Whether they need a login even if schedulers on the HTTP API don't.
+    /// Whether they must authenticate even if schedulers on the HTTP API don't.
     pub needs_login: bool,
-    /// File with their logins.
+    /// File with their credentials.
     pub credentials: Option<PathBuf>,
 }
 
-/// Configuration of a master.
 #[derive(Clone, Debug)]
 pub struct Config {
     /// Raises the priority of the event loop's thread, which calls this function when it starts. Without the function,
@@ -76,7 +75,6 @@ pub struct Config {
     pub hostname_lookup: bool,
     /// TLS settings, if TLS is enabled.
     pub tls: Option<TlsSettings>,
-    /// Authentication of requests.
     pub guard: GuardSettings,
     pub audit: AuditSettings,
     /// Limit of the HTTP requests of each client.
@@ -85,9 +83,9 @@ pub struct Config {
     /// `--acls`, if any.
     pub acls: Option<Arc<Acls>>,
     pub libmesos: Libmesos,
-    /// Whether agents need a login.
+    /// Whether agents must authenticate.
     pub authenticate_agents: bool,
-    /// File with logins that are valid for agents only, if any.
+    /// File with credentials that are valid for agents only, if any.
     pub agent_credentials: Option<PathBuf>,
     /// The ZooKeeper ensemble for leader election, if there are several masters.
     pub zk: Option<ZooKeeperUrl>,
@@ -207,7 +205,7 @@ fn settings(flags: &Flags) -> Result<Settings, BadFlag> {
     })
 }
 
-/// Parses the range of virtual addresses; none if they are off.
+/// Parses the range of VIPs; none if they are off.
 fn virtual_addresses(flags: &Flags) -> Result<Option<Subnet>, BadFlag> {
     let text = flags.virtual_addresses.non_empty();
     if text == "none" {
@@ -236,7 +234,7 @@ fn default_registry(ensemble: bool) -> &'static str {
 fn warn_of_gaps(flags: &Flags) -> Result<(), BadFlag> {
     if flags.authenticate_frameworks.get()? && !flags.authenticate_http_frameworks.get()? {
         tracing::warn!(
-            "--authenticate_frameworks is only for schedulers on libmesos. Those on the HTTP API need no login until \
+            "--authenticate_frameworks is only for schedulers on libmesos. Schedulers on the HTTP API need no credentials unless \
              --authenticate_http_frameworks is given"
         );
     }
@@ -281,7 +279,7 @@ fn libmesos(flags: &Flags) -> Result<Libmesos, BadFlag> {
     let credentials = flags.credentials.path();
     if is_enabled && needs_login && credentials.is_none() {
         tracing::warn!(
-            "--authenticate_frameworks without --credentials: no scheduler on libmesos can log in"
+            "--authenticate_frameworks without --credentials: no scheduler on libmesos can authenticate"
         );
     }
     Ok(Libmesos { is_enabled, needs_login, credentials })
@@ -442,7 +440,7 @@ mod tests {
             assert!(
                 with(&[&certified[..], &[("ip", ip), ("ssl_support_downgrade", "true")]].concat()).is_err()
             );
-            // Agents have certificates, the others have logins.
+            // Agents have certificates, the others have credentials.
             assert!(with(&[&certified[..2], &logins[..3], &[("ip", ip)]].concat()).is_ok());
         }
         assert!(with(&[("ip", "127.0.0.2")]).is_ok() && with(&[("ip", "::1")]).is_ok());

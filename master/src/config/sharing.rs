@@ -47,7 +47,7 @@ fn weights(text: &str) -> Result<BTreeMap<Role, f64>, String> {
     items(text, ',').map(one).collect()
 }
 
-/// Parses alternatives such as `cpus:2;mem:100|disk:5000`. Mesos: an empty text means no minimum.
+/// Parses alternatives such as `cpus:2;mem:100|disk:5000`. Mesos: an empty string means no minimum.
 fn minimum(text: &str) -> Result<Minimum, String> {
     fn amount(item: &str) -> Option<(&str, Milli)> {
         let (name, value) = item.split_once(':').filter(|(name, _)| !name.trim().is_empty())?;

@@ -90,12 +90,8 @@ fn common_agent_and_role(
 fn drop_all(state: &mut State, framework: &FrameworkId, operations: &[Operation], why: &str) {
     for operation in operations {
         let message = format!("Task launched with invalid offers: {why}");
-        fail_tasks(
-            state,
-            framework,
-            operation,
-            &StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message),
-        );
+        let update = StatusUpdate::new(TaskState::Dropped, Reason::InvalidOffers, message);
+        fail_tasks(state, framework, operation, &update);
         if !matches!(operation.r#type(), Type::Launch | Type::LaunchGroup) {
             let message = format!("Operation attempted with invalid offers: {why}");
             operations::refuse(state, framework, operation, message);

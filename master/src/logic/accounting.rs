@@ -191,14 +191,22 @@ impl State {
     }
 
     pub(super) fn use_resources(&mut self, agent: &AgentId, framework: &FrameworkId, resources: &Resources) {
-        if !resources.is_empty() && self.agents.add_used(agent, framework, resources) {
+        let add = |row: &mut Agent| row.used.entry(framework.clone()).or_default().add(resources);
+        if !resources.is_empty() && self.agents.update(agent, add) {
             self.allocator.hold(framework, resources);
             self.changed_agents.insert(agent.clone());
         }
     }
 
     pub(super) fn free_resources(&mut self, agent: &AgentId, framework: &FrameworkId, resources: &Resources) {
-        if self.agents.subtract_used(agent, framework, resources) {
+        let subtract = |row: &mut Agent| {
+            let Some(used) = row.used.get_mut(framework) else { return };
+            used.subtract_up_to(resources);
+            if used.is_empty() {
+                row.used.remove(framework);
+            }
+        };
+        if self.agents.update(agent, subtract) {
             self.allocator.release(framework, resources);
             self.allocator.plan_early_round(agent, self.now);
             self.changed_agents.insert(agent.clone());

@@ -20,7 +20,7 @@ use super::tables::{LostAgent, Task};
 use super::watch::OperatorEvent;
 use super::{agents, maintenance, networks, offers, operations};
 
-/// Message for the tasks of an agent that was marked gone. Mesos: this text.
+/// Message for the tasks of an agent that was marked gone. Mesos: same message.
 const MARKED_GONE: &str = "Agent has been marked gone";
 
 /// Kind of a removal.
@@ -34,7 +34,7 @@ enum AgentRemoval {
     Gone,
 }
 
-/// Has the registry mark an agent unreachable, unless another change of the agent is being written.
+/// Starts the write that marks an agent unreachable, unless another change of the agent is being written.
 pub(super) fn mark_unreachable(state: &mut State, agent: &AgentId) {
     if state.writes.is_changing(agent) {
         return;
@@ -52,7 +52,7 @@ pub(super) fn mark_unreachable(state: &mut State, agent: &AgentId) {
     state.persist_agent(RegistryOperation::MarkUnreachable(agent.clone(), lost), write);
 }
 
-/// Handles the message of an agent that ended its tasks and leaves for good.
+/// Handles the message of an agent that has killed its tasks and leaves for good.
 pub(super) fn unregister(state: &mut State, link: LinkId) {
     state.counters.increment(CounterName::UnregisterAgent);
     let Some(agent) = state.agents.on_link(link).or_else(|| state.writes.on_link(link)).cloned() else {
@@ -99,7 +99,7 @@ pub(super) fn mark_gone(state: &mut State, call: OperatorCall<'_>, agent: AgentI
     state.answer(call.id, outcome);
 }
 
-/// Has the registry mark an agent gone. No other change of the agent may be under way.
+/// Starts the write that marks an agent gone. No other change of the agent may be under way.
 pub(super) fn persist_gone(state: &mut State, agent: &AgentId, call: Option<CallId>) {
     offers::rescind_of_agent(state, agent);
     let write = AgentWrite::new(agent, AgentChange::Gone { at: state.now, call });
@@ -137,11 +137,8 @@ pub(super) fn finish_removal(state: &mut State, agent: &AgentId, cause: RemovalR
     }
     if state.agents.forget(agent) {
         let message = format!("Agent removed: {}", cause.text());
-        complete_unreachable_tasks(
-            state,
-            agent,
-            &StatusUpdate::new(TaskState::Gone, Reason::AgentRemoved, message),
-        );
+        let update = StatusUpdate::new(TaskState::Gone, Reason::AgentRemoved, message);
+        complete_unreachable_tasks(state, agent, &update);
     }
     remove_agent(state, agent, AgentRemoval::Removed(cause));
     networks::on_agents_removed(state, std::slice::from_ref(agent));
@@ -199,7 +196,7 @@ fn remove_agent(state: &mut State, agent: &AgentId, removal: AgentRemoval) {
 /// Gives a task of a removed agent its new state, and sends that to its framework.
 fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, hostname: &str) {
     if task.is_end_sent() {
-        // The framework has received the end; only its acknowledgement is missing.
+        // The framework has received the terminal update; only its acknowledgement is missing.
         return state.complete(task);
     }
     let ended = task.latest_state.is_terminal().then_some(task.latest_state);

@@ -12,10 +12,10 @@ use super::ids::LinkId;
 use super::pending_writes::{AgentChange, AgentWrite, RemovalReason};
 use super::registry::RegistryOperation;
 use super::report::{AgentRegistration, AgentReport};
-use super::state::{Settings, State};
+use super::state::State;
 use super::tables::{Agent, AgentFacts};
 use super::watch::OperatorEvent;
-use super::{agent_removal, maintenance, offers, pings, problems, reregistration, virtual_addresses};
+use super::{agent_removal, maintenance, offers, pings, problems, reregistration, vips};
 
 /// Consequence of being marked gone, and what the operator can do.
 pub(super) const GONE_HINT: &str = "it kills its tasks and exits. To register it as a new agent, remove meta/slaves/latest from \
@@ -29,16 +29,14 @@ const LINK_TAKEN: &str = "this link is another agent's";
 /// Handles the registration of an agent without an id.
 pub(super) fn register(state: &mut State, link: LinkId, registration: AgentRegistration) {
     state.counters.increment(CounterName::RegisterAgent);
-    if let Err(why) =
-        check(&state.settings, &registration).and_then(|()| check_right(state, None, &registration))
-    {
+    if let Err(why) = check(state, None, &registration) {
         return refuse(state, link, why);
     }
     if link_conflict(state, link, &registration) {
         return refuse(state, link, LINK_TAKEN);
     }
     if state.is_machine_down(&registration.info.hostname, &registration.address) {
-        return shut_down(state, link, link::Shutdown { message: MACHINE_DOWN.to_owned(), keeps_id: true });
+        return shut_down(state, link, MACHINE_DOWN.to_owned());
     }
     if let Some(changing) = state.writes.at_address(&registration.address).cloned() {
         return join_registration(state, &changing, link, registration);
@@ -78,19 +76,11 @@ fn link_conflict(state: &State, link: LinkId, registration: &AgentRegistration) 
 /// Handles the re-registration of an agent that has an id.
 pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report: AgentReport) {
     state.counters.increment(CounterName::ReregisterAgent);
-    if let Err(why) = agent
-        .check()
-        .map_err(|bad| bad.to_string())
-        .and_then(|()| check(&state.settings, &report.registration))
-        .and_then(|()| check_right(state, Some(&agent), &report.registration))
-    {
+    if let Err(why) = check(state, Some(&agent), &report.registration) {
         return refuse(state, link, why);
     }
-    if [state.agents.on_link(link), state.writes.on_link(link)]
-        .into_iter()
-        .flatten()
-        .any(|owner| *owner != agent)
-    {
+    let owners = [state.agents.on_link(link), state.writes.on_link(link)];
+    if owners.into_iter().flatten().any(|owner| *owner != agent) {
         return refuse(state, link, LINK_TAKEN);
     }
     if let Some(why) = identity_conflict(state, &agent, &report.registration) {
@@ -105,12 +95,12 @@ pub(super) fn reregister(state: &mut State, link: LinkId, agent: AgentId, report
     }
     if state.agents.gone().contains_key(&agent) {
         let message = format!("Agent '{agent}' was marked gone: {GONE_HINT}");
-        return shut_down(state, link, link::Shutdown { message, keeps_id: true });
+        return shut_down(state, link, message);
     }
     if state.is_machine_down(&report.registration.info.hostname, &report.registration.address) {
-        // The agent was away when its machine went down, or the leader changed before it was removed.
+        // The agent was disconnected when its machine went down, or the leader changed before it was removed.
         agent_removal::remove_from_down_machine(state, &agent);
-        return shut_down(state, link, link::Shutdown { message: MACHINE_DOWN.to_owned(), keeps_id: true });
+        return shut_down(state, link, MACHINE_DOWN.to_owned());
     }
     if state.writes.is_changing(&agent) {
         return join_reregistration(state, &agent, link, report);
@@ -149,15 +139,13 @@ fn check_right(
 ) -> Result<(), String> {
     let proof = &registration.proof;
     // The agent's own record comes first, so that a failover doesn't search all records for each agent.
-    let mut owners = agent
-        .and_then(|agent| state.agents.owners().get(agent))
-        .into_iter()
-        .chain(state.agents.owners().values());
+    let known = state.agents.owners();
+    let mut owners = agent.and_then(|agent| known.get(agent)).into_iter().chain(known.values());
     let is_returning = agent.is_some() && super::lost_grants::is_recovering(state);
     proof.require_agent_right(&state.policy, || is_returning || owners.any(|owner| proof.is_owner(owner)))
 }
 
-/// Explains why an agent id belongs to another login or certificate; none if it doesn't.
+/// Explains why an agent id belongs to another principal or certificate; none if it doesn't.
 fn identity_conflict(state: &State, agent: &AgentId, registration: &AgentRegistration) -> Option<String> {
     registration.proof.contradicts(state.agents.owners().get(agent)?)
 }
@@ -279,7 +267,7 @@ pub(super) fn refresh(state: &mut State, agent: &AgentId, registration: &AgentRe
         offers::rescind_of_agent(state, agent);
         state.changed_agents.insert(agent.clone());
     }
-    state.agents.set_total(agent, registration.total.clone());
+    state.agents.update(agent, |row| row.total = registration.total.clone());
     if state.agents.describe(facts(registration, agent), &registration.incarnation) {
         state.touch_endpoints_on(agent);
         state.publish(|state| state.agents.get(agent).cloned().map(OperatorEvent::AgentChanged));
@@ -298,12 +286,15 @@ pub(super) fn send_registered(state: &mut State, agent: &AgentId) {
         protocol: link::PROTOCOL_VERSION,
     };
     state.send_to_agent(agent, message);
-    virtual_addresses::on_registered(state, agent);
+    vips::on_registered(state, agent);
     super::networks::isolation::on_agent_changed(state, agent);
     maintenance::on_registered(state, agent);
 }
 
-fn check(settings: &Settings, registration: &AgentRegistration) -> Result<(), String> {
+/// Validates a registration. `agent` is the id of an agent that re-registers.
+fn check(state: &State, agent: Option<&AgentId>, registration: &AgentRegistration) -> Result<(), String> {
+    let settings = &state.settings;
+    agent.map_or(Ok(()), AgentId::check).map_err(|bad| bad.to_string())?;
     if !is_semver(&registration.version) {
         return Err(format!("'{}' is no version such as 1.2.3", registration.version.escape_default()));
     }
@@ -330,9 +321,9 @@ fn check(settings: &Settings, registration: &AgentRegistration) -> Result<(), St
         );
     }
     if registration.info.hostname.is_empty() || registration.address.is_empty() {
-        return Err("the agent names no hostname or no address".to_owned());
+        return Err("the agent reported no hostname or no address".to_owned());
     }
-    Ok(())
+    check_right(state, agent, registration)
 }
 
 fn is_semver(version: &str) -> bool {
@@ -386,9 +377,9 @@ fn refuse(state: &mut State, link: LinkId, message: impl Into<String>) {
     close_link(state, link, link::Refused { message }.into());
 }
 
-fn shut_down(state: &mut State, link: LinkId, shutdown: link::Shutdown) {
-    tracing::warn!(link = link.0, "agent must shut down: {}", shutdown.message);
-    close_link(state, link, shutdown.into());
+fn shut_down(state: &mut State, link: LinkId, message: String) {
+    tracing::warn!(link = link.0, "agent must shut down: {message}");
+    close_link(state, link, link::Shutdown { message, keeps_id: true }.into());
 }
 
 /// Sends the last message over a link and closes it.

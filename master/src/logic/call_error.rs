@@ -1,96 +1,53 @@
-//! Errors of schedulers' and operators' calls, with their HTTP status codes and texts.
+//! Errors of schedulers' and operators' calls, with their HTTP status codes and messages.
 
 use model::{AgentId, FrameworkId};
 use security::access::Denied;
 
-/// Why a scheduler's or operator's call is rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a scheduler's or operator's call is rejected. The messages are those of Mesos, where it has one.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
+    #[error("Framework cannot be found")]
     UnknownFramework,
-    /// An operator's TEARDOWN names an unknown framework.
+    #[error("No framework found with specified ID")]
     NothingToTearDown,
-    /// The framework belongs to another principal.
-    OtherPrincipal {
-        /// Principal of the caller.
-        caller: String,
-        /// Principal of the framework.
-        owner: String,
-    },
-    /// The framework has no event stream now.
+    #[error("Authenticated principal '{caller}' does not match principal '{owner}' set in `FrameworkInfo`")]
+    OtherPrincipal { caller: String, owner: String },
+    #[error("Framework is not subscribed")]
     NotSubscribed,
-    /// The `Mesos-Stream-Id` header is missing.
+    #[error("All non-subscribe calls should include the 'Mesos-Stream-Id' header")]
     NoStreamId,
-    /// The `Mesos-Stream-Id` header doesn't name the current stream of the framework.
+    #[error(
+        "The stream ID '{}' included in this request didn't match the stream ID currently associated with \
+         framework ID {}", .0.escape_default(), .1
+    )]
     OtherStreamId(String, FrameworkId),
+    #[error("Agent '{0}' not found")]
     UnknownAgent(AgentId),
-    /// Another change of the agent is being written.
+    #[error("Agent '{0}' is being changed by another call; try again")]
     InTransition(AgentId),
-    /// No named network has this name.
+    #[error("there is no network '{}'", .0.escape_default())]
     UnknownNetwork(String),
-    /// No secret has this path.
+    #[error("there is no secret {0}")]
     UnknownSecret(String),
-    /// The named networks don't allow the change now.
+    /// The current state doesn't allow the change.
+    #[error("{0}")]
     Conflict(String),
-    /// The call is invalid.
+    #[error("{0}")]
     Invalid(String),
-    /// The caller lacks a permission.
-    Denied(Denied),
-}
-
-impl From<Denied> for CallError {
-    fn from(denied: Denied) -> CallError {
-        CallError::Denied(denied)
-    }
+    #[error(transparent)]
+    Denied(#[from] Denied),
 }
 
 impl CallError {
+    /// The HTTP status code, as in Mesos.
     pub fn status(&self) -> u16 {
         match self {
             CallError::UnknownFramework | CallError::NothingToTearDown | CallError::Invalid(_) => 400,
-            // Mesos: 400.
-            CallError::OtherPrincipal { .. } => 400,
-            // Mesos: 403 while the framework isn't connected.
-            CallError::NotSubscribed => 403,
-            // Mesos: a missing or other stream id is 400.
-            CallError::NoStreamId | CallError::OtherStreamId(..) => 400,
-            // Mesos: MARK_AGENT_GONE of an unknown agent is 404, during another transition 503.
-            CallError::UnknownAgent(_) => 404,
-            CallError::InTransition(_) => 503,
-            CallError::UnknownNetwork(_) | CallError::UnknownSecret(_) => 404,
+            CallError::OtherPrincipal { .. } | CallError::NoStreamId | CallError::OtherStreamId(..) => 400,
+            CallError::NotSubscribed | CallError::Denied(_) => 403,
+            CallError::UnknownAgent(_) | CallError::UnknownNetwork(_) | CallError::UnknownSecret(_) => 404,
             CallError::Conflict(_) => 409,
-            CallError::Denied(_) => 403,
-        }
-    }
-
-    /// The text of the response, as in Mesos.
-    pub fn text(&self) -> String {
-        match self {
-            CallError::UnknownFramework => "Framework cannot be found".to_owned(),
-            CallError::NothingToTearDown => "No framework found with specified ID".to_owned(),
-            CallError::OtherPrincipal { caller, owner } => {
-                format!(
-                    "Authenticated principal '{caller}' does not match principal '{owner}' set in `FrameworkInfo`"
-                )
-            }
-            CallError::Denied(denied) => denied.to_string(),
-            CallError::NotSubscribed => "Framework is not subscribed".to_owned(),
-            CallError::NoStreamId => {
-                "All non-subscribe calls should include the 'Mesos-Stream-Id' header".to_owned()
-            }
-            CallError::OtherStreamId(given, framework) => {
-                format!(
-                    "The stream ID '{}' included in this request didn't match the stream ID currently associated with \
-                     framework ID {framework}",
-                    given.escape_default()
-                )
-            }
-            CallError::UnknownAgent(id) => format!("Agent '{id}' not found"),
-            CallError::InTransition(id) => {
-                format!("Agent '{id}' is being changed by another call; try again")
-            }
-            CallError::UnknownSecret(path) => format!("there is no secret {path}"),
-            CallError::UnknownNetwork(name) => format!("there is no network '{}'", name.escape_default()),
-            CallError::Conflict(why) | CallError::Invalid(why) => why.clone(),
+            CallError::InTransition(_) => 503,
         }
     }
 }

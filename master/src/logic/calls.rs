@@ -81,12 +81,7 @@ fn count(state: &mut State, framework: &FrameworkId, action: &SchedulerAction) {
         Type::Message => CounterName::FrameworkToExecutor,
         Type::ReconcileOperations => CounterName::ReconcileOperations,
         Type::AcknowledgeOperationStatus => CounterName::OperationAcknowledgement,
-        Type::Subscribe
-        | Type::Shutdown
-        | Type::UpdateFramework
-        | Type::AcceptInverseOffers
-        | Type::DeclineInverseOffers
-        | Type::Unknown => return,
+        _ => return,
     };
     state.counters.increment(message);
 }

@@ -82,31 +82,27 @@ counts! {
     AllocationRuns = "allocator/mesos/allocation_runs",
 }
 
-/// State, source and reason of an ended task. Mesos has a counter for each combination that occurred.
+/// State, source and reason of a terminal task. Mesos has a counter for each combination that occurred.
 pub type TransitionKey = (TaskState, Source, Reason);
 
-/// Metric counters of the master.
 #[derive(Clone, Debug)]
 pub struct MasterCounters {
     counts: [u64; CounterName::ALL.len()],
     /// Task transitions by state, source and reason.
     pub transitions: BTreeMap<TransitionKey, u64>,
-    /// Ended operations by type and state.
+    /// Finished operations by type and state.
     pub operations: BTreeMap<(operation::Type, v1::OperationState), u64>,
     /// Counters of the frameworks in the table.
     pub frameworks: CowMap<FrameworkId, FrameworkCounters>,
 }
 
-/// Metric counters of one framework.
 #[derive(Clone, Debug, Default)]
 pub struct FrameworkCounters {
-    /// Calls that the framework made.
     pub calls: BTreeMap<call::Type, u64>,
-    /// Events that were sent to the framework.
     pub events: BTreeMap<event::Type, u64>,
     /// Operations that the framework requested.
     pub operations: BTreeMap<operation::Type, u64>,
-    /// Ended tasks by terminal state.
+    /// Terminal tasks by terminal state.
     pub ended: BTreeMap<TaskState, u64>,
     pub offers_sent: u64,
     /// Offers used by an ACCEPT.
@@ -128,7 +124,6 @@ impl Default for MasterCounters {
 }
 
 impl MasterCounters {
-    /// Adds one to a counter.
     pub fn increment(&mut self, count: CounterName) {
         self.counts[count as usize] += 1;
     }
@@ -137,12 +132,12 @@ impl MasterCounters {
         self.counts[count as usize]
     }
 
-    /// Counts the end of an operation.
+    /// Counts a finished operation.
     pub(super) fn operation(&mut self, kind: operation::Type, state: v1::OperationState) {
         *self.operations.entry((kind, state)).or_default() += 1;
     }
 
-    /// Counts a status that is sent for the first time, if it ends its task.
+    /// Counts a status that is sent for the first time, if it is terminal.
     pub(super) fn status(&mut self, framework: &FrameworkId, status: &v1::TaskStatus) {
         let source = status.source.and_then(|number| Source::try_from(number).ok());
         let reason = status.reason.and_then(|number| Reason::try_from(number).ok());
@@ -156,12 +151,7 @@ impl MasterCounters {
             TaskState::Dropped => CounterName::TasksDropped,
             TaskState::Gone => CounterName::TasksGone,
             TaskState::GoneByOperator => CounterName::TasksGoneByOperator,
-            TaskState::Staging
-            | TaskState::Starting
-            | TaskState::Running
-            | TaskState::Killing
-            | TaskState::Unreachable
-            | TaskState::Unknown => return,
+            _ => return,
         };
         self.increment(count);
         if let (Some(source), Some(reason)) = (source, reason) {

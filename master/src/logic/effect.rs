@@ -19,7 +19,10 @@ use super::watch::OperatorEvent;
 pub enum Effect {
     /// Write to the registry, then report [`Persisted`](super::Event::Persisted). Everything that depends on the write
     /// waits in the state.
-    Persist { write_id: WriteId, change: RegistryOperation },
+    Persist {
+        write_id: WriteId,
+        change: RegistryOperation,
+    },
     /// Send a message to an agent over its link.
     ToAgent {
         link: LinkId,
@@ -27,41 +30,51 @@ pub enum Effect {
         message: Box<link::from_master::Body>,
     },
     /// Close an agent's link after the messages that were sent before.
-    CloseLink { link: LinkId },
-    /// Send an event to a scheduler.
-    ToFramework { stream: StreamId, event: SchedulerEvent },
+    CloseLink {
+        link: LinkId,
+    },
+    ToFramework {
+        stream: StreamId,
+        event: SchedulerEvent,
+    },
     /// Close a scheduler's or an operator's stream after the events that were sent before.
-    CloseStream { stream: StreamId },
+    CloseStream {
+        stream: StreamId,
+    },
     /// Send an event to all subscribers of the operator event stream.
     ToOperators(OperatorEvent),
     /// Send an event to one subscriber of the operator event stream.
-    ToOperator { stream: StreamId, event: OperatorEvent },
-    /// Answer a call.
+    ToOperator {
+        stream: StreamId,
+        event: OperatorEvent,
+    },
     Answer {
         call: CallId,
         /// Success (200 or 202, depending on the call) or the error.
         outcome: Result<(), CallError>,
     },
     /// Write an entry into the audit log for an offer operation that was not allowed.
-    RecordDenial { caller: Box<Caller>, action: &'static str, names: Vec<String> },
+    RecordDenial {
+        caller: Box<Caller>,
+        action: &'static str,
+        names: Vec<String>,
+    },
     /// Stop leading, because the registry failed.
-    StepDown { why: String },
+    StepDown {
+        why: String,
+    },
 }
 
-/// An event for a scheduler.
 #[derive(Clone, Debug)]
 pub enum SchedulerEvent {
     /// The framework is subscribed.
     Subscribed {
         framework: FrameworkId,
     },
-    /// New offers.
     Offers(Vec<OfferOut>),
-    /// An offer is no longer valid.
     Rescind(OfferId),
     /// Requests to leave agents.
     InverseOffers(Vec<InverseOffer>),
-    /// An inverse offer is no longer valid.
     RescindInverseOffer(OfferId),
     /// A task's status. It has a `uuid` if the scheduler must acknowledge it.
     Update(Box<v1::TaskStatus>),
@@ -69,13 +82,13 @@ pub enum SchedulerEvent {
     UpdateOperation(Box<v1::OperationStatus>),
     /// An executor sends data.
     Message(Box<v1::scheduler::event::Message>),
-    /// An agent is lost, or an executor has ended.
+    /// An agent is lost, or an executor has exited.
     Failure {
         agent: AgentId,
         /// The executor and its status as from wait(2); none if the whole agent is lost.
         executor: Option<(ExecutorId, i32)>,
     },
-    /// The subscription is refused or ended.
+    /// The subscription is refused or closed.
     Error(String),
     Heartbeat,
 }

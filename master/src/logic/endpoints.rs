@@ -30,22 +30,14 @@ impl Task {
         if running.is_none() && !self.statuses.is_empty() {
             return None;
         }
-        let (state, agent, host) = if self.unreachable_since.is_some() {
+        let (state, agent, address, hostname) = if self.unreachable_since.is_some() {
             let row = lost.get(&self.agent)?;
             // Any other state has withheld the task: see `withhold_unless_running`.
-            (
-                TaskState::Running,
-                Reachability::Unreachable,
-                host_address(row.address.parse().ok()?, &row.hostname),
-            )
+            (TaskState::Running, Reachability::Unreachable, &row.address, &row.hostname)
         } else {
             let row = agents.get(&self.agent)?;
             let agent = if row.is_cut_off { Reachability::Silent } else { Reachability::Responding };
-            (
-                self.latest_state,
-                agent,
-                host_address(row.facts.address.parse().ok()?, &row.facts.info.hostname),
-            )
+            (self.latest_state, agent, &row.facts.address, &row.facts.info.hostname)
         };
         // DC/OS: a task with a health check gets traffic only after its first success.
         let is_healthy =
@@ -56,7 +48,7 @@ impl Task {
             is_healthy,
             is_ready: !self.is_withheld,
             agent,
-            host,
+            host: host_address(address.parse().ok()?, hostname),
         })
     }
 
@@ -72,7 +64,7 @@ pub(super) fn has_readiness_gate(task: &v1::Task) -> bool {
 }
 
 impl State {
-    /// Has a task's endpoint evaluated again at the end of this step.
+    /// Schedules a task's endpoint for re-evaluation at the end of this step.
     pub(super) fn touch_endpoint(&mut self, key: &TaskKey) {
         self.update_virtual_ports(key);
         self.networks.isolation.touch(|| Source::Task(key.clone()));
@@ -81,7 +73,7 @@ impl State {
         }
     }
 
-    /// The same for all tasks of an agent.
+    /// Does so for all tasks of an agent.
     pub(super) fn touch_endpoints_on(&mut self, agent: &AgentId) {
         self.tasks.keys_on(agent).iter().for_each(|key| self.touch_endpoint(key));
     }
@@ -90,12 +82,12 @@ impl State {
 /// Takes an agent's tasks out of rotation, or puts them back.
 pub(super) fn set_cut_off(state: &mut State, agent: &AgentId, is_cut_off: bool) {
     if state.agents.get(agent).is_some_and(|row| row.is_cut_off != is_cut_off) {
-        state.agents.set_cut_off(agent, is_cut_off);
+        state.agents.update(agent, |row| row.is_cut_off = is_cut_off);
         state.touch_endpoints_on(agent);
     }
 }
 
-/// Handles the end of [`DISCONNECT_GRACE`] for an agent that lost its link at this time.
+/// Handles the expiry of [`DISCONNECT_GRACE`] for an agent that lost its link at this time.
 pub(super) fn on_grace_over(state: &mut State, agent: &AgentId, lost: Timestamp) {
     if state.agents.get(agent).is_some_and(|row| row.disconnected == Some(lost)) {
         set_cut_off(state, agent, true);
@@ -111,17 +103,14 @@ pub(super) fn on_readiness_report(state: &mut State, framework: &FrameworkId, da
         );
     };
     let key = TaskKey::new(framework, report.task_id);
-    if state
-        .tasks
-        .get(&key)
-        .is_some_and(|task| task.is_withheld == report.ready && has_readiness_gate(&task.info))
-    {
+    let task = state.tasks.get(&key);
+    if task.is_some_and(|task| task.is_withheld == report.ready && has_readiness_gate(&task.info)) {
         state.tasks.update(&key, |task| task.is_withheld = !report.ready);
         state.touch_endpoint(&key);
     }
 }
 
-/// Handles a KILL of an unreachable task. It can't be delivered, but the task is no fallback any more.
+/// Handles a KILL of an unreachable task. It can't be delivered, but the task must no longer serve as a fallback.
 pub(super) fn withhold_unreachable(state: &mut State, key: &TaskKey) {
     if state.tasks.unreachable().get(key).is_some_and(|task| !task.is_withheld) {
         state.tasks.withhold_unreachable(key);

@@ -33,7 +33,7 @@ pub enum Event {
     AgentRegisters { link: LinkId, registration: Box<AgentRegistration> },
     /// An agent with an id registers again, with the first message of its link.
     AgentReregisters { link: LinkId, agent: AgentId, report: Box<AgentReport> },
-    /// The agent ended its tasks and leaves for good.
+    /// The agent has killed its tasks and leaves for good.
     AgentUnregisters { link: LinkId },
     /// An agent sends a status update of a task.
     TaskUpdate {
@@ -45,10 +45,10 @@ pub enum Event {
         status: Box<v1::TaskStatus>,
         /// The newest state that the agent knows, which may be later than that of the status.
         latest_state: TaskState,
-        /// Why the task ended, if it has; for the log.
+        /// Why the task terminated, if it has; for the log.
         end_reason: Option<String>,
     },
-    /// An executor has ended on its agent.
+    /// An executor has exited on its agent.
     ExecutorEnded {
         link: LinkId,
         framework: FrameworkId,
@@ -58,16 +58,16 @@ pub enum Event {
     },
     /// An executor sends data to its framework.
     ExecutorMessage { link: LinkId, framework: FrameworkId, executor: ExecutorId, data: Bytes },
-    /// An operation has ended on its agent.
+    /// An operation has finished on its agent.
     OperationDone { link: LinkId, uuid: [u8; 16], status: Box<v1::OperationStatus> },
     /// An agent responds to the request for its history.
     AgentHistory {
         link: LinkId,
         agent: AgentId,
-        /// Ended tasks whose end was acknowledged.
+        /// Acknowledged terminal tasks.
         completed: Vec<ReportedTask>,
     },
-    /// An agent states everything that it needs in named networks.
+    /// An agent states everything that it needs in overlay networks.
     NetworkNeeds { link: LinkId, needs: Box<NetworkNeeds> },
     /// An agent has newer grants than this master has sent.
     GrantsCopy { link: LinkId, copy: Box<security::access::AccessRecord> },
@@ -85,7 +85,7 @@ pub enum Event {
         /// Time of the last message while the agent is silent; none when it responds again.
         since: Option<Timestamp>,
     },
-    /// A link ended.
+    /// A link was closed.
     LinkLost { link: LinkId },
     /// A scheduler subscribes. It gets a SUBSCRIBED or ERROR event on the stream.
     Subscribe {
@@ -107,9 +107,9 @@ pub enum Event {
     },
     /// An operator subscribes to the event stream.
     Watch { stream: StreamId, caller: Caller },
-    /// A scheduler's or an operator's stream ended.
+    /// A scheduler's or an operator's stream was closed.
     StreamLost { stream: StreamId },
-    /// A scheduler's stream ended, and the credentials of its subscription were removed or have expired.
+    /// A scheduler's stream was closed, and the credentials of its subscription were removed or have expired.
     StreamRevoked { stream: StreamId },
     /// A call of an operator that changes something.
     Operator { call: CallId, caller: Caller, action: OperatorAction },
@@ -123,7 +123,7 @@ pub enum Event {
     Tick,
 }
 
-/// What a scheduler sends with SUBSCRIBE and UPDATE_FRAMEWORK.
+/// The arguments of SUBSCRIBE and UPDATE_FRAMEWORK.
 #[derive(Clone, Debug)]
 pub struct Subscription {
     /// Description of the framework, with its `id` unless it is new.
@@ -137,7 +137,7 @@ pub struct Subscription {
 /// Calls of a scheduler other than SUBSCRIBE.
 #[derive(Clone, Debug)]
 pub enum SchedulerAction {
-    /// Remove the framework and end its tasks.
+    /// Remove the framework and kill its tasks.
     Teardown,
     /// Use offers. The remaining resources are declined.
     Accept {
@@ -148,7 +148,6 @@ pub enum SchedulerAction {
         /// `filters.refuse_seconds` as sent.
         refuse_seconds: Option<f64>,
     },
-    /// Decline offers.
     Decline {
         offers: Vec<OfferId>,
         /// `filters.refuse_seconds` as sent.
@@ -162,10 +161,13 @@ pub enum SchedulerAction {
         refuse_seconds: Option<f64>,
     },
     /// Remove filters and offer again, for these roles or, if empty, for all roles of the framework.
-    Revive { roles: Vec<String> },
+    Revive {
+        roles: Vec<String>,
+    },
     /// Stop offers until REVIVE, for these roles or, if empty, for all roles of the framework.
-    Suppress { roles: Vec<String> },
-    /// Kill a task.
+    Suppress {
+        roles: Vec<String>,
+    },
     Kill {
         task: TaskId,
         /// The agent that the scheduler expects the task on.
@@ -174,7 +176,11 @@ pub enum SchedulerAction {
         grace: Option<Duration>,
     },
     /// Acknowledge a status update.
-    Acknowledge { agent: AgentId, task: TaskId, uuid: Vec<u8> },
+    Acknowledge {
+        agent: AgentId,
+        task: TaskId,
+        uuid: Vec<u8>,
+    },
     /// Send the state of these tasks or, if empty, of all tasks.
     Reconcile {
         /// Tasks with the agent that the scheduler expects each on.
@@ -186,12 +192,20 @@ pub enum SchedulerAction {
     Deactivate,
     /// Replace the description of the framework.
     UpdateFramework(Subscription),
-    /// Send data to an executor.
-    Message { agent: AgentId, executor: ExecutorId, data: Vec<u8> },
-    /// Shut down an executor.
-    Shutdown { agent: AgentId, executor: ExecutorId },
-    /// Acknowledge the status of an operation.
-    AcknowledgeOperation { agent: AgentId, id: v1::OperationId, uuid: Vec<u8> },
+    Message {
+        agent: AgentId,
+        executor: ExecutorId,
+        data: Vec<u8>,
+    },
+    Shutdown {
+        agent: AgentId,
+        executor: ExecutorId,
+    },
+    AcknowledgeOperation {
+        agent: AgentId,
+        id: v1::OperationId,
+        uuid: Vec<u8>,
+    },
     /// Send the state of these operations or, if empty, of all operations.
     ReconcileOperations {
         /// Operations with the agents that the scheduler expects them on.
@@ -232,22 +246,26 @@ impl SchedulerAction {
 /// Calls of an operator that change something.
 #[derive(Clone, Debug)]
 pub enum OperatorAction {
-    /// Remove a framework and end its tasks.
-    Teardown { framework: FrameworkId },
+    /// Remove a framework and kill its tasks.
+    Teardown {
+        framework: FrameworkId,
+    },
     /// Change the reservations or volumes of an agent.
-    Operation { agent: AgentId, operation: Box<v1::offer::Operation> },
-    /// Mark an agent gone for ever.
-    MarkAgentGone { agent: AgentId },
+    Operation {
+        agent: AgentId,
+        operation: Box<v1::offer::Operation>,
+    },
+    MarkAgentGone {
+        agent: AgentId,
+    },
     /// Change the maintenance schedule, or drain, deactivate or reactivate an agent.
     Maintenance(MaintenanceAction),
-    /// Change quota or weights.
     Roles(RoleAction),
-    /// Create or remove a named network.
+    /// Create or remove an overlay network.
     Network(NetworkAction),
     /// Set or delete a secret.
     Secret(SecretChange),
     /// Check, declare, share or release claims.
     Claims(Box<super::ClaimAction>),
-    /// Change the grants.
     Grants(Box<GrantsRequest>),
 }

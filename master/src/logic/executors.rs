@@ -14,7 +14,7 @@ use super::state::State;
 use super::tables::{Executor, ExecutorKey, TaskKey};
 use super::tasks;
 
-/// Updates the executors of an agent that registers again: those that it doesn't report have ended. An agent that gets
+/// Updates the executors of an agent that registers again: those that it doesn't report have exited. An agent that gets
 /// no answer repeats its report over the same link, and may have sent it before a launch arrived.
 pub(super) fn update_reported(state: &mut State, agent: &AgentId, reported: Vec<ReportedExecutor>) {
     let link = state.agents.link_of(agent);
@@ -51,7 +51,7 @@ pub(super) fn repeat_shutdowns(state: &mut State, agent: &AgentId) {
     }
 }
 
-/// Handles the end of an executor. Its agent reports the ends of its tasks itself.
+/// Handles the exit of an executor. Its agent sends the terminal updates of its tasks separately.
 pub(super) fn on_ended(
     state: &mut State,
     link: LinkId,
@@ -63,11 +63,11 @@ pub(super) fn on_ended(
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
     let key = ExecutorKey::new(framework, &agent, id);
     if !state.drop_executor(&key) {
-        tracing::debug!(framework_id = %key.framework, agent_id = %key.agent, executor_id = %key.id, "end of an unknown executor ignored");
+        tracing::debug!(framework_id = %key.framework, agent_id = %key.agent, executor_id = %key.id, "exit of an unknown executor ignored");
         return;
     }
     state.log_executor_end(&key, status);
-    // An executor that never ran is no failure: its tasks have a status that explains it.
+    // An executor that never ran causes no FAILURE event: its tasks have a status that explains it.
     if let Some(status) = status {
         let event = SchedulerEvent::Failure { agent, executor: Some((key.id, status)) };
         state.send_to_framework(framework, event);

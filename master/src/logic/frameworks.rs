@@ -23,7 +23,7 @@ use super::timers::Timer;
 use super::watch::OperatorEvent;
 use super::{claims, offers, operations, permissions};
 
-/// Shortest failover timeout of a framework with tasks whose subscription has ended with its credentials.
+/// Minimum failover timeout of a framework with tasks whose credentials were revoked.
 const CREDENTIALS_GRACE: Duration = Duration::from_secs(24 * 3600);
 
 /// Executes SUBSCRIBE. `token` is the `Mesos-Stream-Id` that later calls must contain.
@@ -79,7 +79,7 @@ fn update(state: &mut State, id: &FrameworkId, mut valid: FrameworkSpec) {
     tracing::info!(framework_id = %id, name = %valid.info.name, "framework subscribed again");
     // Mesos: outstanding offers are dropped without RESCIND.
     offers::drop_of_framework(state, id);
-    offers::stop_offers(state, id);
+    state.allocator.deactivate_framework(id);
     if let Some(before) = state.frameworks.disconnect(id) {
         close_stream(state, before, "Framework failed over".to_owned());
     }
@@ -87,7 +87,12 @@ fn update(state: &mut State, id: &FrameworkId, mut valid: FrameworkSpec) {
     // Mesos: user and checkpoint keep their old values silently.
     valid.info.user.clone_from(&old.user);
     valid.info.checkpoint = old.checkpoint;
-    state.frameworks.mark_resubscribed(id, state.now);
+    // The first subscription of a recovered framework is not a re-subscription.
+    state.frameworks.update(id, |row| {
+        if !std::mem::take(&mut row.recovered) {
+            row.reregistered = Some(state.now);
+        }
+    });
     let new = state.frameworks.describe(id, valid);
     let changed = new.is_some();
     let info = new.unwrap_or(old);
@@ -113,7 +118,7 @@ fn connect(state: &mut State, id: &FrameworkId, stream: StreamId, token: Arc<str
     offers::start_offers(state, id);
 }
 
-/// Sends a heartbeat, unless the stream has ended.
+/// Sends a heartbeat, unless the stream is closed.
 pub(super) fn heartbeat(state: &mut State, stream: StreamId) {
     if state.frameworks.by_stream().contains_key(&stream) {
         state.effects.push(Effect::ToFramework { stream, event: SchedulerEvent::Heartbeat });
@@ -121,10 +126,10 @@ pub(super) fn heartbeat(state: &mut State, stream: StreamId) {
     }
 }
 
-/// Handles the end of a stream. The framework may come back within its failover timeout.
+/// Handles a closed stream. The framework may come back within its failover timeout.
 pub(super) fn on_stream_lost(state: &mut State, stream: StreamId) {
     let Some(id) = state.frameworks.by_stream().get(&stream).cloned() else { return };
-    offers::stop_offers(state, &id);
+    state.allocator.deactivate_framework(&id);
     offers::drop_of_framework(state, &id);
     state.frameworks.disconnect(&id);
     let Some(row) = state.frameworks.get(&id) else { return };
@@ -133,7 +138,7 @@ pub(super) fn on_stream_lost(state: &mut State, stream: StreamId) {
     state.timers.set_failover(state.now + timeout, id);
 }
 
-/// Handles the end of a stream whose credentials are no longer valid. The scheduler may be healthy, and its failover
+/// Handles a closed stream whose credentials are no longer valid. The scheduler may be healthy, and its failover
 /// timeout is zero by default, so its tasks get time until it has new ones.
 pub(super) fn on_stream_revoked(state: &mut State, stream: StreamId) {
     let Some(id) = state.frameworks.by_stream().get(&stream).cloned() else { return };
@@ -159,9 +164,9 @@ pub(super) fn revoke_subscription(state: &mut State, id: &FrameworkId) {
 
 /// Stops offers to a framework that stays connected.
 pub(super) fn deactivate(state: &mut State, id: &FrameworkId) {
-    offers::stop_offers(state, id);
+    state.allocator.deactivate_framework(id);
     offers::drop_of_framework(state, id);
-    state.frameworks.deactivate(id);
+    state.frameworks.update(id, |row| row.active = false);
     tracing::info!(framework_id = %id, "framework deactivated: its driver was aborted");
 }
 
@@ -190,7 +195,7 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
         state.drop_executor(&key);
     }
     operations::on_framework_removed(state, id);
-    offers::stop_offers(state, id);
+    state.allocator.deactivate_framework(id);
     state.timers.cancel_failover(id);
     state.effects.extend(stream.map(|stream| Effect::CloseStream { stream }));
     let Some(row) = state.frameworks.remove(id, state.now, state.settings.max_completed_frameworks) else {
@@ -201,20 +206,18 @@ pub(super) fn remove(state: &mut State, id: &FrameworkId, why: &str) {
     claims::on_framework_removed(state, id);
 }
 
-/// Ends the tasks of a removed framework. Mesos: the framework gets no updates about that, because its stream is closed
-/// (its row has none any more).
+/// Completes the tasks of a removed framework. Mesos: the framework gets no updates about that, because its stream is
+/// closed (its row has none any more).
 fn complete_tasks(state: &mut State, id: &FrameworkId) {
     for key in state.tasks.all_of(id).map(|task| task.key()).collect::<Vec<_>>() {
         let Some(mut task) = state.drop_task(&key).or_else(|| state.drop_unreachable_task(&key)) else {
             continue;
         };
-        // A task that had ended before keeps its state.
+        // A task that had terminated before keeps its state.
         if !task.latest_state.is_terminal() {
             let message = format!("Framework {id} removed");
-            state.update_task_state(
-                &mut task,
-                StatusUpdate::new(TaskState::Killed, Reason::FrameworkRemoved, message),
-            );
+            let update = StatusUpdate::new(TaskState::Killed, Reason::FrameworkRemoved, message);
+            state.update_task_state(&mut task, update);
         }
         state.complete(task);
     }
@@ -232,7 +235,7 @@ pub(super) fn recover_framework(state: &mut State, agent: &AgentId, info: &v1::F
         state.send_to_agent(agent, link::ShutdownFramework { framework_id: id.to_string() });
     } else {
         tracing::info!(framework_id = %id, agent_id = %agent, "framework recovered from an agent");
-        let roles = subscription::valid_roles(info);
+        let roles = subscription::roles(info).unwrap_or_default();
         insert(state, &id, FrameworkSpec { info: info.clone(), roles, ..FrameworkSpec::default() }, true);
         claims::on_framework(state, &id);
         state.publish_framework(&id, OperatorEvent::FrameworkAdded);

@@ -24,7 +24,7 @@ const MAX_NAMED: usize = 10;
 #[derive(Clone, Debug)]
 pub struct GrantsRequest {
     pub change: AccessChange,
-    /// Principals that can log in at this master.
+    /// Principals that can authenticate at this master.
     pub logins: Vec<String>,
     /// Whether to make the change even if subscribed frameworks lose their rights.
     pub force: bool,
@@ -40,7 +40,6 @@ pub(super) struct AccessState {
     pub(super) subscribers: BTreeMap<FrameworkId, Subject>,
 }
 
-/// Handles an operator's call.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, request: &GrantsRequest) {
     let grants = match changed(state, &call.caller.subject(), request) {
         Ok(grants) => grants,
@@ -65,7 +64,7 @@ pub(super) fn on_written(state: &mut State, grants: Arc<AccessRecord>, call: Opt
     state.effects.extend(call.map(|call| Effect::Answer { call, outcome: Ok(()) }));
 }
 
-/// Puts grants in force, and ends the streams of clients that lose their rights.
+/// Puts grants in force, and closes the streams of clients that lose their rights.
 pub(super) fn enforce(state: &mut State, grants: Arc<AccessRecord>) {
     let before =
         AccessPolicy { acls: None, grants: std::mem::replace(&mut state.policy.grants, grants.clone()) };
@@ -124,7 +123,7 @@ fn check_frameworks(state: &State, before: &AccessPolicy, after: &AccessPolicy) 
     let mut losers = BTreeSet::new();
     for row in state.frameworks.values().filter(|row| loses_rights(state, row, before, after)) {
         losers.insert(state.subject_of(row).name.map_or_else(
-            || "schedulers without a login (see --authenticate_http_frameworks)".to_owned(),
+            || "schedulers without credentials (see --authenticate_http_frameworks)".to_owned(),
             |name| name.escape_debug().to_string(),
         ));
     }

@@ -1,5 +1,5 @@
-//! Histories of agents: ended tasks whose end was acknowledged. From them a new leader restores its lists of completed
-//! tasks, and corrects tasks that it still considers running.
+//! Histories of agents: acknowledged terminal tasks. From them a new leader restores its lists of completed tasks, and
+//! corrects tasks that it still considers running.
 //!
 //! Thousands of agents have a million such tasks in total. So an agent that re-registers with a new leader reports only
 //! the tasks that the leader needs at once, and the leader requests the rest from a few agents at a time.
@@ -42,7 +42,6 @@ impl HistoryRequests {
     }
 }
 
-/// Queues a request for an agent's history.
 pub(super) fn request_history(state: &mut State, agent: &AgentId) {
     let history_requests = &mut state.history_requests;
     if history_requests.waiting.is_empty() {
@@ -79,8 +78,8 @@ pub(super) fn on_history(state: &mut State, link: LinkId, agent: &AgentId, ended
     }
 }
 
-/// Adds an agent's ended tasks to the lists of completed tasks, without events to frameworks or operators. `met` means
-/// that this leader may have seen the agent before; then tasks that are in the lists already are skipped.
+/// Adds an agent's terminal tasks to the lists of completed tasks, without events to frameworks or operators. `met`
+/// means that this leader may have seen the agent before; then tasks that are in the lists already are skipped.
 pub(super) fn merge_history(state: &mut State, agent: &AgentId, mut ended: Vec<ReportedTask>, met: bool) {
     if met {
         let listed = listed_tasks(state, agent, &ended);
@@ -110,8 +109,8 @@ fn uuids(statuses: &[Arc<v1::TaskStatus>]) -> impl Iterator<Item = &Bytes> {
     statuses.iter().filter_map(|status| status.uuid.as_ref())
 }
 
-/// Ended tasks that an agent reports. Their end may have been acknowledged through a former leader, so that this one
-/// never saw it.
+/// Terminal tasks that an agent reports. Their terminal update may have been acknowledged through a former leader, so
+/// that this one never saw it.
 pub(super) struct ReportedEnds<'a>(BTreeMap<&'a TaskKey, Vec<&'a ReportedTask>>);
 
 impl<'a> ReportedEnds<'a> {
@@ -124,8 +123,8 @@ impl<'a> ReportedEnds<'a> {
         ReportedEnds(ends)
     }
 
-    /// Finds how this launch of a task ended. Task ids are reused, so launches of older agents, which have no ids, are
-    /// identified by the UUIDs of their statuses.
+    /// Finds how this launch of a task terminated. Task ids are reused, so launches of older agents, which have no ids,
+    /// are identified by the UUIDs of their statuses.
     pub(super) fn of_launch(&self, key: &TaskKey, task: &Task) -> Option<StatusUpdate> {
         let same_uuid = |uuid: &Bytes| uuids(&task.statuses).any(|other| other == uuid);
         let same = |ended: &&&ReportedTask| match (task.launch, ended.launch) {

@@ -1,12 +1,12 @@
-//! Identity of agents. An agent id belongs to the login and certificate that registered it: others can neither use the
-//! id nor take the agent's address while it is known there (threats M5).
+//! Identity of agents. An agent id belongs to the principal and certificate that registered it: others can neither use
+//! the id nor take the agent's address while it is known there (threats M5).
 
 use security::Certificate;
 
-/// Login and certificate names of the agent that registered, as far as they were verified.
+/// Principal and certificate names of the agent that registered, as far as they were verified.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct Identity {
-    /// The principal of a login.
+    /// The authenticated principal.
     #[prost(string, optional, tag = "1")]
     pub principal: Option<String>,
     /// Names in the certificate, sorted.
@@ -14,13 +14,13 @@ pub struct Identity {
     pub names: Vec<String>,
 }
 
-/// Authentication of the peer of a link: what its login and certificate prove. A master that accepts no logins, or no
-/// certificates, can't require them from agents.
+/// Authentication of the peer of a link: what its credentials and certificate prove. A master that accepts no
+/// credentials, or no certificates, can't require them from agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerAuthentication {
     pub identity: Identity,
-    /// Whether this master accepts logins.
-    pub by_login: bool,
+    /// Whether this master accepts credentials.
+    pub by_credentials: bool,
     /// Whether this master accepts certificates.
     pub by_certificate: bool,
     /// The peer's certificate. Of its addresses `identity` has only the one that the agent uses now.
@@ -44,7 +44,7 @@ impl PeerAuthentication {
     /// other names than the old one: one common name is enough.
     pub(super) fn contradicts(&self, known: &Identity) -> Option<String> {
         let own = &self.identity;
-        if let Some(principal) = known.principal.as_ref().filter(|_| self.by_login)
+        if let Some(principal) = known.principal.as_ref().filter(|_| self.by_credentials)
             && own.principal.as_ref() != Some(principal)
         {
             let other = own.principal.as_ref().map_or("has no login".to_owned(), |own| format!("is '{own}'"));
@@ -91,7 +91,7 @@ mod tests {
     fn proof(principal: Option<&str>, names: &[&str]) -> PeerAuthentication {
         PeerAuthentication {
             identity: who(principal, names),
-            by_login: true,
+            by_credentials: true,
             by_certificate: true,
             ..PeerAuthentication::default()
         }

@@ -178,7 +178,7 @@ impl State {
         self.offers.check(&self.agents)
     }
 
-    /// Checks that no address of a named network belongs to two agents, or to one outside of the cluster.
+    /// Checks that no address of an overlay network belongs to two agents, or to one outside of the cluster.
     fn check_networks(&self) -> Result<(), String> {
         for (name, network) in self.networks.table.iter() {
             network.check().map_err(|why| format!("network '{name}': {why}"))?;
@@ -198,13 +198,15 @@ impl State {
             return Ok(());
         }
         for id in self.agents.keys() {
-            let (free, believed) = (self.available_on(id).unwrap_or_default(), self.allocator.free_on(id));
+            let free = self.available_on(id).unwrap_or_default();
+            let believed = self.allocator.free_on(id);
             if believed != Some(&free) {
                 return Err(format!("agent {id}: {free} is free, the allocator has {believed:?}"));
             }
         }
         for role in self.roles.stored.keys() {
-            let (consumed, believed) = (self.consumed_by(role), self.allocator.consumed(role));
+            let consumed = self.consumed_by(role);
+            let believed = self.allocator.consumed(role);
             if consumed != believed {
                 return Err(format!("role {role} consumes {consumed}, the allocator has {believed}"));
             }

@@ -19,7 +19,7 @@ use super::secrets::Resolver;
 use super::state::State;
 use super::status::StatusUpdate;
 use super::tables::{Executor, ExecutorKey, Framework, LaunchKey, Offer, Task, TaskKey};
-use super::validate::{self, LaunchExecutor};
+use super::validate::{self, LaunchContext, LaunchExecutor};
 use super::watch::OperatorEvent;
 
 /// A launch into an executor of the framework, validated.
@@ -41,37 +41,12 @@ pub(super) fn task(state: &mut State, framework: &FrameworkId, offer: &mut Offer
         // Mesos: only LAUNCH_GROUP requires that schedulers set this field.
         executor.framework_id.get_or_insert_with(|| framework.into());
     }
-    let tasks = std::slice::from_ref(&info);
-    let workload =
-        Workload { framework: row, agent: &agent.facts, offer, executor: info.executor.as_ref(), tasks };
-    if let Err(why) = check_launch(state, row, offer, &info)
-        .and_then(|()| policies::check_launch(state, &workload))
-        .and_then(|()| claims::check_launch(state, row, offer, &info))
-    {
-        tracing::info!(framework_id = %framework, "task refused: {}", why.escape_debug());
-        return fail_task(
-            state,
-            framework,
-            &info,
-            StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why),
-        );
-    }
-    let (resources, executor) = match validate::task(state, row, &agent.facts, offer, &info) {
+    let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
+    let (resources, executor) = match admit_task(context, &mut info) {
         Ok(valid) => valid,
-        Err(why) => {
-            tracing::info!(framework_id = %framework, task = %info.task_id.value.escape_default(), "task refused: {why}");
-            return fail_task(
-                state,
-                framework,
-                &info,
-                StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why),
-            );
-        }
+        Err(update) => return fail_task(state, framework, &info, update),
     };
     let row = row.clone();
-    if let Err(update) = resolve_secrets(state, &row.info, offer, std::slice::from_mut(&mut info)) {
-        return fail_task(state, framework, &info, update);
-    }
     if let (Some(executor), Some(executor_info)) = (executor, info.executor.clone()) {
         let tasks = vec![(info, resources)];
         let launch = ExecutorLaunch { info: executor_info, executor, tasks, group: false };
@@ -103,50 +78,63 @@ pub(super) fn group(state: &mut State, framework: &FrameworkId, offer: &mut Offe
     for task in &mut launch.task_group.tasks {
         task.executor.get_or_insert_with(|| launch.executor.clone());
     }
-    let allowed = launch.task_group.tasks.iter().try_for_each(|task| check_launch(state, row, offer, task));
-    let tasks = &launch.task_group.tasks;
-    let workload =
-        Workload { framework: row, agent: &agent.facts, offer, executor: Some(&launch.executor), tasks };
-    let allowed = allowed.and_then(|()| policies::check_launch(state, &workload));
-    let allowed = allowed
-        .and_then(|()| tasks.iter().try_for_each(|task| claims::check_launch(state, row, offer, task)));
-    let valid = allowed.map_err(|why| (Reason::TaskGroupUnauthorized, why)).and_then(|()| {
-        validate::group(state, row, &agent.facts, offer, &launch)
-            .map_err(|why| (Reason::TaskGroupInvalid, why))
-    });
-    let (resources, executor) = match valid {
+    let context = LaunchContext { state, framework: row, agent: &agent.facts, offer };
+    let (resources, executor) = match admit_group(context, &mut launch) {
         Ok(valid) => valid,
-        Err((reason, why)) => {
-            tracing::info!(framework_id = %framework, "task group refused: {why}");
-            let update = StatusUpdate::new(TaskState::Error, reason, why);
-            return tasks.iter().for_each(|info| fail_task(state, framework, info, update.clone()));
+        Err(update) => {
+            let tasks = launch.task_group.tasks.iter();
+            return tasks.for_each(|info| fail_task(state, framework, info, update.clone()));
         }
     };
     let row = row.clone();
-    if let Err(update) = resolve_secrets(state, &row.info, offer, &mut launch.task_group.tasks) {
-        return launch
-            .task_group
-            .tasks
-            .iter()
-            .for_each(|info| fail_task(state, framework, info, update.clone()));
-    }
     let tasks = launch.task_group.tasks.into_iter().zip(resources).collect();
     let launch = ExecutorLaunch { info: launch.executor, executor, tasks, group: true };
     into_executor(state, &row, offer, launch);
 }
 
-/// Gives the secrets of tasks and of their executor their values. The error is the status of all of them.
-fn resolve_secrets(
-    state: &State,
-    framework: &v1::FrameworkInfo,
-    offer: &Offer,
-    tasks: &mut [v1::TaskInfo],
-) -> Result<(), StatusUpdate> {
-    let mut resolver = Resolver::new(&state.secrets);
-    let path = |labels: Option<&v1::Labels>| {
-        Path::of_task(labels, offer.role.as_str(), framework.principal.as_deref())
+/// Authorizes and validates a task, and resolves its secrets. The error is the task's status.
+fn admit_task(
+    context: LaunchContext<'_>,
+    info: &mut v1::TaskInfo,
+) -> Result<(Resources, Option<LaunchExecutor>), StatusUpdate> {
+    let framework = &context.framework.id;
+    let workload = Workload { context, executor: info.executor.as_ref(), tasks: std::slice::from_ref(info) };
+    authorize(&workload).map_err(|why| {
+        tracing::info!(framework_id = %framework, "task refused: {}", why.escape_debug());
+        StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why)
+    })?;
+    let valid = validate::task(context, info).map_err(|why| {
+tracing::info!(framework_id = %framework, task = %info.task_id.value.escape_default(), "task refused: {why}");
+StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why)
+})?;
+    resolve_secrets(context, std::slice::from_mut(info)).map(|()| valid)
+}
+
+/// Like [`admit_task`], for a group. The error is the status of all its tasks.
+fn admit_group(
+    context: LaunchContext<'_>,
+    launch: &mut LaunchGroup,
+) -> Result<(Vec<Resources>, LaunchExecutor), StatusUpdate> {
+    let refuse = |reason, why| {
+        tracing::info!(framework_id = %context.framework.id, "task group refused: {why}");
+        StatusUpdate::new(TaskState::Error, reason, why)
     };
-    let resolved = tasks.iter_mut().try_for_each(|task| resolver.resolve(task, path(task.labels.as_ref())));
+    let workload = Workload { context, executor: Some(&launch.executor), tasks: &launch.task_group.tasks };
+    authorize(&workload).map_err(|why| refuse(Reason::TaskGroupUnauthorized, why))?;
+    let valid = validate::group(context, launch).map_err(|why| refuse(Reason::TaskGroupInvalid, why))?;
+    resolve_secrets(context, &mut launch.task_group.tasks).map(|()| valid)
+}
+
+/// Checks permissions, workload policies and claims.
+fn authorize(workload: &Workload<'_>) -> Result<(), String> {
+    workload.tasks.iter().try_for_each(|task| check_launch(workload.context, task))?;
+    policies::check_launch(workload)?;
+    workload.tasks.iter().try_for_each(|task| claims::check_launch(workload.context, task))
+}
+
+fn resolve_secrets(context: LaunchContext<'_>, tasks: &mut [v1::TaskInfo]) -> Result<(), StatusUpdate> {
+    let mut resolver = Resolver::new(&context.state.secrets);
+    let resolved = tasks.iter_mut().try_for_each(|task| resolver.resolve(task, context.path_of(task)));
     resolved.inspect_err(|update| tracing::info!("task refused: {}", update.message))
 }
 
@@ -162,7 +150,9 @@ fn into_executor(state: &mut State, framework: &Framework, offer: &mut Offer, la
         let path = Some(Path::of_task(labels, offer.role.as_str(), framework.info.principal.as_deref()));
         state.add_executor(key, Executor { launched_over, path, ..Executor::new(info.clone(), resources) });
     }
-    let (mut rows, mut infos, mut launch_ids) = (Vec::new(), Vec::new(), Vec::new());
+    let mut rows = Vec::new();
+    let mut infos = Vec::new();
+    let mut launch_ids = Vec::new();
     for (mut task, resources) in tasks {
         let launch = LaunchId::random(&mut state.generators.uuids);
         take(offer, &resources);
@@ -193,7 +183,7 @@ fn take(offer: &mut Offer, resources: &Resources) {
     }
 }
 
-/// Adds what the scheduler may leave out: the role of the resources and the type of a health check.
+/// Fills in optional fields: the role of the resources and the type of a health check.
 fn complete(info: &mut v1::TaskInfo, resources: &Resources) {
     info.resources = resources.to_wire();
     if let Some(check) = &mut info.health_check {

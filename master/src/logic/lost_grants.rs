@@ -11,8 +11,8 @@ use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
 use super::state::State;
 
-/// The copy that this master has adopted. The first agent may have been away at the last changes, so a newer copy
-/// replaces it while agents come back, unless an admin has changed the grants since.
+/// The copy that this master has adopted. The first agent may have missed the last changes, so a newer copy replaces it
+/// while agents come back, unless an admin has changed the grants since.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AdoptedCopy {
     version: u64,

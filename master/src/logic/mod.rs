@@ -57,7 +57,7 @@ mod timers;
 mod unreachable_queue;
 mod update_framework_info;
 mod validate;
-mod virtual_addresses;
+mod vips;
 mod watch;
 
 use model::Timestamp;
@@ -98,10 +98,8 @@ pub use tables::{
     FrameworkSpec, LaunchKey, LostAgent, Offer, Operation, OperationKey, Task, TaskKey, executors_of,
 };
 pub(crate) use tables::{executor_ids, operations_on, tasks_of};
-pub(crate) use virtual_addresses::address_in;
-pub use virtual_addresses::{
-    AddressOwner, KeptAddress, PortInstances, VirtualAddressChange, VirtualAddressTable,
-};
+pub(crate) use vips::address_in;
+pub use vips::{PortInstances, StoredVip, VipChange, VipOwner, VipTable};
 pub use watch::OperatorEvent;
 
 use calls::{OperatorCall, SchedulerCall};
@@ -135,10 +133,8 @@ impl State {
         if self.has_stepped_down() {
             return None;
         }
-        [self.timers.next(), self.allocator.next_batch(), self.allocator.next_early_round()]
-            .into_iter()
-            .flatten()
-            .min()
+        let times = [self.timers.next(), self.allocator.next_batch(), self.allocator.next_early_round()];
+        times.into_iter().flatten().min()
     }
 
     fn apply(&mut self, event: Event) {
@@ -154,11 +150,8 @@ impl State {
             Event::TaskUpdate { link, framework, launch, status, latest_state, end_reason } => {
                 let task = TaskKey { framework, id: (&status.task_id).into() };
                 let launch = LaunchKey { task, id: launch };
-                tasks::on_status_update(
-                    self,
-                    link,
-                    AgentUpdate { launch, status: *status, latest_state, end_reason },
-                );
+                let update = AgentUpdate { launch, status: *status, latest_state, end_reason };
+                tasks::on_status_update(self, link, update);
             }
             Event::ExecutorEnded { link, framework, executor, status } => {
                 executors::on_ended(self, link, &framework, executor, status);
@@ -213,7 +206,7 @@ impl State {
                 Timer::TaskLog => self.log_omitted_lines(),
                 Timer::Prune => {
                     recovery::prune(self);
-                    virtual_addresses::prune(self);
+                    vips::prune(self);
                     claims::prune(self);
                 }
                 Timer::Removal => unreachable_queue::on_timer(self),
@@ -221,7 +214,7 @@ impl State {
                 Timer::Maintenance => maintenance::on_timer(self),
                 Timer::Isolation => networks::isolation::on_timer(self),
                 Timer::Networks => networks::on_timer(self),
-                Timer::VirtualAddresses => virtual_addresses::on_timer(self),
+                Timer::Vips => vips::on_timer(self),
                 Timer::OperatorHeartbeat(stream) => watch::heartbeat(self, stream),
             }
         }
@@ -230,13 +223,13 @@ impl State {
         }
     }
 
-    /// Second half of a step: updates virtual addresses with the tasks that changed, and the allocator with the agents
-    /// whose free resources changed, and sends urgent offers.
+    /// Second half of a step: updates VIPs with the tasks that changed, and the allocator with the agents whose free
+    /// resources changed, and sends urgent offers.
     pub(crate) fn finish_step(&mut self) {
         let before = self.effects.len();
         maintenance::finish_step(self);
         claims::finish_step(self);
-        virtual_addresses::finish_step(self);
+        vips::finish_step(self);
         networks::isolation::finish_step(self);
         endpoints::finish_step(self);
         self.update_accounts();

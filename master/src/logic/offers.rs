@@ -28,7 +28,7 @@ pub(super) fn run_round(state: &mut State) {
     send_offers(state, grants);
 }
 
-/// Offers the agents on which tasks have just ended.
+/// Offers the agents on which tasks have just terminated.
 pub(super) fn run_early_round(state: &mut State) {
     let grants = state.allocator.early_round(state.now, &mut state.generators.allocation);
     send_offers(state, grants);
@@ -122,9 +122,7 @@ pub(super) fn refusal(seconds: Option<f64>) -> Option<Duration> {
 /// names a role that the framework doesn't have is ignored.
 pub(super) fn revive(state: &mut State, framework: &FrameworkId, names: &[String]) {
     let Some(roles) = named_roles(state, framework, names) else { return };
-    if let Some(suppressed) = state.frameworks.suppressed_mut(framework) {
-        suppressed.retain(|role| !roles.contains(role));
-    }
+    state.frameworks.update(framework, |row| row.suppressed.retain(|role| !roles.contains(role)));
     for role in &roles {
         state.allocator.revive_role(framework, role);
     }
@@ -136,11 +134,11 @@ pub(super) fn suppress(state: &mut State, framework: &FrameworkId, names: &[Stri
     for role in &roles {
         state.allocator.suppress_role(framework, role);
     }
-    if let Some(suppressed) = state.frameworks.suppressed_mut(framework) {
-        suppressed.extend(roles);
-        suppressed.sort();
-        suppressed.dedup();
-    }
+    state.frameworks.update(framework, |row| {
+        row.suppressed.extend(roles);
+        row.suppressed.sort();
+        row.suppressed.dedup();
+    });
 }
 
 fn named_roles(state: &State, framework: &FrameworkId, names: &[String]) -> Option<Vec<Role>> {
@@ -158,11 +156,6 @@ pub(super) fn start_offers(state: &mut State, id: &FrameworkId) {
     state.allocator.set_framework(id, &requirements, &row.roles, &row.suppressed);
 }
 
-/// Stops offers to a disconnected framework. Mesos: its filters are removed.
-pub(super) fn stop_offers(state: &mut State, id: &FrameworkId) {
-    state.allocator.deactivate_framework(id);
-}
-
 /// Removes all offers of a framework without a RESCIND event.
 pub(super) fn drop_of_framework(state: &mut State, id: &FrameworkId) {
     for offer in state.offers.ids_of(id) {
@@ -170,7 +163,6 @@ pub(super) fn drop_of_framework(state: &mut State, id: &FrameworkId) {
     }
 }
 
-/// Rescinds all offers of an agent.
 pub(super) fn rescind_of_agent(state: &mut State, agent: &AgentId) {
     let offers: Vec<OfferId> =
         state.agents.get(agent).into_iter().flat_map(|row| row.offers.keys()).cloned().collect();

@@ -16,7 +16,7 @@ use super::roles::RoleWrite;
 use super::secrets::SecretChange;
 use super::state::State;
 use super::tables::LostAgent;
-use super::virtual_addresses::VirtualAddressChange;
+use super::vips::VipChange;
 
 /// Continuation of a registry write. The change takes effect only when the write is stored.
 #[derive(Clone, Debug)]
@@ -31,23 +31,26 @@ pub enum PendingWrite {
         gone: Vec<AgentId>,
     },
     /// Replace the grants, and answer the call.
-    Grants { grants: Arc<AccessRecord>, call: Option<CallId> },
+    Grants {
+        grants: Arc<AccessRecord>,
+        call: Option<CallId>,
+    },
     /// Change the maintenance schedule, or the deactivation of an agent.
     Maintenance {
         change: MaintenanceChange,
         /// The call of the operator; none if a drain goes on to its next phase.
         call: Option<CallId>,
     },
-    /// Change quota and weights.
     Roles(RoleWrite),
     /// Set or delete a secret, and answer the call.
-    Secret { change: SecretChange, call: CallId },
+    Secret {
+        change: SecretChange,
+        call: CallId,
+    },
     /// Change claims, and answer a call if one waits.
-    Claims(Option<super::claims::ClaimAnswer>),
-    /// Change named networks.
+    Claims(Option<Effect>),
     Networks(Box<NetworkRound>),
-    /// Change virtual addresses.
-    VirtualAddresses(Vec<VirtualAddressChange>),
+    Vips(Vec<VipChange>),
 }
 
 impl PendingWrite {
@@ -68,7 +71,7 @@ impl PendingWrite {
             PendingWrite::Secret { change, .. } => format!("a change of the secret {}", change.path),
             PendingWrite::Claims(_) => "a change of claims".to_owned(),
             PendingWrite::Networks(_) => "a change of overlay networks".to_owned(),
-            PendingWrite::VirtualAddresses(_) => "a change of VIPs".to_owned(),
+            PendingWrite::Vips(_) => "a change of VIPs".to_owned(),
         }
     }
 }
@@ -98,7 +101,7 @@ pub enum AgentChange {
         successor: Option<Box<AgentRegistration>>,
     },
     Unreachable(Arc<LostAgent>),
-    /// Mark an agent gone, and answer the call. There is none at the end of a drain.
+    /// Mark an agent gone, and answer the call. There is no call when a drain has finished.
     Gone {
         at: Timestamp,
         call: Option<CallId>,
@@ -150,12 +153,12 @@ impl PendingWrites {
         Some(&mut self.of_agent(agent)?.change)
     }
 
-    /// Has an agent removed after its pending write. Returns whether there is one.
+    /// Schedules an agent's removal after its pending write. Returns whether there is one.
     pub(super) fn mark_leaving(&mut self, agent: &AgentId) -> bool {
         self.of_agent(agent).map(|write| write.is_leaving = true).is_some()
     }
 
-    /// Lets a link wait for an agent's write. Returns the link that it replaces, if that is another one.
+    /// Attaches a link to an agent's write. Returns the link that it replaces, if that is another one.
     pub(super) fn attach(&mut self, agent: &AgentId, link: LinkId) -> Option<LinkId> {
         let previous = self.of_agent(agent)?.link.replace(link).filter(|previous| *previous != link);
         self.by_link.insert(link, agent.clone());
@@ -248,7 +251,7 @@ impl RemovalReason {
         match self {
             RemovalReason::Replaced => "a new agent registered at the same address",
             RemovalReason::Unregistered => "the agent unregistered",
-            // Mesos: this text.
+            // Mesos: same message.
             RemovalReason::MachineDown => "Operator initiated 'Machine DOWN'",
         }
     }

@@ -8,7 +8,8 @@ use wire::v1;
 use super::event::OperatorAction;
 use super::maintenance::MaintenanceAction;
 use super::state::State;
-use super::tables::{Framework, FrameworkSpec, Offer, Task};
+use super::tables::{Framework, FrameworkSpec, Task};
+use super::validate::LaunchContext;
 
 impl Task {
     /// The task as an object of permissions. `framework` is the description of its framework.
@@ -40,7 +41,8 @@ impl State {
 
     /// Records the client of a subscription, whose rights apply to the framework's calls.
     pub(super) fn record_subscriber(&mut self, framework: &FrameworkId, caller: &Caller) {
-        let (frameworks, subscribers) = (&self.frameworks, &mut self.access.subscribers);
+        let frameworks = &self.frameworks;
+        let subscribers = &mut self.access.subscribers;
         if subscribers.len() > 2 * frameworks.len() {
             subscribers.retain(|id, _| frameworks.contains(id));
         }
@@ -62,7 +64,7 @@ pub(super) fn require_control(state: &State, rights: &Rights, framework: &Framew
         .map_err(Denied::without_path)
 }
 
-/// Checks a SUBSCRIBE. The error is the text of the ERROR event.
+/// Checks a SUBSCRIBE. The error is the message of the ERROR event.
 pub(super) fn check_subscription(
     state: &State,
     caller: &Caller,
@@ -76,7 +78,7 @@ pub(super) fn check_subscription(
     let Err(denied) = checked else {
         return super::team_limits::check_frameworks(state, &subject, &valid).map(|()| valid);
     };
-    // Mesos: this text.
+    // Mesos: same message.
     let id = valid.info.id.as_ref().map_or("", |id| &id.value);
     let roles = valid.roles.iter().map(Role::as_str).collect::<Vec<_>>().join(", ");
     Err(explained(format!("Not authorized to register framework {id} with roles {{ {roles} }}"), &denied))
@@ -94,7 +96,7 @@ pub(super) fn require_roles(state: &State, subject: &Subject, valid: &FrameworkS
     })
 }
 
-/// Mesos' text of a refusal. It is followed by the reason unless the ACL file decided; that reason is logged.
+/// Mesos' message for a refusal. It is followed by the reason unless the ACL file decided; that reason is logged.
 pub(super) fn explained(text: String, denied: &Denied) -> String {
     if denied.is_by_acls() {
         tracing::info!("{denied}");
@@ -105,20 +107,16 @@ pub(super) fn explained(text: String, denied: &Denied) -> String {
 }
 
 /// Checks the launch of a task with an offer. The error is the message of its status.
-pub(super) fn check_launch(
-    state: &State,
-    framework: &Framework,
-    offer: &Offer,
-    task: &v1::TaskInfo,
-) -> Result<(), String> {
+pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+    let LaunchContext { state, framework, offer, .. } = context;
     let subject = state.subject_of(framework);
     if state.policy.is_open() && subject.scope.is_none() {
         return Ok(());
     }
     let info = &framework.info;
-    let path = Path::of_task(task.labels.as_ref(), offer.role.as_str(), info.principal.as_deref());
+    let path = context.path_of(task);
     let of_executor = task.executor.as_ref().and_then(|executor| executor.command.as_ref());
-    // A command without a user runs as that of its executor. Each of the two commands must be allowed.
+    // A command without a user runs as its executor's user. Each of the two commands must be allowed.
     let outer = model::user::of_task(of_executor.and_then(|command| command.user.as_deref()), &info.user);
     let own = model::user::of_task(task.command.as_ref().and_then(|command| command.user.as_deref()), outer);
     // The framework may have lost its rights for the role since it subscribed.
@@ -127,7 +125,7 @@ pub(super) fn check_launch(
         let require =
             |at: &Path| state.policy.require(&subject, Action::RunTask, &Object::user(user, at.clone()));
         if let Err(denied) = require(&path).and_then(|()| require(&of_role)) {
-            // Mesos: this text.
+            // Mesos: same message.
             let text = format!(
                 "Principal '{}' no authorized to launch task {} of framework {} under user '{user}'",
                 subject.acl_principal().unwrap_or("ANY"),
@@ -148,14 +146,9 @@ pub(super) fn check_operator(state: &State, caller: &Caller, action: &OperatorAc
         OperatorAction::Teardown { framework } => {
             // Mesos: an unknown framework is 400 for every client.
             let Some(row) = state.frameworks.get(framework) else { return Ok(()) };
-            row.paths()
-                .try_for_each(|path| {
-                    rights.require(
-                        Action::TeardownFramework,
-                        &Object { name: row.info.principal.clone(), path },
-                    )
-                })
-                .map_err(Denied::without_path)?;
+            let mut objects = row.paths().map(|path| Object { name: row.info.principal.clone(), path });
+            let allowed = objects.try_for_each(|object| rights.require(Action::TeardownFramework, &object));
+            allowed.map_err(Denied::without_path)?;
             require_control(state, &rights, row)
         }
         OperatorAction::Roles(change) => {

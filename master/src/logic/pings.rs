@@ -60,7 +60,7 @@ fn send_ping(state: &mut State, agent: &AgentId) {
     state.send_to_agent(agent, link::Ping { sequence, connected: true });
 }
 
-/// Handles the end of a ping's timeout: sends the next ping, or starts to mark the agent unreachable.
+/// Handles a ping timeout: sends the next ping, or starts to mark the agent unreachable.
 pub(super) fn on_ping_timeout(state: &mut State, agent: &AgentId, generation: u64) {
     let Some(pings) = state.liveness.pings.get_mut(agent).filter(|pings| pings.generation == generation)
     else {
@@ -73,7 +73,7 @@ pub(super) fn on_ping_timeout(state: &mut State, agent: &AgentId, generation: u6
         problems::set_silent_since(state, agent, Some(state.now - state.settings.agent_ping_timeout * count));
     }
     // Mesos: pings continue while the agent is disconnected, so that it is marked unreachable before its
-    // re-registration timeout ends.
+    // re-registration timeout expires.
     if count >= state.settings.max_agent_ping_timeouts {
         unreachable_queue::schedule(state, agent);
     }
@@ -97,7 +97,7 @@ pub(super) fn mark_responding(state: &mut State, agent: &AgentId) {
     problems::set_silent_since(state, agent, None);
 }
 
-/// Handles the end of a link.
+/// Handles a closed link.
 pub(super) fn on_link_lost(state: &mut State, link: LinkId) {
     state.writes.detach(link);
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
@@ -108,14 +108,12 @@ pub(super) fn on_link_lost(state: &mut State, link: LinkId) {
     complete_unrecoverable_tasks(state, &agent);
 }
 
-/// Marks an agent as disconnected.
 pub(super) fn mark_disconnected(state: &mut State, agent: &AgentId) {
     let due = state.now + state.settings.agent_reregister_timeout;
     state.agents.disconnect(agent, state.now);
     state.timers.set(due, Timer::Reregister(agent.clone(), state.now));
-    state
-        .timers
-        .set(state.now + endpoints::DISCONNECT_GRACE, Timer::DisconnectGrace(agent.clone(), state.now));
+    let grace_over = state.now + endpoints::DISCONNECT_GRACE;
+    state.timers.set(grace_over, Timer::DisconnectGrace(agent.clone(), state.now));
     state.changed_agents.insert(agent.clone());
 }
 
@@ -126,14 +124,14 @@ pub(super) fn on_reregister_timeout(state: &mut State, agent: &AgentId, lost: Ti
     }
 }
 
-/// Ends the tasks of frameworks without checkpointing when the link is lost. Mesos: they are LOST, also to frameworks
-/// with PARTITION_AWARE.
+/// Completes the tasks of frameworks without checkpointing when the link is lost. Mesos: they are LOST, also to
+/// frameworks with PARTITION_AWARE.
 fn complete_unrecoverable_tasks(state: &mut State, agent: &AgentId) {
     let Some(hostname) = state.agents.get(agent).map(|row| row.facts.info.hostname.clone()) else { return };
     for key in state.tasks.keys_on(agent) {
         let checkpoints =
             state.frameworks.get(&key.framework).is_some_and(|framework| framework.info.checkpoint());
-        // The framework has received the end already, and the agent resends it until it is acknowledged.
+        // The framework has received the terminal update already, and the agent resends it until it is acknowledged.
         if checkpoints || state.tasks.get(&key).is_some_and(|task| task.is_end_sent()) {
             continue;
         }

@@ -23,7 +23,7 @@ pub(super) fn report(state: &mut State, agent: &AgentId, problem: Option<String>
     if problem.is_some() {
         offers::rescind_of_agent(state, agent);
     }
-    state.agents.set_reported_problem(agent, problem.map(|text| AgentProblem { since, text }));
+    state.agents.update(agent, |row| row.reported_problem = problem.map(|text| AgentProblem { since, text }));
     state.changed_agents.insert(agent.clone());
     state.allocator.request_round();
 }
@@ -48,7 +48,7 @@ pub(super) fn set_silent_since(state: &mut State, agent: &AgentId, since: Option
         Some(since) => tracing::warn!(agent_id = %agent, %address, "{}", AgentProblem::silent(since).text),
         None => tracing::info!(agent_id = %agent, %address, "agent answers again"),
     }
-    state.agents.set_silent_since(agent, since);
+    state.agents.update(agent, |row| row.silent_since = since);
 }
 
 #[cfg(test)]

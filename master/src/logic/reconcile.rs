@@ -69,8 +69,9 @@ fn current_status(
     Some(status)
 }
 
-/// State of an ended task whose end this master declared itself, for example because the agent was unreachable: the
-/// framework may have been disconnected then. An end that the agent reported was acknowledged, and Mesos forgets it.
+/// The terminal state that this master itself has declared for a task, for example because the agent was unreachable:
+/// the framework may have been disconnected then. A terminal state that the agent reported was acknowledged, and Mesos
+/// forgets it.
 fn declared_end(framework: &Framework, task: &TaskId, agent: &AgentId) -> Option<TaskState> {
     let row = framework.completed.iter().rev().find(|row| row.id == *task && row.agent == *agent)?;
     let own = row.statuses.last().is_some_and(|status| status.uuid.is_none());

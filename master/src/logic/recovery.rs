@@ -13,9 +13,7 @@ use super::registry::{RegistryOperation, RegistryState};
 use super::state::{Phase, State};
 use super::tables::Agents;
 use super::timers::{MAX_TIMERS_PER_STEP, Timer};
-use super::{
-    agent_removal, agents, maintenance, networks, reregistration, unreachable_queue, virtual_addresses,
-};
+use super::{agent_removal, agents, maintenance, networks, reregistration, unreachable_queue, vips};
 
 /// Loads the contents of the registry after the election.
 pub(super) fn on_elected(state: &mut State, contents: RegistryState) {
@@ -66,13 +64,8 @@ pub(super) fn on_recovery_timeout(state: &mut State) {
 /// Marks the next agents that did not come back as unreachable, ordered by id. A timer continues with the rest.
 pub(super) fn mark_missing(state: &mut State, after: Option<AgentId>) {
     let beyond = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-    let some: Vec<AgentId> = state
-        .agents
-        .recovered()
-        .range(beyond)
-        .take(MAX_TIMERS_PER_STEP)
-        .map(|(agent, _)| agent.clone())
-        .collect();
+    let next = state.agents.recovered().range(beyond).take(MAX_TIMERS_PER_STEP);
+    let some: Vec<AgentId> = next.map(|(agent, _)| agent.clone()).collect();
     for agent in &some {
         unreachable_queue::schedule(state, agent);
     }
@@ -91,7 +84,7 @@ fn share(part: usize, all: usize) -> f64 {
 pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
     let Some(pending) = state.writes.remove(write_id) else { return };
     if !done {
-        // Mesos: a failed write ends the leading master.
+        // Mesos: the leading master exits after a failed write.
         state.phase = Phase::SteppedDown;
         let why = format!("the registry could not write {}", pending.description());
         state.effects.push(Effect::StepDown { why });
@@ -104,9 +97,9 @@ pub(super) fn on_written(state: &mut State, write_id: WriteId, done: bool) {
         PendingWrite::Maintenance { change, call } => maintenance::on_written(state, change, call),
         PendingWrite::Roles(write) => super::roles::on_written(state, write),
         PendingWrite::Secret { change, call } => super::secrets::on_written(state, &change, call),
-        PendingWrite::Claims(answer) => super::claims::on_written(state, answer),
+        PendingWrite::Claims(answer) => state.effects.extend(answer),
         PendingWrite::Networks(round) => networks::on_written(state, *round),
-        PendingWrite::VirtualAddresses(changes) => virtual_addresses::on_written(state, &changes),
+        PendingWrite::Vips(changes) => vips::on_written(state, &changes),
     }
 }
 

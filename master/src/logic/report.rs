@@ -27,11 +27,10 @@ pub struct AgentRegistration {
     pub capabilities: Vec<String>,
     /// Whether the agent's version supports executors of frameworks, and launch ids.
     pub runs_executors: bool,
-    /// Whether the agent enforces workload policies.
     pub enforces_policies: bool,
     /// Id of the agent process. It stays the same when the process repeats its registration.
     pub incarnation: String,
-    /// Verified login and certificate of the agent.
+    /// Verified principal and certificate of the agent.
     pub proof: PeerAuthentication,
     /// The reason why the agent can't run new tasks, if any.
     pub problem: Option<String>,
@@ -47,9 +46,9 @@ pub struct AgentReport {
     pub executors: Vec<ReportedExecutor>,
     /// Frameworks of these tasks and executors.
     pub frameworks: Vec<Arc<v1::FrameworkInfo>>,
-    /// Recently ended tasks whose end was acknowledged.
+    /// Recently acknowledged terminal tasks.
     pub completed: Vec<ReportedTask>,
-    /// Ended operations whose status is not acknowledged yet.
+    /// Finished operations whose status is not acknowledged yet.
     pub operations: Vec<v1::Operation>,
 }
 

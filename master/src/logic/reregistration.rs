@@ -38,10 +38,8 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     state.counters.increment(CounterName::Reregistrations);
     // A report that is repeated on the same link lacks the operations that are on their way to the agent.
     let resources = &report.registration.info.resources;
-    let same = state
-        .agents
-        .get(agent)
-        .filter(|row| row.link == Some(link) && row.facts.info.resources == *resources);
+    let row = state.agents.get(agent);
+    let same = row.filter(|row| row.link == Some(link) && row.facts.info.resources == *resources);
     let is_repeated = same.is_some();
     if let Some(row) = same {
         report.registration.total = row.total.clone();
@@ -49,7 +47,7 @@ pub(super) fn reconnect_agent(state: &mut State, agent: &AgentId, link: LinkId, 
     agents::refresh(state, agent, &report.registration);
     let is_new_link = state.agents.link_of(agent) != Some(link);
     state.effects.extend(state.agents.connect(agent, link).map(|link| Effect::CloseLink { link }));
-    state.agents.set_reregistered(agent, state.now);
+    state.agents.update(agent, |row| row.reregistered = Some(state.now));
     agents::send_registered(state, agent);
     pings::mark_responding(state, agent);
     state.drop_stale_tasks(agent);
@@ -81,7 +79,7 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     let met = !state.agents.recovered().contains(agent);
     let was_unreachable = state.agents.unreachable().contains(agent);
     agents::add_registered_agent(state, agent, link, &report.registration);
-    state.agents.set_reregistered(agent, state.now);
+    state.agents.update(agent, |row| row.reregistered = Some(state.now));
     let absence = match (was_unreachable, met) {
         (true, _) => Absence::Disconnected,
         (false, true) => Absence::Unknown,
@@ -94,7 +92,7 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     for key in state.tasks.unreachable_keys_on(agent) {
         let Some(task) = state.drop_unreachable_task(&key) else { continue };
         let end = ends.of_launch(&key, &task).unwrap_or_else(|| {
-            // The agent has lost the task without reporting its end.
+            // The agent has lost the task without a terminal update.
             StatusUpdate::new(TaskState::Gone, Reason::Reconciliation, "The agent came back without the task")
         });
         complete_task(state, task, end);
@@ -108,7 +106,7 @@ fn restore_agent(state: &mut State, agent: &AgentId, link: Option<LinkId>, repor
     history::request_history(state, agent);
 }
 
-/// What this leader knew of an agent that re-registers.
+/// The state in which this leader knew a re-registering agent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Absence {
     /// It was registered or unreachable.
@@ -147,9 +145,9 @@ fn add_reported_tasks(
 }
 
 /// Sorts the tasks so that of several launches of a task id the newest comes first. The task id belongs to that one: of
-/// the older ones, only the acknowledgement of their end was lost.
+/// the older ones, only the acknowledgement of their terminal update was lost.
 fn put_newest_first(tasks: &mut [ReportedTask]) {
-    // Older agents report each task id once, or again with its end.
+    // Older agents report each task id once, or again with its terminal state.
     if tasks.len() > 1 && tasks.iter().all(|task| task.launch.is_some()) {
         tasks.sort_by(|a, b| {
             let newest_first = b.first_status_time().total_cmp(&a.first_status_time());
@@ -177,7 +175,7 @@ fn add_reported_task(
         Ok(row) if row.is_launch(agent, report.launch) => {
             let before = row.latest_state;
             let is_new_id = row.launch.is_none() && report.launch.is_some();
-            // The same report may contain the task twice, the second time with its end.
+            // The same report may contain the task twice, the second time with its terminal state.
             state.count_resources(agent, uncounted);
             if is_new_id {
                 // The agent was upgraded, and has given the task an id.
@@ -214,15 +212,15 @@ fn add_reported_task(
             // The agent has not received the acknowledgement.
             state.add_stale_task(agent, report.launch_key(), Resources::none());
         } else if end == latest_state && report.unacknowledged == Some(end) {
-            // The end was sent, but maybe not received: the agent sends it again, and until then the task counts as
-            // ended but unacknowledged.
+            // The terminal update was sent, but maybe not received: the agent sends it again, and until then the task
+            // counts as terminal but unacknowledged.
             state.frameworks.reopen_task(agent, &report.launch_key());
             let key = key.clone();
             state.add_task_at(vacant, reported_task(agent, report, None), uncounted);
             // The task may come from an agent's history, about which operators get no events.
             state.publish_added_task(&key);
         } else {
-            // The end of the task was declared while the agent was away, and stays.
+            // The task was declared terminal while the agent was disconnected, and stays so.
             kill_stale_task(state, agent, report);
         }
         return None;
@@ -238,8 +236,9 @@ fn add_reported_task(
     Some((key, was_unreachable))
 }
 
-/// Whether a reported task is a later launch than the one in the table, which has ended on another agent. Its framework
-/// knows that end, or else it could not have used the task id again: the agent has not received all acknowledgements.
+/// Whether a reported task is a later launch than the one in the table, which has terminated on another agent. Its
+/// framework knows that terminal state, or else it could not have used the task id again: the agent has not received
+/// all acknowledgements.
 fn is_later_launch(row: &Task, report: &ReportedTask) -> bool {
     let is_other = row.launch.is_some() && report.launch.is_some() && row.launch != report.launch;
     let since = row.statuses.first().and_then(|status| status.timestamp);
@@ -248,7 +247,7 @@ fn is_later_launch(row: &Task, report: &ReportedTask) -> bool {
     row.is_reported && is_other && row.latest_state.is_terminal() && is_later
 }
 
-/// Removes an ended launch whose task id belongs to a later one. This master acknowledges its end.
+/// Removes a terminal launch whose task id belongs to a later one. This master acknowledges its terminal update.
 fn retire_launch(state: &mut State, key: &TaskKey) {
     let Some(task) = state.drop_task(key) else { return };
     state.add_stale_task(&task.agent, task.launch_key(), Resources::none());
@@ -271,19 +270,19 @@ fn returned_status(state: &State, key: &TaskKey, shown: TaskState) -> Option<v1:
     Some(task_status(state.now, framework, task, update))
 }
 
-/// The last launch of a task that ended on this agent, if it is still among the completed tasks of its framework.
+/// The last launch of a task that terminated on this agent, if it is still among the completed tasks of its framework.
 fn ended_here<'a>(state: &'a State, agent: &AgentId, launch: &LaunchKey) -> Option<&'a Arc<Task>> {
     let framework = state.frameworks.get(&launch.task.framework)?;
     framework.completed.get(framework.find_completed(agent, launch)?)
 }
 
-/// Whether the framework has acknowledged the end of exactly this launch.
+/// Whether the framework has acknowledged the terminal update of exactly this launch.
 fn is_end_known(ended: &Task, launch: Option<LaunchId>) -> bool {
     ended.is_end_acknowledged && launch.is_some() && ended.launch == launch
 }
 
-/// Whether an update comes from a launch that is over for its framework: it has acknowledged the end, or received
-/// another one.
+/// Whether an update comes from a launch that is over for its framework: it has acknowledged the terminal update, or
+/// received another one.
 pub(super) fn is_over(state: &State, agent: &AgentId, launch: &LaunchKey, reported: TaskState) -> bool {
     ended_here(state, agent, launch)
         .is_some_and(|ended| ended.latest_state != reported || is_end_known(ended, launch.id))
@@ -314,7 +313,7 @@ fn announce(state: &mut State, key: &TaskKey) {
     }
 }
 
-/// Kills a task that was declared ended: its framework must not get updates of it any more.
+/// Kills a task that was declared terminal: its framework must not get updates of it any more.
 fn kill_stale_task(state: &mut State, agent: &AgentId, report: ReportedTask) {
     let launch = report.launch_key();
     let ReportedTask { key, resources, latest_state, .. } = report;
@@ -327,8 +326,8 @@ fn kill_stale_task(state: &mut State, agent: &AgentId, report: ReportedTask) {
     }
 }
 
-/// Ends tasks that their agent didn't report. If it is unknown whether a task has ended, the agent gets a request to
-/// reconcile it, or with `drops_missing` it is dropped at once.
+/// Completes tasks that their agent didn't report. If it is unknown whether a task has terminated, the agent gets a
+/// request to reconcile it, or with `drops_missing` it is dropped at once.
 fn complete_missing_tasks(
     state: &mut State,
     agent: &AgentId,
@@ -371,7 +370,7 @@ fn complete_missing_tasks(
     }
 }
 
-/// Ends a task, already removed from the tables, for which no more updates will come from its agent.
+/// Completes a task, already removed from the tables, for which no more updates will come from its agent.
 fn complete_task(state: &mut State, mut task: Task, end: StatusUpdate) {
     if !task.sent_state.is_terminal() {
         state.update_task_state(&mut task, end);

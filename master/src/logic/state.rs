@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::networks::Subnet;
 use model::random::SeededRng;
@@ -23,7 +24,7 @@ use super::secrets::Secrets;
 use super::tables::{Agents, Executors, Frameworks, Offers, Operations, Tasks};
 use super::task_log::TaskLog;
 use super::timers::Timers;
-use super::virtual_addresses::VipState;
+use super::vips::VipState;
 use super::watch::Subscribers;
 use crate::allocator::Allocator;
 
@@ -35,17 +36,17 @@ pub struct Settings {
     /// Grows with each leader of the same registry.
     pub epoch: u64,
     /// Interval between two pings of an agent. Mesos: 15 s.
-    pub agent_ping_timeout: std::time::Duration,
+    pub agent_ping_timeout: Duration,
     /// Number of missed pings after which an agent is marked unreachable. Mesos: 5.
     pub max_agent_ping_timeouts: u32,
     /// Time that a disconnected or recovered agent has to come back. Mesos: 10 min.
-    pub agent_reregister_timeout: std::time::Duration,
+    pub agent_reregister_timeout: Duration,
     /// Interval between two rounds of the allocator. Mesos: 1 s.
-    pub allocation_interval: std::time::Duration,
+    pub allocation_interval: Duration,
     /// Interval between two heartbeats of an event stream. Mesos: 15 s.
-    pub heartbeat_interval: std::time::Duration,
+    pub heartbeat_interval: Duration,
     /// Time after which unused offers are rescinded, if set.
-    pub offer_timeout: Option<std::time::Duration>,
+    pub offer_timeout: Option<Duration>,
     /// Roles, weights and the allocator.
     pub sharing: Arc<SharingSettings>,
     /// Maximum number of completed frameworks kept. Mesos: 50.
@@ -61,20 +62,20 @@ pub struct Settings {
     /// Whether agents without a domain are refused.
     pub require_agent_domain: bool,
     /// Minimum interval between two agents that are marked unreachable, if set.
-    pub agent_removal_interval: Option<std::time::Duration>,
+    pub agent_removal_interval: Option<Duration>,
     /// Maximum share of the registered agents that a new leader may mark unreachable when they don't come back. Mesos:
     /// 1.
     pub recovery_agent_removal_limit: f64,
     /// Maximum number of subscribers of the operator event stream. Beyond it the oldest stream is closed. Mesos: 1000.
     pub max_operator_subscribers: usize,
     /// Interval between two prunings of the registry. Mesos: 15 min.
-    pub registry_gc_interval: std::time::Duration,
+    pub registry_gc_interval: Duration,
     /// Age at which unreachable and gone agents are removed from the registry. Mesos: two weeks.
-    pub registry_max_agent_age: std::time::Duration,
+    pub registry_max_agent_age: Duration,
     /// Maximum number of unreachable agents kept in the registry, and likewise of gone ones. The oldest are removed
     /// first. Mesos: 102,400.
     pub registry_max_agent_count: usize,
-    /// Range of the virtual addresses that the master chooses; none turns virtual addresses off.
+    /// Range of the VIPs that the master chooses; none turns VIPs off.
     pub virtual_addresses: Option<Subnet>,
 }
 

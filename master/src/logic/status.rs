@@ -58,7 +58,6 @@ pub(super) fn task_status(
     v1::TaskStatus { executor_id: task.info.executor_id.clone(), ..status }
 }
 
-/// Converts a time into its message.
 pub fn time_info(at: Timestamp) -> v1::TimeInfo {
     v1::TimeInfo { nanoseconds: at.micros().saturating_mul(1000) }
 }

@@ -34,7 +34,7 @@ pub(super) fn with_constraints(
     Ok(FrameworkSpec { constraints: Some(constraints), ..spec })
 }
 
-/// Validates a subscription. The error is the text of the ERROR event.
+/// Validates a subscription. The error is the message of the ERROR event.
 pub(super) fn check(
     state: &State,
     info: FrameworkInfo,
@@ -49,7 +49,8 @@ pub(super) fn check(
     let suppressed = suppressed_roles(&roles, suppressed)?;
     failover_timeout(&info)?;
     if model::user::names_root(&info.user) && !state.settings.root_submissions {
-        // Mesos has the same text, and doesn't check the user of a command here (the authorization of RUN_TASK would).
+        // Mesos has the same message, and doesn't check the user of a command here (the authorization of RUN_TASK
+        // would).
         let user = info.user.escape_default();
         return Err(format!("User '{user}' is not allowed to run frameworks without --root_submissions set"));
     }
@@ -68,7 +69,7 @@ pub(super) fn check(
     Ok(FrameworkSpec { info, roles, suppressed, constraints: None })
 }
 
-fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
+pub(super) fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
     if !info.capabilities.iter().any(|c| c.r#type() == Capability::MultiRole) {
         if !info.roles.is_empty() {
             let text = "'FrameworkInfo.roles' must not be set when the framework is not MULTI_ROLE capable";
@@ -92,11 +93,6 @@ fn roles(info: &FrameworkInfo) -> Result<Vec<Role>, String> {
     Ok(roles)
 }
 
-/// Returns the roles of a framework that is known only from an agent. Invalid ones are skipped.
-pub(super) fn valid_roles(info: &FrameworkInfo) -> Vec<Role> {
-    roles(info).unwrap_or_default()
-}
-
 fn suppressed_roles(own: &[Role], names: &[String]) -> Result<Vec<Role>, String> {
     let find = |name: &String| {
         let role = own.iter().find(|role| role.as_str() == name).cloned();
@@ -117,7 +113,7 @@ pub(super) fn failover_timeout(info: &FrameworkInfo) -> Result<Duration, String>
     Ok(Duration::from_secs_f64(seconds.max(0.0)))
 }
 
-/// Returns the minimums in a framework's `offer_filters`. Mesos: those for roles that it doesn't have are no error.
+/// Returns the minimums in a framework's `offer_filters`. Mesos: those for roles that it doesn't have are accepted.
 fn minimums(info: &FrameworkInfo) -> Result<BTreeMap<Role, Minimum>, String> {
     fn alternative(list: &v1::offer_filters::ResourceQuantities) -> Result<Vec<(&str, Milli)>, String> {
         if list.quantities.is_empty() {

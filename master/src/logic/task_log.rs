@@ -1,4 +1,4 @@
-//! Log lines about tasks and executors: each end with its reason, and kills.
+//! Log lines about tasks and executors: each termination with its reason, and kills.
 //!
 //! Thousands of tasks may end in a second, and as many lines would fill the log and slow down the event loop. So lines
 //! beyond a maximum per second are only counted.
@@ -15,7 +15,7 @@ use super::timers::Timer;
 /// Maximum number of lines per window.
 const MAX_LINES: u32 = 100;
 const WINDOW: Duration = Duration::from_secs(1);
-/// Keys under which omitted lines about kills and ended executors are counted.
+/// Keys under which omitted lines about kills and exited executors are counted.
 const KILLS: &str = "kills";
 const EXECUTORS: &str = "executors";
 
@@ -24,7 +24,7 @@ const EXECUTORS: &str = "executors";
 pub(super) struct TaskLog {
     window_end: Timestamp,
     lines: u32,
-    /// Number of omitted lines, by the state of the ended tasks.
+    /// Number of omitted lines, by the state of the terminal tasks.
     omitted: BTreeMap<&'static str, u64>,
 }
 
@@ -33,7 +33,8 @@ impl State {
     fn admit_line(&mut self, kind: &'static str) -> bool {
         let log = &mut self.task_log;
         if self.now >= log.window_end {
-            (log.lines, log.window_end) = (0, self.now + WINDOW);
+            log.lines = 0;
+            log.window_end = self.now + WINDOW;
         }
         if log.lines < MAX_LINES {
             log.lines += 1;
@@ -50,10 +51,10 @@ impl State {
     pub(super) fn log_omitted_lines(&mut self) {
         let omitted = std::mem::take(&mut self.task_log.omitted);
         let counts: Vec<String> = omitted.iter().map(|(kind, count)| format!("{count} {kind}")).collect();
-        tracing::info!("more about tasks than {MAX_LINES} lines a second: {}", counts.join(", "));
+        tracing::info!("omitted task log lines beyond {MAX_LINES} per second: {}", counts.join(", "));
     }
 
-    /// Logs the end of a task, or the loss of its agent.
+    /// Logs the termination of a task, or the loss of its agent.
     pub(super) fn log_end(&mut self, key: &TaskKey, agent: &AgentId, state: TaskState, reason: &str) {
         self.tasks.update(key, |task| task.is_end_logged = state.is_terminal());
         if !self.admit_line(state.name()) {
@@ -76,7 +77,7 @@ impl State {
         tracing::info!(task_id = %key.id, framework_id = %key.framework, agent_id = %agent, "{by} kills a task");
     }
 
-    /// Logs the end of an executor, with its status as from wait(2) if it ran.
+    /// Logs the exit of an executor, with its status as from wait(2) if it ran.
     pub(super) fn log_executor_end(&mut self, key: &ExecutorKey, status: Option<i32>) {
         if self.admit_line(EXECUTORS) {
             tracing::info!(executor_id = %key.id, framework_id = %key.framework, agent_id = %key.agent, status, "executor ended");

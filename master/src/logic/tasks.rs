@@ -185,8 +185,8 @@ pub(super) fn request_kill(state: &mut State, key: &TaskKey, grace: Option<Durat
     send_kill(state, &task.agent, &task.launch_key(), grace);
 }
 
-/// Repeats the requested kills to an agent that registered again. Tasks that have ended are skipped: the agent may have
-/// forgotten them, and would report their end again.
+/// Repeats the requested kills to an agent that registered again. Tasks that have terminated are skipped: the agent may
+/// have forgotten them, and would send their terminal updates again.
 pub(super) fn repeat_kills(state: &mut State, agent: &AgentId) {
     for key in state.tasks.keys_on(agent) {
         let live = state.tasks.get(&key).filter(|task| !task.latest_state.is_terminal());
@@ -197,7 +197,6 @@ pub(super) fn repeat_kills(state: &mut State, agent: &AgentId) {
     }
 }
 
-/// Sends a kill request to an agent.
 pub(super) fn send_kill(state: &mut State, agent: &AgentId, launch: &LaunchKey, grace: Option<Duration>) {
     let message = link::KillTask {
         framework_id: launch.task.framework.to_string(),

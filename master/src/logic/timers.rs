@@ -16,15 +16,15 @@ pub const MAX_TIMERS_PER_STEP: usize = 64;
 pub enum Timer {
     /// The next heartbeat of a stream.
     Heartbeat(StreamId),
-    /// The failover timeout of a disconnected framework has ended.
+    /// The failover timeout of a disconnected framework has expired.
     Failover(FrameworkId),
     /// The next ping of an agent. Ignored if the agent has registered again since, which changes the generation.
     Ping(AgentId, u64),
-    /// The re-registration timeout has ended for an agent that lost its link at this time.
+    /// The re-registration timeout has expired for an agent that lost its link at this time.
     Reregister(AgentId, Timestamp),
     /// The tasks of an agent that lost its link at this time leave the rotation.
     DisconnectGrace(AgentId, Timestamp),
-    /// The time has ended that agents of the registry have to come back after an election.
+    /// The re-registration timeout after an election has expired.
     RecoveryOver,
     /// An offer was not used for `offer_timeout`, or until its deadline.
     OfferExpires(OfferId),
@@ -32,7 +32,6 @@ pub enum Timer {
     Operation(super::OperationKey),
     /// Mark further agents that did not come back, after this one.
     Missing(AgentId),
-    /// Prune the registry.
     Prune,
     /// Log how many lines about tasks were omitted.
     TaskLog,
@@ -42,10 +41,10 @@ pub enum Timer {
     Histories,
     /// Review the agents that are scheduled for maintenance or being drained.
     Maintenance,
-    /// Continue with agents whose named networks changed.
+    /// Continue with agents whose overlay networks changed.
     Networks,
-    /// Send the next changes of virtual addresses.
-    VirtualAddresses,
+    /// Send the next changes of VIPs.
+    Vips,
     /// Send the next changes of network isolation.
     Isolation,
     /// The next heartbeat of an operator's stream.
@@ -84,7 +83,6 @@ impl Timers {
         }
     }
 
-    /// Time of the next timer.
     pub fn next(&self) -> Option<Timestamp> {
         self.queue.keys().next().map(|key| key.0)
     }

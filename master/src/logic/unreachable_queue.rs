@@ -1,5 +1,5 @@
 //! Rate limit for marking agents unreachable (`--agent_removal_rate_limit`), so that a network failure between the
-//! master and many agents doesn't end all of their tasks at once.
+//! master and many agents doesn't fail all of their tasks at once.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,11 +22,6 @@ pub(super) struct UnreachableQueue {
 }
 
 impl UnreachableQueue {
-    /// Whether an agent is in the queue.
-    pub(super) fn is_scheduled(&self, agent: &AgentId) -> bool {
-        self.scheduled.contains_key(agent)
-    }
-
     fn push(&mut self, agent: &AgentId) {
         self.number += 1;
         self.queue.insert(self.number, agent.clone());
@@ -41,7 +36,7 @@ impl UnreachableQueue {
 
 /// Queues an agent that doesn't respond. Without a rate limit it is marked unreachable at once.
 pub(super) fn schedule(state: &mut State, agent: &AgentId) {
-    if state.writes.is_changing(agent) || state.liveness.unreachable_queue.is_scheduled(agent) {
+    if state.writes.is_changing(agent) || state.liveness.unreachable_queue.scheduled.contains_key(agent) {
         return;
     }
     state.counters.increment(CounterName::UnreachableScheduled);
@@ -61,19 +56,17 @@ pub(super) fn on_timer(state: &mut State) {
 }
 
 fn mark_next(state: &mut State, interval: Duration) {
-    if state.liveness.unreachable_queue.next.is_none_or(|next| next <= state.now)
-        && let Some((_, agent)) = state.liveness.unreachable_queue.queue.pop_first()
+    let waiting = &mut state.liveness.unreachable_queue;
+    if waiting.next.is_none_or(|next| next <= state.now)
+        && let Some((_, agent)) = waiting.queue.pop_first()
     {
-        state.liveness.unreachable_queue.scheduled.remove(&agent);
-        state.liveness.unreachable_queue.next = Some(state.now + interval);
+        waiting.scheduled.remove(&agent);
+        waiting.next = Some(state.now + interval);
         agent_removal::mark_unreachable(state, &agent);
     }
-    let unreachable_queue = &mut state.liveness.unreachable_queue;
-    if let Some(next) = unreachable_queue.next
-        && !unreachable_queue.queue.is_empty()
-        && !unreachable_queue.timer
-    {
-        unreachable_queue.timer = true;
+    let waiting = &mut state.liveness.unreachable_queue;
+    if let Some(next) = waiting.next.filter(|_| !waiting.queue.is_empty() && !waiting.timer) {
+        waiting.timer = true;
         state.timers.set(next, Timer::Removal);
     }
 }

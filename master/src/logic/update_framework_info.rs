@@ -34,7 +34,7 @@ pub(super) fn update_framework_info(
     Ok(())
 }
 
-/// Mesos: these texts.
+/// Mesos: same messages.
 fn unchanged(before: &v1::FrameworkInfo, after: &v1::FrameworkInfo) -> Result<(), String> {
     if before.principal != after.principal {
         return Err("Changing framework's principal is not allowed.".to_owned());

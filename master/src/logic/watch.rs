@@ -25,7 +25,6 @@ pub enum OperatorEvent {
     /// The subscription has begun. The message shows the current state.
     Subscribed,
     Heartbeat,
-    /// A task was added to the tables.
     TaskAdded(Arc<Task>),
     /// A task's state or check result changed.
     TaskUpdated {
@@ -41,11 +40,9 @@ pub enum OperatorEvent {
     /// An agent was marked unreachable or gone. Mesos sends no event for that, so only subscribers that ask for it get an
     /// AGENT_REMOVED.
     AgentLost(AgentId),
-    /// A framework was added.
     FrameworkAdded(Arc<Framework>),
     /// A framework subscribed again or changed its description.
     FrameworkUpdated(Arc<Framework>),
-    /// A framework was removed.
     FrameworkRemoved(Arc<Framework>),
     /// A registered agent's description changed, such as its address.
     AgentChanged(Arc<Agent>),
@@ -88,7 +85,7 @@ pub(super) fn subscribe(state: &mut State, stream: StreamId, caller: &Caller) {
     heartbeat(state, stream);
 }
 
-/// Sends a heartbeat, unless the stream has ended.
+/// Sends a heartbeat, unless the stream is closed.
 pub(super) fn heartbeat(state: &mut State, stream: StreamId) {
     if state.subscribers.streams.contains(&stream) {
         state.effects.push(Effect::ToOperator { stream, event: OperatorEvent::Heartbeat });
@@ -138,8 +135,8 @@ impl State {
         }
     }
 
-    /// Sends operators TASK_UPDATED for a task that has ended while an earlier status was still on its way. Mesos' tasks
-    /// are rarely that fast, so subscribers expect one event for each state, with a status of that state.
+    /// Sends operators TASK_UPDATED for a task that has terminated while an earlier status was still on its way. Mesos'
+    /// tasks are rarely that fast, so subscribers expect one event for each state, with a status of that state.
     pub(super) fn publish_early_end(
         &mut self,
         framework: &FrameworkId,

@@ -8,55 +8,9 @@ use wire::query::encode;
 use wire::v1::offer::operation;
 use wire::v1::scheduler::{call, event};
 
+use super::known_types;
 use crate::logic::{Framework, FrameworkCounters};
 use crate::view::View;
-
-const CALLS: [call::Type; 17] = [
-    call::Type::Subscribe,
-    call::Type::Teardown,
-    call::Type::Accept,
-    call::Type::Decline,
-    call::Type::AcceptInverseOffers,
-    call::Type::DeclineInverseOffers,
-    call::Type::Revive,
-    call::Type::Kill,
-    call::Type::Shutdown,
-    call::Type::Acknowledge,
-    call::Type::AcknowledgeOperationStatus,
-    call::Type::Reconcile,
-    call::Type::ReconcileOperations,
-    call::Type::Message,
-    call::Type::Request,
-    call::Type::Suppress,
-    call::Type::UpdateFramework,
-];
-
-const EVENTS: [event::Type; 11] = [
-    event::Type::Subscribed,
-    event::Type::Offers,
-    event::Type::InverseOffers,
-    event::Type::Rescind,
-    event::Type::RescindInverseOffer,
-    event::Type::Update,
-    event::Type::UpdateOperationStatus,
-    event::Type::Message,
-    event::Type::Failure,
-    event::Type::Error,
-    event::Type::Heartbeat,
-];
-
-const OPERATIONS: [operation::Type; 10] = [
-    operation::Type::Launch,
-    operation::Type::LaunchGroup,
-    operation::Type::Reserve,
-    operation::Type::Unreserve,
-    operation::Type::Create,
-    operation::Type::Destroy,
-    operation::Type::GrowVolume,
-    operation::Type::ShrinkVolume,
-    operation::Type::CreateDisk,
-    operation::Type::DestroyDisk,
-];
 
 const ACTIVE: [TaskState; 6] = [
     TaskState::Staging,
@@ -77,28 +31,23 @@ pub fn add(snapshot: &mut Snapshot, view: &View) {
     for framework in view.frameworks.values() {
         let counters = view.counters.frameworks.get(&framework.id).map_or(&none, |counters| &**counters);
         let tasks = live.remove(&framework.id).unwrap_or_default();
-        One::of(snapshot, framework).write(counters, &tasks, framework);
+        let prefix = format!("master/frameworks/{}/{}/", encode(&framework.info.name), framework.id);
+        FrameworkWriter { snapshot, prefix, framework }.write(counters, &tasks);
     }
 }
 
-/// Writer for the metrics of one framework.
-struct One<'a> {
+struct FrameworkWriter<'a> {
     snapshot: &'a mut Snapshot,
     prefix: String,
-    name: &'a str,
-    id: &'a str,
+    framework: &'a Framework,
 }
 
-impl<'a> One<'a> {
-    fn of(snapshot: &'a mut Snapshot, framework: &'a Framework) -> One<'a> {
-        let (name, id) = (framework.info.name.as_str(), framework.id.as_str());
-        One { snapshot, prefix: format!("master/frameworks/{}/{id}/", encode(name)), name, id }
-    }
-
+impl FrameworkWriter<'_> {
     /// Adds a metric. `member` is the label that distinguishes the metrics of a family, if it has several.
     #[allow(clippy::cast_precision_loss)]
     fn put(&mut self, key: &str, kind: MetricKind, value: u64, family: &str, member: Option<(&str, &str)>) {
-        let mut labels = vec![("framework_name", self.name), ("framework_id", self.id)];
+        let Framework { info, id, .. } = self.framework;
+        let mut labels = vec![("framework_name", info.name.as_str()), ("framework_id", id.as_str())];
         labels.extend(member);
         let key = format!("{}{key}", self.prefix);
         self.snapshot.labelled(key, (kind, value as f64), &format!("master/framework/{family}"), &labels);
@@ -123,12 +72,8 @@ impl<'a> One<'a> {
         }
     }
 
-    fn write(
-        mut self,
-        counters: &FrameworkCounters,
-        tasks: &BTreeMap<TaskState, u64>,
-        framework: &Framework,
-    ) {
+    fn write(mut self, counters: &FrameworkCounters, tasks: &BTreeMap<TaskState, u64>) {
+        let framework = self.framework;
         let subscribed = u64::from(framework.stream.is_some());
         self.put("subscribed", MetricKind::Gauge, subscribed, "subscribed", None);
         self.counter("calls", counters.calls.values().sum());
@@ -138,11 +83,11 @@ impl<'a> One<'a> {
         self.counter("offers/accepted", counters.offers_accepted);
         self.counter("offers/declined", counters.offers_declined);
         self.counter("offers/rescinded", counters.offers_rescinded);
-        let calls = CALLS.into_iter().map(|kind| (kind, kind.as_str_name()));
+        let calls = known_types::<call::Type>().map(|kind| (kind, kind.as_str_name()));
         self.members("calls", "calls_by_type", calls, &counters.calls, MetricKind::Counter);
-        let events = EVENTS.into_iter().map(|kind| (kind, kind.as_str_name()));
+        let events = known_types::<event::Type>().map(|kind| (kind, kind.as_str_name()));
         self.members("events", "events_by_type", events, &counters.events, MetricKind::Counter);
-        let operations = OPERATIONS.into_iter().map(|kind| (kind, kind.as_str_name()));
+        let operations = known_types::<operation::Type>().map(|kind| (kind, kind.as_str_name()));
         self.members(
             "operations",
             "operations_by_type",

@@ -1,5 +1,6 @@
 //! Metrics of the master under Mesos' keys, from a view and the measurements of the service.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
@@ -19,6 +20,9 @@ use crate::server_info::ServerInfo;
 use crate::service::ServiceMetrics;
 use crate::view::View;
 
+/// Upper bound of the numbers in the types of calls, events and operations.
+const MAX_TYPE: i32 = 31;
+
 /// Inputs for metrics that are not in the tables.
 #[derive(Clone, Debug)]
 pub struct MetricInputs {
@@ -31,7 +35,7 @@ pub struct MetricInputs {
     pub service_metrics: Arc<ServiceMetrics>,
 }
 
-/// Returns all metrics. Those of the cluster need a view, which a standby master doesn't have.
+/// Returns all metrics. Cluster metrics need a view, which a standby master doesn't have.
 pub fn snapshot(about: &ServerInfo, inputs: &MetricInputs, view: Option<&View>) -> Snapshot {
     let mut snapshot = Snapshot::default();
     process(&mut snapshot, about, inputs);
@@ -79,7 +83,7 @@ fn process(snapshot: &mut Snapshot, about: &ServerInfo, inputs: &MetricInputs) {
     snapshot.gauge("tepui/loop/longest_at_secs", ended.as_secs_f64());
     snapshot.gauge("tepui/loop/longest_ran_ms", longest.ran.as_secs_f64() * 1000.0);
     snapshot.gauge("tepui/loop/longest_window_secs", timings.longest_window().as_secs_f64());
-    snapshot.counter("tepui/loop/turns", inputs.service_metrics.iterations());
+    snapshot.counter("tepui/loop/turns", timings.iterations);
 }
 
 fn agents(snapshot: &mut Snapshot, view: &View) {
@@ -103,18 +107,11 @@ fn agents(snapshot: &mut Snapshot, view: &View) {
 }
 
 fn tasks(snapshot: &mut Snapshot, view: &View) {
-    let mut counts = [0usize; 4];
-    for task in view.tasks.values() {
-        match task.latest_state {
-            TaskState::Staging => counts[0] += 1,
-            TaskState::Starting => counts[1] += 1,
-            TaskState::Running => counts[2] += 1,
-            TaskState::Killing => counts[3] += 1,
-            _ => {}
-        }
-    }
-    for (name, count) in ["staging", "starting", "running", "killing"].into_iter().zip(counts) {
-        snapshot.gauge_count(format!("master/tasks_{name}"), count);
+    let mut counts: BTreeMap<TaskState, usize> = BTreeMap::new();
+    view.tasks.values().for_each(|task| *counts.entry(task.latest_state).or_default() += 1);
+    for state in [TaskState::Staging, TaskState::Starting, TaskState::Running, TaskState::Killing] {
+        let name = key_part(state.name()).replace("task_", "tasks_");
+        snapshot.gauge_count(format!("master/{name}"), counts.get(&state).copied().unwrap_or(0));
     }
     snapshot.gauge_count("master/tasks_unreachable", view.unreachable_tasks.len());
     for ((state, source, reason), count) in &view.counters.transitions {
@@ -128,17 +125,19 @@ fn tasks(snapshot: &mut Snapshot, view: &View) {
     }
 }
 
+/// All values of one of Mesos' `Type` enums, except UNKNOWN.
+fn known_types<T: TryFrom<i32>>() -> impl Iterator<Item = T> {
+    (1..=MAX_TYPE).filter_map(|number| T::try_from(number).ok())
+}
+
 /// Part of a metric's key. Mesos: these keys say "slave" for an agent.
 fn key_part(name: &str) -> String {
     name.to_ascii_lowercase().replace("agent", "slave")
 }
 
 fn sum<'a>(parts: impl Iterator<Item = &'a Resources>, name: &str, revocable: bool) -> Milli {
-    let mut all = Milli::ZERO;
-    for part in parts {
-        all = all + part.filter(|resource| resource.kind.revocable == revocable).scalar(name);
-    }
-    all
+    let amounts = parts.map(|part| part.filter(|resource| resource.kind.revocable == revocable).scalar(name));
+    amounts.fold(Milli::ZERO, |sum, amount| sum + amount)
 }
 
 fn resources(snapshot: &mut Snapshot, view: &View) {
@@ -167,7 +166,8 @@ fn allocator(snapshot: &mut Snapshot, inputs: &MetricInputs, view: &View) {
         parts.fold(Milli::ZERO, |sum, part| sum + part.scalar(name))
     };
     for name in ["cpus", "mem", "disk"] {
-        let (mut total, mut held) = (Milli::ZERO, Milli::ZERO);
+        let mut total = Milli::ZERO;
+        let mut held = Milli::ZERO;
         for agent in view.agents.values() {
             total = total + agent.total.scalar(name);
             held = held + taken(agent, name);
@@ -186,7 +186,7 @@ fn registrar(snapshot: &mut Snapshot, inputs: &MetricInputs, view: &View) {
     snapshot.gauge_count("registrar/log/recovered", 1);
     snapshot.gauge_count("registrar/log/ensemble_size", 1);
     #[allow(clippy::cast_precision_loss)]
-    if let Some(bytes) = inputs.service_metrics.registry_bytes() {
+    if let Some(bytes) = timings.registry_bytes {
         snapshot.gauge("registrar/registry_size_bytes", bytes as f64);
     }
     snapshot.timer("registrar/state_fetch_ms", &timings.fetch);

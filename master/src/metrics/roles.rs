@@ -11,7 +11,8 @@ use crate::view::View;
 
 pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
     let mut gauge = |key: String, value: f64, family: &str, labels: &[(&str, &str)]| {
-        let (key, family) = (format!("allocator/mesos/{key}"), format!("allocator/mesos/{family}"));
+        let key = format!("allocator/mesos/{key}");
+        let family = format!("allocator/mesos/{family}");
         snapshot.labelled(key, (MetricKind::Gauge, value), &family, labels);
     };
     let subscribed = view.frameworks.values().flat_map(|framework| &framework.roles);
@@ -20,7 +21,8 @@ pub(super) fn add(snapshot: &mut Snapshot, view: &View) {
     let capacity = Quantities::of(view.agents.values().flat_map(|agent| &agent.total));
     let capacity = view.sharing.allocator.counted_in_shares(capacity);
     for (role, usage) in &usage {
-        let (config, label) = (view.roles.get(role), ("role", role.as_str()));
+        let config = view.roles.get(role);
+        let label = ("role", role.as_str());
         let held = usage.allocated.clone().plus(&usage.offered);
         if subscribed.contains(role) {
             let filters = view.refusals.get(role).copied().unwrap_or(0);

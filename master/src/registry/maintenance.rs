@@ -30,7 +30,7 @@ pub(super) fn to_json(records: &MaintenanceRecords) -> Value {
     })
 }
 
-/// Reads the maintenance of an export. Those of earlier versions have none.
+/// Reads the maintenance of an export. Exports of earlier versions have none.
 pub(super) fn from_json(all: &Value) -> Result<MaintenanceRecords, String> {
     if all.is_null() {
         return Ok(MaintenanceRecords::default());

@@ -5,7 +5,7 @@ mod maintenance;
 mod networks;
 mod roles;
 mod secrets;
-mod virtual_addresses;
+mod vips;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +28,6 @@ pub const MAX_TEXT: u64 = 256 << 20;
 /// Maximum epoch of an imported registry. It leaves half of all numbers to future leaders.
 const MAX_EPOCH: u64 = u64::MAX / 2;
 
-/// Location of a registry.
 #[derive(Clone, Debug)]
 pub enum RegistryLocation {
     /// `registry.redb` in this directory, the `--work_dir` of a master that is not running.
@@ -45,16 +44,12 @@ pub enum RegistryTransferError {
     /// The registry can't be read or written.
     #[error(transparent)]
     Store(#[from] RegistryError),
-    /// There is no session with the ensemble.
     #[error(transparent)]
     Session(#[from] coordination::NoSession),
-    /// There is no registry at this location.
     #[error("no registry at {0}: no master has led there yet. Check the path")]
     None(String),
-    /// The text is not an exported registry.
     #[error("this is not the output of `tepui registry export`: {0}")]
     Text(String),
-    /// Masters are running with this ensemble.
     #[error("{1} masters are running with --zk={0}; stop them first")]
     Masters(ZooKeeperUrl, usize),
     /// The import would overwrite a registry.
@@ -67,8 +62,7 @@ pub enum RegistryTransferError {
         "the registry there holds {0} secrets already; give --force to put the imported ones in their place"
     )]
     HasSecrets(usize),
-    /// A task ended unexpectedly.
-    #[error("the work on the registry ended unexpectedly")]
+    #[error("the registry operation stopped unexpectedly")]
     Ended,
 }
 
@@ -77,17 +71,10 @@ const SESSION: Duration = Duration::from_secs(10);
 
 /// Returns a registry as JSON. If it is in a file, its master must not be running.
 pub async fn export(from: &RegistryLocation) -> Result<String, RegistryTransferError> {
-    let (mut store, location) = match from {
-        RegistryLocation::File(directory) => {
-            let location = directory.display().to_string();
-            if !directory.join(FILE).exists() {
-                return Err(RegistryTransferError::None(location));
-            }
-            (open(directory).await?, location)
-        }
-        RegistryLocation::Ensemble(url) => {
-            (RegistryStore::zookeeper(Session::open(url, SESSION).await?), url.to_string())
-        }
+    let location = existing_location(from)?;
+    let mut store = match from {
+        RegistryLocation::File(directory) => open(directory).await?,
+        RegistryLocation::Ensemble(url) => RegistryStore::zookeeper(Session::open(url, SESSION).await?),
     };
     let state = store.read().await?.ok_or(RegistryTransferError::None(location))?;
     Ok(to_text(&state))
@@ -119,13 +106,7 @@ pub async fn import(
 
 /// Restores the grant `everyone admin /`, and keeps the other grants. No master may be running there.
 pub async fn reset_access(at: &RegistryLocation) -> Result<(), RegistryTransferError> {
-    let location = match at {
-        RegistryLocation::File(directory) if !directory.join(FILE).exists() => {
-            return Err(RegistryTransferError::None(directory.display().to_string()));
-        }
-        RegistryLocation::File(directory) => directory.display().to_string(),
-        RegistryLocation::Ensemble(url) => url.to_string(),
-    };
+    let location = existing_location(at)?;
     let mut store = open_without_masters(at).await?;
     store.read().await?.ok_or(RegistryTransferError::None(location))?;
     let mut grants = store.lead(0).await?.grants.reopened();
@@ -133,6 +114,19 @@ pub async fn reset_access(at: &RegistryLocation) -> Result<(), RegistryTransferE
     let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default();
     grants.version = grants.version.max(now.as_secs());
     Ok(store.apply(&[RegistryOperation::SetGrants(grants.into())]).await?)
+}
+
+/// Describes a location for errors. Fails for a missing file, since opening it would create it.
+fn existing_location(at: &RegistryLocation) -> Result<String, RegistryTransferError> {
+    match at {
+        RegistryLocation::File(directory) if directory.join(FILE).exists() => {
+            Ok(directory.display().to_string())
+        }
+        RegistryLocation::File(directory) => {
+            Err(RegistryTransferError::None(directory.display().to_string()))
+        }
+        RegistryLocation::Ensemble(url) => Ok(url.to_string()),
+    }
 }
 
 async fn open_without_masters(at: &RegistryLocation) -> Result<RegistryStore, RegistryTransferError> {
@@ -180,7 +174,7 @@ pub(crate) fn to_text(contents: &RegistryState) -> String {
         "networks": networks::to_json(&contents.networks),
         "claims": contents.claims.values().collect::<Vec<_>>(),
         "secrets": secrets::to_json(&contents.secrets),
-        "virtual_addresses": virtual_addresses::to_json(&contents.virtual_addresses),
+        "virtual_addresses": vips::to_json(&contents.virtual_addresses),
     });
     format!("{all:#}\n")
 }
@@ -211,7 +205,8 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         for entry in list(name)? {
             let id = entry["id"].as_str().ok_or("an entry has no id")?;
             let micros = entry["micros"].as_i64().ok_or_else(|| format!("{id} has no time"))?;
-            let (id, since) = (checked(id)?, Timestamp::from_micros(micros));
+            let id = checked(id)?;
+            let since = Timestamp::from_micros(micros);
             let is_known = if name == "gone" {
                 contents.gone.insert(id.clone(), since).is_some()
             } else {
@@ -234,8 +229,10 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
         let names = entry["names"].as_array().into_iter().flatten();
         let names: Option<_> = names.map(|name| name.as_str().map(str::to_owned)).collect();
         let principal = entry["principal"].as_str().map(str::to_owned);
-        let owner =
-            Identity { principal, names: names.ok_or_else(|| format!("{id} has a name that is no text"))? };
+        let owner = Identity {
+            principal,
+            names: names.ok_or_else(|| format!("{id} has a name that is not a string"))?,
+        };
         contents.owners.insert(checked(id)?, Arc::new(owner));
     }
     // Exports of earlier versions have no grants.
@@ -252,7 +249,7 @@ pub(crate) fn from_text(text: &str) -> Result<RegistryState, String> {
     contents.roles = roles::from_json(&all["roles"])?;
     contents.networks = networks::from_json(&all["networks"])?;
     contents.secrets = secrets::from_json(&all["secrets"])?;
-    contents.virtual_addresses = virtual_addresses::from_json(&all["virtual_addresses"])?;
+    contents.virtual_addresses = vips::from_json(&all["virtual_addresses"])?;
     contents.forget_unknown_agents();
     Ok(contents)
 }
@@ -269,7 +266,7 @@ mod tests {
     use security::access::Grants;
 
     use super::*;
-    use crate::logic::{AddressOwner, KeptAddress, Network, NetworkMember, VirtualAddressTable};
+    use crate::logic::{Network, NetworkMember, StoredVip, VipOwner, VipTable};
 
     /// A network with a registered and an unreachable agent.
     fn network() -> Network {
@@ -292,11 +289,11 @@ mod tests {
     }
 
     /// The address of a name, and a fixed one.
-    fn virtual_addresses() -> VirtualAddressTable {
+    fn virtual_addresses() -> VipTable {
         let unused_since = Some(Timestamp::from_micros(7));
-        let named = KeptAddress { address: "11.0.0.1".parse().unwrap(), owner: None, unused_since };
-        let owner = Some(AddressOwner { framework: "F".into(), role: "prod".to_owned() });
-        let fixed = KeptAddress { address: "11.1.2.3".parse().unwrap(), owner, unused_since: None };
+        let named = StoredVip { address: "11.0.0.1".parse().unwrap(), owner: None, unused_since };
+        let owner = Some(VipOwner { framework: "F".into(), role: "prod".to_owned() });
+        let fixed = StoredVip { address: "11.1.2.3".parse().unwrap(), owner, unused_since: None };
         [("web.marathon".into(), named), ("11.1.2.3".into(), fixed)].into()
     }
 
@@ -380,7 +377,7 @@ mod tests {
         {
             let mut changed = all.clone();
             changed["virtual_addresses"][0][key] = json!(value);
-            assert!(import(&changed).unwrap_err().contains("virtual address"), "{key} {value}");
+            assert!(import(&changed).unwrap_err().contains("VIP"), "{key} {value}");
         }
         all.as_object_mut().unwrap().remove("virtual_addresses");
         assert!(import(&all).unwrap().is_empty());

@@ -1,4 +1,4 @@
-//! Named networks in an exported registry.
+//! Overlay networks in an exported registry.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ fn texts<T: ToString>(all: impl IntoIterator<Item = T>) -> Vec<String> {
     all.into_iter().map(|one| one.to_string()).collect()
 }
 
-/// Reads the networks of an export. Those of earlier versions have none.
+/// Reads the networks of an export. Exports of earlier versions have none.
 pub(super) fn from_json(list: &Value) -> Result<NetworkTable, String> {
     let mut networks = NetworkTable::new();
     for entry in list.as_array().into_iter().flatten() {
@@ -56,7 +56,7 @@ fn network(entry: &Value) -> Result<Network, String> {
     Ok(Network {
         vni: vni.ok_or("it has no vni")?,
         subnet: text("subnet")?.parse()?,
-        gateway: text("gateway")?.parse().map_err(|_| "its gateway is no address")?,
+        gateway: text("gateway")?.parse().map_err(|_| "its gateway is not a valid address")?,
         range: text("range")?.parse()?,
         agents: agents.map(member).collect::<Result<_, _>>()?,
     })
@@ -74,7 +74,7 @@ fn member(entry: &Value) -> Result<(AgentId, NetworkMember), String> {
 fn parsed<T: std::str::FromStr, C: FromIterator<T>>(list: &Value) -> Result<C, String> {
     let parse = |one: &Value| {
         let text = one.as_str().unwrap_or_default();
-        text.parse::<T>().map_err(|_| format!("'{}' is no address or range", text.escape_default()))
+        text.parse::<T>().map_err(|_| format!("'{}' is not a valid address or range", text.escape_default()))
     };
     list.as_array().into_iter().flatten().map(parse).collect()
 }

@@ -15,7 +15,7 @@ pub(super) fn to_json(table: &RoleTable) -> Vec<Value> {
     table.iter().map(entry).collect()
 }
 
-/// Reads the roles of an export. Those of earlier versions have none.
+/// Reads the roles of an export. Exports of earlier versions have none.
 pub(super) fn from_json(list: &Value) -> Result<RoleTable, String> {
     let mut table = RoleTable::new();
     for entry in list.as_array().into_iter().flatten() {

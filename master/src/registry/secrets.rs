@@ -24,7 +24,7 @@ pub(super) fn to_json(table: &SecretTable) -> Vec<Value> {
     table.iter().map(entry).collect()
 }
 
-/// Reads the secrets of an export. Those of earlier versions have none.
+/// Reads the secrets of an export. Exports of earlier versions have none.
 pub(super) fn from_json(list: &Value) -> Result<SecretTable, String> {
     let mut table = SecretTable::new();
     for entry in list.as_array().into_iter().flatten() {

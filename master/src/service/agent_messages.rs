@@ -12,11 +12,11 @@ use wire::link::from_agent::Body;
 use super::registration;
 use crate::logic::{Event, LaunchId, LinkId, MAX_NETWORKS};
 
-/// Longest name of a network, also of one in a CNI configuration.
+/// Maximum length of the name of a network, also of one in a CNI configuration.
 const MAX_NAME: usize = 255;
-/// Most chosen addresses of an agent in one network.
+/// Maximum number of chosen addresses of an agent in one network.
 const MAX_CHOSEN: usize = 10_000;
-/// Most teams with isolated containers on one agent.
+/// Maximum number of teams with isolated containers on one agent.
 const MAX_TEAMS: usize = 10_000;
 
 /// Converts a message. None if it needs no event; the error says why the message is invalid.
@@ -57,7 +57,7 @@ pub fn event(link: LinkId, body: Option<Body>) -> Result<Option<Event>, String> 
     }))
 }
 
-/// Validates what an agent needs in named networks. The logic refuses invalid addresses one by one, with the reason.
+/// Validates an agent's needs in overlay networks. The logic refuses invalid addresses one by one, with the reason.
 fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
     let names = needs.networks.iter().map(|need| &need.network);
     if names.clone().collect::<BTreeSet<_>>().len() < needs.networks.len() {
@@ -81,13 +81,14 @@ fn check_needs(needs: &link::NetworkNeeds) -> Result<(), String> {
         }
     }
     if !needs.networks.is_empty() && needs.endpoint.parse::<SocketAddr>().is_err() {
-        return Err(format!("'{}' is no ip:port", needs.endpoint.escape_default()));
+        return Err(format!("'{}' is not a valid ip:port", needs.endpoint.escape_default()));
     }
     Ok(())
 }
 
 fn executor(framework: &str, executor: &str) -> Result<(FrameworkId, ExecutorId), String> {
-    let (framework, executor) = (FrameworkId::from(framework), ExecutorId::from(executor));
+    let framework = FrameworkId::from(framework);
+    let executor = ExecutorId::from(executor);
     let checked = framework.check().and_then(|()| executor.check());
     checked.map_err(|bad| format!("a message about an executor with a bad id: {bad}"))?;
     Ok((framework, executor))
@@ -107,7 +108,7 @@ fn update(link: LinkId, message: link::Status) -> Result<Event, String> {
     }
     let known = |state: i32| wire::v1::TaskState::try_from(state).map(TaskState::from).ok();
     if known(status.state).is_none() || status.timestamp.is_some_and(|at| !at.is_finite()) {
-        return Err("a status of an unknown state, or at no time".to_owned());
+        return Err("a status of an unknown state, or with an invalid timestamp".to_owned());
     }
     let latest_state = known(message.latest_state).ok_or("a status with an unknown latest state")?;
     let end_reason = message.end_reason.map(registration::shorten);
@@ -133,7 +134,7 @@ mod tests {
         for (needs, problem) in [
             (needs(Vec::new(), ""), None),
             (needs(vec![need("a"), need("b")], "10.0.0.1:4789"), None),
-            (needs(vec![need("a")], "10.0.0.1"), Some("is no ip:port")),
+            (needs(vec![need("a")], "10.0.0.1"), Some("is not a valid ip:port")),
             (needs(vec![need("a"), need("a")], "10.0.0.1:4789"), Some("twice")),
             (needs(vec![need("")], "10.0.0.1:4789"), Some("without a name")),
             (needs(many, "10.0.0.1:4789"), Some("more than 1000 networks")),

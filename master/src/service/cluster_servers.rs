@@ -45,7 +45,7 @@ impl Drop for Announcement {
     fn drop(&mut self) {
         let gateways = self.gateways.clone();
         let ingress = self.ingress.clone();
-        // Without a runtime the master has ended.
+        // Without a runtime the master has stopped.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move {
                 sleep(RENEWAL_TIME).await;
@@ -55,7 +55,8 @@ impl Drop for Announcement {
     }
 }
 
-/// Reports the servers as long as a policy isolates containers; never returns. `session` is that of the term.
+/// Reports the servers as long as a policy isolates containers; never returns. `session` is the term's ZooKeeper
+/// session.
 pub(super) async fn report(
     about: Arc<ServerInfo>,
     handle: Handle,

@@ -49,7 +49,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(3600);
 /// Event loop of a leading master: the one task that owns the state.
 pub struct EventLoop {
     state: State,
-    epoch: u64,
     handle: Handle,
     sources: EventSources,
     registrar: Registrar,
@@ -103,7 +102,6 @@ impl EventLoop {
     /// Creates the loop of a new leader. Call [`EventLoop::elected`] next.
     pub fn new(
         state: State,
-        epoch: u64,
         handle: Handle,
         sources: EventSources,
         registrar: RegistrarContext,
@@ -113,7 +111,6 @@ impl EventLoop {
         let (report, written) = mpsc::unbounded_channel();
         EventLoop {
             state,
-            epoch,
             handle,
             sources,
             registrar: registrar.start(report),
@@ -208,7 +205,8 @@ impl EventLoop {
     }
 
     fn run_iteration(&mut self, event: LoopEvent) {
-        let (began, ran) = (Instant::now(), thread_cpu_time());
+        let began = Instant::now();
+        let ran = thread_cpu_time();
         // Another master may have taken over while this process was stopped.
         if !self.has_lease() {
             return;
@@ -262,15 +260,16 @@ impl EventLoop {
             LoopEvent::LostStream(LostStream { stream, is_revoked }) => {
                 // Streams that the loop itself has closed are no longer listed, and the state knows about them.
                 if self.streams.remove(&stream).is_some() || self.operators.remove(&stream).is_some() {
-                    self.step(if is_revoked {
+                    let event = if is_revoked {
                         Event::StreamRevoked { stream }
                     } else {
                         Event::StreamLost { stream }
-                    });
+                    };
+                    self.step(event);
                 }
             }
-            // Mesos: a failed write ends the leading master. If there are other masters, this one first lets them take
-            // over.
+            // Mesos: the leading master exits after a failed write. If there are other masters, this one first lets
+            // them take over.
             LoopEvent::Written(Written { done: false, .. }) if self.term.session.is_some() => {
                 self.term_end = Some(TermEnd::Lost("the registry could not be written".to_owned()));
             }
@@ -314,16 +313,12 @@ impl EventLoop {
                 self.calls.insert(call, answer);
                 self.step(event);
             }
-            Input::View(answer) => {
-                // The caller may be gone.
-                let _ = answer.send(self.view());
-            }
+            // The callers may be gone.
+            Input::View(answer) => _ = answer.send(self.view()),
             Input::Explain(request, answer) => {
-                // The caller may be gone.
                 let _ = answer.send(self.state.explain_offers(&request, self.handle.clock().now()));
             }
             Input::OpenTunnel(agent, request, answer) => {
-                // The caller may be gone.
                 let _ = answer.send(self.open_tunnel(&agent, *request));
                 if let Some(event) = self.disconnected.pop_front() {
                     self.step(event);
@@ -334,15 +329,10 @@ impl EventLoop {
 
     fn open_tunnel(&mut self, agent: &AgentId, request: OpenTunnel) -> Result<(), TunnelError> {
         let state = &self.state;
-        let link = match state.agents.get(agent) {
-            Some(agent) => agent.link.ok_or(TunnelError::Away)?,
-            None if state.agents.recovered().contains(agent)
-                || state.agents.unreachable().contains(agent) =>
-            {
-                return Err(TunnelError::Away);
-            }
-            None => return Err(TunnelError::Unknown),
-        };
+        if !state.agents.is_member(agent) {
+            return Err(TunnelError::Unknown);
+        }
+        let link = state.agents.link_of(agent).ok_or(TunnelError::Away)?;
         let connection = self.links.get(&link).ok_or(TunnelError::Away)?;
         if !connection.features.has_tunnels {
             return Err(TunnelError::Older);
@@ -422,7 +412,8 @@ impl EventLoop {
 
     /// Runs the second half of a step, which includes the allocator's rounds, and measures them.
     fn finish_step(&mut self, now: Timestamp) {
-        let (began, rounds) = (Instant::now(), self.state.counters.get(CounterName::AllocationRuns));
+        let began = Instant::now();
+        let rounds = self.state.counters.get(CounterName::AllocationRuns);
         self.state.finish_step();
         if self.state.counters.get(CounterName::AllocationRuns) != rounds {
             let latency = self.state.allocator.latency;
@@ -441,7 +432,7 @@ impl EventLoop {
                 self.send_to_agent(link, *message);
             }
             Effect::CloseLink { link } => {
-                // The link stays listed until its connection has ended, so that the state gets an event for that.
+                // The link stays listed until its connection is closed, so that the state gets an event for that.
                 if let Some(agent) = self.links.get_mut(&link) {
                     agent.peer.close();
                 }
@@ -469,8 +460,9 @@ impl EventLoop {
     fn send_to_agent(&mut self, link: LinkId, body: from_master::Body) {
         let agent = self.links.get(&link);
         let Some(agent) = agent.filter(|agent| agent.peer.outbox.is_some()) else { return };
-        launch_log::log(self.epoch, &body);
-        let message = FromMaster { epoch: self.epoch, body: Some(body) };
+        let epoch = self.state.settings.epoch;
+        launch_log::log(epoch, &body);
+        let message = FromMaster { epoch, body: Some(body) };
         if agent.peer.send(Box::new(message)).is_err()
             && let Some(agent) = self.links.remove(&link)
         {
@@ -516,11 +508,8 @@ impl EventLoop {
                 let has_sums =
                     matches!(event, OperatorEvent::FrameworkAdded(_) | OperatorEvent::FrameworkUpdated(_));
                 let view = has_sums.then(|| self.view());
-                OperatorStreamItem::Event(Arc::new(EncodedEvent::new(
-                    event,
-                    view,
-                    self.handle.watch_growth(),
-                )))
+                let encoded = EncodedEvent::new(event, view, self.handle.watch_growth());
+                OperatorStreamItem::Event(Arc::new(encoded))
             }
         }
     }

@@ -1,7 +1,9 @@
 //! Handle to the event loop for connections and HTTP handlers: a bounded queue, and ids for links, streams and calls.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use model::AgentId;
@@ -19,6 +21,7 @@ use super::outbox::{Budget, Full, Growth, Limits, MemorySize, Outbox, OutboxRece
 use super::service_metrics::ServiceMetrics;
 use super::tunnels::TunnelError;
 use super::view_reclaimer::SharedView;
+use crate::config::Config;
 use crate::logic::{
     CallError, CallId, Event, ExplainRequest, ExplainedPart, LinkId, SchedulerEvent, StreamId,
 };
@@ -41,20 +44,17 @@ pub const STREAM_LIMITS: Limits =
 pub const WATCH_LIMITS: Limits =
     Limits { bytes: 64 << 20, bytes_when_tight: 256 << 10, all: 512 << 20, age: Duration::from_secs(60) };
 
-/// Error: the event loop has ended.
+/// Error: the event loop has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stopped;
 
-/// Input of the event loop.
 #[derive(Debug)]
 pub enum Input {
-    /// An event for the state.
     Event(Event),
     /// A new link of an agent, with its first event.
     Link(LinkId, AgentConnection, Event),
     /// A new stream of a scheduler, with its first event.
     Stream(StreamId, PeerConnection<SchedulerEvent>, Event),
-    /// A new stream of an operator.
     Watch(StreamId, PeerConnection<OperatorStreamItem>, Caller),
     /// A call that waits for its result.
     Call(CallId, oneshot::Sender<Result<(), CallError>>, Event),
@@ -82,7 +82,7 @@ pub struct AgentConnection {
     pub features: LinkFeatures,
 }
 
-/// What an agent announces when it opens its link.
+/// The features that an agent announces when it opens its link.
 #[derive(Clone, Copy, Debug)]
 pub struct LinkFeatures {
     /// Whether the agent supports tunnels.
@@ -153,11 +153,10 @@ impl MemorySize for SchedulerEvent {
 pub struct EventSources {
     /// Inputs for the event loop. Bounded.
     pub inputs: mpsc::Receiver<Input>,
-    /// Streams that have ended. Unbounded, but with at most one message for each stream.
+    /// Closed streams. Unbounded, but with at most one message for each stream.
     pub lost_streams: mpsc::UnboundedReceiver<LostStream>,
 }
 
-/// A stream that has ended.
 #[derive(Debug)]
 pub struct LostStream {
     pub stream: StreamId,
@@ -181,7 +180,7 @@ pub struct Handle {
 }
 
 /// Creates a handle and the receivers of its queues.
-pub fn channel(clock: Clock, [links, streams, watches]: [Limits; 3]) -> (Handle, EventSources) {
+pub fn channel(clock: Clock, config: &Config) -> (Handle, EventSources) {
     let (inputs, input_receiver) = mpsc::channel(QUEUE_CAPACITY);
     let (lost_streams, lost_receiver) = mpsc::unbounded_channel();
     let handle = Handle {
@@ -190,9 +189,9 @@ pub fn channel(clock: Clock, [links, streams, watches]: [Limits; 3]) -> (Handle,
         numbers: Arc::default(),
         epoch: Arc::default(),
         policy: watch::Sender::default(),
-        link_budget: Budget::new(links),
-        stream_budget: Budget::new(streams),
-        watch_budget: Budget::new(watches),
+        link_budget: Budget::new(config.link_limits),
+        stream_budget: Budget::new(config.stream_limits),
+        watch_budget: Budget::new(config.watch_limits),
         service_metrics: Arc::default(),
         clock,
     };
@@ -245,6 +244,13 @@ impl Handle {
         Ok(())
     }
 
+    /// Sends an input with a channel for the loop's reply, and waits for that.
+    async fn request<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> Input) -> Result<T, Stopped> {
+        let (answer, answered) = oneshot::channel();
+        self.send_input(input(answer)).await?;
+        answered.await.map_err(|_| Stopped)
+    }
+
     /// Sends an event to the loop; waits while its queue is full.
     pub async fn send(&self, event: Event) -> Result<(), Stopped> {
         self.send_input(Input::Event(event)).await
@@ -253,31 +259,22 @@ impl Handle {
     /// Sends a call to the loop and waits for its result.
     pub async fn call(&self, event: impl FnOnce(CallId) -> Event) -> Result<Result<(), CallError>, Stopped> {
         let call = CallId(self.number());
-        let (answer, answered) = oneshot::channel();
-        self.send_input(Input::Call(call, answer, event(call))).await?;
-        answered.await.map_err(|_| Stopped)
+        self.request(|answer| Input::Call(call, answer, event(call))).await
     }
 
     /// Returns a view of the current tables.
     pub async fn view(&self) -> Result<Arc<SharedView>, Stopped> {
-        let (answer, answered) = oneshot::channel();
-        self.send_input(Input::View(answer)).await?;
-        answered.await.map_err(|_| Stopped)
+        self.request(Input::View).await
     }
 
     /// Returns a part of an explanation of offers, which needs the allocator and so can't be made from a view.
     pub async fn explain(&self, request: ExplainRequest) -> Result<ExplainedPart, Stopped> {
-        let (answer, answered) = oneshot::channel();
-        self.send_input(Input::Explain(request.into(), answer)).await?;
-        answered.await.map_err(|_| Stopped)
+        self.request(|answer| Input::Explain(request.into(), answer)).await
     }
 
-    /// Requests a tunnel from an agent.
     pub async fn open_tunnel(&self, agent: AgentId, request: OpenTunnel) -> Result<(), TunnelError> {
-        let (answer, answered) = oneshot::channel();
-        let input = Input::OpenTunnel(agent, request.into(), answer);
-        self.send_input(input).await.map_err(|_| TunnelError::Stopped)?;
-        answered.await.unwrap_or(Err(TunnelError::Stopped))
+        let opened = self.request(|answer| Input::OpenTunnel(agent, request.into(), answer)).await;
+        opened.unwrap_or(Err(TunnelError::Stopped))
     }
 
     /// Registers a new link of an agent, with its first event.
@@ -340,20 +337,17 @@ pub struct StreamReceiver<T> {
     receiver: Option<OutboxReceiver<T>>,
     stream: StreamId,
     lost: mpsc::UnboundedSender<LostStream>,
-    /// Tells whether the stream ends because of its credentials.
+    /// Tells whether the stream was closed because of its credentials.
     pub revocation: Revocation,
 }
 
 impl<T> futures_util::Stream for StreamReceiver<T> {
     type Item = T;
 
-    fn poll_next(
-        mut self: std::pin::Pin<&mut Self>,
-        cx: &mut std::task::Context<'_>,
-    ) -> std::task::Poll<Option<T>> {
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
         match &mut self.receiver {
-            Some(receiver) => std::pin::Pin::new(receiver).poll_next(cx),
-            None => std::task::Poll::Ready(None),
+            Some(receiver) => Pin::new(receiver).poll_next(cx),
+            None => Poll::Ready(None),
         }
     }
 }
@@ -363,7 +357,7 @@ impl<T> Drop for StreamReceiver<T> {
         // Closed before it is reported: if the loop gets the report before the subscription, it finds a closed outbox
         // there.
         self.receiver = None;
-        // If the loop has ended, nothing needs the report.
+        // If the loop has stopped, nothing needs the report.
         let _ = self.lost.send(LostStream { stream: self.stream, is_revoked: self.revocation.is_revoked() });
     }
 }

@@ -1,7 +1,7 @@
 //! Idle tunnels, which serve the next request of the same client: a page that follows a log sends one each second.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use hyper::client::conn::http1::SendRequest;
@@ -10,10 +10,12 @@ use serving::server::{ConnectionHandle, RequestBody};
 use tokio::time::Instant;
 
 use super::tunnels::ClientRights;
+use crate::lock;
 
 /// Time after which an idle tunnel is closed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Most idle tunnels of an agent. They count towards the agent's limit of tunnels, which other clients may need.
+/// Maximum number of idle tunnels of an agent. They count towards the agent's limit of tunnels, which other clients may
+/// need.
 const MAX_IDLE: usize = 16;
 
 /// Sends requests through a tunnel, one after another.
@@ -32,20 +34,16 @@ struct IdleTunnel {
 }
 
 impl IdleTunnels {
-    /// The data is consistent even after a panic in another thread, because every change of it is one operation.
-    fn by_agent(&self) -> MutexGuard<'_, BTreeMap<AgentId, Vec<IdleTunnel>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes a tunnel for a request with these rights, if there is one.
     pub fn take(&self, agent: &AgentId, rights: &ClientRights) -> Option<TunnelSender> {
-        let mut by_agent = self.by_agent();
+        let mut by_agent = lock(&self.0);
         let tunnels = by_agent.get_mut(agent)?;
         let found = tunnels.iter().rposition(|tunnel| tunnel.rights == *rights)?;
         Some(tunnels.remove(found).sender)
     }
 
-    /// Keeps a tunnel for some seconds after its response has been received, or until the server of `client` ends.
+    /// Keeps a tunnel for some seconds after its response has been received, or until the server of `client` shuts
+    /// down.
     pub fn keep(
         &self,
         agent: AgentId,
@@ -67,7 +65,7 @@ impl IdleTunnels {
     }
 
     fn add(&self, agent: AgentId, tunnel: IdleTunnel) {
-        let mut by_agent = self.by_agent();
+        let mut by_agent = lock(&self.0);
         let tunnels = by_agent.entry(agent).or_default();
         tunnels.push(tunnel);
         if tunnels.len() > MAX_IDLE {
@@ -77,7 +75,7 @@ impl IdleTunnels {
 
     /// Closes the tunnel that has been idle since then, unless it was taken.
     fn close(&self, agent: &AgentId, since: Instant) {
-        let mut by_agent = self.by_agent();
+        let mut by_agent = lock(&self.0);
         if let Some(tunnels) = by_agent.get_mut(agent) {
             tunnels.retain(|tunnel| tunnel.since != since);
             if tunnels.is_empty() {
@@ -115,6 +113,6 @@ mod tests {
         assert!(idle.take(&agent, &rights).is_some());
         assert!(idle.take(&agent, &rights).is_none(), "it is in use");
         idle.close(&agent, since);
-        assert!(idle.by_agent().is_empty());
+        assert!(lock(&idle.0).is_empty());
     }
 }

@@ -16,7 +16,8 @@ pub fn log(epoch: u64, message: &Body) {
 }
 
 fn log_task(epoch: u64, framework_id: &str, task: &v1::TaskInfo) {
-    let (task_id, agent_id) = (task.task_id.value.as_str(), task.agent_id.value.as_str());
+    let task_id = task.task_id.value.as_str();
+    let agent_id = task.agent_id.value.as_str();
     let executor_id = task.executor.as_ref().map(|executor| executor.executor_id.value.as_str());
     let resources = Resources::from_wire(&task.resources).unwrap_or_default();
     tracing::info!(%framework_id, %task_id, %agent_id, executor_id, epoch, %resources, "task launched");

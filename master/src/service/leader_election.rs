@@ -28,7 +28,6 @@ const CONTEND_PAUSE: Duration = Duration::from_secs(2);
 pub struct LeaderContext {
     pub audit: AuditLog,
     pub gateways: Gateways,
-    /// The election.
     pub coordination: Arc<dyn Coordination>,
     pub about: Arc<ServerInfo>,
     /// The registry that was opened at the start, unless it is in ZooKeeper.
@@ -149,7 +148,6 @@ async fn run_term(
     };
     let mut event_loop = EventLoop::new(
         state,
-        epoch,
         context.handle.clone(),
         sources,
         registrar,
@@ -172,12 +170,12 @@ async fn run_term(
     (end, event_loop.finish(lost).await)
 }
 
-/// Loads the registry for this term.
+/// Takes over the registry for this term: raises the epoch and loads the contents.
 async fn load(
     context: &mut LeaderContext,
     term: &LeaderTerm,
 ) -> Result<(RegistryStore, RegistryState), MasterError> {
-    let store = match (context.store.take(), &term.session) {
+    let mut store = match (context.store.take(), &term.session) {
         (Some(store), _) => store,
         (None, Some(session)) if context.about.config.registry == RegistryBackend::Ensemble => {
             RegistryStore::zookeeper(session.clone())
@@ -192,8 +190,9 @@ async fn load(
     // memory, must not start at epoch one again. Milliseconds of wall time grow with every start.
     let least = u64::try_from(clock.now().micros() / 1000).unwrap_or(0);
     let began = std::time::Instant::now();
-    let (store, contents) =
-        registrar::lead(store, least, context.about.config.registry_fetch_timeout).await?;
+    let limit = context.about.config.registry_fetch_timeout;
+    let slow = MasterError::Slow { what: "loading the registry", limit, flag: "registry_fetch_timeout" };
+    let contents = tokio::time::timeout(limit, store.lead(least)).await.map_err(|_| slow)??;
     context.handle.service_metrics().fetched(clock.now(), began.elapsed(), store.size());
     Ok((store, contents))
 }

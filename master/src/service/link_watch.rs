@@ -1,7 +1,7 @@
 //! Closes the links of agents that would no longer be admitted: their credentials or their host were removed, or their
 //! principal has become a member of a team. The links are checked only after such a change, since there may be 50,000.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use security::ServerTls;
@@ -10,11 +10,12 @@ use security::authenticator::Authenticator;
 use serving::server::ConnectionHandle;
 use tokio::sync::watch;
 
+use crate::lock;
 use crate::logic::PeerAuthentication;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A link with what its agent has presented.
+/// A link with the credentials and certificate of its agent.
 pub(super) struct OpenLink {
     pub(super) connection: ConnectionHandle,
     /// Dropped with the link's response.
@@ -37,7 +38,7 @@ impl std::fmt::Debug for LinkWatch {
 
 impl LinkWatch {
     pub(super) fn add(&self, link: OpenLink) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(link);
+        lock(&self.0).push(link);
     }
 
     /// Never returns.
@@ -61,7 +62,7 @@ impl LinkWatch {
             // New links are always checked: a change may have come since their admission.
             let unchanged =
                 if std::mem::replace(&mut checked, versions) == versions { links.len() } else { 0 };
-            links.append(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner));
+            links.append(&mut lock(&self.0));
             for link in &links[unchanged..] {
                 if let Err(why) = link.check(&authenticator, tls.as_ref(), &policy) {
                     tracing::warn!(peer = %link.connection.peer(), "disconnected an agent: {why}");

@@ -47,7 +47,6 @@ const SILENCE_CHECK: Duration = Duration::from_millis(500);
 /// The gRPC service as a tower service.
 pub type LinkServer = AgentLinkServer<AgentLinkService>;
 
-/// The gRPC service of the agents' link.
 #[derive(Debug)]
 pub struct AgentLinkService {
     handle: Arc<Handle>,
@@ -70,37 +69,36 @@ impl AgentLinkService {
     }
 }
 
-/// Authenticates agents: by client certificate, then by login.
+/// Authenticates agents: by client certificate, then by credentials.
 #[derive(Debug)]
 pub struct AgentAuthenticator {
     requires_certificate: bool,
     accepts_certificates: bool,
-    requires_login: bool,
+    requires_credentials: bool,
     guard: Arc<RequestGuard>,
-    /// Logins that are valid for agents only, if any.
+    /// Credentials that are valid for agents only, if any.
     own: Option<Authenticator>,
     links: LinkWatch,
 }
 
 impl AgentAuthenticator {
-    /// Creates the authenticator from the flags.
     pub fn of(config: &Config, guard: Arc<RequestGuard>) -> Result<AgentAuthenticator, GuardError> {
         let requires_certificate = config.tls.as_ref().is_some_and(|tls| tls.require_agent_cert);
         let accepts_certificates = config.tls.as_ref().is_some_and(TlsSettings::has_ca);
         let own = config.agent_credentials.clone();
         let own = own.map(|path| Authenticator::load(Some(("agent_credentials", path)), None)).transpose()?;
-        let requires_login = config.authenticate_agents;
+        let requires_credentials = config.authenticate_agents;
         Ok(AgentAuthenticator {
             requires_certificate,
             accepts_certificates,
-            requires_login,
+            requires_credentials,
             guard,
             own,
             links: LinkWatch::default(),
         })
     }
 
-    /// Reloads the agents' own logins whenever their file changes. Never returns.
+    /// Reloads the agents' own credentials whenever their file changes. Never returns.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
         await_optional(self.own.as_ref().map(Authenticator::watch_files))
     }
@@ -118,11 +116,11 @@ impl AgentAuthenticator {
         self.own.as_ref().unwrap_or_else(|| self.guard.authenticator())
     }
 
-    /// Authenticates an agent. Mesos: if an agent sends a login, it is verified even if none is required.
+    /// Authenticates an agent. Mesos: if an agent sends credentials, they are verified even if none are required.
     fn admit(&self, tls_peer: &TlsPeer, metadata: &MetadataMap) -> Result<PeerAuthentication, &'static str> {
         if self.requires_certificate && !matches!(tls_peer, TlsPeer::Certified(_)) {
             return Err(
-                "this master takes only agents with a certificate; give --ssl_cert_file and --ssl_key_file",
+                "this master accepts only agents with a certificate; give --ssl_cert_file and --ssl_key_file",
             );
         }
         let principal = self.login(metadata)?;
@@ -130,13 +128,13 @@ impl AgentAuthenticator {
             has_agent_credentials: self.own.is_some() && principal.is_some(),
             has_host_certificate: false,
             identity: Identity { principal, names: Vec::new() },
-            by_login: self.authenticator().has_logins(),
+            by_credentials: self.authenticator().has_logins(),
             by_certificate: self.accepts_certificates,
             certificate: None,
         })
     }
 
-    /// Verifies the login of an agent, if there is one. Returns its principal.
+    /// Verifies the credentials of an agent, if it sent any. Returns its principal.
     fn login(&self, metadata: &MetadataMap) -> Result<Option<String>, &'static str> {
         let authenticator = self.authenticator();
         match metadata.get("authorization") {
@@ -144,13 +142,14 @@ impl AgentAuthenticator {
                 let principal = header.to_str().ok().and_then(|header| authenticator.login(header));
                 principal.map(Some).ok_or("the principal or the secret in --credential is wrong")
             }
-            _ if self.requires_login => Err("this master takes only agents with a login; give --credential"),
+            _ if self.requires_credentials => {
+                Err("this master accepts only agents with credentials; give --credential")
+            }
             _ => Ok(None),
         }
     }
 }
 
-/// Creates the gRPC service of the links.
 pub fn server(
     handle: Handle,
     authenticator: AgentAuthenticator,
@@ -169,7 +168,7 @@ pub enum MessagesToAgent {
     /// Messages from the event loop.
     Loop {
         drain: OutboxReceiver<Box<FromMaster>>,
-        /// Dropped with the response, which ends the task that reads the link.
+        /// Dropped with the response, which stops the task that reads the link.
         _open: oneshot::Sender<()>,
         /// Keeps the link in the [`LinkWatch`].
         _watched: Arc<()>,
@@ -293,7 +292,7 @@ impl AgentLink for AgentLinkService {
     }
 }
 
-/// Whether a certificate is that of the agent's host, not that of a person or program.
+/// Whether a certificate belongs to the agent's host, not to a person or program.
 async fn is_for_host(certificate: &Certificate, registration: &AgentRegistration) -> bool {
     let Ok(address) = registration.address.parse::<SocketAddr>() else { return false };
     let hostname = &registration.info.hostname;
@@ -333,26 +332,25 @@ fn first_event(link: LinkId, message: RegistrationMessage) -> Event {
     }
 }
 
-/// Stream of messages from one agent.
 struct AgentMessages {
     link: LinkId,
     incoming: Box<Streaming<FromAgent>>,
-    /// Ready when the response stream has ended.
+    /// Ready when the response stream is closed.
     closed: oneshot::Receiver<()>,
 }
 
-/// Result of reading a link.
 enum Received {
     Event(Event),
     Heartbeat,
-    /// One of the two streams has ended.
+    /// One of the two streams is closed.
     End,
 }
 
-/// Reads a link until one of its streams ends, and reports that. There is one such task per agent, so its future must
+/// Reads a link until one of its streams closes, and reports that. There is one such task per agent, so its future must
 /// be small: messages become events before the task waits, and its arguments are small.
 async fn read(handle: Arc<Handle>, mut messages: AgentMessages, has_heartbeats: bool) {
-    let (link, mut is_silent) = (messages.link, false);
+    let link = messages.link;
+    let mut is_silent = false;
     loop {
         let received = if has_heartbeats && !is_silent {
             messages.next_within_silence().await
@@ -367,7 +365,7 @@ async fn read(handle: Arc<Handle>, mut messages: AgentMessages, has_heartbeats: 
                 sent = handle.send(Event::LinkSilence { link, since }).await;
             }
             Some(Received::End) => {
-                // If the loop has ended, nothing needs the event.
+                // If the loop has stopped, nothing needs the event.
                 let _ = handle.send(Event::LinkLost { link }).await;
                 return;
             }

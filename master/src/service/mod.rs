@@ -21,7 +21,7 @@ mod registry_networks;
 mod registry_roles;
 mod registry_secrets;
 pub mod registry_store;
-mod registry_virtual_addresses;
+mod registry_vips;
 mod server;
 mod service_metrics;
 mod shared_descriptions;
@@ -49,7 +49,7 @@ pub use outbox::Limits;
 pub use server::limits as server_limits;
 pub use service_metrics::ServiceMetrics;
 pub use standby_grants::StandbyGrants;
-pub use tunnels::{ClientRights, TunnelError, TunnelServer, Tunnels};
+pub use tunnels::{ClientRights, TunnelError, Tunnels};
 pub use view_reclaimer::SharedView;
 
 use crate::api::{Api, Drivers};
@@ -83,8 +83,7 @@ pub async fn start(
     let id = MasterId::new(uuid()?);
     let about = Arc::new(ServerInfo::new(config, id.clone(), address, clock.started()).await);
     let config = &about.config;
-    let (handle, sources) =
-        handle::channel(clock, [config.link_limits, config.stream_limits, config.watch_limits]);
+    let (handle, sources) = handle::channel(clock, config);
     let (leading, is_leading) = watch::channel(false);
     let metrics_rate = RateLimiter::from_environment().map_err(MasterError::Environment)?;
     let leader = coordination.leader();
@@ -109,7 +108,7 @@ pub async fn start(
     let service_metrics = handle.service_metrics().clone();
     tracing::info!(%address, master_id=%id, "listening");
     let context = LeaderContext {
-        audit: api.audit_log(),
+        audit: api.audit.clone(),
         gateways: api.gateways.clone(),
         coordination,
         about: about.clone(),
@@ -119,7 +118,7 @@ pub async fn start(
     };
     let task = tokio::spawn(async move {
         let _files = files;
-        let tunnels = api.tunnel_server();
+        let tunnels = api.tunnels.server();
         let serving = Server { api, drivers, links, tunnels, permits: RegistrationPermits::default() };
         Box::pin(supervise(context, sources, listener, tls, serving, stopped)).await
     });
@@ -147,7 +146,7 @@ async fn supervise(
     // If this task is aborted, the set is dropped and aborts the server.
     let mut server = JoinSet::new();
     server.spawn(server::serve(listener, serving, tls, context.about.config.server_limits, server_ends));
-    // The event loop ends first. That closes the outboxes, and every peer still gets the messages in them.
+    // The event loop stops first. That closes the outboxes, and every peer still gets the messages in them.
     let result = on_own_thread(
         context.about.config.raise_loop_priority,
         leader_election::lead(context, sources, stop),

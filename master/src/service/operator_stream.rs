@@ -1,7 +1,7 @@
 //! Items of the operator event stream. All subscribers share them: each event is stored and encoded only once.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use prost::Message as _;
@@ -10,13 +10,13 @@ use wire::v1::master::Event;
 
 use super::outbox::{Growth, MemorySize};
 use super::view_reclaimer::SharedView;
+use crate::lock;
 use crate::logic::OperatorEvent;
 use crate::view::View;
 
 /// Estimated size of a view that is kept for one event: lists of chunks, and the chunks that have changed since.
 const VIEW: usize = 32 << 10;
 
-/// One item in an operator's event stream.
 #[derive(Clone, Debug)]
 pub enum OperatorStreamItem {
     /// The state at the beginning of the subscription.
@@ -60,7 +60,7 @@ impl EncodedEvent {
     /// Returns the event as a message, for subscribers that get only a part of it.
     pub fn message(&self, make: impl FnOnce(&OperatorEvent, Option<&View>) -> Event) -> Event {
         self.encoded(ContentType::Protobuf, make);
-        self.forms.lock().unwrap_or_else(PoisonError::into_inner).message().unwrap_or_default()
+        lock(&self.forms).message().unwrap_or_default()
     }
 
     /// Returns the event as an encoded record. The first call uses `make` to build the message.
@@ -69,8 +69,7 @@ impl EncodedEvent {
         media: ContentType,
         make: impl FnOnce(&OperatorEvent, Option<&View>) -> Event,
     ) -> Bytes {
-        // The data is consistent even after a panic in another thread, because every change of it is one statement.
-        let mut forms = self.forms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut forms = lock(&self.forms);
         if let Some(form) = forms.of(media) {
             return form.clone();
         }

@@ -5,13 +5,14 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use futures_util::Stream;
 
-/// Limits of an outbox.
+use crate::lock;
+
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Maximum number of bytes queued for one peer.
@@ -123,13 +124,8 @@ enum QueuedItems {
 }
 
 impl<T> Shared<T> {
-    /// The queue is consistent even after a panic in another thread, because every change of it is one statement.
-    fn lock(&self) -> MutexGuard<'_, Queue<T>> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn close(&self, items: QueuedItems) {
-        let mut queue = self.lock();
+        let mut queue = lock(&self.queue);
         queue.closed = true;
         queue.force_closed |= items == QueuedItems::DropWithoutEnd;
         if items != QueuedItems::Keep {
@@ -154,7 +150,7 @@ pub struct ClosedOutbox<T>(Arc<Shared<T>>);
 impl<T> ClosedOutbox<T> {
     /// Whether the peer has not taken all items yet.
     pub fn is_left(&self) -> bool {
-        !self.0.lock().items.is_empty()
+        !lock(&self.0.queue).items.is_empty()
     }
 }
 
@@ -162,7 +158,6 @@ impl<T> ClosedOutbox<T> {
 #[derive(Debug)]
 pub struct OutboxReceiver<T>(Arc<Shared<T>>);
 
-/// Creates an outbox.
 pub fn outbox<T>(budget: &Budget) -> (Outbox<T>, OutboxReceiver<T>) {
     let grown = budget.growth.total();
     let queue =
@@ -174,10 +169,11 @@ pub fn outbox<T>(budget: &Budget) -> (Outbox<T>, OutboxReceiver<T>) {
 impl<T: MemorySize> Outbox<T> {
     /// Adds an item. After an error the caller must disconnect the peer, which doesn't read.
     pub fn push(&self, item: T) -> Result<(), Full> {
-        let (limits, all) = (&self.0.budget.limits, &self.0.budget.queued);
+        let limits = &self.0.budget.limits;
+        let all = &self.0.budget.queued;
         let size = item.memory_size() + entry_size::<T>();
         let now = Instant::now();
-        let mut queue = self.0.lock();
+        let mut queue = lock(&self.0.queue);
         if queue.closed {
             // The peer is gone, and the event loop will get a report of that.
             return Ok(());
@@ -202,7 +198,7 @@ impl<T: MemorySize> Outbox<T> {
 impl<T> Outbox<T> {
     /// Whether the peer is gone.
     pub fn is_closed(&self) -> bool {
-        self.0.lock().closed
+        lock(&self.0.queue).closed
     }
 
     /// Closes the outbox. The peer still gets the queued items.
@@ -227,7 +223,7 @@ impl<T> OutboxReceiver<T> {
     /// Waits until the outbox has an item or is closed.
     pub async fn filled(&mut self) {
         poll_fn(|context| {
-            let mut queue = self.0.lock();
+            let mut queue = lock(&self.0.queue);
             if queue.closed || !queue.items.is_empty() {
                 return Poll::Ready(());
             }
@@ -242,7 +238,7 @@ impl<T> Stream for OutboxReceiver<T> {
     type Item = T;
 
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<T>> {
-        let mut queue = self.0.lock();
+        let mut queue = lock(&self.0.queue);
         if let Some((_, size, item)) = queue.items.pop_front() {
             queue.size -= size;
             self.0.budget.queued.fetch_sub(size, Ordering::Relaxed);
@@ -365,7 +361,7 @@ mod tests {
         assert!(budget.queued.load(Ordering::Relaxed) > 6000);
         // This outbox contains no item that grew. It is measured once because of the others.
         assert_eq!(other.0.push(Growing(Arc::default())), Ok(()));
-        assert_eq!(other.0.0.lock().grown, 5900);
+        assert_eq!(lock(&other.0.0.queue).grown, 5900);
         drop((one, other));
         assert_eq!(budget.queued.load(Ordering::Relaxed), 0);
     }

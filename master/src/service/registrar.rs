@@ -9,8 +9,7 @@ use tokio::task::JoinHandle;
 
 use super::registry_store::RegistryStore;
 use super::service_metrics::ServiceMetrics;
-use crate::MasterError;
-use crate::logic::{RegistryOperation, RegistryState, WriteId};
+use crate::logic::{RegistryOperation, WriteId};
 
 /// Result of some registry writes.
 #[derive(Debug)]
@@ -27,7 +26,6 @@ pub struct Registrar {
     task: JoinHandle<()>,
 }
 
-/// Inputs for a registrar.
 pub struct RegistrarContext {
     /// The opened registry, already taken over by this master.
     pub store: RegistryStore,
@@ -46,21 +44,10 @@ impl RegistrarContext {
     }
 }
 
-/// Takes over the registry for a new leader: raises the epoch and loads the contents. Fails after `limit`.
-pub async fn lead(
-    mut store: RegistryStore,
-    least_epoch: u64,
-    limit: Duration,
-) -> Result<(RegistryStore, RegistryState), MasterError> {
-    let slow = MasterError::Slow { what: "loading the registry", limit, flag: "registry_fetch_timeout" };
-    let state = tokio::time::timeout(limit, store.lead(least_epoch)).await.map_err(|_| slow)??;
-    Ok((store, state))
-}
-
 impl Registrar {
     /// Requests writes. The queue is unbounded, but the logic limits the number of pending writes.
     pub fn write(&self, changes: Vec<(WriteId, RegistryOperation)>) {
-        // The task ends only after a failed write. The event loop gets that result through `written` and steps down.
+        // The task exits only after a failed write. The event loop gets that result through `written` and steps down.
         let _ = self.writes.send(changes);
     }
 
@@ -76,7 +63,7 @@ impl Registrar {
         if let Err(error) = self.task.await
             && !error.is_cancelled()
         {
-            tracing::error!(%error, "the registrar ended unexpectedly");
+            tracing::error!(%error, "the registrar stopped unexpectedly");
         }
     }
 }
@@ -112,7 +99,7 @@ async fn serve(
                 );
             }
         }
-        // Mesos: a failed write ends the leading master. Later changes are not written.
+        // Mesos: the leading master exits after a failed write. Later changes are not written.
         let _ = written.send(Written { write_ids, done: false });
         return;
     }
@@ -163,7 +150,8 @@ mod tests {
         limit: Duration,
         written: mpsc::UnboundedSender<Written>,
     ) -> Registrar {
-        let (store, _) = lead(RegistryStore::new(store), 0, testkit::timeout_secs(60)).await.unwrap();
+        let mut store = RegistryStore::new(store);
+        store.lead(0).await.unwrap();
         RegistrarContext { store, limit, clock: Clock::start(), service_metrics: Arc::default() }
             .start(written)
     }

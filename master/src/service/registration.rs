@@ -28,7 +28,6 @@ const MAX_INFO: usize = 256 << 10;
 /// Registration of an agent, validated.
 #[derive(Debug)]
 pub struct RegistrationMessage {
-    /// Id of the agent, if it has one.
     pub agent: Option<AgentId>,
     pub report: Box<AgentReport>,
     /// Highest epoch of the masters that the agent has followed.
@@ -37,16 +36,13 @@ pub struct RegistrationMessage {
 
 #[derive(Debug, thiserror::Error)]
 pub enum RegistrationError {
-    /// The first message is not a registration.
     #[error("a link begins with a registration")]
     NoRegistration,
     /// The agent's protocol version is not supported.
     #[error(transparent)]
     Protocol(#[from] ProtocolVersionError),
-    /// A part of the description is missing.
     #[error("the registration has no {0}")]
     Missing(&'static str),
-    /// A part of the description is invalid.
     #[error("the registration's {what}: {why}")]
     Invalid { what: &'static str, why: String },
 }
@@ -98,27 +94,27 @@ pub fn locate(registration: &mut AgentRegistration, from: IpAddr, own: impl Fn(I
 
 fn register(message: Register) -> Result<RegistrationMessage, RegistrationError> {
     link::check_protocol(message.protocol)?;
-    let info = message.agent.ok_or(RegistrationError::Missing("agent info"))?;
-    let mut registration =
-        new_registration(message.version, info, message.address, message.capabilities, message.incarnation)?;
-    add_checkpointed(&mut registration, &message.checkpointed_resources)?;
-    registration.runs_executors = message.runs_executors;
-    registration.enforces_policies = message.enforces_policies;
-    registration.problem = message.problem.map(shorten);
-    Ok(RegistrationMessage { agent: None, report: AgentReport::new(registration).into(), epoch: 0 })
+    let report = AgentReport::new(new_registration(message)?).into();
+    Ok(RegistrationMessage { agent: None, report, epoch: 0 })
 }
 
 fn reregister(message: Reregister) -> Result<RegistrationMessage, RegistrationError> {
     link::check_protocol(message.protocol)?;
-    let info = message.agent.ok_or(RegistrationError::Missing("agent info"))?;
+    let info = message.agent.as_ref().ok_or(RegistrationError::Missing("agent info"))?;
     let id: AgentId = info.id.as_ref().ok_or(RegistrationError::Missing("agent id"))?.into();
     id.check().map_err(|why| invalid("agent id", why))?;
-    let mut registration =
-        new_registration(message.version, info, message.address, message.capabilities, message.incarnation)?;
-    add_checkpointed(&mut registration, &message.checkpointed_resources)?;
-    registration.runs_executors = message.runs_executors;
-    registration.enforces_policies = message.enforces_policies;
-    registration.problem = message.problem.map(shorten);
+    let registration = new_registration(Register {
+        version: message.version,
+        agent: message.agent,
+        address: message.address,
+        capabilities: message.capabilities,
+        checkpointed_resources: message.checkpointed_resources,
+        incarnation: message.incarnation,
+        protocol: message.protocol,
+        problem: message.problem,
+        runs_executors: message.runs_executors,
+        enforces_policies: message.enforces_policies,
+    })?;
     let launches = launch_ids(message.launch_ids);
     let tasks = message.tasks.into_iter().zip(launches).map(|(task, launch)| reported(task, launch, &id));
     let report = AgentReport {
@@ -137,7 +133,6 @@ fn launch_ids(texts: Vec<String>) -> impl Iterator<Item = Option<LaunchId>> {
     texts.into_iter().map(|text| LaunchId::parse(&text)).chain(repeat(None))
 }
 
-/// Validates the history of an agent.
 pub(super) fn history(message: link::History) -> Result<(AgentId, Vec<ReportedTask>), RegistrationError> {
     let agent = AgentId::from(message.agent_id.as_str());
     agent.check().map_err(|why| invalid("agent id", why))?;
@@ -146,30 +141,23 @@ pub(super) fn history(message: link::History) -> Result<(AgentId, Vec<ReportedTa
     Ok((agent, completed))
 }
 
-/// Validates ended tasks. They are only displayed, so invalid ones are skipped and the agent is not refused.
+/// Validates terminal tasks. They are only displayed, so invalid ones are skipped and the agent is not refused.
 fn ended(tasks: Vec<v1::Task>, launches: Vec<String>, agent: &AgentId) -> Vec<ReportedTask> {
     let tasks = tasks.into_iter().take(link::MAX_COMPLETED).zip(launch_ids(launches));
     tasks.filter_map(|(task, launch)| reported(task, launch, agent).ok()).collect()
 }
 
 /// Gives the total of an agent its dynamic reservations and persistent volumes.
-fn add_checkpointed(
-    registration: &mut AgentRegistration,
-    messages: &[v1::Resource],
-) -> Result<(), RegistrationError> {
+fn with_checkpointed(total: &Resources, messages: &[v1::Resource]) -> Result<Resources, RegistrationError> {
     let what = "checkpointed resources";
     let checkpointed = Resources::from_wire(messages).map_err(|why| invalid(what, why))?;
-    let total = registration.total.with_checkpointed(&checkpointed);
-    registration.total = total.map_err(|resource| {
-        invalid(
-            what,
-            format!("{} is no reservation or volume within the agent's resources", resource.mesos_text()),
-        )
-    })?;
-    Ok(())
+    total.with_checkpointed(&checkpointed).map_err(|resource| {
+        let resource = resource.mesos_text();
+        invalid(what, format!("{resource} is not a reservation or volume within the agent's resources"))
+    })
 }
 
-/// Validates an ended operation, and copies it out of the received message.
+/// Validates a finished operation, and copies it out of the received message.
 fn operation(message: v1::Operation, agent: &AgentId) -> Result<v1::Operation, RegistrationError> {
     let what = "operation";
     if message.uuid.value.len() != 16 || message.agent_id.as_ref().map(AgentId::from).as_ref() != Some(agent)
@@ -181,24 +169,20 @@ fn operation(message: v1::Operation, agent: &AgentId) -> Result<v1::Operation, R
     Ok(v1::Operation { uuid, statuses: vec![status.clone()], latest_status: status, ..message })
 }
 
-/// Validates the status with which an operation has ended on its agent.
+/// Validates the status with which an operation has finished on its agent.
 pub(super) fn operation_status(mut status: v1::OperationStatus) -> Result<v1::OperationStatus, &'static str> {
     use v1::OperationState::{OperationFailed, OperationFinished};
     let has_ended = matches!(status.state(), OperationFinished | OperationFailed);
     let uuid = status.uuid.as_mut().filter(|uuid| has_ended && uuid.value.len() == 16);
-    let uuid = uuid.ok_or("a status of an operation that has not ended, or without a UUID of 16 bytes")?;
+    let uuid = uuid.ok_or("a status of an operation that has not finished, or without a UUID of 16 bytes")?;
     uuid.value = Bytes::copy_from_slice(&uuid.value);
     status.message = status.message.map(shorten);
     Ok(status)
 }
 
-fn new_registration(
-    version: String,
-    info: v1::AgentInfo,
-    address: String,
-    capabilities: Vec<String>,
-    incarnation: String,
-) -> Result<AgentRegistration, RegistrationError> {
+fn new_registration(message: Register) -> Result<AgentRegistration, RegistrationError> {
+    let Register { version, agent, address, capabilities, incarnation, .. } = message;
+    let info = agent.ok_or(RegistrationError::Missing("agent info"))?;
     for (what, text) in [("version", &version), ("hostname", &info.hostname), ("incarnation", &incarnation)] {
         if text.is_empty() || text.len() > MAX_TEXT || text.chars().any(char::is_control) {
             return Err(invalid(what, "empty, too long or with control characters"));
@@ -213,10 +197,8 @@ fn new_registration(
     }
     let length = prost::Message::encoded_len(&info);
     if length > MAX_INFO {
-        return Err(invalid(
-            "description",
-            format!("{length} bytes are more than the {MAX_INFO} that the registry keeps"),
-        ));
+        let why = format!("{length} bytes are more than the {MAX_INFO} that the registry keeps");
+        return Err(invalid("description", why));
     }
     let total = Resources::from_wire(&info.resources).map_err(|why| invalid("resources", why))?;
     if total.iter().any(|resource| resource.kind.allocated_to.is_some()) {
@@ -225,15 +207,15 @@ fn new_registration(
     Ok(AgentRegistration {
         version,
         info,
-        total,
+        total: with_checkpointed(&total, &message.checkpointed_resources)?,
         address,
         is_located: false,
         capabilities,
-        runs_executors: false,
-        enforces_policies: false,
+        runs_executors: message.runs_executors,
+        enforces_policies: message.enforces_policies,
         incarnation,
         proof: PeerAuthentication::default(),
-        problem: None,
+        problem: message.problem.map(shorten),
     })
 }
 
@@ -296,7 +278,8 @@ fn allocated(
 fn executor(message: link::Executor) -> Result<ReportedExecutor, RegistrationError> {
     let what = "executor";
     let info = message.executor.ok_or(RegistrationError::Missing("executor info"))?;
-    let (framework, id) = (FrameworkId::from(&*message.framework_id), ExecutorId::from(&info.executor_id));
+    let framework = FrameworkId::from(&*message.framework_id);
+    let id = ExecutorId::from(&info.executor_id);
     framework.check().and_then(|()| id.check()).map_err(|why| invalid(what, why))?;
     let resources = allocated(what, id.as_str(), &info.resources)?;
     Ok(ReportedExecutor { framework, id, info, resources })

@@ -4,20 +4,17 @@
 use coordination::RecordChange;
 use prost::Message as _;
 
+use super::registry_store::record_change;
 use crate::logic::{ClaimRecords, ClaimRow, RegistryOperation};
 
 /// Start of the key of a claim's record. Its number follows.
 const PREFIX: &str = "claim/";
 
-/// The record. Its tag is none of an agent's record.
+/// The record. Its tag differs from all tags of an agent's record.
 #[derive(Clone, PartialEq, prost::Message)]
 struct ClaimRecord {
     #[prost(bytes = "vec", tag = "41")]
     json: Vec<u8>,
-}
-
-pub(super) fn key_of(number: &u64) -> String {
-    format!("{PREFIX}{number}")
 }
 
 /// The number in the key of a record; none for other keys.
@@ -31,10 +28,9 @@ pub(super) fn decode(value: &[u8]) -> Option<ClaimRow> {
 }
 
 fn change_of(number: &u64, row: Option<&ClaimRow>) -> RecordChange {
-    let key = key_of(number);
-    let Some(row) = row else { return RecordChange::Remove { key } };
-    let json = serde_json::to_vec(row).expect("a row has only texts");
-    RecordChange::Put { key, value: ClaimRecord { json }.encode_to_vec() }
+    let record =
+        row.map(|row| ClaimRecord { json: serde_json::to_vec(row).expect("a row has only strings") });
+    record_change(format!("{PREFIX}{number}"), record)
 }
 
 /// Writes the records that operations have changed, as they are in the table now.
@@ -60,7 +56,7 @@ mod tests {
     use super::*;
     use crate::logic::RegistryState;
     use crate::registry::{from_text, to_text};
-    use crate::service::registry_store::{AgentRecord, RegistryStore};
+    use crate::service::registry_store::{Record, RegistryStore};
 
     #[tokio::test]
     async fn claims_are_stored_exported_and_ignored_by_earlier_versions() {
@@ -76,7 +72,7 @@ mod tests {
         let found = store.read().await.unwrap().unwrap();
         assert_eq!(found.claims, ClaimRecords::from([(1, row)]));
         let records = memory.read().await.unwrap().unwrap().records;
-        assert!(AgentRecord::decode(&*records["claim/1"]).unwrap() == AgentRecord::default());
+        assert!(Record::decode(&*records["claim/1"]).unwrap() == Record::default());
         store.replace(&RegistryState::default()).await.unwrap();
         assert!(store.read().await.unwrap().unwrap().claims.is_empty());
         store.replace(&from_text(&to_text(&found)).unwrap()).await.unwrap();

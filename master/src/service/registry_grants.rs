@@ -5,24 +5,21 @@ use coordination::{RecordChange, Session, ZooKeeperStore};
 use prost::Message as _;
 use security::access::AccessRecord;
 
-use super::registry_store::{NODE, RegistryError};
+use super::registry_store::{NODE, RegistryError, record_change};
 
 pub(super) const KEY: &str = "access/grants";
 
-/// The record. Its tag is none of an agent's record. Later versions may only add fields.
+/// The record. Its tag differs from all tags of an agent's record. Later versions may only add fields.
 #[derive(Clone, PartialEq, prost::Message)]
 struct GrantsRecord {
     #[prost(bytes = "vec", tag = "40")]
     json: Vec<u8>,
 }
 
-/// Writes the grants. Those that a cluster begins with have no record.
+/// Writes the grants. The default grants have no record.
 pub(super) fn change(grants: &AccessRecord) -> RecordChange {
-    let key = KEY.to_owned();
-    if *grants == AccessRecord::default() {
-        return RecordChange::Remove { key };
-    }
-    RecordChange::Put { key, value: GrantsRecord { json: grants.to_json() }.encode_to_vec() }
+    let record = (*grants != AccessRecord::default()).then(|| GrantsRecord { json: grants.to_json() });
+    record_change(KEY.to_owned(), record)
 }
 
 pub(super) fn decode(value: &[u8]) -> Result<AccessRecord, RegistryError> {

@@ -7,18 +7,17 @@ use coordination::RecordChange;
 use model::Timestamp;
 use wire::v1;
 
-use super::registry_store::AgentRecord;
+use super::registry_store::{Record, record_change};
 use crate::logic::{Deactivation, Drain, DrainPhase, Schedule};
 
 /// Key of the schedule's record. Agent ids have no slash.
-pub(super) const KEY: &str = "maintenance/schedule";
+const KEY: &str = "maintenance/schedule";
 
 /// Record of the maintenance schedule. Later versions may only add fields.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct ScheduleRecord {
     #[prost(message, repeated, tag = "1")]
     windows: Vec<v1::maintenance::Window>,
-    /// Machines that are down.
     #[prost(message, repeated, tag = "2")]
     down: Vec<v1::MachineId>,
 }
@@ -36,14 +35,10 @@ pub(super) struct DeactivationRecord {
     since: i64,
 }
 
-/// Writes the schedule.
 pub(super) fn change_of(schedule: &Schedule) -> RecordChange {
-    let key = KEY.to_owned();
-    if schedule.is_empty() {
-        return RecordChange::Remove { key };
-    }
     let record = ScheduleRecord { windows: schedule.to_wire().windows, down: schedule.down_machines() };
-    RecordChange::Put { key, value: prost::Message::encode_to_vec(&AgentRecord::from(record)) }
+    let record = Record { schedule: Some(record), ..Record::default() };
+    record_change(KEY.to_owned(), (!schedule.is_empty()).then_some(record))
 }
 
 impl ScheduleRecord {
@@ -64,7 +59,8 @@ impl From<&Deactivation> for DeactivationRecord {
 
 impl From<DeactivationRecord> for Deactivation {
     fn from(record: DeactivationRecord) -> Deactivation {
-        let (config, since) = (record.config.unwrap_or_default(), Timestamp::from_micros(record.since));
+        let config = record.config.unwrap_or_default();
+        let since = Timestamp::from_micros(record.since);
         Deactivation {
             drain: DrainPhase::from_name(&record.phase).map(|phase| Drain { phase, config, since }),
         }

@@ -1,4 +1,4 @@
-//! Records of named networks in the registry's store.
+//! Records of overlay networks in the registry's store.
 //!
 //! They are beside those of agents, under keys that no agent id can have. Earlier versions read each record as one of
 //! an agent, ignore the field that they don't know, and keep the record.
@@ -10,13 +10,13 @@ use coordination::RecordChange;
 use model::AgentId;
 use model::networks::{AddressRange, Subnet};
 
-use super::registry_store::AgentRecord;
+use super::registry_store::{Record, record_change};
 use crate::logic::{Network, NetworkMember, NetworkTable};
 
 /// Start of the key of a network's record. Agent ids have no slash.
 const PREFIX: &str = "network/";
 
-/// Record of a named network. Addresses are numbers. Later versions may only add fields.
+/// Record of an overlay network. Addresses are numbers. Later versions may only add fields.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct NetworkRecord {
     #[prost(uint32, tag = "1")]
@@ -44,7 +44,7 @@ struct RangeRecord {
     last: u32,
 }
 
-/// What an agent has in a network.
+/// The addresses of an agent in a network.
 #[derive(Clone, PartialEq, prost::Message)]
 struct MemberRecord {
     #[prost(string, tag = "1")]
@@ -64,15 +64,6 @@ pub(super) fn name_in(key: &str) -> Option<&str> {
     key.strip_prefix(PREFIX)
 }
 
-/// The keys of all networks.
-pub(super) fn keys(networks: &NetworkTable) -> impl Iterator<Item = String> {
-    networks.keys().map(|name| key_of(name))
-}
-
-fn key_of(name: &str) -> String {
-    format!("{PREFIX}{name}")
-}
-
 /// Writes the networks that were changed, also those that an operation has set to what they were.
 pub(super) fn changes<'a>(
     before: &'a NetworkTable,
@@ -82,14 +73,14 @@ pub(super) fn changes<'a>(
         before.get(name).is_some_and(|old| Arc::ptr_eq(old, network))
     };
     let removed = before.keys().filter(move |name| !now.contains_key(*name));
-    let removed = removed.map(|name| RecordChange::Remove { key: key_of(name) });
+    let removed = removed.map(|name| change_of(name, None));
     let changed = now.iter().filter(move |(name, network)| !is_written(name, network));
-    changed.map(|(name, network)| change_of(name, network)).chain(removed)
+    changed.map(|(name, network)| change_of(name, Some(network))).chain(removed)
 }
 
-fn change_of(name: &str, network: &Network) -> RecordChange {
-    let record = AgentRecord::from(record_of(network));
-    RecordChange::Put { key: key_of(name), value: prost::Message::encode_to_vec(&record) }
+fn change_of(name: &str, network: Option<&Network>) -> RecordChange {
+    let record = network.map(|network| Record { network: Some(record_of(network)), ..Record::default() });
+    record_change(format!("{PREFIX}{name}"), record)
 }
 
 fn record_of(network: &Network) -> NetworkRecord {

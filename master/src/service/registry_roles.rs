@@ -10,11 +10,11 @@ use coordination::RecordChange;
 use model::Role;
 use wire::v1::quota::QuotaConfig;
 
-use super::registry_store::AgentRecord;
+use super::registry_store::{Record, record_change};
 use crate::logic::{RoleConfig, RoleQuota, RoleTable};
 
 /// Key of the record. Agent ids have no slash.
-pub(super) const KEY: &str = "roles/all";
+const KEY: &str = "roles/all";
 
 /// Quota and weights of all roles. Later versions may only add fields.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -25,20 +25,11 @@ pub(super) struct RolesRecord {
     weights: BTreeMap<String, f64>,
 }
 
-/// Writes a table.
 pub(super) fn change_of(table: &RoleTable) -> RecordChange {
-    let key = KEY.to_owned();
-    if table.is_empty() {
-        return RecordChange::Remove { key };
-    }
-    let record = RolesRecord {
-        quotas: table
-            .iter()
-            .filter_map(|(role, config)| Some(config.quota.as_ref()?.to_wire(role)))
-            .collect(),
-        weights: table.iter().filter_map(|(role, config)| Some((role.to_string(), config.weight?))).collect(),
-    };
-    RecordChange::Put { key, value: prost::Message::encode_to_vec(&AgentRecord::from(record)) }
+    let quotas = table.iter().filter_map(|(role, config)| Some(config.quota.as_ref()?.to_wire(role)));
+    let weights = table.iter().filter_map(|(role, config)| Some((role.to_string(), config.weight?)));
+    let roles = Some(RolesRecord { quotas: quotas.collect(), weights: weights.collect() });
+    record_change(KEY.to_owned(), (!table.is_empty()).then(|| Record { roles, ..Record::default() }))
 }
 
 impl From<RolesRecord> for RoleTable {

@@ -11,7 +11,7 @@ use model::{Timestamp, error_chain};
 use security::credentials::SecretError;
 use security::{Sealed, SecretsKeys};
 
-use super::registry_store::AgentRecord;
+use super::registry_store::{Record, record_change};
 use crate::config::{Config, RegistryBackend};
 use crate::logic::{MasterKeys, RegistryOperation, SecretTable, StoredSecret};
 
@@ -47,10 +47,6 @@ pub(super) fn path_in(key: &str) -> Option<SecretPath> {
     key.strip_prefix(PREFIX).filter(|path| path.starts_with('/'))?.parse().ok()
 }
 
-pub(super) fn key_of(path: &SecretPath) -> String {
-    format!("{PREFIX}{path}")
-}
-
 pub(super) fn changes(operations: &[RegistryOperation]) -> impl Iterator<Item = RecordChange> {
     operations.iter().filter_map(|operation| match operation {
         RegistryOperation::ChangeSecret(change) => Some(change_of(&change.path, change.secret.as_deref())),
@@ -63,15 +59,13 @@ pub(super) fn all(table: &SecretTable) -> impl Iterator<Item = RecordChange> {
 }
 
 fn change_of(path: &SecretPath, secret: Option<&StoredSecret>) -> RecordChange {
-    let key = key_of(path);
-    let Some(secret) = secret else { return RecordChange::Remove { key } };
-    let record = AgentRecord::from(SecretRecord {
+    let secret = secret.map(|secret| SecretRecord {
         key_id: secret.sealed.key_id.clone(),
         sealed: secret.sealed.bytes.clone(),
         changed: secret.changed.micros(),
         changed_by: secret.changed_by.clone(),
     });
-    RecordChange::Put { key, value: prost::Message::encode_to_vec(&record) }
+    record_change(format!("{PREFIX}{path}"), secret.is_some().then(|| Record { secret, ..Record::default() }))
 }
 
 /// Whether a file is certainly missing.

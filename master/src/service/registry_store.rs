@@ -1,5 +1,5 @@
 //! The registry in a [`FencedStore`]: one record for each agent, with everything that is known about it, and one for
-//! each named network and each virtual address.
+//! each overlay network and each VIP.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -18,7 +18,7 @@ use super::registry_maintenance::{self, DeactivationRecord, ScheduleRecord};
 use super::registry_networks::{self, NetworkRecord};
 use super::registry_roles::{self, RolesRecord};
 use super::registry_secrets::{self, SecretRecord};
-use super::registry_virtual_addresses::{self, VirtualAddressRecord};
+use super::registry_vips::{self, VipRecord};
 use crate::logic::{Identity, LostAgent, MaintenanceChange, NetworkTable, RegistryOperation, RegistryState};
 
 /// Name of the registry file in `--work_dir`.
@@ -33,92 +33,62 @@ pub enum RegistryError {
     /// The store can't be read or written.
     #[error(transparent)]
     Store(#[from] FencedStoreError),
-    /// The record of an agent can't be read.
     #[error(
         "the registry's record of agent '{agent}' is damaged; import a backup (`tepui registry import --force`), or move the \
          registry away: agents then register as new ones"
     )]
     Damaged { agent: String, source: prost::DecodeError },
-    /// The record of the grants can't be read.
     #[error(
         "the registry's record of grants is damaged: {0}; import a backup (`tepui registry import --force`)"
     )]
     DamagedGrants(String),
-    /// The maintenance schedule is invalid.
     #[error(
         "the registry's maintenance schedule is damaged: {0}; import a backup (`tepui registry import --force`)"
     )]
     Schedule(String),
 }
 
-/// Record of one agent, of a named network or of a virtual address. Later versions may only add fields.
+/// The record of an agent, or else exactly one of the fields from `schedule` on. Later versions may only add fields.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct AgentRecord {
+pub(super) struct Record {
     /// Info of an agent that is a member of the cluster.
     #[prost(message, optional, tag = "1")]
-    admitted: Option<v1::AgentInfo>,
+    pub(super) admitted: Option<v1::AgentInfo>,
     /// Time when the agent was marked unreachable, in microseconds since the epoch.
     #[prost(sint64, optional, tag = "2")]
-    unreachable: Option<i64>,
+    pub(super) unreachable: Option<i64>,
     /// Time when the agent was marked gone.
     #[prost(sint64, optional, tag = "3")]
-    gone: Option<i64>,
+    pub(super) gone: Option<i64>,
     /// Verified identity that registered the agent.
     #[prost(message, optional, tag = "4")]
-    owner: Option<Identity>,
+    pub(super) owner: Option<Identity>,
     /// Hostname of an unreachable agent.
     #[prost(string, optional, tag = "5")]
-    hostname: Option<String>,
+    pub(super) hostname: Option<String>,
     /// Address of an unreachable agent.
     #[prost(string, optional, tag = "6")]
-    address: Option<String>,
+    pub(super) address: Option<String>,
     /// Set while an operator has deactivated the agent.
     #[prost(message, optional, tag = "11")]
-    deactivation: Option<DeactivationRecord>,
-    /// The maintenance schedule. No other field is set then.
+    pub(super) deactivation: Option<DeactivationRecord>,
     #[prost(message, optional, tag = "12")]
-    schedule: Option<ScheduleRecord>,
-    /// Quota and weights of all roles. No other field is set then.
+    pub(super) schedule: Option<ScheduleRecord>,
     #[prost(message, optional, tag = "33")]
-    roles: Option<RolesRecord>,
-    /// A named network. No other field is set then.
+    pub(super) roles: Option<RolesRecord>,
     #[prost(message, optional, tag = "7")]
-    network: Option<NetworkRecord>,
-    /// A virtual address. No other field is set then.
+    pub(super) network: Option<NetworkRecord>,
     #[prost(message, optional, tag = "8")]
-    virtual_address: Option<VirtualAddressRecord>,
-    /// A secret. No other field is set then.
+    pub(super) virtual_address: Option<VipRecord>,
     #[prost(message, optional, tag = "30")]
-    secret: Option<SecretRecord>,
+    pub(super) secret: Option<SecretRecord>,
 }
 
-impl From<RolesRecord> for AgentRecord {
-    fn from(roles: RolesRecord) -> AgentRecord {
-        AgentRecord { roles: Some(roles), ..AgentRecord::default() }
-    }
-}
-
-impl From<ScheduleRecord> for AgentRecord {
-    fn from(schedule: ScheduleRecord) -> AgentRecord {
-        AgentRecord { schedule: Some(schedule), ..AgentRecord::default() }
-    }
-}
-
-impl From<SecretRecord> for AgentRecord {
-    fn from(secret: SecretRecord) -> AgentRecord {
-        AgentRecord { secret: Some(secret), ..AgentRecord::default() }
-    }
-}
-
-impl From<NetworkRecord> for AgentRecord {
-    fn from(network: NetworkRecord) -> AgentRecord {
-        AgentRecord { network: Some(network), ..AgentRecord::default() }
-    }
-}
-
-impl From<VirtualAddressRecord> for AgentRecord {
-    fn from(address: VirtualAddressRecord) -> AgentRecord {
-        AgentRecord { virtual_address: Some(address), ..AgentRecord::default() }
+/// Writes a record, or removes it if there is none.
+pub(super) fn record_change(key: String, record: Option<impl prost::Message>) -> RecordChange {
+    match record {
+        Some(record) => RecordChange::Put { key, value: record.encode_to_vec() },
+        None => RecordChange::Remove { key },
     }
 }
 
@@ -161,20 +131,21 @@ impl RegistryStore {
             changed.extend(agents_of(operation));
         }
         // Agents come first: if a large batch is written in parts, no agent loses its addresses before it is removed.
-        let agents = changed.into_iter().map(|agent| change_of(&self.state, agent));
-        let new = Some(&self.state.maintenance.schedule).filter(|new| !Arc::ptr_eq(new, &schedule));
-        let agents = agents.chain(new.map(|new| registry_maintenance::change_of(new)));
-        let networks = registry_networks::changes(&networks, &self.state.networks);
-        let addresses = registry_virtual_addresses::changes(operations, &self.state.virtual_addresses);
-        let mut changes: Vec<_> =
-            agents.chain(networks).chain(addresses).chain(registry_secrets::changes(operations)).collect();
-        changes.extend(registry_claims::changes(operations, &self.state.claims));
+        let state = &self.state;
+        let mut changes: Vec<_> = changed.into_iter().map(|agent| change_of(state, agent)).collect();
+        if !Arc::ptr_eq(&state.maintenance.schedule, &schedule) {
+            changes.push(registry_maintenance::change_of(&state.maintenance.schedule));
+        }
+        changes.extend(registry_networks::changes(&networks, &state.networks));
+        changes.extend(registry_vips::changes(operations, &state.virtual_addresses));
+        changes.extend(registry_secrets::changes(operations));
+        changes.extend(registry_claims::changes(operations, &state.claims));
         let has_grants =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::SetGrants(_)));
-        changes.extend(has_grants.then(|| registry_grants::change(&self.state.grants)));
+        changes.extend(has_grants.then(|| registry_grants::change(&state.grants)));
         let has_roles =
             operations.iter().any(|operation| matches!(operation, RegistryOperation::ChangeRoles(_)));
-        changes.extend(has_roles.then(|| registry_roles::change_of(&self.state.roles)));
+        changes.extend(has_roles.then(|| registry_roles::change_of(&state.roles)));
         Ok(self.store.write(changes).await?)
     }
 
@@ -185,28 +156,20 @@ impl RegistryStore {
 
     /// Replaces the contents with `state`, under a new epoch.
     pub async fn replace(&mut self, state: &RegistryState) -> Result<(), RegistryError> {
-        let found = self.store.lead(state.epoch.saturating_add(1)).await?;
-        let agents = agents(state);
-        let mut kept: BTreeSet<String> = agents.iter().map(ToString::to_string).collect();
-        kept.insert(registry_maintenance::KEY.to_owned());
-        kept.insert(registry_roles::KEY.to_owned());
-        kept.extend(state.secrets.keys().map(registry_secrets::key_of));
-        kept.extend(state.claims.keys().map(registry_claims::key_of));
-        kept.extend(registry_networks::keys(&state.networks));
-        kept.extend(registry_virtual_addresses::keys(&state.virtual_addresses));
-        kept.insert(registry_grants::KEY.to_owned());
-        let removed = found.records.into_keys().filter(|key| !kept.contains(key));
-        let removed = removed.map(|key| RecordChange::Remove { key });
-        let none = NetworkTable::new();
-        let networks = registry_networks::changes(&none, &state.networks);
-        let written = agents.iter().map(|agent| change_of(state, agent)).chain(networks);
-        let written = written.chain([registry_maintenance::change_of(&state.maintenance.schedule)]);
-        let written = written.chain([registry_roles::change_of(&state.roles)]);
-        let written = written.chain(registry_claims::all(&state.claims));
-        let written = written.chain(registry_secrets::all(&state.secrets));
-        let written = written.chain(registry_virtual_addresses::all(&state.virtual_addresses));
-        let written = written.chain([registry_grants::change(&state.grants)]);
-        Ok(self.store.write(written.chain(removed).collect()).await?)
+        let mut obsolete = self.store.lead(state.epoch.saturating_add(1)).await?.records;
+        let mut changes: Vec<_> = agents(state).into_iter().map(|agent| change_of(state, agent)).collect();
+        changes.extend(registry_networks::changes(&NetworkTable::new(), &state.networks));
+        changes.push(registry_maintenance::change_of(&state.maintenance.schedule));
+        changes.push(registry_roles::change_of(&state.roles));
+        changes.extend(registry_claims::all(&state.claims));
+        changes.extend(registry_secrets::all(&state.secrets));
+        changes.extend(registry_vips::all(&state.virtual_addresses));
+        changes.push(registry_grants::change(&state.grants));
+        for RecordChange::Put { key, .. } | RecordChange::Remove { key } in &changes {
+            obsolete.remove(key);
+        }
+        changes.extend(obsolete.into_keys().map(|key| RecordChange::Remove { key }));
+        Ok(self.store.write(changes).await?)
     }
 
     /// Size in bytes, if known.
@@ -223,14 +186,14 @@ fn agents_of(operation: &RegistryOperation) -> Vec<&AgentId> {
         | RegistryOperation::MarkUnreachable(agent, _)
         | RegistryOperation::ChangeMaintenance(MaintenanceChange::Agent(agent, _))
         | RegistryOperation::MarkGone(agent, _) => vec![agent],
-        RegistryOperation::ChangeMaintenance(MaintenanceChange::Schedule(_)) => Vec::new(),
-        RegistryOperation::ChangeRoles(_) => Vec::new(),
         RegistryOperation::Prune { unreachable, gone } => unreachable.iter().chain(gone).collect(),
-        RegistryOperation::SetGrants(_)
+        RegistryOperation::ChangeMaintenance(MaintenanceChange::Schedule(_))
+        | RegistryOperation::ChangeRoles(_)
+        | RegistryOperation::SetGrants(_)
         | RegistryOperation::ChangeSecret(_)
         | RegistryOperation::ChangeClaims(_)
         | RegistryOperation::ChangeNetworks(_)
-        | RegistryOperation::ChangeVirtualAddresses(_) => Vec::new(),
+        | RegistryOperation::ChangeVips(_) => Vec::new(),
     }
 }
 
@@ -242,7 +205,7 @@ fn agents(state: &RegistryState) -> BTreeSet<&AgentId> {
 fn change_of(state: &RegistryState, agent: &AgentId) -> RecordChange {
     let lost = state.unreachable.get(agent);
     let text = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
-    let record = AgentRecord {
+    let record = Record {
         admitted: state.admitted.get(agent).map(|info| (**info).clone()),
         unreachable: lost.map(|lost| lost.since.micros()),
         gone: state.gone.get(agent).map(|at| at.micros()),
@@ -250,17 +213,9 @@ fn change_of(state: &RegistryState, agent: &AgentId) -> RecordChange {
         hostname: lost.and_then(|lost| text(&lost.hostname)),
         address: lost.and_then(|lost| text(&lost.address)),
         deactivation: state.maintenance.deactivated.get(agent).map(|one| one.as_ref().into()),
-        schedule: None,
-        roles: None,
-        network: None,
-        virtual_address: None,
-        secret: None,
+        ..Record::default()
     };
-    let key = agent.to_string();
-    if record == AgentRecord::default() {
-        return RecordChange::Remove { key };
-    }
-    RecordChange::Put { key, value: prost::Message::encode_to_vec(&record) }
+    record_change(agent.to_string(), (record != Record::default()).then_some(record))
 }
 
 fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
@@ -277,7 +232,7 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
             }
             continue;
         }
-        let record: AgentRecord = prost::Message::decode(&*value)
+        let record: Record = prost::Message::decode(&*value)
             .map_err(|source| RegistryError::Damaged { agent: key.escape_default().to_string(), source })?;
         if let Some(roles) = record.roles {
             state.roles = roles.into();
@@ -291,9 +246,7 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
             state.networks.insert(name.to_owned(), Arc::new(network.into()));
             continue;
         }
-        if let (Some(name), Some(address)) =
-            (registry_virtual_addresses::name_in(&key), record.virtual_address)
-        {
+        if let (Some(name), Some(address)) = (registry_vips::name_in(&key), record.virtual_address) {
             let kept = address.into_kept(&name);
             state.virtual_addresses.insert(name, kept);
             continue;
@@ -313,8 +266,8 @@ fn state_of(contents: StoreContents) -> Result<RegistryState, RegistryError> {
             state.admitted.insert(agent.clone(), Arc::new(info));
         }
         if let Some(micros) = record.unreachable {
-            let (hostname, address) =
-                (record.hostname.unwrap_or_default(), record.address.unwrap_or_default());
+            let hostname = record.hostname.unwrap_or_default();
+            let address = record.address.unwrap_or_default();
             let lost = LostAgent { since: Timestamp::from_micros(micros), hostname, address };
             state.unreachable.insert(agent.clone(), Arc::new(lost));
         }
@@ -333,10 +286,7 @@ mod tests {
     use model::virtual_addresses::VirtualName;
 
     use super::*;
-    use crate::logic::{
-        AddressOwner, KeptAddress, Network, NetworkChange, NetworkMember, VirtualAddressChange,
-        VirtualAddressTable,
-    };
+    use crate::logic::{Network, NetworkChange, NetworkMember, StoredVip, VipChange, VipOwner, VipTable};
 
     fn info(hostname: &str) -> Arc<v1::AgentInfo> {
         Arc::new(v1::AgentInfo { hostname: hostname.to_owned(), ..Default::default() })
@@ -462,12 +412,12 @@ mod tests {
 
     #[tokio::test]
     async fn virtual_addresses_are_kept() {
-        let kept = |address: &str, owner: Option<&str>, unused: Option<i64>| KeptAddress {
+        let kept = |address: &str, owner: Option<&str>, unused: Option<i64>| StoredVip {
             address: address.parse().unwrap(),
-            owner: owner.map(|role| AddressOwner { framework: "F".into(), role: role.to_owned() }),
+            owner: owner.map(|role| VipOwner { framework: "F".into(), role: role.to_owned() }),
             unused_since: unused.map(Timestamp::from_micros),
         };
-        let change = |name: &str, kept| VirtualAddressChange { name: name.into(), kept };
+        let change = |name: &str, kept| VipChange { name: name.into(), kept };
         let all = vec![
             change("web.marathon", Some(kept("11.0.0.1", None, None))),
             change("old.marathon", Some(kept("11.0.0.2", None, Some(7)))),
@@ -478,12 +428,12 @@ mod tests {
         let memory = MemoryStore::default();
         let mut store = RegistryStore::new(memory.share());
         store.lead(0).await.unwrap();
-        store.apply(&[RegistryOperation::ChangeVirtualAddresses(all.clone())]).await.unwrap();
-        let gone = RegistryOperation::ChangeVirtualAddresses(vec![change("gone.marathon", None)]);
+        store.apply(&[RegistryOperation::ChangeVips(all.clone())]).await.unwrap();
+        let gone = RegistryOperation::ChangeVips(vec![change("gone.marathon", None)]);
         store.apply(&[gone]).await.unwrap();
         let found = store.read().await.unwrap().unwrap();
         let expected = all[..4].iter().map(|change| (change.name.clone(), change.kept.clone().unwrap()));
-        let expected: VirtualAddressTable = expected.collect();
+        let expected: VipTable = expected.collect();
         assert_eq!(found.virtual_addresses, expected);
         assert!(found.admitted.is_empty() && found.networks.is_empty());
         // Earlier versions read an empty record, of an agent that can't exist.

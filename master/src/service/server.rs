@@ -26,7 +26,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Timeout for the first request of a connection, in effect unlimited. Mesos' scheduler library opens its connection
 /// for calls when it subscribes, and sends nothing there until the first offer. If that connection is closed, it
-/// assumes that the master has ended. Idle connections are closed when there are too many.
+/// assumes that the master has stopped. Idle connections are closed when there are too many.
 const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// Prefix of the content types of gRPC requests.
@@ -70,7 +70,7 @@ pub async fn serve(
         Either::Right(Box::pin(async move { drivers.handle(envelope, request, connection).await }))
     };
     let end = async move {
-        // A dropped sender means that the master has ended, too.
+        // A dropped sender means that the master has stopped, too.
         let _ = ends.wait_for(|end| *end).await;
     };
     serving::server::serve_on(serving::server::Workers::default(), listener, tls, limits, handler, end).await;

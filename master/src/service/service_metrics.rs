@@ -1,11 +1,13 @@
 //! Timings of the event loop, the registry and the allocator.
 
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use model::Timestamp;
 use serving::metrics::Timer;
+
+use crate::lock;
 
 /// Windows of the metrics, as in Mesos: an hour for the allocator, a day for the registry.
 const HOUR: Duration = Duration::from_secs(3600);
@@ -15,11 +17,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 /// Timings of the event loop, the registry and the allocator. Written by the event loop and the registrar, read by
 /// requests for metrics.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct ServiceMetrics {
-    longest: AtomicU64,
-    iterations: AtomicU64,
-    registry_bytes: AtomicU64,
     /// Secrets whose key this master lacked when it last checked them as a standby.
     unreadable_secrets: AtomicUsize,
     timings: Mutex<ServiceTimings>,
@@ -36,6 +35,10 @@ pub struct ServiceTimings {
     pub store: Timer,
     /// Duration of loading the registry.
     pub fetch: Timer,
+    /// Size of the registry, if known.
+    pub registry_bytes: Option<u64>,
+    pub iterations: u64,
+    longest_ever: Duration,
     minute: Instant,
     longest: LoopIteration,
     longest_before: LoopIteration,
@@ -53,25 +56,21 @@ pub struct LoopIteration {
     pub ended: Option<SystemTime>,
 }
 
-impl Default for ServiceMetrics {
-    fn default() -> ServiceMetrics {
+impl Default for ServiceTimings {
+    fn default() -> ServiceTimings {
         let now = Instant::now();
-        let timings = ServiceTimings {
+        ServiceTimings {
             allocation: Timer::new(HOUR),
             latency: Timer::new(HOUR),
             store: Timer::new(DAY),
             fetch: Timer::new(DAY),
+            registry_bytes: None,
+            iterations: 0,
+            longest_ever: Duration::ZERO,
             minute: now,
             longest: LoopIteration::default(),
             longest_before: LoopIteration::default(),
             since: now,
-        };
-        ServiceMetrics {
-            longest: AtomicU64::new(0),
-            iterations: AtomicU64::new(0),
-            registry_bytes: AtomicU64::new(u64::MAX),
-            unreadable_secrets: AtomicUsize::new(0),
-            timings: Mutex::new(timings),
         }
     }
 }
@@ -109,55 +108,41 @@ impl ServiceMetrics {
         self.unreadable_secrets.swap(count, Ordering::Relaxed)
     }
 
-    /// The data is consistent even after a panic in another thread, because timers are only appended to.
-    fn lock(&self) -> MutexGuard<'_, ServiceTimings> {
-        self.timings.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Wall time of the longest iteration so far.
     pub fn longest_iteration(&self) -> Duration {
-        Duration::from_micros(self.longest.load(Ordering::Relaxed))
-    }
-
-    /// Number of iterations.
-    pub fn iterations(&self) -> u64 {
-        self.iterations.load(Ordering::Relaxed)
-    }
-
-    /// Size of the registry, if known.
-    pub fn registry_bytes(&self) -> Option<u64> {
-        Some(self.registry_bytes.load(Ordering::Relaxed)).filter(|bytes| *bytes < u64::MAX)
+        lock(&self.timings).longest_ever
     }
 
     pub fn timings(&self) -> ServiceTimings {
-        let mut timings = self.lock();
+        let mut timings = lock(&self.timings);
         timings.roll(Instant::now());
         timings.clone()
     }
 
     pub(super) fn iteration(&self, iteration: LoopIteration) {
-        self.longest
-            .fetch_max(u64::try_from(iteration.took.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.iterations.fetch_add(1, Ordering::Relaxed);
-        let mut timings = self.lock();
+        let mut timings = lock(&self.timings);
+        timings.iterations += 1;
+        timings.longest_ever = timings.longest_ever.max(iteration.took);
         timings.roll(Instant::now());
         timings.longest = timings.longest.max(iteration);
     }
 
     pub(super) fn allocated(&self, now: Timestamp, took: Duration, latency: Duration) {
-        let mut timings = self.lock();
+        let mut timings = lock(&self.timings);
         timings.allocation.add(now, took);
         timings.latency.add(now, latency);
     }
 
     pub(super) fn stored(&self, now: Timestamp, took: Duration, size: Option<u64>) {
-        self.lock().store.add(now, took);
-        self.registry_bytes.store(size.unwrap_or(u64::MAX), Ordering::Relaxed);
+        let mut timings = lock(&self.timings);
+        timings.store.add(now, took);
+        timings.registry_bytes = size;
     }
 
     pub(super) fn fetched(&self, now: Timestamp, took: Duration, size: Option<u64>) {
-        self.lock().fetch.add(now, took);
-        self.registry_bytes.store(size.unwrap_or(u64::MAX), Ordering::Relaxed);
+        let mut timings = lock(&self.timings);
+        timings.fetch.add(now, took);
+        timings.registry_bytes = size;
     }
 }
 

@@ -1,5 +1,5 @@
-//! Lets reported tasks share equal descriptions. Instances of an app often have the same name, labels and container, and
-//! a new leader spends much of its time waiting for new memory.
+//! Deduplicates the descriptions of reported tasks. Instances of an app often have the same name, labels and container,
+//! and a new leader spends much of its time waiting for new memory.
 
 use std::cell::RefCell;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};

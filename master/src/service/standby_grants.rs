@@ -25,7 +25,7 @@ impl StandbyGrants {
     /// The policy of this master while it doesn't lead. Until the grants are known, clients may only view.
     pub async fn policy(&self, config: &Config, guard: &RequestGuard) -> AccessPolicy {
         let acls = config.acls.clone();
-        // Without logins and tokens `everyone admin /` can't be revoked.
+        // Without credentials and tokens `everyone admin /` can't be revoked.
         if guard.authenticator().has_no_credentials() {
             return AccessPolicy { acls, ..AccessPolicy::default() };
         }

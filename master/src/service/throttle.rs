@@ -3,13 +3,15 @@
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, Bytes};
 use http_body::{Body, Frame, SizeHint};
 use serving::server::RequestBody;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+
+use crate::lock;
 
 /// Number of bytes that need no permit. Enough for an agent with some hundred tasks.
 const FREE_BYTES: usize = 256 << 10;
@@ -37,7 +39,7 @@ struct ThrottleState {
 }
 
 impl RegistrationThrottle {
-    /// Ends the throttling and returns the permit, when the agent has sent its registration.
+    /// Stops throttling and releases the permit, when the agent has sent its registration.
     pub fn release(&self) {
         self.0.released.store(true, Ordering::Release);
         self.keep(None);
@@ -48,8 +50,7 @@ impl RegistrationThrottle {
     }
 
     fn keep(&self, permit: Option<OwnedSemaphorePermit>) {
-        // The data is consistent even after a panic in another thread.
-        *self.0.permit.lock().unwrap_or_else(PoisonError::into_inner) = permit;
+        *lock(&self.0.permit) = permit;
     }
 }
 
@@ -82,7 +83,8 @@ impl ThrottledBody {
         let waits = self.waits.get_or_insert_with(|| Box::pin(permits.0.clone().acquire_owned()));
         // The semaphore is never closed.
         let permit = ready!(waits.as_mut().poll(cx)).ok();
-        (self.waits, self.has_permit) = (None, true);
+        self.waits = None;
+        self.has_permit = true;
         self.throttle.keep(permit);
         Poll::Ready(())
     }

@@ -1,12 +1,12 @@
 //! Tunnels to the HTTP APIs of agents, for clients that reach only this master.
 //!
 //! The master requests a tunnel from an agent over its link, with a random token. The agent opens the tunnel and sends
-//! the token back. So agents need no port that clients can reach, and don't get the clients' logins. A tunnel has one
-//! request at a time, and serves further requests of the same client.
+//! the token back. So agents need no port that clients can reach, and don't get the clients' credentials. A tunnel has
+//! one request at a time, and serves further requests of the same client.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -28,8 +28,8 @@ use wire::link::{MAX_PIECE, OpenTunnel, Piece};
 
 use super::handle::Handle;
 use super::idle_tunnels::{IdleTunnels, TunnelSender};
+use crate::lock;
 
-/// Timeout for an agent to open a tunnel.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the token of a new tunnel.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -56,22 +56,18 @@ pub struct ClientRights {
 pub enum TunnelError {
     #[error("there is no such agent")]
     Unknown,
-    /// The agent is not connected now.
     #[error("the agent is not connected to this master now; try again when it is back")]
     Away,
     /// The agent's version doesn't support tunnels.
-    #[error("the agent is older than this master and can't be asked through it; upgrade the agent")]
+    #[error("the agent is older than this master and can't be reached through it; upgrade the agent")]
     Older,
-    /// The agent's version doesn't check permissions, and the client may not do everything.
     #[error(
         "the agent is older than this master and doesn't check permissions, so only admins of the whole cluster may use it; upgrade the agent"
     )]
     Unchecked,
-    /// The agent didn't open the tunnel in time.
     #[error("the agent didn't answer within {} s", OPEN_TIMEOUT.as_secs())]
     Late,
-    /// This master is ending, or no longer leads.
-    #[error("this master is ending, or no longer leads")]
+    #[error("this master is shutting down, or no longer leads")]
     Stopped,
     /// The tunnel was closed during the request.
     #[error("The connection to the agent broke")]
@@ -91,22 +87,16 @@ struct TokenGuard<'a>(&'a Tunnels, Token);
 
 impl Drop for TokenGuard<'_> {
     fn drop(&mut self) {
-        self.0.requested().remove(&self.1);
+        lock(&self.0.requested).remove(&self.1);
     }
 }
 
 impl Tunnels {
-    /// Creates the gRPC service of the tunnels.
     pub fn server(&self) -> TunnelServer {
         AgentTunnelServer::new(self.clone()).max_decoding_message_size(MAX_PIECE + PROTOBUF_OVERHEAD)
     }
 
-    /// The data is consistent even after a panic in another thread, because every change of it is one operation.
-    fn requested(&self) -> MutexGuard<'_, BTreeMap<Token, oneshot::Sender<DuplexStream>>> {
-        self.requested.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Sends a request to an agent's HTTP API, through an idle tunnel or a new one. `connection` is that of the client.
+    /// Sends a request to an agent's HTTP API, through an idle tunnel or a new one. `connection` is the client's.
     pub async fn send(
         &self,
         handle: &Handle,
@@ -147,7 +137,7 @@ impl Tunnels {
         let mut token = Token::default();
         getrandom::fill(&mut token).map_err(|_| TunnelError::Stopped)?;
         let (opened, opening) = oneshot::channel();
-        self.requested().insert(token, opened);
+        lock(&self.requested).insert(token, opened);
         let _guard = TokenGuard(self, token);
         let ClientRights { authenticated, may_write, caller } = rights;
         let request = OpenTunnel {
@@ -165,7 +155,7 @@ impl Tunnels {
         };
         let (sender, exchange) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| TunnelError::Broken)?;
-        // The task ends with the tunnel. Requests report its errors.
+        // The task exits with the tunnel. Requests report its errors.
         tokio::spawn(exchange);
         Ok(sender)
     }
@@ -181,7 +171,7 @@ impl AgentTunnel for Tunnels {
             .await
             .map_err(|_| Status::deadline_exceeded("the tunnel did not name its token in time"))??;
         let token = first.and_then(|piece| Token::try_from(&*piece.data).ok());
-        let client = token.and_then(|token| self.requested().remove(&token));
+        let client = token.and_then(|token| lock(&self.requested).remove(&token));
         let client =
             client.ok_or_else(|| Status::not_found("no client requested this tunnel, or it has left"))?;
         let (near, far) = tokio::io::duplex(MAX_PIECE);
@@ -192,7 +182,7 @@ impl AgentTunnel for Tunnels {
     }
 }
 
-/// Forwards data from the agent to the client. The end of the tunnel ends the connection, so that the client gets an
+/// Forwards data from the agent to the client. Closing the tunnel closes the connection, so that the client gets an
 /// error for an incomplete response.
 async fn forward(mut pieces: Streaming<Piece>, mut to_client: WriteHalf<DuplexStream>) {
     while let Ok(Some(piece)) = pieces.message().await {

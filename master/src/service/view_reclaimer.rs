@@ -20,7 +20,7 @@ const VIEWS_PER_CHUNK: usize = 4;
 /// View shared by readers. Dropping the last reference returns it to the event loop.
 #[derive(Debug)]
 pub struct SharedView {
-    /// The same for views whose tables are the same.
+    /// Equal for views whose tables are the same.
     pub version: DataVersion,
     view: Option<View>,
     returns: mpsc::UnboundedSender<View>,
@@ -37,7 +37,7 @@ impl Deref for SharedView {
 impl Drop for SharedView {
     fn drop(&mut self) {
         if let Some(view) = self.view.take() {
-            // If the loop has ended, the view is freed here.
+            // If the loop has stopped, the view is freed here.
             let _ = self.returns.send(view);
         }
     }
@@ -57,7 +57,6 @@ impl ViewReclaimer {
         ViewReclaimer { returns, returned, old: VecDeque::new() }
     }
 
-    /// Shares a view with readers.
     pub fn share(&self, view: View, version: DataVersion) -> Arc<SharedView> {
         Arc::new(SharedView { version, view: Some(view), returns: self.returns.clone() })
     }

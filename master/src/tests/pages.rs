@@ -54,7 +54,7 @@ async fn populated() -> (RunningMaster, Agent, Scheduler, v1::Offer) {
             agent.message().await.unwrap();
         }
     }
-    // The resources of the ended task were offered again at once; the others were declined with the last launch. The
+    // The resources of the terminal task were offered again at once; the others were declined with the last launch. The
     // last offer stays, so that the pages show one.
     scheduler.accepted(v1::scheduler::call::Type::Revive, Default::default()).await;
     let left = scheduler.offers().await.remove(0);

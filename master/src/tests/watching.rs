@@ -70,7 +70,7 @@ async fn check_events_of_a_task(watcher: &mut Watcher, mut agent: Agent, to: Soc
     assert_eq!(updated.framework_info.name, "renamed");
     assert!(matches!(agent.message().await.unwrap().body, Some(from_master::Body::UpdateFramework(_))));
     scheduler.accepted(CallType::Teardown, Call::default()).await;
-    // The task had ended before and keeps its state.
+    // The task had terminated before and keeps its state.
     let removed = watcher.next(Type::FrameworkRemoved).await.framework_removed.unwrap();
     assert_eq!(removed.framework_info.id, scheduler.framework);
     agent.send(wire::link::Unregister {}).await;

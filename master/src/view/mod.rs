@@ -19,7 +19,7 @@ pub use visible::Visibility;
 use crate::logic::{
     Agent, AgentNeeds, ClaimTable, Deactivation, Executor, ExecutorKey, Framework, InverseOfferState,
     LostAgent, MasterCounters, NetworkTable, Offer, PortInstances, RoleConfig, Schedule, Secrets,
-    SharingSettings, State, Task, TaskKey, VirtualAddressTable,
+    SharingSettings, State, Task, TaskKey, VipTable,
 };
 
 /// Snapshot of a leading master's tables, which [`State`] describes. Rows are shared with the state and other views.
@@ -43,7 +43,7 @@ pub struct View {
     pub sharing: Arc<SharingSettings>,
     pub networks: Arc<NetworkTable>,
     pub network_needs: CowMap<AgentId, AgentNeeds>,
-    pub virtual_addresses: Arc<VirtualAddressTable>,
+    pub virtual_addresses: Arc<VipTable>,
     pub secrets: Secrets,
     pub claims: ClaimTable,
     pub virtual_ports: CowMap<VirtualPort, PortInstances>,
@@ -52,12 +52,10 @@ pub struct View {
     pub refusals: BTreeMap<Role, usize>,
     /// Number of subscribers of the operator event stream.
     pub operator_subscribers: usize,
-    /// Number of registry writes in progress.
     pub queued_writes: usize,
 }
 
 impl View {
-    /// Creates a view of the current tables.
     pub fn of(state: &State) -> View {
         View {
             elected: state.elected,
@@ -144,13 +142,13 @@ impl View {
             && virtual_ports.is_same(&state.vips.ports)
     }
 
-    /// Ended tasks of all frameworks.
+    /// Terminal tasks of all frameworks.
     pub fn completed_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         let frameworks = self.frameworks.values().chain(&self.completed_frameworks);
         frameworks.flat_map(|framework| &framework.completed)
     }
 
-    /// All tasks: running, unreachable and ended ones.
+    /// All tasks: running, unreachable and terminal ones.
     pub fn all_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.tasks.values().chain(self.unreachable_tasks.values()).chain(self.completed_tasks())
     }

@@ -81,7 +81,7 @@ impl Visibility<'_> {
             && paths.map_or_else(|| may(Path::root()), |all| all.iter().cloned().all(may))
     }
 
-    /// A framework without the roles and ended tasks of other paths.
+    /// A framework without the roles and terminal tasks of other paths.
     pub fn framework_row(self, framework: &Framework) -> Framework {
         let mut row = framework.clone();
         row.completed.retain(|task| self.task(framework, task));

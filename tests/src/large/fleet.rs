@@ -139,7 +139,7 @@ impl Member {
                 (effects.connects, effects.closed_link) = (true, Some(link));
             }
             Effect::ToMaster { link, body } if self.link == Some(link) => effects.messages.push((link, body)),
-            // No task asks for a named network or a virtual address.
+            // No task asks for an overlay network or a VIP.
             Effect::AssignNetworks(_) | Effect::SetVirtualAddresses(_) | Effect::Isolate(_) => {}
             // These agents only get command tasks.
             Effect::Resize { .. } | Effect::ToExecutor { .. } | Effect::CloseExecutor { .. } => {}

@@ -41,7 +41,7 @@ fn a_cluster_is_closed_without_locking_out_admins_or_frameworks() {
     shop.grant_roles();
     let first = json!([{"who": "everyone", "role": "admin", "path": "/"}]);
     assert_eq!(copy(&shop).expect(200).json(), json!({"version": 5, "grants": first, "teams": {}}));
-    assert_has(&shop.access("ops", "revoke everyone").expect(1).stderr, "schedulers without a login");
+    assert_has(&shop.access("ops", "revoke everyone").expect(1).stderr, "schedulers without credentials");
     shop.close();
     copy(&shop).expect(401);
     shop.get("vera", "/access?after=").expect(403);

@@ -18,10 +18,10 @@ use crate::api::{messages, stream};
 use crate::logic::{SchedulerAction, SchedulerEvent};
 use crate::service::StreamReceiver;
 
-/// Longest wait for the last calls of a driver whose link has ended, and the interval of checks.
+/// Timeout for the last calls of a driver whose link has ended, and the interval of checks.
 const LAST_CALLS_TIMEOUT: Duration = Duration::from_secs(10);
 const LAST_CALLS_INTERVAL: Duration = Duration::from_millis(20);
-/// Most agents whose PIDs are remembered.
+/// Maximum number of agents whose PIDs are remembered.
 const MAX_AGENTS: usize = 100_000;
 
 /// The result of a subscription.
@@ -133,7 +133,7 @@ impl Session {
     }
 }
 
-/// How the sending of events has ended.
+/// Why the forwarding of events stopped.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum End {
     /// The logic has closed the stream.
@@ -142,7 +142,7 @@ enum End {
     Broken,
 }
 
-/// Sends the `first` messages and then the events, until the stream or the link ends. Then it ends the session.
+/// Sends the `first` messages and then the events, until the stream or the link closes. Then removes the session.
 pub(super) async fn forward(
     drivers: Arc<Drivers>,
     peer: Peer,
@@ -169,7 +169,7 @@ pub(super) async fn forward(
         () = session.outgoing.close_requested() => End::Broken,
         end = sending => end,
         () = revocation.revoked() => {
-            session.abort(super::LOGIN_REMOVED);
+            session.abort(super::CREDENTIALS_REMOVED);
             End::Broken
         }
     };
@@ -223,7 +223,7 @@ fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Optio
     session.audit.observe(&event);
     let about = &drivers.api.about;
     let agent = match &event {
-        // The end of its own earlier stream is no failover for the driver, and the offers there are void.
+        // The driver must not see the closing of its own earlier stream as a failover, nor that stream's offers.
         SchedulerEvent::Error(_) | SchedulerEvent::Offers(_) if session.is_replaced() => return None,
         SchedulerEvent::Offers(offers) => {
             let mut agents = lock(&drivers.agents);

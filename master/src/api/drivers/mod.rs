@@ -5,31 +5,38 @@ mod events;
 mod subscribe;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::{Request, Response, StatusCode};
+use http::{Response, StatusCode};
 use libmesos::authentication::{AUTHENTICATOR, Authentications, is_authentication};
 use libmesos::scheduler::{FromScheduler, error, is_subscribe};
 use libmesos::{Connector, Envelope, Link, Login, Logins, Message, Peer, Warnings};
 use model::FrameworkId;
 use security::{Caller, GuardError, HotReload, await_optional};
 use serving::body::BodyReader;
-use serving::server::{ConnectionHandle, RequestBody};
+use serving::server::ConnectionHandle;
 
 use super::calls::{self, ParsedCall};
 use super::routes::{self, Route};
-use super::{Api, Body, ErrorResponse, bad_request, empty, scheduler};
+use super::{Api, Body, ErrorResponse, HttpRequest, bad_request, empty, scheduler};
 use crate::config::SCHEDULER;
 use crate::logic::{SchedulerAction, Subscription};
-use crate::{MasterError, leader_readiness};
+use crate::{MasterError, leader_readiness, lock};
 use events::Session;
 
 /// Id of the master's process.
 const PROCESS: &str = "master";
-/// Largest message of a driver that needs a login and has none.
+/// Maximum message size of an unauthenticated driver, if authentication is required.
 const MAX_ANONYMOUS_BODY: usize = 32 << 10;
+
+/// A call other than SUBSCRIBE, with the connection on which it arrived.
+struct DriverCall {
+    connection: ConnectionHandle,
+    framework: FrameworkId,
+    action: SchedulerAction,
+}
 
 /// The drivers of a master.
 #[derive(Debug)]
@@ -47,13 +54,7 @@ pub struct Drivers {
     warnings: Warnings,
 }
 
-/// No code panics while a table is locked.
-fn lock<T>(table: &Mutex<T>) -> MutexGuard<'_, T> {
-    table.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Drivers {
-    /// Reads logins and certificates.
     pub fn load(api: Arc<Api>) -> Result<Drivers, MasterError> {
         let config = &api.about.config;
         let credentials = config.libmesos.credentials.clone().filter(|_| config.libmesos.is_enabled);
@@ -71,9 +72,10 @@ impl Drivers {
         })
     }
 
-    /// Reloads logins and certificates when their files change; never returns.
+    /// Reloads credentials and certificates when their files change; never returns.
     pub fn watch_files(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (logins, tls) = (self.logins.clone().map(HotReload::watch_files), self.connector.watch_files());
+        let logins = self.logins.clone().map(HotReload::watch_files);
+        let tls = self.connector.watch_files();
         async {
             tokio::join!(await_optional(logins), tls);
         }
@@ -83,7 +85,7 @@ impl Drivers {
     pub async fn handle(
         self: &Arc<Self>,
         envelope: Envelope,
-        request: Request<RequestBody>,
+        request: HttpRequest,
         connection: ConnectionHandle,
     ) -> Response<Body> {
         let (peer, body) = match self.admit(&envelope, request, &connection).await {
@@ -109,7 +111,7 @@ impl Drivers {
     async fn admit(
         &self,
         envelope: &Envelope,
-        request: Request<RequestBody>,
+        request: HttpRequest,
         connection: &ConnectionHandle,
     ) -> Result<(Peer, Bytes), ErrorResponse> {
         let not_found = |why| Err(ErrorResponse::new(StatusCode::NOT_FOUND, why));
@@ -122,18 +124,18 @@ impl Drivers {
         // A firewall rule against schedulers is one against drivers, too.
         self.api.guard.admit(&request, None, |listed| routes::find(listed) == Ok(Route::Scheduler))?;
         let peer = Peer::of(request.headers(), connection).map_err(bad_request)?;
-        let bodies = if self.lacks_login(&peer) { &self.anonymous_bodies } else { &self.api.bodies };
+        let bodies = if self.lacks_credentials(&peer) { &self.anonymous_bodies } else { &self.api.bodies };
         Ok((peer, bodies.read(request).await?))
     }
 
     /// Mesos has a flag for each protocol. Here the one for HTTP covers both, or this protocol would be a way around it.
-    fn is_login_required(&self) -> bool {
+    fn is_authentication_required(&self) -> bool {
         self.api.about.config.libmesos.needs_login || self.api.guard.protects(SCHEDULER)
     }
 
-    /// Whether a driver needs a login, and has neither a recent one nor a session.
-    fn lacks_login(&self, peer: &Peer) -> bool {
-        self.is_login_required()
+    /// Whether a driver must authenticate, and has neither done so recently nor a session.
+    fn lacks_credentials(&self, peer: &Peer) -> bool {
+        self.is_authentication_required()
             && !lock(&self.sessions).contains_key(peer)
             && lock(&self.authentications).login(Instant::now(), peer).is_none()
     }
@@ -154,12 +156,14 @@ impl Drivers {
         self.need_leader().await?;
         let mut nonce = [0; 16];
         getrandom::fill(&mut nonce).map_err(|why| why.to_string())?;
-        let (logins, nonce) = (self.logins(), u128::from_le_bytes(nonce));
+        let logins = self.logins();
+        let nonce = u128::from_le_bytes(nonce);
         let reply =
             lock(&self.authentications).step((Instant::now(), nonce), &logins, helper, (name, body))?;
         if reply.is_refusal {
             self.api.audit.begin(&caller(helper, None), "AUTHENTICATE", ["libmesos"]).refuse();
-            self.warnings.warn(helper, "refused its login: principal and secret are not in --credentials");
+            self.warnings
+                .warn(helper, "authentication failed: the principal and secret are not in --credentials");
         }
         let own = self.api.about.pid().replacen(PROCESS, AUTHENTICATOR, 1);
         self.connect(helper, &own).await?.send_last(&reply.message).await.map_err(|why| why.to_string())
@@ -174,13 +178,13 @@ impl Drivers {
     ) -> Result<(), String> {
         let is_subscribe = is_subscribe(name, body.clone());
         // Before the message is decoded, which may take many times its size.
-        if self.lacks_login(peer) {
+        if self.lacks_credentials(peer) {
             if is_subscribe {
                 self.need_leader().await?;
                 self.send(peer, &error(&not_authenticated(peer))).await?;
             }
             return Err(
-                "the driver has not logged in; give its framework a principal and a secret".to_owned()
+                "the driver has not authenticated; give its framework a principal and a secret".to_owned()
             );
         }
         let (call, takes_over) = match FromScheduler::decode(name, body)? {
@@ -188,9 +192,9 @@ impl Drivers {
             // A driver sends this after each error, when it has no session any more.
             FromScheduler::Deactivate(_) if !lock(&self.sessions).contains_key(peer) => return Ok(()),
             FromScheduler::Deactivate(framework) => {
-                return self
-                    .act_in_turn(peer, name, connection, (&framework).into(), SchedulerAction::Deactivate)
-                    .await;
+                let action = SchedulerAction::Deactivate;
+                let call = DriverCall { connection, framework: (&framework).into(), action };
+                return self.act_in_turn(peer, name, call).await;
             }
         };
         let why = match calls::parse_call(*call) {
@@ -198,7 +202,7 @@ impl Drivers {
                 return Box::pin(subscribe::handle(self, peer, connection, *subscription, takes_over)).await;
             }
             Ok(ParsedCall::Act { framework, action }) => {
-                return self.act_in_turn(peer, name, connection, framework, action).await;
+                return self.act_in_turn(peer, name, DriverCall { connection, framework, action }).await;
             }
             Err(why) => why,
         };
@@ -210,19 +214,12 @@ impl Drivers {
     }
 
     /// Handles a call when `--rate_limits` allows it. `name` is that of its message.
-    async fn act_in_turn(
-        self: &Arc<Self>,
-        peer: &Peer,
-        name: &str,
-        connection: ConnectionHandle,
-        framework: FrameworkId,
-        action: SchedulerAction,
-    ) -> Result<(), String> {
+    async fn act_in_turn(self: &Arc<Self>, peer: &Peer, name: &str, call: DriverCall) -> Result<(), String> {
         let session = lock(&self.sessions).get(peer).cloned();
         let limits = &self.api.about.config.rate_limits;
         let throttle = session.as_ref().and_then(|session| limits.of(session.principal.as_deref()));
         let Some((session, throttle)) = session.zip(throttle) else {
-            return self.act(peer, connection, framework, action).await;
+            return self.act(peer, call).await;
         };
         let Some(turn) = throttle.reserve(tokio::time::Instant::now()) else {
             // Mesos: this error, since the driver can't repeat the call.
@@ -234,9 +231,11 @@ impl Drivers {
         if throttle.capacity.is_none() {
             // Further calls wait in the connection, where they take no memory.
             tokio::time::sleep_until(turn).await;
-            return self.act(peer, connection, framework, action).await;
+            return self.act(peer, call).await;
         }
-        let (drivers, peer, mut last) = (self.clone(), peer.clone(), lock(&session.last_queued));
+        let drivers = self.clone();
+        let peer = peer.clone();
+        let mut last = lock(&session.last_queued);
         let before = last.take();
         *last = Some(tokio::spawn(async move {
             if let Some(before) = before {
@@ -244,7 +243,7 @@ impl Drivers {
                 let _ = before.await;
             }
             tokio::time::sleep_until(turn).await;
-            if let Err(why) = drivers.act(&peer, connection, framework, action).await {
+            if let Err(why) = drivers.act(&peer, call).await {
                 drivers.warnings.warn(&peer, format!("dropped a call that waited for its rate limit: {why}"));
             }
         }));
@@ -252,19 +251,14 @@ impl Drivers {
     }
 
     /// Handles a call other than SUBSCRIBE. Mesos: no reply if it is refused.
-    async fn act(
-        &self,
-        peer: &Peer,
-        connection: ConnectionHandle,
-        framework: FrameworkId,
-        mut action: SchedulerAction,
-    ) -> Result<(), String> {
+    async fn act(&self, peer: &Peer, call: DriverCall) -> Result<(), String> {
+        let DriverCall { connection, framework, mut action } = call;
         let session = lock(&self.sessions).get(peer).cloned();
         let session =
             session.ok_or("the driver is not subscribed here; restart it if this master was restarted")?;
         if session.login.as_ref().is_some_and(|login| !self.logins().accepts(login)) {
-            session.abort(LOGIN_REMOVED);
-            return Err(LOGIN_REMOVED.to_owned());
+            session.abort(CREDENTIALS_REMOVED);
+            return Err(CREDENTIALS_REMOVED.to_owned());
         }
         session.on_call(connection, &action);
         let caller = caller(peer, session.login.as_ref());
@@ -290,17 +284,14 @@ impl Drivers {
 
     /// Sends one message on a connection of its own.
     async fn send(&self, peer: &Peer, message: &Message) -> Result<(), String> {
-        self.connect(peer, &self.api.about.pid())
-            .await?
-            .send_last(message)
-            .await
-            .map_err(|why| why.to_string())
+        let link = self.connect(peer, &self.api.about.pid()).await?;
+        link.send_last(message).await.map_err(|why| why.to_string())
     }
 }
 
-const LOGIN_REMOVED: &str = "The secret of this framework's login is no longer in --credentials";
+const CREDENTIALS_REMOVED: &str = "The secret of this framework's principal is no longer in --credentials";
 
-/// Mesos: this text.
+/// Mesos: same message.
 fn not_authenticated(peer: &Peer) -> String {
     format!("Framework at {} is not authenticated", peer.pid)
 }

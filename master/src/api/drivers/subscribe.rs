@@ -16,7 +16,7 @@ use crate::api::scheduler;
 use crate::logic::{SchedulerEvent, Subscription};
 use crate::service::StreamReceiver;
 
-/// Most subscribed drivers. Each has a connection from the master, which the server's limit doesn't count.
+/// Maximum number of subscribed drivers. Each has a connection from the master, which the server's limit doesn't count.
 const MAX_SESSIONS: usize = 10_000;
 
 /// Marks a driver as subscribing until it is dropped.
@@ -43,7 +43,7 @@ pub(super) async fn handle(
     let _subscribing = Subscribing(drivers, peer);
     let about = &drivers.api.about;
     let earlier = lock(&drivers.sessions).get(peer).cloned().filter(|session| session.epoch == epoch);
-    let login = match check_login(drivers, peer, earlier.as_deref(), &mut subscription) {
+    let login = match check_credentials(drivers, peer, earlier.as_deref(), &mut subscription) {
         Ok(login) => login,
         Err(why) => {
             drivers.send(peer, &error(&why)).await?;
@@ -97,8 +97,8 @@ pub(super) async fn handle(
     Ok(())
 }
 
-/// Checks the driver's login, if it has or needs one. Mesos: this text.
-fn check_login(
+/// Checks the driver's credentials, if it has or needs them. Mesos: same message.
+fn check_credentials(
     drivers: &Drivers,
     peer: &Peer,
     earlier: Option<&Session>,
@@ -107,7 +107,7 @@ fn check_login(
     let recent = lock(&drivers.authentications).login(std::time::Instant::now(), peer);
     let login = recent.or_else(|| earlier?.login.clone()).filter(|login| drivers.logins().accepts(login));
     let Some(Login { principal, .. }) = &login else {
-        return if drivers.is_login_required() { Err(not_authenticated(peer)) } else { Ok(None) };
+        return if drivers.is_authentication_required() { Err(not_authenticated(peer)) } else { Ok(None) };
     };
     scheduler::check_principal(Some(principal.clone()), &mut subscription.info).map_err(|_| {
         let named = subscription.info.principal();
@@ -128,7 +128,7 @@ struct Known {
 
 async fn known(drivers: &Drivers, framework: Option<&FrameworkId>) -> Result<Known, String> {
     let Some(framework) = framework else { return Ok(Known::default()) };
-    let view = drivers.api.handle.view().await.map_err(|_| "this master is ending")?;
+    let view = drivers.api.handle.view().await.map_err(|_| "this master is shutting down")?;
     let Some(row) = view.frameworks.get(framework) else { return Ok(Known::default()) };
     let offers = view.offers.values().filter(|offer| offer.framework == *framework);
     Ok(Known {

@@ -7,15 +7,14 @@ mod state;
 mod summary;
 mod tasks;
 
-use http::{HeaderMap, Request, Response, Uri};
+use http::{HeaderMap, Uri};
 use security::Caller;
 use serving::jsonp;
 use serving::legacy_json::{Object, object_in};
-use serving::server::RequestBody;
 
 use super::cached::CachedRequest;
 use super::routes::LegacyEndpoint;
-use super::{Api, Body, ErrorResponse, bad_request, need_post, operator, query_of};
+use super::{Api, HttpRequest, HttpResult, bad_request, need_post, operator, query_of};
 use crate::logic::OperatorAction;
 use crate::server_info::ServerInfo;
 use crate::view::ClientView;
@@ -28,7 +27,7 @@ pub async fn page(
     uri: &Uri,
     headers: &HeaderMap,
     caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+) -> HttpResult {
     let query = query_of(uri);
     let function = jsonp::callback(&query).map_err(bad_request)?;
     api.need_leader(uri)?;
@@ -51,11 +50,7 @@ fn write(page: LegacyEndpoint, o: &mut Object<'_>, about: &ServerInfo, view: &Cl
 }
 
 /// Handles `POST /teardown` with `frameworkId=…`. The Content-Type is ignored, as in Mesos.
-pub async fn teardown(
-    api: &Api,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn teardown(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
     need_post(request.method())?;
     let bytes = api.bodies.read(request).await?;

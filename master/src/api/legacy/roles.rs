@@ -62,7 +62,8 @@ pub fn entries<'a>(view: &'a ClientView<'_>) -> Vec<RoleEntry<'a>> {
 pub fn write(o: &mut Object<'_>, view: &ClientView<'_>) {
     let no_quota = RoleQuota::default();
     o.objects("roles", entries(view), |o, entry| {
-        let (usage, quota) = (&entry.usage, entry.quota.unwrap_or(&no_quota));
+        let usage = &entry.usage;
+        let quota = entry.quota.unwrap_or(&no_quota);
         o.text("name", entry.role.as_str());
         o.number("weight", entry.weight);
         o.object("quota", |o| {

@@ -26,19 +26,14 @@ const COUNTED_STATES: [TaskState; 10] = [
 ];
 
 /// Task counts of an agent with its frameworks, or of a framework with its agents.
-struct Count<'a, Other> {
+#[derive(Default)]
+struct Count<'a> {
     states: BTreeMap<TaskState, usize>,
-    others: BTreeSet<&'a Other>,
+    others: BTreeSet<&'a str>,
 }
 
-impl<Other> Default for Count<'_, Other> {
-    fn default() -> Self {
-        Count { states: BTreeMap::new(), others: BTreeSet::new() }
-    }
-}
-
-impl<'a, Other: Ord> Count<'a, Other> {
-    fn add(&mut self, state: TaskState, other: &'a Other) {
+impl<'a> Count<'a> {
+    fn add(&mut self, state: TaskState, other: &'a str) {
         *self.states.entry(state).or_default() += 1;
         self.others.insert(other);
     }
@@ -51,15 +46,15 @@ impl<'a, Other: Ord> Count<'a, Other> {
 }
 
 pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
-    let mut agents: BTreeMap<&AgentId, Count<'_, FrameworkId>> = BTreeMap::new();
-    let mut of_frameworks: BTreeMap<&FrameworkId, Count<'_, AgentId>> = BTreeMap::new();
+    let mut agents: BTreeMap<&AgentId, Count<'_>> = BTreeMap::new();
+    let mut of_frameworks: BTreeMap<&FrameworkId, Count<'_>> = BTreeMap::new();
     // Mesos: the counts include hidden tasks.
     for framework in view.whole.frameworks.values().filter(|row| view.frameworks.contains(&row.id)) {
         let live = tasks_of(&view.whole.tasks, &framework.id);
         let unreachable = tasks_of(&view.whole.unreachable_tasks, &framework.id);
         for task in live.chain(unreachable).chain(&framework.completed) {
-            agents.entry(&task.agent).or_default().add(task.latest_state, &task.framework);
-            of_frameworks.entry(&task.framework).or_default().add(task.latest_state, &task.agent);
+            agents.entry(&task.agent).or_default().add(task.latest_state, task.framework.as_str());
+            of_frameworks.entry(&task.framework).or_default().add(task.latest_state, task.agent.as_str());
         }
     }
     let index = Index::of(view.whole);
@@ -69,12 +64,12 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
         let count = agents.remove(id).unwrap_or_default();
         slaves::slave(o, agent, view.whole_agent(agent));
         count.write(o);
-        o.texts("framework_ids", count.others.iter().map(|id| id.as_str()));
+        o.texts("framework_ids", count.others);
     });
     o.objects("frameworks", view.frameworks.values(), |o, framework| {
         let count = of_frameworks.remove(&framework.id).unwrap_or_default();
         frameworks::summary(o, framework, &index);
         count.write(o);
-        o.texts("slave_ids", count.others.iter().map(|id| id.as_str()));
+        o.texts("slave_ids", count.others);
     });
 }

@@ -13,7 +13,8 @@ use crate::view::ClientView;
 const DEFAULT_LIMIT: usize = 100;
 
 pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, query: &Query) {
-    let (framework, id) = (query.get("framework_id"), query.get("task_id"));
+    let framework = query.get("framework_id");
+    let id = query.get("task_id");
     let wanted = |task: &&Arc<Task>| {
         framework.is_none_or(|wanted| task.framework.as_str() == wanted)
             && id.is_none_or(|wanted| task.id.as_str() == wanted)
@@ -33,7 +34,7 @@ pub fn write(o: &mut Object<'_>, view: &ClientView<'_>, query: &Query) {
     o.objects("tasks", page, |o, (_, one)| task(o, one));
 }
 
-/// Compares tasks by the time of their first status. Those without a status come first, so last in descending order.
+/// Compares tasks by the time of their first status. Tasks without a status come first, so last in descending order.
 fn by_age(a: Option<f64>, b: Option<f64>) -> Ordering {
     match (a, b) {
         (Some(a), Some(b)) => a.total_cmp(&b),
@@ -41,7 +42,6 @@ fn by_age(a: Option<f64>, b: Option<f64>) -> Ordering {
     }
 }
 
-/// Writes the fields of a task.
 pub fn task(o: &mut Object<'_>, task: &Task) {
     let ids = (&task.id, &task.framework, &task.agent);
     o.task(ids, task.latest_state, &task.resources, &task.statuses, &task.info);

@@ -86,7 +86,6 @@ pub fn counts(view: &View) -> AgentCounts {
     }
 }
 
-/// The state of a registered agent.
 pub fn state(agent: &Agent) -> &'static str {
     if agent.link.is_some() { "active" } else { "disconnected" }
 }
@@ -104,7 +103,8 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Agents {
     });
     let mut rows: Vec<Row<'_>> =
         wanted.map(|row| Row { tasks: tasks.remove(row.id).unwrap_or(0), ..row }).collect();
-    let (sort, descends) = (query.get("sort").unwrap_or_default(), query.get("order") == Some("desc"));
+    let sort = query.get("sort").unwrap_or_default();
+    let descends = query.get("order") == Some("desc");
     rows.sort_by(|a, b| {
         let order = compare(sort, a, b);
         let order = if descends { order.reverse() } else { order };

@@ -19,7 +19,6 @@ const MAX_AGENT_ROWS: usize = 60;
 /// Maximum number of failed tasks, and of agents with a problem.
 const MAX_PROBLEMS: usize = 10;
 
-/// Builds the overview of the whole cluster.
 pub fn overview(about: &ServerInfo, view: &ClientView<'_>, now: Timestamp) -> Cluster {
     let total = Amounts::sum(view.whole.agents.values().map(|agent| &agent.total));
     let offered = Amounts::sum(view.whole.agents.values().flat_map(|agent| agent.offers.values()));
@@ -78,7 +77,8 @@ fn roles(view: &View) -> BTreeMap<&Role, (Amounts, usize)> {
 
 /// Number of tasks in each state that is not terminal, and of those with a failing health check.
 fn live_tasks(view: &View) -> (BTreeMap<TaskState, usize>, usize) {
-    let (mut states, mut unhealthy) = (BTreeMap::new(), 0);
+    let mut states = BTreeMap::new();
+    let mut unhealthy = 0;
     let live = view.tasks.values().filter(|task| !task.latest_state.is_terminal());
     for task in live.chain(view.unreachable_tasks.values()) {
         *states.entry(task.latest_state).or_default() += 1;

@@ -10,20 +10,18 @@ mod reservations;
 mod roles;
 mod tasks;
 
-use http::{Response, StatusCode, Uri};
+use http::{StatusCode, Uri};
 use model::overview::{self, Named};
 use model::resources::Amount;
 use model::{Milli, Resource, Resources};
 use security::Caller;
 use serde_json::json;
-use wire::query::Query;
 use wire::v1;
 
 pub use roles::explain;
 
-use super::{Api, Body, ErrorResponse, text, with_type};
+use super::{Api, HttpResult, json_response, text};
 
-/// The pages.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum OverviewPage {
     /// `/overview`: sums over the whole cluster, and problems.
@@ -42,15 +40,9 @@ pub enum OverviewPage {
     Task,
 }
 
-/// Handles a request for a page.
-pub async fn page(
-    api: &Api,
-    page: OverviewPage,
-    uri: &Uri,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn page(api: &Api, page: OverviewPage, uri: &Uri, caller: Caller) -> HttpResult {
     api.need_leader(uri)?;
-    let query = Query::parse(uri.query().unwrap_or_default());
+    let query = super::query_of(uri);
     let now = api.handle.clock().now();
     api.encode(&api.small_encoders, caller, move |about, view| {
         let answer = match page {
@@ -63,7 +55,7 @@ pub async fn page(
             OverviewPage::Task => tasks::one(view, &query).map(|task| json!(task)),
         };
         match answer {
-            Some(answer) => with_type(StatusCode::OK, wire::media::JSON, answer.to_string().into()),
+            Some(answer) => json_response(&answer),
             None => text(StatusCode::NOT_FOUND, "No task has this id"),
         }
     })
@@ -120,7 +112,6 @@ fn share(part: Milli, whole: Milli) -> f64 {
     if whole == Milli::ZERO { 0.0 } else { part.as_f64() / whole.as_f64() }
 }
 
-/// Converts the labels of a framework or task.
 fn labels(labels: Option<&v1::Labels>) -> Vec<Named> {
     let labels = labels.into_iter().flat_map(|labels| &labels.labels);
     labels.map(|label| Named { name: label.key.clone(), value: label.value.clone() }).collect()

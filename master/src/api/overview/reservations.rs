@@ -24,14 +24,15 @@ impl Group<'_> {
     }
 }
 
-/// Lists those of all agents or of `agent_id`, or the one with an `id`.
+/// Lists the reservations of all agents or of `agent_id`, or the one with an `id`.
 pub fn list(view: &ClientView<'_>, query: &Query) -> Reservations {
     let list = ListQuery::new(|name| query.get(name));
     let is_wanted = |name: &str, value: &str| query.get(name).is_none_or(|it| it.is_empty() || it == value);
     let agents = view.agents.values().filter(|agent| is_wanted("agent_id", agent.facts.id.as_str()));
     let mut all: Vec<Group<'_>> = agents.flat_map(|agent| groups(agent)).collect();
     all.retain(|group| {
-        let (first, host) = (group.resources[0], &group.agent.facts.info.hostname);
+        let first = group.resources[0];
+        let host = &group.agent.facts.info.hostname;
         is_wanted("id", &group.id) && list.matches(|| format!("{host} {}", first.mesos_text()))
     });
     all.sort_by_cached_key(|group| {
@@ -60,7 +61,8 @@ fn groups(agent: &Agent) -> Vec<Group<'_>> {
 fn id_of(agent: &AgentId, resource: &Resource) -> String {
     let mut parts = vec![agent.to_string(), resource.volume_id().unwrap_or_default().to_owned()];
     for reservation in &resource.kind.reservations {
-        let (role, principal) = (&reservation.role, &reservation.principal);
+        let role = &reservation.role;
+        let principal = &reservation.principal;
         let mut labels = labels(reservation);
         labels.sort();
         parts.push(format!(

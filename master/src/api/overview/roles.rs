@@ -1,6 +1,6 @@
 //! `/overview/roles` and `/overview/offers`: roles with their quota and reservations, and why they get no offers.
 
-use http::{Response, StatusCode, Uri};
+use http::{StatusCode, Uri};
 use model::overview::{ListQuery, OfferExplanation, RoleFramework, RoleList, RoleReservation, RoleRow};
 use model::{Resource, Role};
 use security::Caller;
@@ -10,17 +10,18 @@ use wire::query::Query;
 
 use crate::allocator::{Quantities, counted};
 use crate::api::legacy::roles::{RoleEntry, entries};
-use crate::api::{Api, Body, ErrorResponse, bad_request, query_of, stopped, with_type};
+use crate::api::{Api, ErrorResponse, HttpResult, bad_request, query_of, stopped, with_type};
 use crate::logic::{Agent, ExplainRequest, ExplainSubject, VisibleNames};
 use crate::server_info::ServerInfo;
 use crate::view::{ClientView, View, Visibility};
 
-/// Most rows of an explanation.
+/// Maximum number of rows of an explanation.
 const MAX_ROWS: usize = 100_000;
 
 /// Lists the roles that match `q`, or the role `role` with its reservations.
 pub fn list(view: &ClientView<'_>, query: &Query) -> RoleList {
-    let (list, only) = (ListQuery::new(|name| query.get(name)), query.get("role"));
+    let list = ListQuery::new(|name| query.get(name));
+    let only = query.get("role");
     let capacity = Quantities::of(view.whole.agents.values().flat_map(|agent| &agent.total));
     let mut all = entries(view);
     all.retain(|entry| {
@@ -39,7 +40,8 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> RoleList {
 }
 
 fn row(entry: &RoleEntry<'_>, capacity: &Quantities) -> RoleRow {
-    let (usage, quota) = (&entry.usage, entry.quota.cloned().unwrap_or_default());
+    let usage = &entry.usage;
+    let quota = entry.quota.cloned().unwrap_or_default();
     let frameworks = entry.frameworks.iter();
     RoleRow {
         name: entry.role.to_string(),
@@ -75,7 +77,7 @@ fn reservation(agent: &Agent, role: &Role) -> Option<RoleReservation> {
 }
 
 /// Handles `/overview/offers` with `role` or `framework_id`.
-pub async fn explain(api: &Api, uri: &Uri, caller: Caller) -> Result<Response<Body>, ErrorResponse> {
+pub async fn explain(api: &Api, uri: &Uri, caller: Caller) -> HttpResult {
     api.need_leader(uri)?;
     let query = query_of(uri);
     let subject = match (query.get("role"), query.get("framework_id")) {

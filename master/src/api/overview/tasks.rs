@@ -18,7 +18,7 @@ pub fn healthy(task: &Task) -> Option<bool> {
     task.statuses.last()?.healthy
 }
 
-/// Whether the task ended other than by finishing or being killed.
+/// Whether the task is in a terminal state other than FINISHED and KILLED.
 pub fn has_failed(task: &Task) -> bool {
     task.latest_state.is_terminal() && !matches!(task.latest_state, TaskState::Finished | TaskState::Killed)
 }
@@ -32,7 +32,9 @@ pub fn time_of(status: Option<&Arc<v1::TaskStatus>>) -> Timestamp {
 pub fn list(view: &ClientView<'_>, query: &Query) -> Tasks {
     let list_query = ListQuery::new(|name| query.get(name));
     let given = |name| query.get(name).filter(|text| !text.is_empty());
-    let (framework, agent, state) = (given("framework_id"), given("agent_id"), given("state"));
+    let framework = given("framework_id");
+    let agent = given("agent_id");
+    let state = given("state");
     let mut live = 0;
     let mut rows: Vec<&Arc<Task>> = Vec::new();
     for task in view.all_tasks() {
@@ -61,11 +63,8 @@ pub fn list(view: &ClientView<'_>, query: &Query) -> Tasks {
 
 /// Builds the row of a task for lists.
 pub fn row(view: &View, task: &Task) -> overview::Task {
-    let frameworks = view.completed_frameworks.iter().rev();
-    let framework = view
-        .frameworks
-        .get(&task.framework)
-        .or_else(|| frameworks.into_iter().find(|framework| framework.id == task.framework));
+    let completed = || view.completed_frameworks.iter().rfind(|framework| framework.id == task.framework);
+    let framework = view.frameworks.get(&task.framework).or_else(completed);
     let last = task.statuses.last();
     let running = task.statuses.iter().find(|status| status.state() == v1::TaskState::TaskRunning);
     overview::Task {
@@ -89,7 +88,8 @@ pub fn row(view: &View, task: &Task) -> overview::Task {
 
 /// Builds the details of one task.
 pub fn one(view: &ClientView<'_>, query: &Query) -> Option<overview::Task> {
-    let (id, framework) = (query.get("task_id")?, query.get("framework_id").filter(|id| !id.is_empty()));
+    let id = query.get("task_id")?;
+    let framework = query.get("framework_id").filter(|id| !id.is_empty());
     let mut found = view.all_tasks().filter(|task| {
         task.id.as_str() == id && framework.is_none_or(|framework| task.framework.as_str() == framework)
     });

@@ -8,9 +8,10 @@ use security::access::{Action, Denied, Object, Path, Rights};
 use serde::Deserialize;
 
 use super::table::{ClaimRow, Holder, Source, Vips};
-use super::{ClaimAnswer, frameworks, touch_tasks, write};
+use super::{frameworks, touch_tasks, write};
 use crate::logic::call_error::CallError;
 use crate::logic::calls::OperatorCall;
+use crate::logic::effect::Effect;
 use crate::logic::permissions::require_control;
 use crate::logic::state::State;
 
@@ -44,7 +45,7 @@ pub(in crate::logic) fn on_call(state: &mut State, call: OperatorCall<'_>, actio
         ClaimAction::Share { name, path } => share(state, &rights, name, &path),
         ClaimAction::Release { name, path } => release(state, &rights, &name, path.as_ref()),
     };
-    write(state, Some(ClaimAnswer { call: call.id, outcome }));
+    write(state, Some(Effect::Answer { call: call.id, outcome }));
 }
 
 fn require_edit(rights: &Rights, path: &Path) -> Result<(), Denied> {

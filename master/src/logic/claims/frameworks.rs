@@ -81,7 +81,7 @@ pub(in crate::logic) fn on_framework(state: &mut State, id: &FrameworkId) {
     }
 }
 
-/// Lets all frameworks claim their names again, oldest first.
+/// Re-evaluates the claims of all frameworks, oldest first.
 pub(super) fn reconsider_all(state: &mut State) {
     let mut all: Vec<Arc<Framework>> = state.frameworks.values().cloned().collect();
     all.sort_by_key(|framework| framework.registered);

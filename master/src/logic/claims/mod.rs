@@ -22,13 +22,12 @@ use routing::claims::{self, Claim, Standing, TaskClaims};
 use security::access::{AccessRecord, PATH_LABEL, Path};
 use wire::v1;
 
-use super::call_error::CallError;
 use super::effect::Effect;
-use super::ids::CallId;
 use super::pending_writes::PendingWrite;
 use super::registry::RegistryOperation;
 use super::state::State;
-use super::tables::{Framework, Offer, Task};
+use super::tables::{Framework, Task};
+use super::validate::LaunchContext;
 
 pub use calls::ClaimAction;
 pub(super) use calls::on_call;
@@ -37,7 +36,7 @@ pub use table::{ClaimChanges, ClaimRecords, ClaimRow, ClaimTable};
 
 use table::{Holder, Source, Vips};
 
-/// The table of claims, and what the master needs to maintain it.
+/// The table of claims, with the state needed to maintain it.
 #[derive(Debug, Default)]
 pub struct ClaimState {
     pub table: ClaimTable,
@@ -47,13 +46,6 @@ pub struct ClaimState {
     adopts_until: Option<Timestamp>,
     /// Rows that nothing has used since the last pruning.
     idle: BTreeSet<ClaimRow>,
-}
-
-/// The answer to a call, which waits for the registry.
-#[derive(Clone, Debug)]
-pub struct ClaimAnswer {
-    call: CallId,
-    outcome: Result<(), CallError>,
 }
 
 impl ClaimTable {
@@ -109,23 +101,17 @@ impl ClaimTable {
 }
 
 /// Checks the names that a task asks for. The error is the message of its status.
-pub(super) fn check_launch(
-    state: &State,
-    framework: &Framework,
-    offer: &Offer,
-    task: &v1::TaskInfo,
-) -> Result<(), String> {
+pub(super) fn check_launch(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+    let state = context.state;
     let table = &state.claims.table;
     if !table.has_teams() {
         return Ok(());
     }
-    let info = &framework.info;
-    let wanted = TaskClaims::of(&info.name, task.labels.as_ref(), task.discovery.as_ref());
+    let wanted = TaskClaims::of(&context.framework.info.name, task.labels.as_ref(), task.discovery.as_ref());
     if let Some(excess) = wanted.excess {
         return Err(excess);
     }
-    let owner =
-        Path::of_task(task.labels.as_ref(), offer.role.as_str(), info.principal.as_deref()).top_level();
+    let owner = context.path_of(task).top_level();
     let vips = Vips { range: state.settings.virtual_addresses, addresses: &state.vips.addresses };
     let new: Vec<&Claim> = wanted.explicit.iter().filter(|name| !table.owns(&owner, name)).collect();
     let has_room = table.check_room(&owner, new.len());
@@ -160,13 +146,11 @@ fn record_task(state: &mut State, task: &Task, is_older: bool) {
     }
 }
 
-/// Has VIPs and subscribers reconsider the tasks at some paths.
+/// Re-evaluates the endpoints of the tasks at some paths.
 fn touch_tasks(state: &mut State, is_concerned: impl Fn(&Path) -> bool) {
     let tasks = state.tasks.all().filter(|task| {
-        state
-            .frameworks
-            .get(&task.framework)
-            .is_some_and(|framework| is_concerned(&task.object(&framework.info).path))
+        let framework = state.frameworks.get(&task.framework);
+        framework.is_some_and(|framework| is_concerned(&task.object(&framework.info).path))
     });
     for key in tasks.map(|task| task.key()).collect::<Vec<_>>() {
         state.touch_endpoint(&key);
@@ -212,21 +196,17 @@ fn follow_teams(state: &mut State) {
 }
 
 /// Writes the changes of the table. An answer is sent when they are stored.
-fn write(state: &mut State, answer: Option<ClaimAnswer>) {
+fn write(state: &mut State, answer: Option<Effect>) {
     if state.claims.table.unwritten.is_empty() || state.has_stepped_down() {
-        return on_written(state, answer);
+        return state.effects.extend(answer);
     }
     let change = RegistryOperation::ChangeClaims(take(&mut state.claims.table.unwritten));
     state.persist(change, PendingWrite::Claims(answer));
 }
 
-pub(super) fn on_written(state: &mut State, answer: Option<ClaimAnswer>) {
-    state.effects.extend(answer.map(|ClaimAnswer { call, outcome }| Effect::Answer { call, outcome }));
-}
-
 /// Releases the claims of tasks and frameworks that have been gone for a whole interval between two prunings.
 pub(super) fn prune(state: &mut State) {
-    // Tasks on agents that are still away may use them.
+    // Tasks on agents that are still disconnected may use them.
     if !state.agents.recovered().is_empty() {
         return;
     }

@@ -10,12 +10,12 @@ use routing::claims::Claim;
 use security::access::Path;
 use serde::{Deserialize, Serialize};
 
-use crate::logic::VirtualAddressTable;
+use crate::logic::VipTable;
 
-/// Most rows of one team.
+/// Maximum number of rows of one team.
 pub(super) const MAX_PER_TEAM: usize = 20_000;
 
-/// What keeps a claim alive.
+/// The source that keeps a claim alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Source {
@@ -51,7 +51,7 @@ pub type ClaimRecords = BTreeMap<u64, ClaimRow>;
 /// New records, and removed ones.
 pub type ClaimChanges = BTreeMap<u64, Option<ClaimRow>>;
 
-/// Error: a top-level path can't have a name. The text reveals nothing about other paths.
+/// Error: a top-level path can't have a name. The message reveals nothing about other paths.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Refused {
     #[error("{} is taken, or overlaps a name, outside of {owner}; {}", shown(.name), remedy(.name, .owner))]
@@ -78,7 +78,7 @@ fn remedy(name: &Claim, owner: &Path) -> String {
 #[derive(Clone, Copy)]
 pub(super) struct Vips<'a> {
     pub range: Option<Subnet>,
-    pub addresses: &'a VirtualAddressTable,
+    pub addresses: &'a VipTable,
 }
 
 /// All claims. Cheap to clone.
@@ -159,7 +159,7 @@ impl ClaimTable {
         overlapping.into_iter().map(|(_, path)| path).collect()
     }
 
-    /// Requires that a name isn't one of those that teams get only from an admin of the cluster.
+    /// Refuses names that only a cluster admin can give to a team.
     pub(super) fn check_privileged(&self, owner: &Path, name: &Claim, vips: Vips<'_>) -> Result<(), Refused> {
         if !self.teams.contains(owner) {
             return Ok(());

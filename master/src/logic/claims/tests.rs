@@ -10,8 +10,8 @@ use super::table::MAX_PER_TEAM;
 use super::*;
 use crate::logic::fixture::{self, registration};
 use crate::logic::{
-    AgentReport, Event, GrantsRequest, LinkId, OperatorAction, OperatorEvent, RegistryState, ReportedTask,
-    SchedulerAction, SchedulerEvent, Settings, StreamId, Subscription, TaskKey,
+    AgentReport, CallId, Event, GrantsRequest, LinkId, OperatorAction, OperatorEvent, RegistryState,
+    ReportedTask, SchedulerAction, SchedulerEvent, Settings, StreamId, Subscription, TaskKey,
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -120,7 +120,7 @@ impl Cluster {
     fn operate(&mut self, who: &str, action: OperatorAction) -> Result<(), String> {
         let effects = self.step(Event::Operator { call: CallId(1), caller: caller(who), action });
         let mut answers = effects.into_iter().filter_map(|effect| match effect {
-            Effect::Answer { outcome, .. } => Some(outcome.map_err(|error| error.text())),
+            Effect::Answer { outcome, .. } => Some(outcome.map_err(|error| error.to_string())),
             _ => None,
         });
         answers.next().unwrap()

@@ -83,7 +83,8 @@ pub(super) fn plan_drain(
     }
     let machine = state.agents.get(&agent).and_then(|row| state.machine_of(&row.facts));
     if let Some(machine) = machine.filter(|_| !moves_first) {
-        let (hostname, ip) = (machine.id.hostname(), machine.id.ip());
+        let hostname = machine.id.hostname();
+        let ip = machine.id.ip();
         return invalid(format!(
             "Agent {agent} is part of a maintenance schedule under Machine {hostname} ({ip})"
         ));
@@ -141,7 +142,7 @@ pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation:
     if !state.agents.contains(agent) {
         return;
     }
-    state.agents.set_deactivation(agent, deactivation);
+    state.agents.update(agent, |row| row.deactivation = deactivation);
     let drain = drain_of(state, agent);
     if !is_moving(state, agent) || before.is_none() {
         inverse_offers::withdraw(state, agent);
@@ -162,17 +163,9 @@ pub(super) fn set_deactivation(state: &mut State, agent: &AgentId, deactivation:
 pub(super) fn report_to_agent(state: &mut State, agent: &AgentId) {
     let config =
         drain_of(state, agent).filter(|drain| drain.phase == DrainPhase::Draining).map(|drain| drain.config);
-    if has_capability(state, agent) {
+    if state.agents.get(agent).is_some_and(|row| row.facts.has_capability("AGENT_DRAINING")) {
         state.send_to_agent(agent, link::Drain { config });
     }
-}
-
-/// Whether the version of an agent knows about drains.
-fn has_capability(state: &State, agent: &AgentId) -> bool {
-    state
-        .agents
-        .get(agent)
-        .is_some_and(|row| row.facts.capabilities.iter().any(|name| name == "AGENT_DRAINING"))
 }
 
 /// Kills the live tasks of an agent that `is_wanted` selects, if its drain is that far.
@@ -196,8 +189,8 @@ pub(super) fn review(state: &mut State, agent: &AgentId) -> bool {
     drain_of(state, agent).is_some_and(|drain| drain.phase != DrainPhase::Drained)
 }
 
-/// Whether the tasks are gone that the current phase waits for. An agent that is away may have more than the master
-/// knows.
+/// Whether the tasks are gone that the current phase waits for. An agent that is disconnected may have more than the
+/// master knows.
 fn is_phase_over(state: &State, agent: &AgentId) -> bool {
     let Some(drain) = drain_of(state, agent) else { return false };
     if !state.agents.is_connected(agent) || state.writes.is_changing(agent) {
@@ -220,7 +213,7 @@ fn is_phase_over(state: &State, agent: &AgentId) -> bool {
     }
 }
 
-/// Returns the change that begins the next phase of a drain, or marks the agent gone at its end.
+/// Returns the change that begins the next phase of a drain, or marks the agent gone after the last one.
 pub(super) fn advance(state: &mut State, agent: &AgentId) -> Option<MaintenanceChange> {
     let drain = drain_of(state, agent).filter(|_| is_phase_over(state, agent))?;
     let phase = match drain.phase {
@@ -257,7 +250,7 @@ pub(in crate::logic) fn mark_drained_status(
     if matches!(reported, TaskState::Killing | TaskState::Killed) {
         status.set_reason(Reason::AgentDraining);
     }
-    // A task that has ended keeps its state, also if the drain or its settings are newer.
+    // A task that has terminated keeps its state, also if the drain or its settings are newer.
     let is_gone = match state.tasks.get(key).map(|task| task.latest_state) {
         Some(known) if known.is_terminal() => known == TaskState::GoneByOperator,
         Some(_) => {

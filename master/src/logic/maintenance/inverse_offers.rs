@@ -22,7 +22,6 @@ const MAX_PER_EVENT: usize = 1000;
 
 type Key = (FrameworkId, AgentId);
 
-/// An outstanding inverse offer.
 #[derive(Clone, Debug)]
 pub struct InverseOffer {
     pub id: OfferId,
@@ -37,9 +36,9 @@ pub struct InverseOffer {
 pub struct InverseOfferState {
     /// The last one, until it is answered or rescinded.
     pub(super) outstanding: Option<InverseOffer>,
-    /// The subscription that got the last one. Mesos: inverse offers and their filters end with it.
+    /// The subscription that got the last one. Mesos: inverse offers and their filters expire with it.
     generation: u64,
-    /// End of the filter of the last answer.
+    /// Expiry of the filter of the last answer.
     refused_until: Timestamp,
     /// The last answer, with its time.
     pub answer: Option<(Status, Timestamp)>,
@@ -77,7 +76,9 @@ pub(super) fn send<'a>(state: &mut State, agents: impl IntoIterator<Item = &'a A
             let key = (framework.clone(), agent.clone());
             let Some(generation) = generation_if_due(state, &key) else { continue };
             remove_outstanding(state, &key);
-            let (id, agent, sent) = (state.next_offer_id(), row.facts.clone(), state.now);
+            let id = state.next_offer_id();
+            let agent = row.facts.clone();
+            let sent = state.now;
             let offer = InverseOffer { id, framework: framework.clone(), agent, unavailability, sent };
             state.maintenance.queue.inverse_offers.insert(offer.id.clone(), key.1.clone());
             let table = &mut state.maintenance.inverse_offers;
@@ -102,8 +103,8 @@ fn generation_if_due(state: &State, key: &Key) -> Option<u64> {
     is_due.then_some(framework.generation)
 }
 
-/// Forgets removed frameworks, and rescinds inverse offers that have expired or whose agent is away. Those for tasks
-/// that are to move don't expire, because their frameworks hold them while they move.
+/// Forgets removed frameworks, and rescinds inverse offers that have expired or whose agent is disconnected. Inverse
+/// offers for tasks that must move don't expire, because their frameworks hold them while they move.
 fn remove_outdated(state: &mut State) {
     let table = state.maintenance.inverse_offers.clone();
     for (key, row) in table.iter() {

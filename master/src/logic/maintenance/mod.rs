@@ -37,7 +37,7 @@ pub use schedule::{Machine, Schedule};
 
 /// Maximum number of calls that wait for the registry.
 const MAX_QUEUED_CALLS: usize = 10_000;
-/// Longest interval between two reviews of the agents that are scheduled or being drained.
+/// Maximum interval between two reviews of the agents that are scheduled or being drained.
 const MAX_REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Calls of an operator about maintenance.
@@ -120,7 +120,7 @@ struct MaintenanceQueue {
 }
 
 impl MaintenanceState {
-    /// Has an agent reviewed, if it is being drained, after one of its tasks was removed.
+    /// Queues a draining agent for review after one of its tasks was removed.
     pub(super) fn on_task_removed(&mut self, agent: &AgentId) {
         if self.queue.watched.contains(agent) {
             self.queue.changed.insert(agent.clone());
@@ -134,7 +134,6 @@ pub(super) fn on_elected(state: &mut State, records: MaintenanceRecords) {
     state.maintenance.deactivated = records.deactivated.into_iter().collect();
 }
 
-/// Handles a call of an operator.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: MaintenanceAction) {
     if state.maintenance.queue.calls.len() >= MAX_QUEUED_CALLS {
         let why = format!("{MAX_QUEUED_CALLS} calls about maintenance wait for the registry; try again");
@@ -208,7 +207,7 @@ fn write(state: &mut State, change: MaintenanceChange, call: Option<CallId>) {
 pub(super) fn on_written(state: &mut State, change: MaintenanceChange, call: Option<CallId>) {
     state.maintenance.queue.is_writing = false;
     let outcome = match &change {
-        // Mesos: this answer for an agent that is away, although it is reactivated.
+        // Mesos: this answer for an agent that is disconnected, although it is reactivated.
         MaintenanceChange::Agent(agent, None) if !state.agents.contains(agent) => {
             Err(CallError::Conflict("Agent removed while processing the call".to_owned()))
         }

@@ -1,4 +1,4 @@
-//! The maintenance schedule: windows of time for machines, and which of them are down. Errors have Mesos' texts.
+//! The maintenance schedule: windows of time for machines, and which of them are down. Errors have Mesos' messages.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,7 +35,6 @@ impl MachineKey {
     }
 }
 
-/// A scheduled machine.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Machine {
     /// The id as the schedule spells it.
@@ -83,7 +82,6 @@ impl Schedule {
         self.windows.is_empty()
     }
 
-    /// The schedule as a message.
     pub fn to_wire(&self) -> v1::maintenance::Schedule {
         v1::maintenance::Schedule { windows: self.windows.clone() }
     }
@@ -92,7 +90,6 @@ impl Schedule {
         self.machines.values()
     }
 
-    /// Ids of the machines that are down.
     pub fn down_machines(&self) -> Vec<v1::MachineId> {
         self.machines().filter(|machine| machine.is_down).map(|machine| machine.id.clone()).collect()
     }

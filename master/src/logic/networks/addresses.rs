@@ -1,4 +1,4 @@
-//! Decides which addresses of a named network an agent gets.
+//! Decides which addresses of an overlay network an agent gets.
 
 use core::net::Ipv4Addr;
 use std::cmp::Reverse;
@@ -12,11 +12,11 @@ use crate::logic::state::State;
 
 /// Number of addresses in a block. Blocks are smaller only when no others are free.
 const BLOCK_SIZE: u32 = 8;
-/// Most addresses in blocks that one agent gets, so that a wrong number doesn't use up a large subnet.
+/// Maximum number of addresses in blocks that one agent gets, so that a wrong number doesn't use up a large subnet.
 const MAX_ADDRESSES: u32 = 16 << 10;
 
-/// Decides what an agent gets for its needs in a network, and which of them can't be met. It keeps its blocks as long
-/// as it needs the network, because only the agent knows which of their addresses are in use.
+/// Assigns addresses for an agent's needs in a network, and lists the needs that can't be met. The agent keeps its
+/// blocks as long as it needs the network, because only the agent knows which of their addresses are in use.
 pub(super) fn assign(
     state: &State,
     network: &Network,
@@ -89,7 +89,7 @@ fn full(state: &State, network: &Network, name: &str) -> String {
     )
 }
 
-/// What frees the addresses of an agent that is away; empty if it is connected.
+/// Advice on how to free the addresses of a disconnected agent; empty if it is connected.
 fn advice(state: &State, agent: &AgentId) -> String {
     if state.agents.is_connected(agent) {
         return String::new();
@@ -112,7 +112,9 @@ fn taken(network: &Network, agent: &AgentId, member: &NetworkMember) -> Vec<Addr
 /// downwards, then smaller ones, the largest first.
 fn free_blocks(range: AddressRange, mut taken: Vec<AddressRange>, count: u32) -> Vec<AddressRange> {
     taken.sort_unstable_by_key(|taken| Reverse(taken.last));
-    let (mut blocks, mut found, mut rest) = (Vec::new(), 0, Vec::new());
+    let mut blocks = Vec::new();
+    let mut found = 0;
+    let mut rest = Vec::new();
     let start = range.first.to_bits();
     // The gaps between taken addresses, each from `begin` to before `end`.
     let mut end = range.last.to_bits().saturating_add(1);

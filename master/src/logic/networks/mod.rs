@@ -1,9 +1,9 @@
-//! Named networks: assigns addresses to agents, and executes the calls of operators that create and remove networks.
+//! Overlay networks: assigns addresses to agents, and executes the calls of operators that create and remove networks.
 //!
-//! An agent states its needs, and gets everything that it has in answer. Decisions are made in rounds. Each round is
+//! An agent reports its needs, and the reply lists all its assignments. Decisions are made in rounds. Each round is
 //! written to the registry before it takes effect, and the next one begins after that. So no address is ever assigned
-//! twice, and everything that is requested during a write needs only one more. Agents that are away keep what they
-//! have.
+//! twice, and everything that is requested during a write needs only one more. Agents that are away keep their
+//! addresses.
 
 mod addresses;
 pub(super) mod isolation;
@@ -32,8 +32,8 @@ use super::registry::RegistryOperation;
 use super::state::State;
 use super::timers::Timer;
 
-/// Most agents in one round, and most that get the changes of others in one step. Each message lists all agents of a
-/// network.
+/// Maximum number of agents in one round, and of agents that get the changes of others in one step. Each message lists
+/// all agents of a network.
 const MAX_AGENTS: usize = 16;
 /// Pause before the next agents get the changes of others. Several changes in the meantime need only one message.
 const MESSAGE_PAUSE: Duration = Duration::from_millis(20);
@@ -43,20 +43,19 @@ const MESSAGE_PAUSE: Duration = Duration::from_millis(20);
 pub struct NetworkState {
     /// The networks as the registry has them.
     pub table: Arc<NetworkTable>,
-    /// What registered agents need in them, as far as they have stated it.
+    /// The reported needs of registered agents.
     pub needs: CowMap<AgentId, AgentNeeds>,
     pub(super) isolation: isolation::Isolation,
     queue: NetworkQueue,
 }
 
-/// What a registered agent needs in named networks.
+/// The needs of a registered agent in overlay networks.
 #[derive(Clone, Debug)]
 pub struct AgentNeeds {
     /// The last message.
     message: link::NetworkNeeds,
     /// The link on which it came.
     link: LinkId,
-    /// Whether it was answered.
     is_answered: bool,
     /// Whether the registry was written before an answer on this link.
     is_confirmed: bool,
@@ -76,9 +75,7 @@ impl AgentNeeds {
 /// A change of the networks by an operator.
 #[derive(Clone, Debug)]
 pub enum NetworkAction {
-    /// Create a network.
     Create(Box<NewNetwork>),
-    /// Remove the network with this name.
     Remove(String),
 }
 
@@ -115,7 +112,6 @@ struct Decision {
     refusals: Refusals,
 }
 
-/// Handles an operator's call.
 pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: NetworkAction) {
     match &action {
         NetworkAction::Create(new) => tracing::info!("{} creates network '{}'", call.caller.name, new.name),
@@ -127,7 +123,6 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: Network
     proceed(state);
 }
 
-/// Handles the needs of an agent.
 pub(super) fn on_needs(state: &mut State, link: LinkId, message: link::NetworkNeeds) {
     let Some(agent) = state.agents.on_link(link).cloned() else { return };
     let before = state.networks.needs.get(&agent).filter(|needs| needs.link == link);
@@ -156,7 +151,7 @@ pub(super) fn on_timer(state: &mut State) {
     proceed(state);
 }
 
-/// Takes everything from agents that the registry has removed or marked gone.
+/// Releases the addresses of agents that the registry has removed or marked gone.
 pub(super) fn on_agents_removed(state: &mut State, agents: &[AgentId]) {
     agents.iter().for_each(|agent| isolation::on_agent_changed(state, agent));
     let removed: BTreeSet<&AgentId> = agents.iter().collect();
@@ -170,7 +165,7 @@ pub(super) fn on_agents_removed(state: &mut State, agents: &[AgentId]) {
     }
 }
 
-/// Decides again about refused addresses that belong to an agent which is lost now: the reasons name what helps.
+/// Re-evaluates refusals of a lost agent's addresses, so that their reasons include the remedy.
 pub(super) fn on_agent_lost(state: &mut State, agent: &AgentId) {
     let networks = networks_with(state, |member| member == agent);
     retry_refused(state, &networks);
@@ -229,7 +224,8 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
     let Some(needs) = state.networks.needs.get(&agent).filter(|needs| Some(needs.link) == link) else {
         return;
     };
-    let (message, count) = (&needs.message, round.changes.len());
+    let message = &needs.message;
+    let count = round.changes.len();
     for network in networks_left(networks, &agent, message) {
         round.add(networks, NetworkChange::Assign { network, agent: agent.clone(), member: None });
     }
@@ -245,10 +241,11 @@ fn decide_needs(state: &State, networks: &mut Arc<NetworkTable>, round: &mut Net
             refusals.insert(name.clone(), refused);
         }
         // The first answer on a link always follows a write. A master that was replaced without noticing can't write,
-        // and what it knows may belong to another agent by now.
+        // and its addresses may belong to another agent by now.
         let is_unconfirmed = member.is_some() && !needs.is_confirmed;
         if is_unconfirmed || network.agents.get(&agent) != member.as_ref() {
-            let (network, agent) = (name.clone(), agent.clone());
+            let network = name.clone();
+            let agent = agent.clone();
             round.add(networks, NetworkChange::Assign { network, agent, member });
         }
     }
@@ -313,7 +310,7 @@ fn apply(state: &mut State, change: &NetworkChange) -> Option<String> {
     changed.cloned()
 }
 
-/// Sends an agent what it has, unless it has stated other needs meanwhile.
+/// Sends an agent its assignments, unless it has reported other needs meanwhile.
 fn answer(state: &mut State, decision: Decision) {
     let Decision { agent, of, is_change, refusals } = decision;
     let needs = state.networks.needs.get(&agent);
@@ -376,7 +373,7 @@ fn send_changes(state: &mut State) {
     }
 }
 
-/// Sends an agent everything that it has in named networks.
+/// Sends an agent all its assignments in overlay networks.
 fn send_assignments(state: &mut State, agent: &AgentId) {
     state.networks.queue.outdated.remove(agent);
     let link = state.agents.link_of(agent);

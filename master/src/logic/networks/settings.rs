@@ -1,4 +1,4 @@
-//! Creation and removal of named networks by operators.
+//! Creation and removal of overlay networks by operators.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,11 +11,11 @@ use model::overview::NamedNetwork;
 use super::table::{Network, NetworkChange, NetworkTable};
 use crate::logic::call_error::CallError;
 
-/// Most named networks.
+/// Maximum number of overlay networks.
 pub(crate) const MAX_NETWORKS: usize = 1000;
-/// The first number of a network whose operator chose none.
+/// The first automatically assigned VNI.
 const FIRST_VNI: u32 = 7_700_000;
-/// The largest number in VXLAN packets.
+/// The largest VXLAN network identifier (VNI).
 const MAX_VNI: u32 = (1 << 24) - 1;
 /// Prefix lengths of the largest and the smallest subnet.
 const PREFIXES: (u8, u8) = (8, 29);
@@ -92,7 +92,7 @@ impl NewNetwork {
         }
         if networks.len() >= MAX_NETWORKS {
             return Err(CallError::Conflict(format!(
-                "there are {MAX_NETWORKS} networks, the most that are possible"
+                "there are {MAX_NETWORKS} networks, which is the maximum"
             )));
         }
         let used: BTreeMap<u32, &String> =
@@ -122,7 +122,7 @@ pub(crate) fn check_subnet(subnet: Subnet) -> Result<(), String> {
         return Err(format!("the subnet {subnet} must have a prefix length from /{largest} to /{smallest}"));
     }
     for (address, prefix, purpose) in [
-        (Ipv4Addr::new(10, 215, 0, 0), 16, "has the addresses of the built-in network"),
+        (Ipv4Addr::new(10, 215, 0, 0), 16, "has the addresses of the bridge network"),
         (Ipv4Addr::new(127, 0, 0, 0), 8, "is for loopback addresses"),
         (Ipv4Addr::new(224, 0, 0, 0), 3, "is for multicast and reserved addresses"),
         (Ipv4Addr::new(0, 0, 0, 0), 8, "has no addresses of hosts"),
@@ -135,7 +135,7 @@ pub(crate) fn check_subnet(subnet: Subnet) -> Result<(), String> {
     Ok(())
 }
 
-/// Decides on the removal of a network. `hostname` returns that of an agent.
+/// Decides on the removal of a network. `hostname` looks up an agent's hostname.
 pub(super) fn remove(
     networks: &NetworkTable,
     name: &str,

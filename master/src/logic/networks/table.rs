@@ -1,4 +1,4 @@
-//! Named networks as the registry keeps them, and their changes.
+//! Overlay networks as the registry keeps them, and their changes.
 
 use core::net::Ipv4Addr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,24 +9,24 @@ use model::networks::{AddressRange, Subnet};
 use model::overview::NamedNetwork;
 use wire::link::{AddressBlock, NetworkAssignment};
 
-/// All named networks by name.
+/// All overlay networks by name.
 pub type NetworkTable = BTreeMap<String, Arc<Network>>;
 
-/// A named network.
+/// An overlay network.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Network {
-    /// Number of the network in VXLAN packets.
+    /// VXLAN network identifier.
     pub vni: u32,
     pub subnet: Subnet,
     /// Address of the gateway, the same on all agents.
     pub gateway: Ipv4Addr,
     /// Addresses of which agents get blocks.
     pub range: AddressRange,
-    /// What each agent has in the network.
+    /// The addresses of each agent.
     pub agents: BTreeMap<AgentId, NetworkMember>,
 }
 
-/// What an agent has in a named network.
+/// The addresses of an agent in an overlay network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NetworkMember {
     /// `ip:port` at which other agents reach its VXLAN devices.
@@ -68,7 +68,7 @@ impl Network {
         }
     }
 
-    /// The message about what an agent has in the network, without the network's name and refusals.
+    /// The message with an agent's assignment, without the network's name and refusals.
     pub(super) fn assignment(&self, agent: &AgentId) -> NetworkAssignment {
         let mut assignment = NetworkAssignment {
             vni: self.vni,
@@ -120,11 +120,9 @@ fn block_message(block: &AddressRange) -> AddressBlock {
 /// A change of the networks in the registry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum NetworkChange {
-    /// Creates a network.
     Create(String, Arc<Network>),
-    /// Removes a network.
     Remove(String),
-    /// Sets what an agent has in a network.
+    /// Sets the addresses of an agent in a network.
     Assign {
         network: String,
         agent: AgentId,
@@ -151,7 +149,7 @@ impl NetworkChange {
     }
 }
 
-/// Takes everything in named networks from agents.
+/// Releases all overlay addresses of removed agents.
 pub(crate) fn remove_agents(networks: &mut NetworkTable, is_removed: impl Fn(&AgentId) -> bool) {
     for network in networks.values_mut() {
         if network.agents.keys().any(&is_removed) {

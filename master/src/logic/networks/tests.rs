@@ -1,4 +1,4 @@
-//! Tests of named networks with a whole master, its registry, and agents that state their needs.
+//! Tests of overlay networks with a whole master, its registry, and agents that state their needs.
 
 use model::Timestamp;
 use model::overview::NamedNetwork;
@@ -301,7 +301,7 @@ fn operators_create_and_remove_networks() {
     let mut cluster = Cluster::new(2, "10.0.0.0/24");
     let conflict = |outcome: Result<(), CallError>, words: &str| {
         let why = outcome.unwrap_err();
-        assert!(why.status() == 409 && why.text().contains(words), "{why:?}");
+        assert!(why.status() == 409 && why.to_string().contains(words), "{why:?}");
     };
     // Again with the same settings, and others with the same subnet.
     assert_eq!(cluster.create(&new_network("vnet1", "10.0.0.0/24")), Ok(()));
@@ -319,7 +319,7 @@ fn operators_create_and_remove_networks() {
     assert_eq!(cluster.create(&new_network("vnet3", "10.0.0.0/24")), Ok(()));
     assert_eq!(cluster.state.networks.table["vnet3"].vni, 7_700_000);
     let unknown = cluster.remove("vnet1").unwrap_err();
-    assert_eq!((unknown.status(), unknown.text().as_str()), (404, "there is no network 'vnet1'"));
+    assert_eq!((unknown.status(), unknown.to_string().as_str()), (404, "there is no network 'vnet1'"));
     // An agent waits for a network, and then uses it.
     cluster.needs(2, 1, vec![need("vnet1", 1, &["10.0.0.9"])]);
     assert_eq!(cluster.assigned(2), "1: vnet1 no 10.0.0.9 no ");

@@ -19,10 +19,10 @@ use crate::logic::timers::Timer;
 
 /// First interval after which a status is sent again; it doubles. Mesos: 10 s.
 const FIRST_RETRY: Duration = Duration::from_secs(10);
-/// Longest such interval. Mesos: 10 min, after which the master also acknowledges for frameworks that it doesn't know.
+/// Maximum retry interval. Mesos: 10 min, after which the master also acknowledges for frameworks that it doesn't know.
 const MAX_RETRY: Duration = Duration::from_secs(600);
 
-/// Handles the end of an operation that an agent reports.
+/// Handles the result of an operation that an agent reports.
 pub(in crate::logic) fn on_done(
     state: &mut State,
     link: LinkId,
@@ -70,7 +70,8 @@ pub(in crate::logic) fn on_report(state: &mut State, agent: &AgentId, reported: 
 /// Stores the last status of a pending operation, and answers the operator who waits for it.
 fn finish(state: &mut State, key: &OperationKey, status: v1::OperationStatus) {
     let Some(row) = state.operations.get_mut(key) else { return };
-    let (kind, result) = (row.message.info.r#type(), status.state());
+    let kind = row.message.info.r#type();
+    let result = status.state();
     let failure = (result != OperationState::OperationFinished)
         .then(|| format!("{} failed on agent {}: {}", kind.as_str_name(), key.agent, status.message()));
     row.message.statuses = vec![status.clone()];
@@ -101,7 +102,7 @@ fn remove(state: &mut State, key: &OperationKey) {
     state.operations.remove(key);
 }
 
-/// Sends the status of an ended operation to its framework, and again after `retry`. If there is no framework to
+/// Sends the status of a finished operation to its framework, and again after `retry`. If there is no framework to
 /// acknowledge it, the master does.
 fn deliver(state: &mut State, key: &OperationKey, retry: Duration) {
     let Some(row) = state.operations.get(key).cloned() else { return };
@@ -118,7 +119,7 @@ fn send(state: &mut State, row: &Operation, status: v1::OperationStatus) {
     }
 }
 
-/// Removes an ended operation here and on its agent. An agent that is away reports it again.
+/// Removes a finished operation here and on its agent. An agent that is disconnected reports it again.
 fn forget(state: &mut State, key: &OperationKey) {
     state.send_to_agent(&key.agent, link::AcknowledgeOperation { operation_uuid: key.uuid.to_vec().into() });
     remove(state, key);
@@ -145,7 +146,7 @@ pub(in crate::logic) fn on_timer(state: &mut State, key: &OperationKey) {
     }
 }
 
-/// Executes ACKNOWLEDGE_OPERATION_STATUS. `uuid` is that of the status. Mesos: ignored while the agent is away.
+/// Executes ACKNOWLEDGE_OPERATION_STATUS. `uuid` identifies the status. Mesos: ignored while the agent is disconnected.
 pub(in crate::logic) fn acknowledge(
     state: &mut State,
     framework: &FrameworkId,
@@ -177,14 +178,14 @@ pub(in crate::logic) fn on_subscribed(state: &mut State, framework: &FrameworkId
     }
 }
 
-/// Forgets the ended operations of a removed framework. Its reservations and volumes stay.
+/// Forgets the finished operations of a removed framework. Its reservations and volumes stay.
 pub(in crate::logic) fn on_framework_removed(state: &mut State, framework: &FrameworkId) {
     for (key, row) in state.operations.of(framework) {
         if row.is_pending() { release(state, &key) } else { forget(state, &key) }
     }
 }
 
-/// Removes the operations of an agent that is unreachable or gone. Mesos: each gets a status, also an ended one.
+/// Removes the operations of an agent that is unreachable or gone. Mesos: each gets a status, also a finished one.
 pub(in crate::logic) fn on_agent_removed(state: &mut State, agent: &AgentId) {
     let (result, why) = if state.agents.gone().contains_key(agent) {
         (OperationState::OperationGoneByOperator, "Agent has been marked gone")
@@ -225,7 +226,7 @@ pub(in crate::logic) fn reconcile(
     }
 }
 
-/// Status of an operation that this master doesn't have, by the state of its agent. Mesos: these texts.
+/// Status of an operation that this master doesn't have, by the state of its agent. Mesos: same messages.
 fn unknown_status(state: &State, request: reconcile_operations::Operation) -> v1::OperationStatus {
     use OperationState::{
         OperationGoneByOperator, OperationRecovering, OperationUnknown, OperationUnreachable,

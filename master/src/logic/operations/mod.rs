@@ -43,7 +43,7 @@ fn start(
         ..Default::default()
     });
     row.message.latest_status = row.status(OperationState::OperationPending, None);
-    state.agents.set_total(agent, total);
+    state.agents.update(agent, |row| row.total = total);
     state.changed_agents.insert(agent.clone());
     state.send_to_agent(agent, link::ApplyOperation { operation: Some(row.message.clone()) });
     state.operations.insert(key.clone(), row);

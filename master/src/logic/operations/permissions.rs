@@ -17,7 +17,7 @@ pub(super) struct OperationDenied {
 }
 
 impl OperationDenied {
-    /// The message of the operation's status. Mesos: this text.
+    /// The message of the operation's status. Mesos: same message.
     pub(super) fn message(&self) -> String {
         let action = match self.denied.action {
             Action::ReserveResources => "RESERVE_RESOURCES",
@@ -37,7 +37,7 @@ impl OperationDenied {
     }
 }
 
-/// Checks an operation with these resources. Those of the source of a RESERVE are the last ones.
+/// Checks an operation with these resources. The source resources of a RESERVE come last.
 pub(super) fn check(
     policy: &AccessPolicy,
     subject: &Subject,
@@ -76,7 +76,8 @@ pub(super) fn check(
     for (source, target) in
         sources.iter().flat_map(|source| targets.iter().map(move |target| (source, target)))
     {
-        let (before, after) = (&source.kind.reservations, &target.kind.reservations);
+        let before = &source.kind.reservations;
+        let after = &target.kind.reservations;
         let common = before.iter().zip(after).take_while(|(before, after)| before == after).count();
         for removed in &before[common..] {
             require(Action::UnreserveResources, removed.principal.as_deref(), removed.role.as_str(), source)?;

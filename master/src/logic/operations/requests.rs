@@ -20,7 +20,7 @@ use crate::logic::state::State;
 use crate::logic::tables::{Agent, Offer};
 use crate::logic::{offers, team_limits};
 
-/// Longest time that an operator's call waits for the agent's confirmation. Mesos: it doesn't wait.
+/// Maximum time that an operator's call waits for the agent's confirmation. Mesos: it doesn't wait.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Executes an operation of an ACCEPT with resources of `offer`, which gets its results.
@@ -96,7 +96,8 @@ pub(in crate::logic) fn refuse(
     }
 }
 
-/// Executes an operator's call. It is answered when the agent has the result on disk, at once if the agent is away.
+/// Executes an operator's call. It is answered when the agent has the result on disk, at once if the agent is
+/// disconnected.
 pub(in crate::logic) fn of_operator(
     state: &mut State,
     call: OperatorCall<'_>,

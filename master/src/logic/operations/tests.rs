@@ -73,7 +73,7 @@ impl Master {
         self.request(kind, body);
         self.end(v1::OperationState::OperationFinished);
         let answer = self.answers.pop().expect("an answer");
-        answer.map_or_else(|error| format!("{} {}", error.status(), error.text()), |()| "202".to_owned())
+        answer.map_or_else(|error| format!("{} {error}", error.status()), |()| "202".to_owned())
     }
 }
 

@@ -20,15 +20,16 @@ use crate::logic::team_limits;
 
 /// Capability of agents that execute operations.
 const AGENT_CAPABILITY: &str = "AGENT_OPERATION_FEEDBACK";
-/// Largest operation in bytes. This and the next limits keep an agent's checkpoint and report small.
+/// Maximum size of an operation in bytes. This and the next limits keep an agent's checkpoint and report small.
 const MAX_OPERATION_BYTES: usize = 64 << 10;
-/// Most operations of one framework, or of all operators, on an agent that are pending or not acknowledged.
+/// Maximum number of operations of one framework, or of all operators, on an agent that are pending or not
+/// acknowledged.
 const MAX_OPEN_OPERATIONS: usize = 1000;
-/// Largest size in bytes of all such operations on an agent.
+/// Maximum size in bytes of all such operations on an agent.
 const MAX_OPEN_BYTES: usize = 16 << 20;
-/// Most reservations and volumes of an agent.
+/// Maximum number of reservations and volumes of an agent.
 const MAX_CHECKPOINTED: usize = 4000;
-/// Largest size in bytes of the reservations and volumes of an agent.
+/// Maximum size in bytes of the reservations and volumes of an agent.
 const MAX_CHECKPOINTED_BYTES: usize = 4 << 20;
 
 /// The client that requests an operation.
@@ -96,7 +97,7 @@ pub(super) fn validate(
         .and_then(|steps| volumes_stay_apart(agent, &steps).map(|()| steps))
         .map_err(Refusal::Invalid)?;
     by_acls.map_err(Refusal::Denied)?;
-    if !agent.facts.capabilities.iter().any(|name| name == AGENT_CAPABILITY) {
+    if !agent.facts.has_capability(AGENT_CAPABILITY) {
         let why = "The agent is older than its master and has no reservations or volumes: upgrade it";
         return Err(Refusal::Invalid(why.to_owned()));
     }
@@ -201,7 +202,8 @@ fn reserve(requester: Requester<'_>, resources: &[Resource], source: &[Resource]
             };
             all.iter().map(strip).collect()
         };
-        let (before, after) = (unreserved(source), unreserved(resources));
+        let before = unreserved(source);
+        let after = unreserved(resources);
         if before != after {
             return Err(format!(
                 "Source and target resources should refer to identical resource quantities: {} vs. {}",
@@ -448,7 +450,7 @@ fn unique_ids<'a>(volumes: impl Iterator<Item = &'a Resource>) -> Result<(), Str
     }
 }
 
-/// Refuses empty resources, which end a master of Mesos, and those of another role than that of the offers.
+/// Refuses empty resources, which crash Mesos' master, and resources allocated to another role than the offers.
 fn usable(requester: Requester<'_>, resources: &[Resource]) -> Result<(), String> {
     for resource in resources {
         if Resources::from_iter([resource.clone()]).is_empty() {

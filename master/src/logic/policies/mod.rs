@@ -2,57 +2,42 @@
 
 use model::networks::wanted;
 use model::{Resource, Resources, Role};
-use security::access::{AccessRecord, PATH_LABEL, Path, Restrictions, Rule, Violation};
+use security::access::{PATH_LABEL, Path, Restrictions, Rule, Violation};
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 
-use super::state::State;
-use super::tables::{AgentFacts, ExecutorKey, Framework, Offer};
+use super::tables::ExecutorKey;
 use super::team_limits::check_port_share;
-use super::validate::tasks_in;
+use super::validate::{LaunchContext, tasks_in};
 
 /// One task, or a group of tasks, that a framework launches.
 pub(super) struct Workload<'a> {
-    pub(super) framework: &'a Framework,
-    pub(super) agent: &'a AgentFacts,
-    pub(super) offer: &'a Offer,
+    pub(super) context: LaunchContext<'a>,
     /// None for a command task.
     pub(super) executor: Option<&'a v1::ExecutorInfo>,
     pub(super) tasks: &'a [v1::TaskInfo],
 }
 
-impl Workload<'_> {
-    fn path_of(&self, task: &v1::TaskInfo) -> Path {
-        Path::of_task(
-            task.labels.as_ref(),
-            self.offer.role.as_str(),
-            self.framework.info.principal.as_deref(),
-        )
-    }
-}
-
 /// Checks a launch. The error is the message of its tasks' status.
-pub(super) fn check_launch(state: &State, workload: &Workload<'_>) -> Result<(), String> {
+pub(super) fn check_launch(workload: &Workload<'_>) -> Result<(), String> {
     let checked = workload.tasks.iter().try_for_each(|task| {
-        check_default_role(state, workload, task)?;
-        if state.policy.grants.policies.is_empty() {
-            return Ok(());
-        }
-        check_task(&state.policy.grants, workload, task)
+        check_default_role(workload.context, task)?;
+        check_task(workload, task)
     });
-    let checked = checked.and_then(|()| check_ports(state, workload));
-    checked.and_then(|()| check_executor(state, workload)).map_err(|why| format!("Task refused: {why}"))
+    let checked = checked.and_then(|()| check_ports(workload));
+    checked.and_then(|()| check_executor(workload)).map_err(|why| format!("Task refused: {why}"))
 }
 
 /// Keeps members from running a team's tasks in the role `*`, which no quota covers.
-fn check_default_role(state: &State, workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
-    if workload.offer.role.as_str() != "*" || state.roles.stored.is_empty() {
+fn check_default_role(context: LaunchContext<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+    let LaunchContext { state, framework, offer, .. } = context;
+    if offer.role.as_str() != "*" || state.roles.stored.is_empty() {
         return Ok(());
     }
-    let top = workload.path_of(task).top_level();
+    let top = context.path_of(task).top_level();
     let Ok(role) = Role::new(top.as_str().trim_start_matches('/')) else { return Ok(()) };
     let quota = state.roles.stored.get(&role).and_then(|config| config.quota.as_ref());
-    if quota.is_some_and(|quota| !quota.limits.is_empty()) && state.is_team_framework(workload.framework) {
+    if quota.is_some_and(|quota| !quota.limits.is_empty()) && state.is_team_framework(framework) {
         return Err(format!(
             "the quota of {top} doesn't cover the role *. Use the role {role} or one below it"
         ));
@@ -60,11 +45,16 @@ fn check_default_role(state: &State, workload: &Workload<'_>, task: &v1::TaskInf
     Ok(())
 }
 
-fn check_task(grants: &AccessRecord, workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
-    let path = workload.path_of(task);
+fn check_task(workload: &Workload<'_>, task: &v1::TaskInfo) -> Result<(), String> {
+    let LaunchContext { state, agent, offer, .. } = workload.context;
+    let grants = &state.policy.grants;
+    if grants.policies.is_empty() {
+        return Ok(());
+    }
+    let path = workload.context.path_of(task);
     check_path_labels(task.labels.as_ref(), &path)?;
     check_path_labels(workload.executor.and_then(|executor| executor.labels.as_ref()), &path)?;
-    let role = workload.offer.role.as_str();
+    let role = offer.role.as_str();
     // Otherwise a label would take a team's quota and volumes out of its policy.
     if let Some(of_role) = grants.restrictions_at(&Path::of(role)).filter(|_| role != "*")
         && !of_role.path.covers(&path)
@@ -90,26 +80,26 @@ fn check_task(grants: &AccessRecord, workload: &Workload<'_>, task: &v1::TaskInf
         .check_memory(workload.executor, std::slice::from_ref(task))
         .map_err(|why| why.to_string())?;
     check_discovery(restrictions, workload, task).map_err(|why| why.to_string())?;
-    if !workload.agent.enforces_policies {
+    if !agent.enforces_policies {
         return Err(format!(
             "agent {} is older than its master and can't enforce the workload policy of {}. Upgrade or deactivate it",
-            workload.agent.info.hostname, restrictions.path
+            agent.info.hostname, restrictions.path
         ));
     }
     Ok(())
 }
 
 /// Requires that a launch leaves ports of its agent to other teams.
-fn check_ports(state: &State, workload: &Workload<'_>) -> Result<(), String> {
+fn check_ports(workload: &Workload<'_>) -> Result<(), String> {
+    let LaunchContext { state, agent, offer, .. } = workload.context;
     let grants = &state.policy.grants;
     let Some(task) = workload.tasks.first().filter(|_| !grants.policies.is_empty()) else { return Ok(()) };
-    let Some(restrictions) = grants.restrictions_at(&workload.path_of(task)) else { return Ok(()) };
-    let Some(agent) = state.agents.get(&workload.agent.id) else { return Ok(()) };
+    let Some(restrictions) = grants.restrictions_at(&workload.context.path_of(task)) else { return Ok(()) };
+    let Some(agent) = state.agents.get(&agent.id) else { return Ok(()) };
     let of_executor = workload.executor.iter().flat_map(|executor| &executor.resources);
     let messages = workload.tasks.iter().flat_map(|task| &task.resources).chain(of_executor);
     let wanted: Resources = messages.filter_map(|message| Resource::from_wire(message).ok()).collect();
-    check_port_share(restrictions, agent, &workload.offer.role, &wanted.ports())
-        .map_err(|why| why.to_string())
+    check_port_share(restrictions, agent, &offer.role, &wanted.ports()).map_err(|why| why.to_string())
 }
 
 /// Requires that the host ports which a task announces are its own. Otherwise the gateway would forward requests to the
@@ -153,14 +143,15 @@ fn check_path_labels(labels: Option<&v1::Labels>, path: &Path) -> Result<(), Str
 }
 
 /// Requires one policy for all tasks of an executor, since they share its namespaces and sandbox.
-fn check_executor(state: &State, workload: &Workload<'_>) -> Result<(), String> {
+fn check_executor(workload: &Workload<'_>) -> Result<(), String> {
+    let LaunchContext { state, framework, agent, .. } = workload.context;
     let grants = &state.policy.grants;
     let Some(executor) = workload.executor.filter(|_| !grants.policies.is_empty()) else { return Ok(()) };
-    let mut paths: Vec<Path> = workload.tasks.iter().map(|task| workload.path_of(task)).collect();
-    let key = ExecutorKey::new(&workload.framework.id, &workload.agent.id, &executor.executor_id);
+    let mut paths: Vec<Path> = workload.tasks.iter().map(|task| workload.context.path_of(task)).collect();
+    let key = ExecutorKey::new(&framework.id, &agent.id, &executor.executor_id);
     if let Some(running) = state.executors.get(&key) {
-        let tasks = tasks_in(state, workload.agent, executor);
-        let of_tasks = || tasks.first().map(|task| task.object(&workload.framework.info).path);
+        let tasks = tasks_in(workload.context, executor);
+        let of_tasks = || tasks.first().map(|task| task.object(&framework.info).path);
         // After a failover the master doesn't know what an idle executor ran. Only unrestricted tasks may join it.
         paths.push(running.path.clone().or_else(of_tasks).unwrap_or_else(Path::root));
     }

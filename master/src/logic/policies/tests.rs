@@ -78,7 +78,7 @@ impl Master {
         for effect in effects {
             match effect {
                 Effect::Persist { write_id, .. } => self.step(Event::Persisted { write_id, done: true }),
-                Effect::Answer { outcome: Err(error), .. } => self.refusals.push(error.text()),
+                Effect::Answer { outcome: Err(error), .. } => self.refusals.push(error.to_string()),
                 Effect::ToFramework { event: SchedulerEvent::Error(why), .. } => self.refusals.push(why),
                 Effect::ToFramework { event: SchedulerEvent::Update(status), .. } => {
                     assert_eq!(status.state(), v1::TaskState::TaskError, "{status:?}");

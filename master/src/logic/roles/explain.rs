@@ -11,10 +11,10 @@ use crate::allocator::{Obstacle, Quantities, counted};
 use crate::logic::state::State;
 use crate::logic::tables::{Agent, Framework};
 
-/// Most pairs of an agent and a framework in one part of an explanation, so that the main loop isn't held up.
+/// Maximum number of pairs of an agent and a framework in one part of an explanation, so that the main loop isn't held
+/// up.
 const MAX_QUESTIONS: usize = 500;
 
-/// The role or framework of an explanation.
 #[derive(Clone, Debug)]
 pub enum ExplainSubject {
     Role(Role),
@@ -118,7 +118,8 @@ impl State {
                 let has: NamedAmounts =
                     amounts.keys().map(|name| (name.clone(), consumed.get(name).as_f64())).collect();
                 if !has.is_empty() {
-                    let (amounts, has) = (amounts_text(amounts), amounts_text(&has));
+                    let amounts = amounts_text(amounts);
+                    let has = amounts_text(&has);
                     notes.push(format!(
                         "Role {role} has a {kind} of {amounts}; used, reserved or offered are {has}."
                     ));
@@ -247,7 +248,8 @@ fn describe(
         }
         Obstacle::Minimum(free, minimum) => {
             let least: Vec<String> = minimum.alternatives().iter().map(text_of).collect();
-            let (free, least) = (text_of(&counted(free)), least.join(" or "));
+            let free = text_of(&counted(free));
+            let least = least.join(" or ");
             ("minimum", format!("too little is free: {free}, and an offer needs {least}"))
         }
         Obstacle::Limit { role, name, .. } if !request.shows_role(role) => {

@@ -16,9 +16,7 @@ pub use table::{RoleChange, RoleConfig, RoleQuota, RoleTable};
 pub(crate) use usage::{RoleUsage, role_usage};
 pub(crate) use validate::check_stored;
 
-use super::call_error::CallError;
 use super::calls::OperatorCall;
-use super::effect::Effect;
 use super::ids::CallId;
 use super::offers;
 use super::pending_writes::PendingWrite;
@@ -35,7 +33,7 @@ pub struct SharingSettings {
     pub weights: BTreeMap<Role, f64>,
     /// Whether roles below the top level may have quota. Mesos refuses that.
     pub quota_for_subroles: bool,
-    /// Largest regular expression in offer constraints, in instructions of RE2. Mesos: 100.
+    /// Maximum size of a regular expression in offer constraints, in instructions of RE2. Mesos: 100.
     pub max_regex_size: usize,
     pub allocator: AllocatorSettings,
 }
@@ -60,7 +58,6 @@ impl SharingSettings {
     }
 }
 
-/// Quota and weights.
 #[derive(Debug, Default)]
 pub struct RoleState {
     /// As the registry has them.
@@ -83,7 +80,7 @@ pub enum RoleAction {
     /// REMOVE_QUOTA and `DELETE /quota/ROLE`.
     RemoveQuota {
         role: String,
-        /// The path of the request, for the text of an error.
+        /// The path of the request, for the message of an error.
         path: Option<String>,
     },
     /// UPDATE_WEIGHTS and `PUT /weights`.
@@ -141,10 +138,7 @@ pub(super) fn on_call(state: &mut State, call: OperatorCall<'_>, action: RoleAct
     let sets_weights = matches!(action, RoleAction::UpdateWeights(_));
     let changes = match validate::changes(state, action) {
         Ok(changes) if !changes.is_empty() => changes,
-        outcome => {
-            let outcome: Result<(), CallError> = outcome.map(drop);
-            return state.answer(call.id, outcome);
-        }
+        outcome => return state.answer(call.id, outcome.map(drop)),
     };
     let (role, config) = &changes[0];
     tracing::info!(%role, roles = changes.len(), "{} changes quota or weights: {config}", call.caller.name);
@@ -161,7 +155,7 @@ fn write(state: &mut State, write: RoleWrite) {
 pub(super) fn on_written(state: &mut State, write: RoleWrite) {
     apply(state, &write.changes);
     if let Some(call) = write.call {
-        state.effects.push(Effect::Answer { call, outcome: Ok(()) });
+        state.answer(call, Ok(()));
     }
     let changed: BTreeSet<&Role> = write.changes.iter().map(|(role, _)| role).collect();
     let has_frameworks =

@@ -1,4 +1,4 @@
-//! Validation of calls that change quota and weights. The checks have the order and the texts of Mesos.
+//! Validation of calls that change quota and weights. The checks have the order and the messages of Mesos.
 //!
 //! They compare with the table as it will be when all pending writes are stored.
 
@@ -18,7 +18,7 @@ use crate::logic::state::State;
 /// Mesos: the largest amount of memory and disk, and of other resources.
 const MAX_MEGABYTES: f64 = 1_099_511_627_776.0;
 const MAX_AMOUNT: f64 = 1e12;
-/// Most bytes of all quota and weights together, which the registry keeps in one record: some 40,000 roles.
+/// Maximum size of all quota and weights together, which the registry keeps in one record: some 40,000 roles.
 const MAX_TABLE_BYTES: usize = 4 << 20;
 /// Bytes of that record for one role or amount, without its name.
 const ENTRY_BYTES: usize = 16;
@@ -36,11 +36,10 @@ pub(super) fn changes(state: &State, action: RoleAction) -> Result<Vec<RoleChang
             let path = path.map(|path| format!(" for path '{path}'")).unwrap_or_default();
             CallError::Invalid(format!("Failed to remove quota{path}: {why}"))
         })?,
-        RoleAction::UpdateWeights(weights) => weights
-            .iter()
-            .map(|info| weight(state, info))
-            .collect::<Result<_, _>>()
-            .map_err(CallError::Invalid)?,
+        RoleAction::UpdateWeights(weights) => {
+            let changes = weights.iter().map(|info| weight(state, info).map_err(CallError::Invalid));
+            changes.collect::<Result<_, _>>()?
+        }
     };
     if table_bytes(&changed(state, &changes)) > MAX_TABLE_BYTES {
         let megabytes = MAX_TABLE_BYTES >> 20;
@@ -83,7 +82,9 @@ pub(super) fn with_weight(state: &State, role: Role, weight: f64) -> RoleChange 
 fn update_quota(state: &State, configs: &[QuotaConfig], force: bool) -> Result<Vec<RoleChange>, String> {
     const HINT: &str = "(use 'force' flag to bypass this check)";
     let invalid = |why: String| format!("Invalid QuotaConfig: {why}");
-    let (settings, mut changes, mut usage) = (&state.settings.sharing, Vec::new(), None);
+    let settings = &state.settings.sharing;
+    let mut changes = Vec::new();
+    let mut usage = None;
     for config in configs {
         let name = config.role.escape_default();
         if !settings.allows(&config.role) {
@@ -227,8 +228,8 @@ fn requested_amounts(resources: &[v1::Resource]) -> Result<NamedAmounts, String>
     }
     let mut amounts = NamedAmounts::new();
     for resource in resources {
-        let (name, is_scalar) =
-            (resource.name.escape_default(), resource.r#type() == v1::value::Type::Scalar);
+        let name = resource.name.escape_default();
+        let is_scalar = resource.r#type() == v1::value::Type::Scalar;
         let value = resource.scalar.as_ref().map_or(0.0, |scalar| scalar.value);
         let invalid = |why: &str| {
             format!("QuotaInfo with invalid resource: Resource '{name}:{value}' is invalid: {why}")

@@ -27,14 +27,14 @@ use super::team_limits::is_member;
 /// Limits of the number of secrets, and of their bytes together.
 const MAX_SECRETS: usize = 10_000;
 const MAX_TOTAL_BYTES: usize = 64 << 20;
-/// The same for each top-level path, when a member of a team sets a secret.
+/// The same limits for each top-level path, when a member of a team sets a secret.
 const MAX_TEAM_SECRETS: usize = 500;
 const MAX_TEAM_BYTES: usize = 4 << 20;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct StoredSecret {
     pub sealed: Sealed,
-    /// When it was set, and by which principal; empty without a login.
+    /// When it was set, and by which principal; empty without authentication.
     pub changed: Timestamp,
     pub changed_by: String,
 }
@@ -77,7 +77,7 @@ impl Default for Secrets {
 }
 
 impl Secrets {
-    /// The keys, if they include that of a secret.
+    /// The keys, if they include a secret's key.
     fn keys_for(&self, secret: &StoredSecret) -> Result<&SecretsKeys, String> {
         let keys = self.keys.as_deref().map_err(String::clone)?;
         if keys.has(&secret.sealed.key_id) {

@@ -14,8 +14,8 @@ use wire::v1::task_status::Reason;
 use super::Secrets;
 use crate::logic::status::StatusUpdate;
 
-/// Most bytes that the secrets of one launch have together. References are short, and the message to the agent must
-/// not grow beyond its limit.
+/// Maximum total size of the secrets of one launch. References are short, and the message to the agent must not grow
+/// beyond its limit.
 const MAX_LAUNCH_BYTES: usize = 1 << 20;
 
 /// Resolves the secrets of one task, or of one group of tasks.
@@ -71,7 +71,7 @@ impl<'a> Resolver<'a> {
         let object: Value = serde_json::from_slice(&value).unwrap_or_default();
         let text = object.get(key).and_then(Value::as_str).map(|text| text.as_bytes().to_vec());
         text.ok_or_else(|| {
-            failed(format!("the secret {path} is no JSON object with a text at the task's key"))
+            failed(format!("the secret {path} is not a JSON object with a string at the task's key"))
         })
     }
 }

@@ -64,7 +64,7 @@ fn a_change_counts_when_it_is_stored() {
 #[test]
 fn secrets_of_a_lost_key_can_only_be_deleted() {
     let other = Secrets { keys: Arc::new(Ok(keys("b"))), ..secrets(&[("/a", b"one")]) };
-    let why = other.check(&change(&keys("b"), "/b", Some(b"two"))).unwrap_err().text();
+    let why = other.check(&change(&keys("b"), "/b", Some(b"two"))).unwrap_err().to_string();
     assert!(why.contains(&keys("a").ids()) && why.contains(&keys("b").ids()), "{why}");
     assert_eq!(other.check(&change(&keys("b"), "/a", None)), Ok(()));
 }

@@ -21,8 +21,13 @@ pub struct AgentFacts {
     pub capabilities: Vec<String>,
     /// Whether the agent's version supports executors of frameworks, and launch ids.
     pub runs_executors: bool,
-    /// Whether the agent enforces workload policies.
     pub enforces_policies: bool,
+}
+
+impl AgentFacts {
+    pub fn has_capability(&self, name: &str) -> bool {
+        self.capabilities.iter().any(|capability| capability == name)
+    }
 }
 
 /// A registered agent.
@@ -33,7 +38,6 @@ pub struct Agent {
     pub total: Resources,
     /// Resources used by tasks and executors, by framework, allocated to their roles.
     pub used: BTreeMap<FrameworkId, Resources>,
-    /// Offered resources, by offer.
     pub offers: BTreeMap<OfferId, Resources>,
     /// Its link while the agent is connected.
     pub link: Option<LinkId>,
@@ -107,7 +111,6 @@ impl LostAgent {
     }
 }
 
-/// Problem of an agent.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AgentProblem {
     pub since: Timestamp,
@@ -137,7 +140,6 @@ pub struct Deactivation {
     pub drain: Option<Drain>,
 }
 
-/// The drain of an agent.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Drain {
     pub phase: DrainPhase,
@@ -155,7 +157,6 @@ impl Drain {
     }
 }
 
-/// The phase of a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainPhase {
     /// Frameworks with `MOVES_TASKS_LABEL` move their tasks away. The master kills nothing yet.

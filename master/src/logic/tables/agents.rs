@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use model::{AgentId, CowMap, FrameworkId, OfferId, Resources, Timestamp};
+use model::{AgentId, CowMap, OfferId, Resources, Timestamp};
 use wire::v1;
 
-use super::{Agent, AgentFacts, AgentProblem, Deactivation, LostAgent};
+use super::{Agent, AgentFacts, LostAgent};
 use crate::logic::identity::Identity;
 use crate::logic::ids::LinkId;
 
@@ -187,44 +187,10 @@ impl Agents {
         has_changed
     }
 
-    pub fn set_reregistered(&mut self, id: &AgentId, now: Timestamp) {
-        self.update(id, |row| row.reregistered = Some(now));
-    }
-
-    pub fn set_total(&mut self, id: &AgentId, total: Resources) {
-        self.update(id, |row| row.total = total);
-    }
-
-    pub fn set_deactivation(&mut self, id: &AgentId, deactivation: Option<Arc<Deactivation>>) {
-        self.update(id, |row| row.deactivation = deactivation);
-    }
-
-    pub fn set_reported_problem(&mut self, id: &AgentId, problem: Option<AgentProblem>) {
-        self.update(id, |row| row.reported_problem = problem);
-    }
-
-    pub fn set_silent_since(&mut self, id: &AgentId, since: Option<Timestamp>) {
-        self.update(id, |row| row.silent_since = since);
-    }
-
-    pub fn set_cut_off(&mut self, id: &AgentId, is_cut_off: bool) {
-        self.update(id, |row| row.is_cut_off = is_cut_off);
-    }
-
-    /// Counts resources as used by a framework. Returns whether the agent is registered.
-    pub fn add_used(&mut self, id: &AgentId, framework: &FrameworkId, resources: &Resources) -> bool {
-        self.update(id, |row| row.used.entry(framework.clone()).or_default().add(resources))
-    }
-
-    /// The reverse of [`Agents::add_used`].
-    pub fn subtract_used(&mut self, id: &AgentId, framework: &FrameworkId, resources: &Resources) -> bool {
-        self.update(id, |row| {
-            let Some(used) = row.used.get_mut(framework) else { return };
-            used.subtract_up_to(resources);
-            if used.is_empty() {
-                row.used.remove(framework);
-            }
-        })
+    /// Changes an agent's fields other than `facts`, `link` and `offers`, which are indexed. Returns whether the agent is
+    /// registered.
+    pub fn update(&mut self, id: &AgentId, change: impl FnOnce(&mut Agent)) -> bool {
+        self.registered.get_mut(id).map(change).is_some()
     }
 
     /// Checks that the index of links agrees with the rows, and that no registered agent is in another list.
@@ -245,11 +211,6 @@ impl Agents {
     /// The offers of an agent, which are an index of the offer table.
     pub(super) fn offers_mut(&mut self, id: &AgentId) -> Option<&mut BTreeMap<OfferId, Resources>> {
         Some(&mut self.registered.get_mut(id)?.offers)
-    }
-
-    /// Changes fields that no index depends on. Returns whether the agent is registered.
-    fn update(&mut self, id: &AgentId, change: impl FnOnce(&mut Agent)) -> bool {
-        self.registered.get_mut(id).map(change).is_some()
     }
 
     fn release_address(&mut self, facts: &AgentFacts) {

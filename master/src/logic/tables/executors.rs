@@ -143,9 +143,6 @@ impl Executors {
 
     /// Checks that the index agrees with the rows.
     pub fn check(&self) -> Result<(), String> {
-        if !self.rows.is_consistent() {
-            return Err("the index of executors by agent disagrees".to_owned());
-        }
-        Ok(())
+        self.rows.check("executors")
     }
 }

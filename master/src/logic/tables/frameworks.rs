@@ -25,7 +25,6 @@ pub struct FrameworkSpec {
     pub constraints: Option<Arc<FrameworkConstraints>>,
 }
 
-/// Offer constraints of a framework.
 #[derive(Debug)]
 pub struct FrameworkConstraints {
     /// As the framework sent them.
@@ -139,7 +138,6 @@ impl Frameworks {
         self.rows.get(id)?.stream
     }
 
-    /// Connected frameworks by stream.
     pub fn by_stream(&self) -> &BTreeMap<StreamId, FrameworkId> {
         &self.by_stream
     }
@@ -173,15 +171,6 @@ impl Frameworks {
         (std::mem::replace(&mut row.info, info.clone()) != info).then_some(info)
     }
 
-    /// Records the subscription of a known framework. For a recovered one, this is the first.
-    pub fn mark_resubscribed(&mut self, id: &FrameworkId, now: Timestamp) {
-        if let Some(row) = self.rows.get_mut(id)
-            && !std::mem::take(&mut row.recovered)
-        {
-            row.reregistered = Some(now);
-        }
-    }
-
     /// Gives a framework a new stream, and activates it.
     pub fn connect(&mut self, id: &FrameworkId, stream: StreamId, token: Arc<str>) {
         self.disconnect(id);
@@ -203,14 +192,11 @@ impl Frameworks {
         Some(stream)
     }
 
-    pub fn deactivate(&mut self, id: &FrameworkId) {
+    /// Changes a framework's fields other than `id` and `stream`, which are indexed.
+    pub fn update(&mut self, id: &FrameworkId, change: impl FnOnce(&mut Framework)) {
         if let Some(row) = self.rows.get_mut(id) {
-            row.active = false;
+            change(row);
         }
-    }
-
-    pub fn suppressed_mut(&mut self, id: &FrameworkId) -> Option<&mut Vec<Role>> {
-        Some(&mut self.rows.get_mut(id)?.suppressed)
     }
 
     /// The completed tasks of a framework, which may be unknown so far.

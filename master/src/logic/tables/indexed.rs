@@ -67,16 +67,17 @@ impl<R: Row> IndexedMap<R> {
         Some(Arc::unwrap_or_clone(row))
     }
 
-    /// Whether the index has exactly the rows, each under its owner, and no owner without rows.
-    pub(super) fn is_consistent(&self) -> bool {
-        let is_under =
-            |owner: &R::Owner, key: &R::Key| self.rows.get(key).is_some_and(|row| row.owner(key) == owner);
+    /// Checks that the index has exactly the rows, each under its owner, and no owner without rows.
+    pub(super) fn check(&self, table: &str) -> Result<(), String> {
+        let is_indexed = |(key, row): (&R::Key, &Arc<R>)| {
+            self.by_owner.get(row.owner(key)).is_some_and(|keys| keys.contains(key))
+        };
         let indexed: usize = self.by_owner.values().map(BTreeSet::len).sum();
-        indexed == self.rows.len()
-            && self
-                .by_owner
-                .iter()
-                .all(|(owner, keys)| !keys.is_empty() && keys.iter().all(|key| is_under(owner, key)))
+        let is_complete = indexed == self.rows.len() && self.rows.iter().all(is_indexed);
+        if !is_complete || self.by_owner.values().any(BTreeSet::is_empty) {
+            return Err(format!("the index of {table} disagrees with the rows"));
+        }
+        Ok(())
     }
 
     /// The owners that have rows, in order.

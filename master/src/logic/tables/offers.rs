@@ -79,9 +79,9 @@ impl Offers {
     /// Checks that the index by framework agrees with the rows, and that the agents have as many offers.
     pub fn check(&self, agents: &Agents) -> Result<(), String> {
         let of_agents: usize = agents.values().map(|agent| agent.offers.len()).sum();
-        if !self.rows.is_consistent() || of_agents != self.len() {
-            return Err("the indexes of offers disagree".to_owned());
+        if of_agents != self.len() {
+            return Err(format!("agents have {of_agents} offers, and the table has {}", self.len()));
         }
-        Ok(())
+        self.rows.check("offers")
     }
 }

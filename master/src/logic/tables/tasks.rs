@@ -121,7 +121,6 @@ impl Row for Task {
     }
 }
 
-/// A framework's request to kill a task.
 #[derive(Clone, Copy, Debug)]
 pub struct KillRequest {
     /// Grace period of the request, which overrides the task's own.
@@ -160,7 +159,6 @@ impl Deref for Tasks {
 }
 
 impl Tasks {
-    /// Tasks on unreachable agents.
     pub fn unreachable(&self) -> &CowMap<TaskKey, Task> {
         self.unreachable.rows()
     }
@@ -270,12 +268,8 @@ impl Tasks {
 
     /// Checks that the indexes agree with the rows, and that no task is both reachable and unreachable.
     pub fn check(&self) -> Result<(), String> {
-        if !self.reachable.is_consistent() {
-            return Err("the index of tasks by agent disagrees".to_owned());
-        }
-        if !self.unreachable.is_consistent() {
-            return Err("the index of unreachable tasks by agent disagrees".to_owned());
-        }
+        self.reachable.check("tasks")?;
+        self.unreachable.check("unreachable tasks")?;
         match self.unreachable().keys().find(|key| self.contains(*key)) {
             Some(key) => Err(format!("task {key:?} is both reachable and not")),
             None => Ok(()),

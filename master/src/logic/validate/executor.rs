@@ -1,23 +1,16 @@
 //! Validation of executors that frameworks bring. The errors are Mesos' messages.
 
-use model::{ExecutorId, FrameworkId, Resources, Role};
+use model::{ExecutorId, FrameworkId, Resources};
 use wire::v1;
 use wire::v1::container_info::Type as ContainerType;
 use wire::v1::executor_info::Type;
 
-use super::{LaunchExecutor, container, environment, networks, resources};
-use crate::logic::state::State;
-use crate::logic::tables::{AgentFacts, Executor, ExecutorKey, Framework};
+use super::{LaunchContext, LaunchExecutor, container, environment, networks, resources};
+use crate::logic::tables::{Executor, ExecutorKey, Framework};
 
 /// Validates the executor of a task in a LAUNCH.
-pub(super) fn of_task(
-    state: &State,
-    framework: &Framework,
-    agent: &AgentFacts,
-    role: &Role,
-    info: &v1::ExecutorInfo,
-) -> Result<LaunchExecutor, String> {
-    let executor = common(state, framework, agent, role, info)?;
+pub(super) fn of_task(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Result<LaunchExecutor, String> {
+    let executor = common(context, info)?;
     if info.r#type.is_some() && info.r#type() != Type::Custom {
         return Err("'ExecutorInfo.type' must be 'CUSTOM'".to_owned());
     }
@@ -29,13 +22,8 @@ pub(super) fn of_task(
 }
 
 /// Validates what the executors of tasks and of task groups have in common.
-pub(super) fn common(
-    state: &State,
-    framework: &Framework,
-    agent: &AgentFacts,
-    role: &Role,
-    info: &v1::ExecutorInfo,
-) -> Result<LaunchExecutor, String> {
+pub(super) fn common(context: LaunchContext<'_>, info: &v1::ExecutorInfo) -> Result<LaunchExecutor, String> {
+    let LaunchContext { state, framework, agent, offer } = context;
     if !agent.runs_executors {
         let hostname = &agent.info.hostname;
         return Err(format!(
@@ -57,7 +45,7 @@ pub(super) fn common(
     }
     networks::check(state, agent, info.container.as_ref())?;
     owner(framework, info)?;
-    let resources = resources("Executor", &info.resources, role)?;
+    let resources = resources("Executor", &info.resources, &offer.role)?;
     if resources.iter().any(|resource| resource.kind.shared) {
         return Err("Executor resources should not contain any shared resources".to_owned());
     }

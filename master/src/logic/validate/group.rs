@@ -9,23 +9,19 @@ use wire::v1::executor_info::Type;
 use wire::v1::health_check::Type as HealthCheckType;
 use wire::v1::offer::operation::LaunchGroup;
 
-use super::{LaunchExecutor, checks, container, enough, executor, fields};
+use super::{LaunchContext, LaunchExecutor, checks, container, enough, executor, fields};
 use crate::allocator::{MIN_CPUS, MIN_MEM};
-use crate::logic::state::State;
-use crate::logic::tables::{AgentFacts, Framework, Offer, Task};
+use crate::logic::tables::Task;
 
-/// Validates a LAUNCH_GROUP that uses `offer`. Returns the resources of each task, allocated to the role, and the
-/// executor.
+/// Validates a LAUNCH_GROUP. Returns the resources of each task, allocated to the role, and the executor.
 pub(in crate::logic) fn group(
-    state: &State,
-    framework: &Framework,
-    agent: &AgentFacts,
-    offer: &Offer,
+    context: LaunchContext<'_>,
     launch: &LaunchGroup,
 ) -> Result<(Vec<Resources>, LaunchExecutor), String> {
-    let (mut uses, mut ids) = (Vec::new(), BTreeSet::new());
+    let mut uses = Vec::new();
+    let mut ids = BTreeSet::new();
     for task in &launch.task_group.tasks {
-        let resources = member(state, framework, agent, offer, task).and_then(|resources| {
+        let resources = member(context, task).and_then(|resources| {
             let is_new = ids.insert(&task.task_id.value);
             if is_new { Ok(resources) } else { Err("Task has duplicate ID in its group".to_owned()) }
         });
@@ -33,7 +29,7 @@ pub(in crate::logic) fn group(
         uses.push(resources.map_err(|why| format!("Task '{id}' is invalid: {why}"))?);
     }
     let info = &launch.executor;
-    let valid = executor::common(state, framework, agent, &offer.role, info)?;
+    let valid = executor::common(context, info)?;
     match info.r#type() {
         _ if info.r#type.is_none() => return Err("'ExecutorInfo.type' must be set".to_owned()),
         Type::Unknown => return Err("Unknown executor type".to_owned()),
@@ -46,22 +42,16 @@ pub(in crate::logic) fn group(
     minimum(info, &valid.resources)?;
     let parts = uses.iter().chain(valid.is_new.then_some(&valid.resources));
     let required_by = "required by task group and its executor are";
-    enough(&parts.collect::<Vec<_>>(), &offer.resources, required_by)?;
+    enough(&parts.collect::<Vec<_>>(), &context.offer.resources, required_by)?;
     executor::own_cgroups(info)?;
-    let running = if valid.is_new { Vec::new() } else { tasks_in(state, agent, info) };
+    let running = if valid.is_new { Vec::new() } else { tasks_in(context, info) };
     same_cgroups(launch, &running)?;
     Ok((uses, valid))
 }
 
 /// Validates a task of a group. Returns its resources.
-fn member(
-    state: &State,
-    framework: &Framework,
-    agent: &AgentFacts,
-    offer: &Offer,
-    info: &v1::TaskInfo,
-) -> Result<Resources, String> {
-    let resources = fields(state, framework, agent, &offer.role, info)?;
+fn member(context: LaunchContext<'_>, info: &v1::TaskInfo) -> Result<Resources, String> {
+    let resources = fields(context, info)?;
     if let Some(container) = &info.container {
         let kind = info.health_check.as_ref().and_then(checks::implied_type);
         let needs_network = matches!(kind, Some(HealthCheckType::Http | HealthCheckType::Tcp));
@@ -115,16 +105,12 @@ fn minimum(info: &v1::ExecutorInfo, resources: &Resources) -> Result<(), String>
 
 /// The tasks of a running executor.
 pub(in crate::logic) fn tasks_in<'a>(
-    state: &'a State,
-    agent: &AgentFacts,
+    context: LaunchContext<'a>,
     executor: &v1::ExecutorInfo,
 ) -> Vec<&'a Task> {
     let framework = executor.framework_id.as_ref().map(|id| id.value.as_str());
-    let tasks = state
-        .tasks
-        .on(&agent.id)
-        .map(|task| &**task)
-        .filter(|task| Some(task.framework.as_str()) == framework);
+    let tasks = context.state.tasks.on(&context.agent.id).map(|task| &**task);
+    let tasks = tasks.filter(|task| Some(task.framework.as_str()) == framework);
     tasks.filter(|task| task.info.executor_id.as_ref() == Some(&executor.executor_id)).collect()
 }
 

@@ -5,16 +5,18 @@ use std::collections::BTreeMap;
 use model::{Milli, Resources};
 use wire::v1::value::Scalar;
 
+use crate::logic::tables::AgentFacts;
+
 /// Validates the limits of a task against its requests. The error is Mesos' message.
 pub(super) fn check(
     limits: &BTreeMap<String, Scalar>,
     requests: &Resources,
-    capabilities: &[String],
+    agent: &AgentFacts,
 ) -> Result<(), String> {
     if limits.is_empty() {
         return Ok(());
     }
-    if !capabilities.iter().any(|name| name == "TASK_RESOURCE_LIMITS") {
+    if !agent.has_capability("TASK_RESOURCE_LIMITS") {
         return Err("Task has 'limits' but its agent has no TASK_RESOURCE_LIMITS capability".to_owned());
     }
     for (name, limit) in limits {

@@ -10,7 +10,8 @@ mod networks;
 use std::collections::BTreeSet;
 
 use model::resources::Resource;
-use model::{AgentId, Resources, Role, TaskId};
+use model::{Resources, Role, TaskId};
+use security::access::Path;
 use wire::v1;
 
 use super::state::State;
@@ -18,6 +19,26 @@ use super::tables::{AgentFacts, Framework, Offer, TaskKey};
 
 pub(super) use checks::implied_type;
 pub(super) use group::{group, tasks_in};
+
+/// The framework, agent and offer of a launch, and the state against which it is checked.
+#[derive(Clone, Copy)]
+pub(super) struct LaunchContext<'a> {
+    pub(super) state: &'a State,
+    pub(super) framework: &'a Framework,
+    pub(super) agent: &'a AgentFacts,
+    pub(super) offer: &'a Offer,
+}
+
+impl LaunchContext<'_> {
+    /// The path of a task, which determines its permissions and workload policy.
+    pub(super) fn path_of(self, task: &v1::TaskInfo) -> Path {
+        Path::of_task(
+            task.labels.as_ref(),
+            self.offer.role.as_str(),
+            self.framework.info.principal.as_deref(),
+        )
+    }
+}
 
 /// An executor that a valid launch uses.
 #[derive(Debug)]
@@ -28,19 +49,16 @@ pub(super) struct LaunchExecutor {
     pub(super) is_new: bool,
 }
 
-/// Validates a task of a LAUNCH that uses `offer`. Returns its resources, allocated to the role, and its executor if it
+/// Validates a task of a LAUNCH. Returns its resources, allocated to the role, and its executor if it
 /// isn't a command task. The error is the message of the TASK_ERROR.
 pub(super) fn task(
-    state: &State,
-    framework: &Framework,
-    agent: &AgentFacts,
-    offer: &Offer,
+    context: LaunchContext<'_>,
     info: &v1::TaskInfo,
 ) -> Result<(Resources, Option<LaunchExecutor>), String> {
-    let resources = fields(state, framework, agent, &offer.role, info)?;
+    let resources = fields(context, info)?;
     let executor = match (&info.command, &info.executor) {
         (Some(_), None) => None,
-        (None, Some(executor)) => Some(executor::of_task(state, framework, agent, &offer.role, executor)?),
+        (None, Some(executor)) => Some(executor::of_task(context, executor)?),
         _ => {
             let text = "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present";
             return Err(text.to_owned());
@@ -50,27 +68,21 @@ pub(super) fn task(
         return Err("Only tasks in a task group may have 'share_cgroups' set to 'false'".to_owned());
     }
     let required_by = "required by task and its executor is";
-    match &executor {
-        Some(new) if new.is_new => enough(&[&resources, &new.resources], &offer.resources, required_by)?,
-        _ => enough(&[&resources], &offer.resources, required_by)?,
-    }
+    let new = executor.iter().filter(|executor| executor.is_new).map(|executor| &executor.resources);
+    enough(&[&resources].into_iter().chain(new).collect::<Vec<_>>(), &context.offer.resources, required_by)?;
     Ok((resources, executor))
 }
 
 /// Validates the fields of a task that don't concern its executor. Returns its resources.
-fn fields(
-    state: &State,
-    framework: &Framework,
-    agent: &AgentFacts,
-    role: &Role,
-    info: &v1::TaskInfo,
-) -> Result<Resources, String> {
+fn fields(context: LaunchContext<'_>, info: &v1::TaskInfo) -> Result<Resources, String> {
+    let LaunchContext { state, framework, agent, offer } = context;
     id(state, framework, &TaskId::from(&info.task_id))?;
-    agent_id(&agent.id, &AgentId::from(&info.agent_id))?;
-    not_negative(
-        "kill_policy.grace_period",
-        info.kill_policy.as_ref().and_then(|p| p.grace_period.as_ref()),
-    )?;
+    if info.agent_id.value != agent.id.as_str() {
+        let named = info.agent_id.value.escape_default();
+        return Err(format!("Task uses invalid agent {named} while agent {} is expected", agent.id));
+    }
+    let grace_period = info.kill_policy.as_ref().and_then(|policy| policy.grace_period.as_ref());
+    not_negative("kill_policy.grace_period", grace_period)?;
     not_negative("max_completion_time", info.max_completion_time.as_ref())?;
     if let Some(check) = &info.check {
         checks::check(check).map_err(|why| format!("Task uses invalid check: {why}"))?;
@@ -78,7 +90,7 @@ fn fields(
     if let Some(check) = &info.health_check {
         checks::health_check(check).map_err(|why| format!("Task uses invalid health check: {why}"))?;
     }
-    let resources = resources("Task", &info.resources, role)?;
+    let resources = resources("Task", &info.resources, &offer.role)?;
     if resources.is_empty() {
         return Err("Task uses no resources".to_owned());
     }
@@ -89,7 +101,7 @@ fn fields(
         container::check(container).map_err(|why| format!("Task's `ContainerInfo` is invalid: {why}"))?;
     }
     networks::check(state, agent, info.container.as_ref())?;
-    limits::check(&info.limits, &resources, &agent.capabilities)?;
+    limits::check(&info.limits, &resources, agent)?;
     Ok(resources)
 }
 
@@ -132,14 +144,6 @@ fn id(state: &State, framework: &Framework, id: &TaskId) -> Result<(), String> {
     }
     if state.tasks.unreachable().contains(&key) {
         return Err(format!("Task reuses the ID of an unreachable task: {id}"));
-    }
-    Ok(())
-}
-
-fn agent_id(offered: &AgentId, named: &AgentId) -> Result<(), String> {
-    if offered != named {
-        let named = named.as_str().escape_default();
-        return Err(format!("Task uses invalid agent {named} while agent {offered} is expected"));
     }
     Ok(())
 }
@@ -190,13 +194,13 @@ fn environment(environment: Option<&v1::Environment>) -> Result<(), String> {
     Ok(())
 }
 
-/// Parses and validates the resources of a task or executor. Those without a role are allocated to the role of the
+/// Parses and validates the resources of a task or executor. Resources without a role are allocated to the role of the
 /// offers.
 fn resources(owner: &str, messages: &[v1::Resource], role: &Role) -> Result<Resources, String> {
     let is_negative =
         |message: &&v1::Resource| message.scalar.as_ref().is_some_and(|scalar| scalar.value < 0.0);
     if let Some(negative) = messages.iter().find(is_negative) {
-        // Mesos: this text, as for the resources of an operation.
+        // Mesos: same message as for the resources of an operation.
         super::operations::valid_resource(negative)?;
     }
     let invalid = |bad: model::resources::BadResource| format!("{owner} uses invalid resources: {bad}");

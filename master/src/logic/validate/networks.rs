@@ -1,4 +1,4 @@
-//! Validation of the named networks that tasks and executors ask for.
+//! Validation of the overlay networks that tasks and executors ask for.
 
 use std::time::Duration;
 

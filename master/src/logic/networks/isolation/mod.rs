@@ -24,11 +24,11 @@ use table::Table;
 
 use crate::logic::state::State;
 use crate::logic::timers::Timer;
-use crate::logic::virtual_addresses::RECOVERY_PAUSE;
+use crate::logic::vips::RECOVERY_PAUSE;
 
-/// Shortest time between the beginnings of two rounds of messages.
+/// Minimum interval between the starts of two rounds of messages.
 const ROUND_INTERVAL: Duration = Duration::from_millis(100);
-/// Most work in one step, in entries of messages. Each message counts as some more.
+/// Work budget of one step, in message entries. Each message also has a fixed cost.
 const MAX_STEP_ENTRIES: usize = 20_000;
 const MESSAGE_ENTRIES: usize = 60;
 /// Pause before a round continues with the next agents.
@@ -50,7 +50,7 @@ struct Active {
     table: Table,
     /// Sources whose entries may have changed since the round began.
     touched: BTreeSet<Source>,
-    /// Agents with isolated containers, with what they have asked for on their present link.
+    /// Agents with isolated containers, with their subscription on the current link.
     subscribers: BTreeMap<AgentId, Subscription>,
     /// Subscribers that get a snapshot in the next round.
     waiting: BTreeSet<AgentId>,
@@ -68,7 +68,7 @@ struct Active {
     timer: Option<Timestamp>,
 }
 
-/// What a message has.
+/// The kind of a message.
 #[derive(Clone, Copy, Debug)]
 enum Content {
     Changes,
@@ -84,7 +84,7 @@ struct Subscription {
 }
 
 impl Isolation {
-    /// Has the entries of a source computed again.
+    /// Marks the entries of a source as outdated.
     pub(in crate::logic) fn touch(&mut self, source: impl FnOnce() -> Source) {
         if let Some(active) = &mut self.active {
             active.touched.insert(source());
@@ -100,7 +100,7 @@ pub(in crate::logic) fn on_servers(state: &mut State, mut servers: ClusterServer
     state.networks.isolation.touch(|| Source::Servers);
 }
 
-/// Handles an agent that has registered or was removed. What it has asked for on an earlier link is void.
+/// Handles an agent that has registered or was removed. Its subscription on an earlier link no longer counts.
 pub(in crate::logic) fn on_agent_changed(state: &mut State, agent: &AgentId) {
     if let Some(active) = &mut state.networks.isolation.active {
         active.subscribers.remove(agent);
@@ -108,7 +108,6 @@ pub(in crate::logic) fn on_agent_changed(state: &mut State, agent: &AgentId) {
     }
 }
 
-/// Handles the latest needs of an agent.
 pub(super) fn on_needs(state: &mut State, agent: &AgentId) {
     if state.networks.isolation.active.is_none() {
         return;
@@ -127,7 +126,7 @@ pub(super) fn on_needs(state: &mut State, agent: &AgentId) {
     }
 }
 
-/// Handles the end of a timer. The end of the step does the rest.
+/// Clears an expired timer. `finish_step` does the work.
 pub(in crate::logic) fn on_timer(state: &mut State) {
     if let Some(active) = &mut state.networks.isolation.active {
         active.timer.take_if(|due| *due <= state.now);
@@ -211,17 +210,14 @@ impl Active {
     /// Sends the messages of the round to the next agents.
     fn send_some(&mut self, state: &mut State) {
         let mut rest = MAX_STEP_ENTRIES;
+        let vip_range = state.settings.virtual_addresses;
         while rest > 0 {
             let Some((agent, content)) = self.recipients.pop_first() else { break };
             let Some(Subscription { teams, .. }) = self.subscribers.get(&agent) else { continue };
             let message = match content {
                 Content::Snapshot => link::Isolation {
                     replaces_ports: self.is_recovered,
-                    vip_range: state
-                        .settings
-                        .virtual_addresses
-                        .map(|range| range.to_string())
-                        .unwrap_or_default(),
+                    vip_range: vip_range.map(|range| range.to_string()).unwrap_or_default(),
                     ..self.table.snapshot(teams)
                 },
                 Content::Ports => link::Isolation {

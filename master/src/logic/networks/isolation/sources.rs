@@ -12,14 +12,14 @@ use wire::link;
 use super::table::{ALL_TEAMS, Entry, OpenPort};
 use crate::logic::state::State;
 use crate::logic::tables::TaskKey;
-use crate::logic::virtual_addresses::{address_in, mappings_of};
+use crate::logic::vips::{address_in, mappings_of};
 
 /// The cluster's servers other than agents.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterServers {
     /// Addresses of masters and ZooKeeper servers.
     pub hosts: BTreeSet<Ipv4Addr>,
-    /// Those of this master's host.
+    /// Addresses of this master's host.
     pub own: BTreeSet<Ipv4Addr>,
     pub gateways: Vec<GatewayPorts>,
 }
@@ -50,7 +50,7 @@ pub(super) fn all(state: &State) -> BTreeSet<Source> {
     [Source::Servers].into_iter().chain(agents).chain(tasks).chain(vips).collect()
 }
 
-/// The present entries of a source, which had those `before`.
+/// The current entries of a source. `before` are its previous ones.
 pub(super) fn entries(state: &State, source: &Source, before: Option<&BTreeSet<Entry>>) -> BTreeSet<Entry> {
     let found = match source {
         Source::Servers => {
@@ -63,7 +63,7 @@ pub(super) fn entries(state: &State, source: &Source, before: Option<&BTreeSet<E
     found.unwrap_or_default()
 }
 
-/// What an agent has stated on its present link.
+/// The needs that an agent has reported on its current link.
 pub(super) fn stated_needs<'a>(state: &'a State, agent: &AgentId) -> Option<&'a link::IsolationNeeds> {
     let link = state.agents.get(agent)?.link?;
     state.networks.needs.get(agent).filter(|needs| needs.link == link)?.message.isolation.as_deref()

@@ -10,7 +10,7 @@ use super::Source;
 
 /// The team of entries that concern all teams.
 pub(super) const ALL_TEAMS: &str = "";
-/// Most unblocked addresses that snapshots repeat, for agents that have missed the change.
+/// Maximum number of unblocked addresses that snapshots repeat, for agents that have missed the change.
 const MAX_UNBLOCKED: usize = 10_000;
 
 /// Sorted by team, beginning with the entries for all teams.
@@ -72,7 +72,6 @@ impl Table {
         self.sources.get(source)
     }
 
-    /// Replaces the entries of a source.
     pub(super) fn set(&mut self, source: Source, entries: BTreeSet<Entry>) {
         let before = self.sources.remove(&source).unwrap_or_default();
         for old in before.difference(&entries) {

@@ -69,7 +69,8 @@ fn executors_of_tasks() {
         info.command = None;
         info.resources = of("cpus:1;ports:[31000-31000]").to_wire();
         change(info.executor.insert(executor(None, "cpus:0.1")));
-        let valid = task(state, &framework(), &agent(""), &offer("cpus:4;gpus:4;ports:[31000-31009]"), &info);
+        let offer = &offer("cpus:4;gpus:4;ports:[31000-31009]");
+        let valid = task(LaunchContext { state, framework: &framework(), agent: &agent(""), offer }, &info);
         valid.map(|(resources, executor)| (vec![resources], executor.unwrap()))
     };
     let new = state();
@@ -111,9 +112,9 @@ fn executors_of_tasks() {
 fn older_agents_run_command_tasks_only() {
     let older = AgentFacts { runs_executors: false, ..agent("") };
     let offer = offer("cpus:4;mem:1024");
-    assert!(task(&state(), &framework(), &older, &offer, &valid()).is_ok());
+    assert!(with_context(&older, &offer, |context| task(context, &valid())).is_ok());
     let info = TaskInfo { command: None, executor: Some(executor(None, "cpus:1")), ..valid() };
-    let why = task(&state(), &framework(), &older, &offer, &info).unwrap_err();
+    let why = with_context(&older, &offer, |context| task(context, &info)).unwrap_err();
     assert_eq!(why, "Agent host is older than its master and runs command tasks only: upgrade it");
 }
 
@@ -164,8 +165,10 @@ fn task_groups() {
         };
         change(&mut launch);
         let agent = agent("TASK_RESOURCE_LIMITS");
-        got +=
-            &result(name, group(&state(), &framework(), &agent, &offer("cpus:4;mem:1024;disk:9"), &launch));
+        got += &result(
+            name,
+            with_context(&agent, &offer("cpus:4;mem:1024;disk:9"), |context| group(context, &launch)),
+        );
     }
     expect![[r#"
         nothing changed: fine, cpus:1; mem:64 and cpus:1; mem:64 in a new executor with cpus:0.1; mem:32; disk:1

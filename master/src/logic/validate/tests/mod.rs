@@ -5,7 +5,7 @@ mod executors;
 use std::sync::Arc;
 
 use expect_test::expect;
-use model::{FrameworkId, TaskState, Timestamp};
+use model::{AgentId, FrameworkId, TaskState, Timestamp};
 use wire::v1::environment::{self, variable};
 use wire::v1::{CheckInfo, HealthCheck, TaskInfo, check_info, health_check};
 
@@ -38,6 +38,10 @@ fn row(id: &str) -> Task {
         is_end_logged: false,
         is_withheld: false,
     }
+}
+
+fn with_context<T>(agent: &AgentFacts, offer: &Offer, check: impl FnOnce(LaunchContext<'_>) -> T) -> T {
+    check(LaunchContext { state: &state(), framework: &framework(), agent, offer })
 }
 
 fn framework() -> Framework {
@@ -105,7 +109,7 @@ fn check_with(capability: &str, change: impl FnOnce(&mut TaskInfo)) -> Result<Re
     let mut info = valid();
     change(&mut info);
     let offer = offer("cpus:4;mem:1024;gpus:4;ports:[31000-31009]");
-    let valid = task(&state(), &framework(), &agent(capability), &offer, &info);
+    let valid = with_context(&agent(capability), &offer, |context| task(context, &info));
     valid.map(|(resources, _)| resources)
 }
 

@@ -1,4 +1,4 @@
-//! Tests of virtual addresses with a whole master, its registry, and agents that apply what they get.
+//! Tests of VIPs with a whole master, its registry, and agents that apply what they get.
 
 use std::collections::VecDeque;
 
@@ -32,7 +32,7 @@ struct Cluster {
     writes: VecDeque<(WriteId, RegistryOperation)>,
     /// The virtual ports that each agent knows, with the instances behind them. Draining ones are in brackets.
     tables: BTreeMap<u64, BTreeMap<String, String>>,
-    /// Number of messages about virtual addresses.
+    /// Number of messages about VIPs.
     sent: usize,
     isolation: Vec<(LinkId, link::Isolation)>,
 }

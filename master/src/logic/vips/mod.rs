@@ -1,10 +1,10 @@
-//! Virtual addresses: keeps the instances behind each virtual port in step with the tasks, and sends them to the agents.
+//! VIPs: keeps the instances behind each virtual port in step with the tasks, and sends them to the agents.
 //!
-//! Only tasks with labels of virtual addresses are watched. When the row of one changes, its instances are found anew at
-//! the end of the step. A name has its address, and a framework its fixed one, only after the registry has stored that.
+//! Only tasks with labels of VIPs are watched. When the row of one changes, its instances are re-evaluated at the end
+//! of the step. A name has its address, and a framework its fixed one, only after the registry has stored that.
 //!
 //! A new leader knows the tasks of an agent only when that agent is back. A table without the tasks of missing agents
-//! would lead no connections to them. So for a while agents keep what they have from the leader before.
+//! would send no traffic to them. So for a while agents keep the previous leader's table.
 
 mod addresses;
 mod instances;
@@ -28,36 +28,36 @@ pub(super) use addresses::{on_written, prune};
 pub(super) use instances::mappings_of;
 pub(super) use messages::on_registered;
 pub(crate) use table::address_in;
-pub use table::{AddressOwner, KeptAddress, PortInstances, VirtualAddressChange, VirtualAddressTable};
+pub use table::{PortInstances, StoredVip, VipChange, VipOwner, VipTable};
 
 use addresses::Decisions;
 use messages::Messages;
 use table::Instance;
 
-/// Longest time after an election for which agents keep what they have while others are still away.
+/// Maximum time after an election for which agents keep their VIP table while others are still disconnected.
 pub(super) const RECOVERY_PAUSE: Duration = Duration::from_secs(30);
 
 /// VIPs, the tasks behind them, and queued work.
 #[derive(Debug, Default)]
 pub struct VipState {
     /// The addresses as the registry has them.
-    pub addresses: Arc<VirtualAddressTable>,
+    pub addresses: Arc<VipTable>,
     /// Their ports, with the tasks behind them.
     pub ports: CowMap<VirtualPort, PortInstances>,
-    /// Tasks with labels of virtual addresses, and their ports in the table.
+    /// Tasks with labels of VIPs, and their ports in the table.
     watched: BTreeMap<TaskKey, BTreeSet<VirtualPort>>,
     /// Watched tasks that changed in this step.
     changed: BTreeSet<TaskKey>,
     decisions: Decisions,
     messages: Messages,
-    /// Time of the next timer.
     timer: Option<Timestamp>,
 }
 
 impl State {
-    /// Watches a task that is added to the table, if its labels may ask for virtual addresses.
+    /// Watches a task that is added to the table, if its labels may ask for VIPs.
     pub(super) fn watch_virtual_ports(&mut self, task: &Task) {
-        let (discovery, labels) = (task.info.discovery.as_deref(), task.info.labels.as_ref());
+        let discovery = task.info.discovery.as_deref();
+        let labels = task.info.labels.as_ref();
         if self.settings.virtual_addresses.is_some() && may_have_labels(discovery, labels) {
             let key = task.key();
             self.vips.changed.insert(key.clone());
@@ -65,7 +65,7 @@ impl State {
         }
     }
 
-    /// Has the instances of a task found anew at the end of this step, if it is watched.
+    /// Schedules a task's instances for re-evaluation at the end of this step, if it is watched.
     pub(super) fn update_virtual_ports(&mut self, key: &TaskKey) {
         let queue = &mut self.vips;
         if queue.watched.contains_key(key) {
@@ -73,7 +73,7 @@ impl State {
         }
     }
 
-    /// The same for all tasks of an agent.
+    /// Does so for all tasks of an agent.
     pub(super) fn update_virtual_ports_on(&mut self, agent: &AgentId) {
         let queue = &mut self.vips;
         if !queue.watched.is_empty() {
@@ -82,7 +82,7 @@ impl State {
         }
     }
 
-    /// The same for all tasks of a framework.
+    /// Does so for all tasks of a framework.
     pub(super) fn update_virtual_ports_of(&mut self, framework: &FrameworkId) {
         let queue = &mut self.vips;
         // The empty id sorts before all others.
@@ -143,18 +143,16 @@ pub(super) fn finish_step(state: &mut State) {
     messages::send(state);
 }
 
-/// Handles the end of a timer. The end of the step does the rest.
+/// Clears an expired timer. `finish_step` does the work.
 pub(super) fn on_timer(state: &mut State) {
-    if state.vips.timer.is_some_and(|due| due <= state.now) {
-        state.vips.timer = None;
-    }
+    state.vips.timer.take_if(|due| *due <= state.now);
 }
 
 /// Sets a timer, unless there is an earlier one.
 fn wake_up(state: &mut State, due: Timestamp) {
     if state.vips.timer.is_none_or(|timer| due < timer) {
         state.vips.timer = Some(due);
-        state.timers.set(due, Timer::VirtualAddresses);
+        state.timers.set(due, Timer::Vips);
     }
 }
 

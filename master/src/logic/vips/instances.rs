@@ -18,7 +18,8 @@ const SCOPE_LABEL: &str = "network-scope";
 /// Returns the virtual ports of a task, each with its instance; none if the task is gone or has no labels for them.
 pub(super) fn of_task(state: &State, key: &TaskKey) -> Option<BTreeMap<VirtualPort, Instance>> {
     let Some(task) = state.tasks.get(key) else { return of_unreachable_task(state, key) };
-    let (discovery, labels) = (task.info.discovery.as_deref(), task.info.labels.as_ref());
+    let discovery = task.info.discovery.as_deref();
+    let labels = task.info.labels.as_ref();
     if !may_have_labels(discovery, labels) {
         return None;
     }
@@ -64,7 +65,7 @@ enum TaskNetwork<'a> {
 }
 
 impl TaskNetwork<'_> {
-    /// Finds the network of a task. Tasks of an executor share its network; none if that has ended.
+    /// Finds the network of a task. Tasks of an executor share its network; none if the executor has exited.
     fn of<'a>(state: &'a State, task: &'a Task) -> Option<TaskNetwork<'a>> {
         let container = match task.info.executor_id.as_ref().filter(|id| !id.value.is_empty()) {
             None => task.info.container.as_deref(),

@@ -1,37 +1,26 @@
-//! `/virtual_addresses`: lists the ports of virtual addresses, with the instances behind them.
+//! `/virtual_addresses`: lists the ports of VIPs, with the instances behind them.
 
 use std::collections::BTreeSet;
 
-use http::{Request, Response, StatusCode};
 use model::networks::Subnet;
 use model::overview::{VirtualAddress, VirtualAddresses};
 use model::virtual_addresses::VirtualName;
 use security::Caller;
 use serde_json::json;
-use serving::routes::{self, NoRoute};
-use serving::server::RequestBody;
 
-use super::networks::{is_read, not_allowed};
-use super::routes::ROUTES;
-use super::{Api, Body, ErrorResponse, with_type};
+use super::{Api, HttpRequest, HttpResult, is_read, json_response, not_allowed, routes};
 use crate::logic::address_in;
 use crate::view::View;
 
-pub async fn handle(
-    api: &Api,
-    request: Request<RequestBody>,
-    caller: Caller,
-) -> Result<Response<Body>, ErrorResponse> {
+pub async fn handle(api: &Api, request: HttpRequest, caller: Caller) -> HttpResult {
     api.need_leader(request.uri())?;
-    if !routes::find(ROUTES, "master", request.uri().path())?.rest.is_empty() {
-        return Err(NoRoute::Unknown.into());
-    }
+    routes::need_exact_path(request.uri().path())?;
     if !is_read(request.method()) {
         return Err(not_allowed(request.method(), "GET"));
     }
     api.encode(&api.small_encoders, caller, |about, view| {
         let all = list(view, about.config.settings.virtual_addresses);
-        with_type(StatusCode::OK, wire::media::JSON, json!(all).to_string().into())
+        json_response(&json!(all))
     })
     .await
 }

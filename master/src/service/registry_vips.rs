@@ -1,4 +1,4 @@
-//! Records of virtual addresses in the registry's store. As those of named networks, they have keys that no agent id can
+//! Records of VIPs in the registry's store. Like the records of overlay networks, they have keys that no agent id can
 //! have, and earlier versions keep them without reading them.
 
 use std::collections::BTreeSet;
@@ -8,15 +8,15 @@ use coordination::RecordChange;
 use model::virtual_addresses::VirtualName;
 use model::{FrameworkId, Timestamp};
 
-use super::registry_store::AgentRecord;
-use crate::logic::{AddressOwner, KeptAddress, RegistryOperation, VirtualAddressTable};
+use super::registry_store::{Record, record_change};
+use crate::logic::{RegistryOperation, StoredVip, VipOwner, VipTable};
 
-/// Start of the key of a virtual address' record. The name follows. Agent ids have no slash.
+/// Start of the key of a VIP's record. The name follows. Agent ids have no slash.
 const PREFIX: &str = "virtual/";
 
-/// Record of a virtual address. Later versions may only add fields.
+/// Record of a VIP. Later versions may only add fields.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct VirtualAddressRecord {
+pub(super) struct VipRecord {
     /// The address of a name. Fixed addresses are in the key.
     #[prost(fixed32, optional, tag = "1")]
     address: Option<u32>,
@@ -35,57 +35,47 @@ pub(super) fn name_in(key: &str) -> Option<VirtualName> {
     key.strip_prefix(PREFIX).map(VirtualName::from)
 }
 
-/// The keys of all virtual addresses.
-pub(super) fn keys(table: &VirtualAddressTable) -> impl Iterator<Item = String> {
-    table.keys().map(key_of)
-}
-
-fn key_of(name: &VirtualName) -> String {
-    format!("{PREFIX}{name}")
-}
-
 /// Writes the addresses that operations have changed, as they are in the table now.
-pub(super) fn changes(operations: &[RegistryOperation], table: &VirtualAddressTable) -> Vec<RecordChange> {
+pub(super) fn changes(operations: &[RegistryOperation], table: &VipTable) -> Vec<RecordChange> {
     let changed = operations.iter().flat_map(|operation| match operation {
-        RegistryOperation::ChangeVirtualAddresses(changes) => changes.as_slice(),
+        RegistryOperation::ChangeVips(changes) => changes.as_slice(),
         _ => &[],
     });
     let names: BTreeSet<&VirtualName> = changed.map(|change| &change.name).collect();
     names.into_iter().map(|name| change_of(name, table.get(name))).collect()
 }
 
-/// Writes all addresses of a table.
-pub(super) fn all(table: &VirtualAddressTable) -> impl Iterator<Item = RecordChange> {
+pub(super) fn all(table: &VipTable) -> impl Iterator<Item = RecordChange> {
     table.iter().map(|(name, kept)| change_of(name, Some(kept)))
 }
 
-fn change_of(name: &VirtualName, kept: Option<&KeptAddress>) -> RecordChange {
-    let key = key_of(name);
+fn change_of(name: &VirtualName, kept: Option<&StoredVip>) -> RecordChange {
+    let key = format!("{PREFIX}{name}");
     let Some(kept) = kept else { return RecordChange::Remove { key } };
     let address = match (name, kept.address) {
         (VirtualName::Named(_), IpAddr::V4(address)) => Some(address.to_bits()),
         _ => None,
     };
-    let record = VirtualAddressRecord {
+    let record = VipRecord {
         address,
         framework: kept.owner.as_ref().map(|owner| owner.framework.to_string()),
         role: kept.owner.as_ref().map(|owner| owner.role.clone()),
         unused_since: kept.unused_since.map(Timestamp::micros),
     };
-    RecordChange::Put { key, value: prost::Message::encode_to_vec(&AgentRecord::from(record)) }
+    record_change(key, Some(Record { virtual_address: Some(record), ..Record::default() }))
 }
 
-impl VirtualAddressRecord {
+impl VipRecord {
     /// The address of the name in the record's key.
-    pub(super) fn into_kept(self, name: &VirtualName) -> KeptAddress {
+    pub(super) fn into_kept(self, name: &VirtualName) -> StoredVip {
         let address = match name {
             VirtualName::Fixed(address) => *address,
             VirtualName::Named(_) => Ipv4Addr::from_bits(self.address.unwrap_or_default()).into(),
         };
-        let owner = self.framework.map(|framework| AddressOwner {
+        let owner = self.framework.map(|framework| VipOwner {
             framework: FrameworkId::new(framework),
             role: self.role.unwrap_or_default(),
         });
-        KeptAddress { address, owner, unused_since: self.unused_since.map(Timestamp::from_micros) }
+        StoredVip { address, owner, unused_since: self.unused_since.map(Timestamp::from_micros) }
     }
 }

@@ -1,4 +1,4 @@
-//! Tables of virtual addresses: what the registry keeps, and the instances behind each port.
+//! Tables of VIPs: what the registry keeps, and the instances behind each port.
 
 use core::net::{IpAddr, SocketAddr};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,38 +10,39 @@ use model::{CowMap, FrameworkId, Role, Timestamp};
 
 use crate::logic::tables::TaskKey;
 
-/// All virtual addresses in the registry, by name.
-pub type VirtualAddressTable = BTreeMap<VirtualName, KeptAddress>;
+/// All VIPs in the registry, by name.
+pub type VipTable = BTreeMap<VirtualName, StoredVip>;
 
-/// A virtual address in the registry.
+/// A VIP in the registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct KeptAddress {
+pub struct StoredVip {
     pub address: IpAddr,
     /// The owner of a fixed address. Names belong to a framework anyway.
-    pub owner: Option<AddressOwner>,
+    pub owner: Option<VipOwner>,
     /// Time since which no task uses the address, as far as that is written.
     pub unused_since: Option<Timestamp>,
 }
 
 /// Owner of a fixed address. Other frameworks can use it only with the same role.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AddressOwner {
+pub struct VipOwner {
     pub framework: FrameworkId,
     /// Role of the task for which the framework got the address.
     pub role: String,
 }
 
-impl AddressOwner {
+impl VipOwner {
     /// Whether a task of a framework may use the address.
     pub(super) fn admits(&self, framework: &FrameworkId, instance: &Instance) -> bool {
         self.framework == *framework || self.role == instance.role()
     }
 }
 
-impl KeptAddress {
+impl StoredVip {
     /// Explains why a task can't be behind the address; none if it can.
     pub(super) fn refusal(&self, framework: &FrameworkId, instance: &Instance) -> Option<String> {
-        let (address, host) = (self.address, instance.host);
+        let address = self.address;
+        let host = instance.host;
         if address.is_ipv4() != host.is_ipv4() {
             return Some(format!(
                 "connections to {address} can't lead to {host}, the address of the agent: choose an address of the \
@@ -56,16 +57,16 @@ impl KeptAddress {
     }
 }
 
-/// A change of a virtual address in the registry.
+/// A change of a VIP in the registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VirtualAddressChange {
+pub struct VipChange {
     pub name: VirtualName,
     /// None: the address is free.
-    pub kept: Option<KeptAddress>,
+    pub kept: Option<StoredVip>,
 }
 
-impl VirtualAddressChange {
-    pub(in crate::logic) fn apply(&self, table: &mut VirtualAddressTable) {
+impl VipChange {
+    pub(in crate::logic) fn apply(&self, table: &mut VipTable) {
         match &self.kept {
             Some(kept) => drop(table.insert(self.name.clone(), kept.clone())),
             None => drop(table.remove(&self.name)),
@@ -73,12 +74,12 @@ impl VirtualAddressChange {
     }
 }
 
-/// Finds the address of a name. One that was chosen from another range than that of this master doesn't count.
+/// Finds the address of a name. An address outside of this master's range doesn't count.
 pub(crate) fn address_in<'a>(
-    table: &'a VirtualAddressTable,
+    table: &'a VipTable,
     range: Option<Subnet>,
     name: &VirtualName,
-) -> Option<&'a KeptAddress> {
+) -> Option<&'a StoredVip> {
     let range = range?;
     table.get(name).filter(|kept| match (name, kept.address) {
         (VirtualName::Fixed(_), _) => true,
@@ -91,7 +92,7 @@ pub(crate) fn address_in<'a>(
 #[derive(Clone, Debug, Default)]
 pub struct PortInstances {
     pub(super) instances: CowMap<TaskKey, Instance>,
-    /// Time since which there is none.
+    /// Time since which the port has no instances.
     pub(super) unused_since: Option<Timestamp>,
 }
 
@@ -102,28 +103,26 @@ impl PortInstances {
     }
 
     /// The tasks that may be behind an address.
-    pub(in crate::logic) fn admitted<'a>(
-        &'a self,
-        kept: &'a KeptAddress,
-    ) -> impl Iterator<Item = &'a TaskKey> {
-        self.instances
-            .iter()
-            .filter(|(task, one)| kept.refusal(&task.framework, one).is_none())
-            .map(|(task, _)| task)
+    pub(in crate::logic) fn admitted(&self, kept: &StoredVip) -> impl Iterator<Item = &TaskKey> {
+        self.admitted_instances(kept).map(|(task, _)| task)
+    }
+
+    fn admitted_instances(&self, kept: &StoredVip) -> impl Iterator<Item = (&TaskKey, &Instance)> {
+        let all = self.instances.iter().map(|(task, instance)| (task, &**instance));
+        all.filter(move |(task, instance)| kept.refusal(&task.framework, instance).is_none())
     }
 
     /// Whether there are such tasks, and all of them share the port with other teams.
-    pub(in crate::logic) fn is_shared(&self, kept: &KeptAddress) -> bool {
-        let mut instances = self.admitted(kept).filter_map(|task| self.instances.get(task)).peekable();
+    pub(in crate::logic) fn is_shared(&self, kept: &StoredVip) -> bool {
+        let mut instances = self.admitted_instances(kept).map(|(_, instance)| instance).peekable();
         instances.peek().is_some() && instances.all(|instance| instance.is_shared)
     }
 
     /// `ip:port` of the instances behind an address: those that get new connections, and those that only keep theirs.
-    pub fn backends(&self, port: &VirtualPort, kept: &KeptAddress) -> (Vec<String>, Vec<String>) {
-        let (mut open, mut draining) = (BTreeSet::new(), BTreeSet::new());
-        let admitted =
-            self.instances.iter().filter(|(task, one)| kept.refusal(&task.framework, one).is_none());
-        let admitted: Vec<&Instance> = admitted.map(|(_, instance)| &**instance).collect();
+    pub fn backends(&self, port: &VirtualPort, kept: &StoredVip) -> (Vec<String>, Vec<String>) {
+        let mut open = BTreeSet::new();
+        let mut draining = BTreeSet::new();
+        let admitted: Vec<&Instance> = self.admitted_instances(kept).map(|(_, instance)| instance).collect();
         let serving = serving_status(admitted.iter().map(|instance| instance.status));
         for instance in admitted {
             let list = match instance.status {

@@ -1,4 +1,4 @@
-//! Virtual addresses in an exported registry.
+//! VIPs in an exported registry.
 
 use std::net::IpAddr;
 
@@ -6,10 +6,10 @@ use model::virtual_addresses::VirtualName;
 use model::{FrameworkId, Timestamp};
 use serde_json::{Value, json};
 
-use crate::logic::{AddressOwner, KeptAddress, VirtualAddressTable};
+use crate::logic::{StoredVip, VipOwner, VipTable};
 
-pub(super) fn to_json(table: &VirtualAddressTable) -> Vec<Value> {
-    let entry = |(name, kept): (&VirtualName, &KeptAddress)| {
+pub(super) fn to_json(table: &VipTable) -> Vec<Value> {
+    let entry = |(name, kept): (&VirtualName, &StoredVip)| {
         json!({
             "name": name.to_string(),
             "address": kept.address.to_string(),
@@ -21,29 +21,27 @@ pub(super) fn to_json(table: &VirtualAddressTable) -> Vec<Value> {
     table.iter().map(entry).collect()
 }
 
-/// Reads the virtual addresses of an export. Those of earlier versions have none.
-pub(super) fn from_json(list: &Value) -> Result<VirtualAddressTable, String> {
-    let mut table = VirtualAddressTable::new();
+/// Reads the VIPs of an export. Exports of earlier versions have none.
+pub(super) fn from_json(list: &Value) -> Result<VipTable, String> {
+    let mut table = VipTable::new();
     for entry in list.as_array().into_iter().flatten() {
         let name = entry["name"].as_str().filter(|name| !name.is_empty());
-        let name = VirtualName::from(name.ok_or("a virtual address has no name")?);
+        let name = VirtualName::from(name.ok_or("a VIP has no name")?);
         let address = entry["address"].as_str().and_then(|text| text.parse::<IpAddr>().ok());
-        let address = address.ok_or_else(|| format!("the virtual address '{name}' has no address"))?;
+        let address = address.ok_or_else(|| format!("the VIP '{name}' has no address"))?;
         let is_possible = match &name {
             VirtualName::Named(_) => address.is_ipv4(),
             VirtualName::Fixed(fixed) => *fixed == address,
         };
         if !is_possible || table.values().any(|kept| kept.address == address) {
-            return Err(format!(
-                "the virtual address '{name}' can't be {address}, or another one is the same"
-            ));
+            return Err(format!("the VIP '{name}' has an invalid or duplicate address: {address}"));
         }
-        let owner = entry["framework"].as_str().map(|framework| AddressOwner {
+        let owner = entry["framework"].as_str().map(|framework| VipOwner {
             framework: FrameworkId::from(framework),
             role: entry["role"].as_str().unwrap_or_default().to_owned(),
         });
         let unused_since = entry["unused_since"].as_i64().map(Timestamp::from_micros);
-        table.insert(name, KeptAddress { address, owner, unused_since });
+        table.insert(name, StoredVip { address, owner, unused_since });
     }
     Ok(table)
 }

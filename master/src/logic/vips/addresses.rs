@@ -10,17 +10,16 @@ use model::FrameworkId;
 use model::networks::Subnet;
 use model::virtual_addresses::VirtualName;
 
-use super::table::{
-    AddressOwner, Instance, KeptAddress, VirtualAddressChange, address_in, instances_of, ports_of,
-};
+use super::table::{Instance, StoredVip, VipChange, VipOwner, address_in, instances_of, ports_of};
 use crate::logic::pending_writes::PendingWrite;
 use crate::logic::recovery::{Retention, outdated};
 use crate::logic::registry::RegistryOperation;
 use crate::logic::state::State;
 
-/// Most changes in one write to the registry.
+/// Maximum number of changes in one write to the registry.
 const MAX_CHANGES: usize = 500;
-/// Most unused addresses that names keep. The oldest are free first. Some frameworks use a new name for each task.
+/// Maximum number of unused addresses that names keep. The oldest are free first. Some frameworks use a new name for
+/// each task.
 const MAX_UNUSED: usize = 1000;
 
 /// Decisions that wait.
@@ -29,7 +28,7 @@ pub(super) struct Decisions {
     /// Names whose tasks have changed.
     names: BTreeSet<VirtualName>,
     /// Changes of addresses that no task used when they were looked through.
-    unused: Vec<VirtualAddressChange>,
+    unused: Vec<VipChange>,
     /// Whether a round is being written.
     is_writing: bool,
     /// Problems that were logged, by name and framework.
@@ -41,7 +40,7 @@ impl Decisions {
         self.names.is_empty() && self.unused.is_empty()
     }
 
-    /// Has the address of a name decided again.
+    /// Queues a name for a new decision about its address.
     pub(super) fn reconsider(&mut self, name: &VirtualName) {
         if !self.names.contains(name) {
             self.names.insert(name.clone());
@@ -51,7 +50,7 @@ impl Decisions {
     /// Logs why a framework's tasks aren't behind an address, once.
     pub(super) fn log_problem(&mut self, name: &VirtualName, framework: &FrameworkId, why: &str) {
         if self.logged.insert((name.clone(), framework.clone())) {
-            tracing::warn!(framework_id = %framework, "tasks of this framework aren't behind virtual address {name}: {why}");
+            tracing::warn!(framework_id = %framework, "tasks of this framework aren't behind the VIP {name}: {why}");
         }
     }
 }
@@ -61,12 +60,13 @@ pub(super) fn run_round(state: &mut State) {
     if state.vips.decisions.is_writing {
         return;
     }
-    let (mut changes, mut free) = (Vec::new(), None);
+    let mut changes = Vec::new();
+    let mut free = None;
     while changes.len() < MAX_CHANGES
         && let Some(name) = state.vips.decisions.names.pop_first()
     {
         match decide(state, &name, &mut free) {
-            Ok(Some(kept)) => changes.push(VirtualAddressChange { name, kept: Some(kept) }),
+            Ok(Some(kept)) => changes.push(VipChange { name, kept: Some(kept) }),
             Ok(None) => {}
             Err((framework, why)) => {
                 state.vips.decisions.log_problem(&name, &framework, &why);
@@ -84,16 +84,16 @@ pub(super) fn run_round(state: &mut State) {
         return;
     }
     state.vips.decisions.is_writing = true;
-    let change = RegistryOperation::ChangeVirtualAddresses(changes.clone());
-    state.persist(change, PendingWrite::VirtualAddresses(changes));
+    let change = RegistryOperation::ChangeVips(changes.clone());
+    state.persist(change, PendingWrite::Vips(changes));
 }
 
 /// Continues when the registry has stored a round.
-pub(in crate::logic) fn on_written(state: &mut State, changes: &[VirtualAddressChange]) {
+pub(in crate::logic) fn on_written(state: &mut State, changes: &[VipChange]) {
     state.vips.decisions.is_writing = false;
     let table = Arc::make_mut(&mut state.vips.addresses);
     changes.iter().for_each(|change| change.apply(table));
-    for VirtualAddressChange { name, .. } in changes {
+    for VipChange { name, .. } in changes {
         // Tasks may have come or gone since the decision.
         state.vips.decisions.reconsider(name);
         for (port, _) in ports_of(&state.vips.ports, name) {
@@ -102,13 +102,13 @@ pub(in crate::logic) fn on_written(state: &mut State, changes: &[VirtualAddressC
     }
 }
 
-/// Decides what the registry should have about a name that tasks use; none if it has that already. An error names the
-/// framework that can't have the address, and the reason.
+/// Decides the stored VIP of a name that tasks use; none if it is unchanged. An error names the framework that can't
+/// have the address, and the reason.
 fn decide(
     state: &State,
     name: &VirtualName,
     free: &mut Option<FreeAddresses>,
-) -> Result<Option<KeptAddress>, (FrameworkId, String)> {
+) -> Result<Option<StoredVip>, (FrameworkId, String)> {
     let (Some(range), Some((task, instance))) =
         (state.settings.virtual_addresses, instances_of(&state.vips.ports, name).next())
     else {
@@ -116,10 +116,10 @@ fn decide(
     };
     let known = address_in(&state.vips.addresses, Some(range), name);
     let kept = match (name, known) {
-        (VirtualName::Named(_), Some(known)) => Ok(KeptAddress { unused_since: None, ..known.clone() }),
+        (VirtualName::Named(_), Some(known)) => Ok(StoredVip { unused_since: None, ..known.clone() }),
         (VirtualName::Named(_), None) => {
             let address = free.get_or_insert_with(|| FreeAddresses::of(state, range)).take_next(state);
-            let kept = |address| KeptAddress { address, owner: None, unused_since: None };
+            let kept = |address| StoredVip { address, owner: None, unused_since: None };
             address.map(kept).ok_or_else(|| {
                 format!(
                     "all addresses in {range} are in use; start the master with a larger --virtual_addresses"
@@ -140,10 +140,10 @@ fn decide_owner(
     state: &State,
     name: &VirtualName,
     address: IpAddr,
-    known: Option<&KeptAddress>,
+    known: Option<&StoredVip>,
     framework: &FrameworkId,
     instance: &Instance,
-) -> Result<KeptAddress, String> {
+) -> Result<StoredVip, String> {
     if known.is_none() {
         if let Some(agent) = state.agents.at_ip(address) {
             let hostname = state.agents.display_name(agent);
@@ -154,13 +154,13 @@ fn decide_owner(
             return Err(format!("{address} belongs to {other}; choose another address"));
         }
     }
-    let is_in_use = |owner: &&AddressOwner| {
+    let is_in_use = |owner: &&VipOwner| {
         let mut tasks = instances_of(&state.vips.ports, name);
         tasks.any(|(task, instance)| owner.admits(&task.framework, instance))
     };
     let owner = known.and_then(|known| known.owner.as_ref()).filter(is_in_use).cloned();
-    let first = || AddressOwner { framework: framework.clone(), role: instance.role().to_owned() };
-    Ok(KeptAddress { address, owner: Some(owner.unwrap_or_else(first)), unused_since: None })
+    let first = || VipOwner { framework: framework.clone(), role: instance.role().to_owned() };
+    Ok(StoredVip { address, owner: Some(owner.unwrap_or_else(first)), unused_since: None })
 }
 
 /// Addresses for names, in order.
@@ -194,11 +194,12 @@ fn is_used(state: &State, name: &VirtualName) -> bool {
 /// Forgets ports that no task has used for a while, and addresses that nothing has used for as long as agents are kept.
 /// Until then connections to these ports are refused, and names keep their address.
 pub(in crate::logic) fn prune(state: &mut State) {
-    // Tasks on agents that are still away may use them.
+    // Tasks on agents that are still disconnected may use them.
     if !state.agents.recovered().is_empty() {
         return;
     }
-    let (now, settings) = (state.now, state.settings.clone());
+    let now = state.now;
+    let settings = state.settings.clone();
     let is_old = |since| now.since(since) >= settings.registry_gc_interval;
     let ports = state.vips.ports.iter().filter(|(_, row)| row.unused_since.is_some_and(is_old));
     for port in ports.map(|(port, _)| port.clone()).collect::<Vec<_>>() {
@@ -206,13 +207,14 @@ pub(in crate::logic) fn prune(state: &mut State) {
         state.vips.messages.add_change(&port);
     }
     let unused = state.vips.addresses.iter().filter(|(name, _)| !is_used(state, name));
-    let (mut since, mut changes) = (Vec::new(), Vec::new());
+    let mut since = Vec::new();
+    let mut changes = Vec::new();
     for (name, kept) in unused {
         match kept.unused_since {
             Some(time) => since.push((time, name)),
             None => {
-                let kept = KeptAddress { unused_since: Some(now), ..kept.clone() };
-                changes.push(VirtualAddressChange { name: name.clone(), kept: Some(kept) });
+                let kept = StoredVip { unused_since: Some(now), ..kept.clone() };
+                changes.push(VipChange { name: name.clone(), kept: Some(kept) });
             }
         }
     }
@@ -221,7 +223,7 @@ pub(in crate::logic) fn prune(state: &mut State) {
         now,
         Retention { age: settings.registry_max_agent_age, count: MAX_UNUSED },
     );
-    changes.extend(old.into_iter().map(|name| VirtualAddressChange { name, kept: None }));
+    changes.extend(old.into_iter().map(|name| VipChange { name, kept: None }));
     let decisions = &mut state.vips.decisions;
     decisions.unused = changes;
     decisions.logged.retain(|(name, _)| ports_of(&state.vips.ports, name).next().is_some());

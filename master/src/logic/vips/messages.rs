@@ -1,7 +1,7 @@
-//! Sends agents the virtual addresses with their instances: all after a registration, and then what changes.
+//! Sends agents the VIPs with their instances: all after a registration, and then what changes.
 //!
-//! Messages are sent in rounds. The first change begins one at once. Those that follow wait for the next round, so that
-//! an agent gets only a few messages a second.
+//! Messages are sent in rounds. The first change begins one at once. Later changes wait for the next round, so that an
+//! agent gets only a few messages a second.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -17,9 +17,9 @@ use super::wake_up;
 use crate::logic::networks::isolation::Source;
 use crate::logic::state::State;
 
-/// Shortest time between the beginnings of two rounds.
+/// Minimum interval between the starts of two rounds.
 const ROUND_INTERVAL: Duration = Duration::from_millis(300);
-/// Most work in one step, in texts of messages. Each message counts as some more.
+/// Work budget of one step, in message entries. Each message also has a fixed cost.
 const MAX_STEP_TEXTS: usize = 10_000;
 const MESSAGE_TEXTS: usize = 30;
 /// Pause before a round continues with the next agents.
@@ -48,7 +48,7 @@ impl Messages {
         self.changed.is_empty() && self.registered.is_empty() && self.recipients.is_empty()
     }
 
-    /// Has the instances of a port sent to all agents.
+    /// Queues an update of a port's instances for all agents.
     pub(super) fn add_change(&mut self, port: &VirtualPort) {
         if !self.changed.contains(port) {
             self.changed.insert(port.clone());
@@ -56,7 +56,7 @@ impl Messages {
     }
 }
 
-/// Has everything sent to an agent that has registered. If no address has ever been in use, it can't have any.
+/// Queues the full table for an agent that has registered. If no address has ever been in use, it can't have any.
 pub(in crate::logic) fn on_registered(state: &mut State, agent: &AgentId) {
     let messages = &mut state.vips.messages;
     messages.recipients.remove(agent);
@@ -101,7 +101,8 @@ fn send_some(state: &mut State) {
 
 fn begin_round(state: &mut State) {
     let messages = &mut state.vips.messages;
-    let (changed, registered) = (take(&mut messages.changed), take(&mut messages.registered));
+    let changed = take(&mut messages.changed);
+    let registered = take(&mut messages.registered);
     changed.iter().for_each(|port| log_problems(state, port));
     changed.iter().for_each(|port| state.networks.isolation.touch(|| Source::Vip(port.clone())));
     let changes = message(state, changed.iter(), false);
