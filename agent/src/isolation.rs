@@ -27,7 +27,7 @@ pub(crate) struct Isolators {
     pub(crate) runtime: Isolation,
     /// Measure the tasks' disk usage. Mesos: `disk/du`, formerly `posix/disk`.
     pub(crate) disk: bool,
-    /// Every container has a user namespace of its own.
+    /// Every container has its own user namespace.
     pub(crate) users: bool,
     /// Tasks may join CNI networks. Mesos: also without this name, as soon as there are such networks.
     pub(crate) cni: bool,
@@ -50,7 +50,8 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
         only_v1: Vec::new(),
         without_effect: Vec::new(),
     };
-    let (mut seen, mut wrong) = (BTreeSet::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut wrong = Vec::new();
     for name in text.split(',').map(str::trim).filter(|name| !name.is_empty()) {
         if !seen.insert(name) {
             wrong.push(format!("'{name}' comes twice"));
@@ -99,40 +100,25 @@ fn nothing() -> Isolation {
 }
 
 fn add(isolation: &mut Isolation, name: &str) -> Result<(), String> {
-    let controller = |c| BTreeSet::from([c]);
-    let controllers = match name {
+    match name {
         // More than Mesos' `cgroups`, which is cpu and memory only. Huge pages have to be named: nothing limits them
         // yet, and many kernels lack the controller.
         "cgroups" => {
             harden(isolation);
-            let mut usual = BTreeSet::from(Controller::ALL);
-            usual.remove(&Controller::Hugetlb);
-            usual
+            isolation.controllers.extend(Controller::ALL.into_iter().filter(|it| *it != Controller::Hugetlb));
         }
         "namespaces" => {
             harden(isolation);
             (isolation.pid, isolation.ipc, isolation.uts, isolation.cgroup) = (true, true, true, true);
-            BTreeSet::new()
         }
-        "cgroups/all" => Controller::ALL.into(),
-        "cgroups/cpu" => controller(Controller::Cpu),
-        "cgroups/mem" => controller(Controller::Memory),
-        "cgroups/pids" => controller(Controller::Pids),
-        "cgroups/cpuset" => controller(Controller::Cpuset),
-        "cgroups/io" | "cgroups/blkio" => controller(Controller::Io),
-        "cgroups/hugetlb" => controller(Controller::Hugetlb),
-        "cgroups/devices" => controller(Controller::Devices),
-        other => {
-            switch(isolation, other)?;
-            BTreeSet::new()
-        }
-    };
-    isolation.controllers.extend(controllers);
-    Ok(())
-}
-
-fn switch(isolation: &mut Isolation, name: &str) -> Result<(), String> {
-    match name {
+        "cgroups/all" => isolation.controllers.extend(Controller::ALL),
+        "cgroups/cpu" => isolation.controllers.extend([Controller::Cpu]),
+        "cgroups/mem" => isolation.controllers.extend([Controller::Memory]),
+        "cgroups/pids" => isolation.controllers.extend([Controller::Pids]),
+        "cgroups/cpuset" => isolation.controllers.extend([Controller::Cpuset]),
+        "cgroups/io" | "cgroups/blkio" => isolation.controllers.extend([Controller::Io]),
+        "cgroups/hugetlb" => isolation.controllers.extend([Controller::Hugetlb]),
+        "cgroups/devices" => isolation.controllers.extend([Controller::Devices]),
         "namespaces/pid" => isolation.pid = true,
         "namespaces/ipc" => isolation.ipc = true,
         "namespaces/uts" => isolation.uts = true,

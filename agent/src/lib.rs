@@ -30,6 +30,7 @@ pub mod logic;
 mod resources;
 mod rotation;
 pub mod service;
+mod sync;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -42,11 +43,11 @@ use tokio::task::JoinHandle;
 use wire::v1;
 
 pub use config::{
-    CniSettings, Config, ConfiguredResources, ContainerNetworks, DiskQuota, Dns, Fetcher, HostVolumes,
-    ImageCollection, Images, Logger, NetworkDns, Overhead, Privileges, Recover,
+    Config, ConfiguredResources, DiskQuota, Fetcher, HostVolumes, ImageCollection, Images, Logger, Overhead,
+    Privileges, Recover,
 };
 pub use containerizer::{
-    ConnectedInterface, ContainerTally, Containerizer, EventSink, ExecutorSocket, ImagePull, Pending,
+    ContainerMetrics, Containerizer, EventSink, ImageCache, ImagePull, KillRequest, Pending,
 };
 pub use flags::{Flags, IGNORED};
 pub use joined::{InputEnd, JoinError, Joined, JoinedProcess};
@@ -59,11 +60,7 @@ pub use serving::version::VERSION;
 #[derive(Debug, thiserror::Error)]
 pub enum AgentError {
     #[error("can't listen on {address}")]
-    Listen {
-        address: SocketAddr,
-        #[source]
-        source: std::io::Error,
-    },
+    Listen { address: SocketAddr, source: std::io::Error },
     /// TLS is turned on and can't be set up.
     #[error(transparent)]
     Tls(#[from] security::TlsError),
@@ -74,12 +71,7 @@ pub enum AgentError {
     #[error(transparent)]
     Audit(#[from] serving::audit::AuditError),
     #[error("can't {operation} {path}")]
-    Directory {
-        operation: &'static str,
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Directory { operation: &'static str, path: PathBuf, source: std::io::Error },
     #[error("{directory} is in use by another agent; give each agent a --{flag} of its own")]
     InUse {
         directory: PathBuf,
@@ -89,7 +81,7 @@ pub enum AgentError {
     /// The runtime directory contains containers of another agent, which is not running now.
     #[error(
         "{runtime_dir} holds the containers of the agent with --work_dir={owner}; give each agent a --runtime_dir of its own \
-         (if that one never comes back, remove {link}, and this one ends its containers)"
+         (if that one never comes back, remove {link}, and this one kills its containers)"
     )]
     ForeignContainers {
         runtime_dir: PathBuf,
@@ -116,11 +108,7 @@ pub enum AgentError {
     #[error("can't prepare the container runtime")]
     Runtime(#[source] runtime::LaunchError),
     #[error("can't open the image store {path}")]
-    Images {
-        path: PathBuf,
-        #[source]
-        source: images::StoreError,
-    },
+    Images { path: PathBuf, source: images::StoreError },
     #[error("--docker_config can't be used")]
     Credentials(#[source] images::DockerConfigError),
     /// The configuration of CNI networks can't be read.
@@ -130,7 +118,7 @@ pub enum AgentError {
     #[error("can't restore the agent's state from --work_dir")]
     Recovery(#[source] service::CheckpointError),
     /// The containers of an earlier agent process can't be listed.
-    #[error("can't find the containers of before: {0}")]
+    #[error("can't list the containers of the previous run: {0}")]
     Containers(String),
     /// An environment variable can't be used.
     #[error("{0}")]
@@ -178,7 +166,6 @@ impl Running {
         self.agent_id.clone()
     }
 
-    /// Whether it is registered with a master now.
     pub fn registered(&self) -> watch::Receiver<bool> {
         self.registered.clone()
     }
@@ -192,10 +179,8 @@ impl Running {
 
     /// Waits until the agent stops: after [`Running::shut_down`], by the master's order, or because of a failure.
     pub async fn ended(&mut self) -> Result<(), AgentError> {
-        match (&mut self.task).await {
-            Ok(outcome) => outcome,
-            Err(error) => Err(AgentError::Ended(format!("the agent's loop ended: {error}"))),
-        }
+        let joined = (&mut self.task).await;
+        joined.map_err(|error| AgentError::Ended(format!("the agent's event loop failed: {error}")))?
     }
 
     /// Stops the agent. Tasks of frameworks with checkpointing run on, and the next start recovers them; others are
@@ -217,17 +202,10 @@ impl Drop for Running {
 
 /// Mesos: name of a command task's executor.
 pub(crate) fn executor_name(task: &v1::TaskInfo) -> String {
-    let command = task.command.as_ref();
-    let command_line = match command {
+    let command_line = match &task.command {
         Some(command) if command.shell() => format!("sh -c '{}'", command.value()),
         Some(command) => {
-            let words: Vec<&str> = command
-                .value
-                .as_deref()
-                .into_iter()
-                .chain(command.arguments.iter().map(String::as_str))
-                .collect();
-            words.join(" ")
+            command.value.iter().chain(&command.arguments).cloned().collect::<Vec<_>>().join(" ")
         }
         None => String::new(),
     };

@@ -49,7 +49,7 @@ pub(crate) fn complete_as(
     }
     tracing::warn!(
         "--default_role doesn't hold for detected resources, because this agent has offered them to everybody before. \
-         To reserve them, end the agent with SIGUSR1, which ends its tasks, and start it again"
+         To reserve them, stop the agent with SIGUSR1, which kills its tasks, and start it again"
     );
     unreserved
 }

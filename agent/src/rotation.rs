@@ -12,7 +12,7 @@ use runtime::{RotateBy, Rotation};
 
 /// Smallest size that can be set. Mesos: a page.
 const MIN_BYTES: u64 = 4096;
-/// Most old files of one stream.
+/// Maximum number of old files of one stream.
 const MAX_KEPT: u32 = 10_000;
 
 /// Mesos: 10 MB, and logrotate's default of keeping no old files.
@@ -53,7 +53,6 @@ pub(crate) fn for_task(
 /// Unsupported options that are ignored.
 pub(crate) type IgnoredOptions = BTreeSet<String>;
 
-/// An invalid setting.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct InvalidSetting {
     pub(crate) name: &'static str,
@@ -114,7 +113,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "yearly",
 ];
 
-/// Options that begin a script, whose lines go on until `endscript`.
+/// Options that begin a script, which continues until `endscript`.
 const SCRIPTS: &[&str] = &["firstaction", "lastaction", "postrotate", "preremove", "prerotate"];
 
 /// Reads `rotate N` from logrotate's options, and collects unsupported ones.

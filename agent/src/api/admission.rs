@@ -20,14 +20,14 @@ const MAX_NESTED: usize = 16;
 
 /// A process that an API call starts.
 pub(super) struct NewProcess<'a> {
-    /// The running container around it; none for a standalone container.
+    /// The parent container; none for a standalone container.
     pub(super) parent: Option<&'a ContainerId>,
     pub(super) command: Option<&'a v1::CommandInfo>,
-    /// Whether it joins its parent, and so has the parent's user unless it names one.
+    /// Whether the process joins its parent, and so inherits the parent's user by default.
     pub(super) is_session: bool,
 }
 
-/// Checks a new process and the container around it, and returns the rules for it.
+/// Checks a new process and its parent container, and returns the rules for it.
 pub(super) fn admit(
     api: &Api,
     view: &View,
@@ -43,20 +43,18 @@ pub(super) fn admit(
     let named = process.command.and_then(|command| command.user.as_deref()).filter(|user| !user.is_empty());
     let in_executor = workload.as_ref().filter(|workload| process.is_session && workload.is_default_executor);
     if let Some(user) = named.or(in_executor.map(|workload| workload.framework.user.as_str())) {
-        confinement.check_user(user).map_err(|why| ErrorResponse::new(StatusCode::FORBIDDEN, &why))?;
+        confinement.check_user(user).map_err(forbidden)?;
     }
     if let Some((parent, restrictions)) = process.parent.zip(confinement.restrictions()) {
         let has_own_users = check_parent(view, parent, restrictions)?;
         if !process.is_session && view.nested_count(parent) >= MAX_NESTED {
             let what = format_args!("The task would have more than {MAX_NESTED} nested containers");
-            let allowed = restrictions.require(Rule::BeyondQuota, what);
-            allowed.map_err(|why| ErrorResponse::new(StatusCode::FORBIDDEN, &why.to_string()))?;
+            restrictions.require(Rule::BeyondQuota, what).map_err(forbidden)?;
         }
         // Only in a user namespace does a default executor have an empty root filesystem.
         if in_executor.is_some() && !has_own_users {
-            restrictions
-                .require(Rule::NoImage, "a session in a default executor sees the host's files")
-                .map_err(|violation| ErrorResponse::new(StatusCode::FORBIDDEN, &violation.to_string()))?;
+            let what = "a session in a default executor sees the host's files";
+            restrictions.require(Rule::NoImage, what).map_err(forbidden)?;
         }
     }
     Ok(confinement)
@@ -79,11 +77,8 @@ pub(super) async fn without_foreign_addresses(api: &Api, mut call: ExecutorCall)
         && let Some(view) = api.context.reader.view().await
     {
         let paths = view.paths_of_executor(&call.framework, &call.executor);
-        if paths
-            .iter()
-            .filter_map(|path| grants.restrictions_at(path))
-            .any(|it| !it.allows(Rule::ClusterAccess))
-        {
+        let mut restrictions = paths.iter().filter_map(|path| grants.restrictions_at(path));
+        if restrictions.any(|it| !it.allows(Rule::ClusterAccess)) {
             for status in statuses {
                 status.container_status = None;
             }
@@ -110,10 +105,10 @@ fn check_parent(
         checked = checked
             .and_then(|()| restrictions.require(Rule::HostUsers, "the container has the host's user ids"));
     }
-    checked.map(|()| has_own_users).map_err(|violation| {
-        let why = format!(
-            "Container {id} is older than its workload policy; restart its task. Until then {violation}"
-        );
-        ErrorResponse::new(StatusCode::FORBIDDEN, &why)
-    })
+    let why = format!("Container {id} is older than its workload policy; restart its task.");
+    checked.map(|()| has_own_users).map_err(|violation| forbidden(format!("{why} Until then {violation}")))
+}
+
+fn forbidden(why: impl ToString) -> ErrorResponse {
+    ErrorResponse::new(StatusCode::FORBIDDEN, &why.to_string())
 }

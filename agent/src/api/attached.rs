@@ -79,9 +79,10 @@ fn all_executors(view: &View) -> impl Iterator<Item = &Executor> {
 }
 
 /// A container that an API call launched, named by a path below the sandbox of a run. Returns the number of segments
-/// that name it, and its sandbox. Mesos: that is in the sandbox of the container around it.
+/// that name it, and its sandbox. Mesos: that is in the sandbox of the parent container.
 fn client_within(view: &View, run: &RunId, path: &[&str]) -> Option<(usize, SandboxName)> {
-    let (mut container, mut found) = (run.container.clone(), None);
+    let mut container = run.container.clone();
+    let mut found = None;
     for (depth, names) in path.chunks(2).enumerate() {
         let [CONTAINERS, name] = names else { break };
         container = view.resolve(&nested_id(&container, name));
@@ -135,7 +136,7 @@ pub(super) async fn all(api: &Api, caller: &Caller) -> Result<AttachedPaths, Err
 }
 
 fn log(api: &Api) -> Option<(String, PathBuf)> {
-    let file = api.about.external_log_file.as_ref()?;
+    let file = api.about.config.external_log_file.as_ref()?;
     Some(("/slave/log".to_owned(), file.canonicalize().unwrap_or_else(|_| file.clone())))
 }
 
@@ -146,8 +147,10 @@ fn attach(all: &mut AttachedPaths, run: &RunId, paths: &Paths) {
     for path in [&sandbox, &latest] {
         all.insert(path.to_string_lossy().into_owned(), sandbox.clone());
     }
-    let (framework, executor) = (run.framework.as_str(), run.executor.as_str());
+    let framework = run.framework.as_str();
+    let executor = run.executor.as_str();
     all.insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox.clone());
-    let (framework, executor) = (encode(framework), encode(executor));
+    let framework = encode(framework);
+    let executor = encode(executor);
     all.insert(format!("/frameworks/{framework}/executors/{executor}/runs/latest"), sandbox);
 }

@@ -105,7 +105,7 @@ fn command_user(call: &Call, kind: Type) -> Option<&str> {
     command.as_ref()?.user.as_deref().filter(|user| !user.is_empty())
 }
 
-/// The decisions that allowed a request. A stream ends when one of them changes.
+/// The authorization of a request. A stream is closed when it is revoked.
 pub(super) struct Permit {
     policy: watch::Receiver<AccessPolicy>,
     subject: Subject,
@@ -148,16 +148,20 @@ impl Api {
         refusals::refusal(&self.guard, denied, realm)
     }
 
+    /// Checks the ACL file alone, without the grants.
+    fn require_by_acls(&self, caller: &Caller, action: Action, object: &Object) -> Result<(), Denied> {
+        let policy = AccessPolicy { acls: self.context.policy.now().acls, ..AccessPolicy::default() };
+        policy.require(&Subject { scope: None, ..caller.subject() }, action, object)
+    }
+
     /// Requires what a route needs before its handler runs.
     pub(super) fn check_route(&self, route: Route, uri: &Uri, caller: &Caller) -> Result<(), ErrorResponse> {
-        let (policy, subject, check) = (self.context.policy.now(), caller.subject(), route.check(uri));
-        let mut admitted = policy.admit(&subject, check, route.endpoint());
+        let check = route.check(uri);
+        let mut admitted = self.context.policy.now().admit(&caller.subject(), check, route.endpoint());
         if let (Check::Filter(_), Some(endpoint)) = (check, route.endpoint()) {
             // Grants filter such a page, so only the ACL file closes it.
-            let by_file = AccessPolicy { acls: policy.acls, ..AccessPolicy::default() };
-            let (subject, object) =
-                (Subject { scope: None, ..subject }, Object::named(endpoint, Path::root()));
-            admitted = admitted.and_then(|()| by_file.require(&subject, Action::GetEndpoint, &object));
+            let object = Object::named(endpoint, Path::root());
+            admitted = admitted.and_then(|()| self.require_by_acls(caller, Action::GetEndpoint, &object));
         }
         admitted.map_err(|denied| self.refusal(&denied, route.realm().unwrap_or(READONLY)))
     }
@@ -201,20 +205,17 @@ impl Api {
             ContainerOwner::Standalone | ContainerOwner::Unknown => &[Object::user("root", Path::root())],
         };
         let mut needs = Vec::new();
-        for (action, object) in
-            actions.iter().flat_map(|action| objects.iter().map(|object| (*action, object)))
-        {
-            let is_task = matches!(owner, ContainerOwner::Executor(_));
+        let is_task = matches!(owner, ContainerOwner::Executor(_));
+        let pairs = actions.iter().flat_map(|action| objects.iter().map(|object| (*action, object)));
+        for (action, object) in pairs {
             needs.push(match (action, user) {
                 (Action::LaunchNestedAsUser | Action::LaunchSessionAsUser, Some(user)) => {
                     (action, Object::user(user, object.path.clone()))
                 }
-                // A call for standalone containers also reaches that of a task. Grants decide by the task's path.
+                // A call for standalone containers can also address a task's container. Grants then apply by the task's
+                // path.
                 _ if is_task && action.row().kind == ObjectKind::Whole => {
-                    let by_file =
-                        AccessPolicy { acls: self.context.policy.now().acls, ..AccessPolicy::default() };
-                    let allowed =
-                        by_file.require(&Subject { scope: None, ..caller.subject() }, action, object);
+                    let allowed = self.require_by_acls(caller, action, object);
                     allowed.map_err(|denied| self.refusal(&denied, READWRITE))?;
                     let only_views = action.row().needs == Needs::InCluster(Role::View);
                     (if only_views { Action::ViewApp } else { Action::EditApp }, object.clone())

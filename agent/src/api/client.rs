@@ -17,13 +17,12 @@ use crate::logic::View;
 #[derive(Debug)]
 pub(super) struct ClientView {
     view: Arc<View>,
-    pub(super) caller: Caller,
     pub(super) rights: Rights,
 }
 
 impl ClientView {
-    pub(super) fn new(view: Arc<View>, caller: Caller, rights: Rights) -> ClientView {
-        ClientView { view, caller, rights }
+    pub(super) fn new(view: Arc<View>, rights: Rights) -> ClientView {
+        ClientView { view, rights }
     }
 
     /// The part of the view that the client may see, by one of the view's filters.
@@ -50,7 +49,7 @@ impl MesosProcess for ClientPages<'_> {
     const NAME: &'static str = PROCESS;
 
     fn flags(&self) -> &[(String, String)] {
-        &self.api.about.flags
+        &self.api.about.config.flags
     }
 
     fn metrics_rate(&self) -> &RateLimiter {

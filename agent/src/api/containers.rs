@@ -16,7 +16,7 @@ const SIGTERM: i32 = 15;
 /// The highest signal number.
 const SIGRTMAX: i32 = 64;
 
-/// The id in a call as a text, which names the containers around it.
+/// Flattens a nested container id to `parent.child`.
 pub(super) fn id_of(id: &v1::ContainerId) -> ContainerId {
     match &id.parent {
         None => ContainerId::new(id.value.as_str()),
@@ -29,7 +29,7 @@ pub(super) async fn find(api: &Api, caller: &Caller, id: &ContainerId) -> Result
     Ok(api.view(caller).await?.resolve(id))
 }
 
-/// Response to a launch in a container that doesn't run. Mesos: this text.
+/// Response to a launch in a container that doesn't run. Same message as in Mesos.
 pub(super) fn no_parent(id: &v1::ContainerId) -> ErrorResponse {
     let parent = id.parent.as_deref().map(id_of);
     let parent = parent.as_ref().map_or("", ContainerId::as_str);
@@ -43,11 +43,11 @@ pub(super) fn unknown(id: &ContainerId) -> ErrorResponse {
 
 /// Response while the agent shuts down.
 pub(super) fn agent_ending() -> ErrorResponse {
-    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "This agent is ending")
+    ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, "This agent is shutting down")
 }
 
-/// Waits for the end of a container, without a timeout, and returns its exit status if known. Mesos: 404 for an unknown
-/// container.
+/// Waits for the exit of a container, without a timeout, and returns its exit status if known. Mesos: 404 for an
+/// unknown container.
 pub(super) async fn wait(
     api: &Api,
     id: ContainerId,
@@ -108,8 +108,8 @@ async fn request(api: &Api, event: Event) -> Result<Response<Body>, ErrorRespons
     if api.context.reader.send(event).await { Ok(empty(StatusCode::OK)) } else { Err(agent_ending()) }
 }
 
-/// Removes a container that an API call launched and that has ended, with its sandbox. Mesos: 200 also for an unknown
-/// one, and 500 if it runs or the outermost container around it is unknown.
+/// Removes an exited container that an API call launched, with its sandbox. Mesos: 200 even if it is unknown, and 500
+/// if it is running or its root container is unknown.
 pub(super) async fn remove(
     api: &Api,
     id: ContainerId,

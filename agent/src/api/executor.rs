@@ -1,21 +1,18 @@
 //! `POST /api/v1/executor`: calls of custom executors, and the streams of events that they get.
 //!
-//! Its clients have no login. `service/executors/access.rs` says which ones may call it.
+//! Its clients have no credentials. `service/executors/access.rs` says which ones may call it.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Request, Response, StatusCode};
 use model::{ExecutorId, FrameworkId};
 use serving::responses::not_implemented;
 use serving::server::{ConnectionHandle, RequestBody};
-use tokio::sync::mpsc;
-use tokio::time::{Instant, interval_at};
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::StreamExt as _;
 use wire::calls;
-use wire::media::{self, ContentType};
+use wire::media::{self, BodyFormat, ContentType};
 use wire::v1::TaskState;
 use wire::v1::executor::call::{Subscribe, Type};
 use wire::v1::executor::{Call, Event as Message, event};
@@ -69,7 +66,8 @@ pub(super) async fn handle(
     let headers = request.headers().clone();
     let media = media::content_type(&headers)?;
     let call: Call = calls::decode(media, &api.executor_bodies.read(request).await?).map_err(bad_request)?;
-    let (framework, executor) = (FrameworkId::from(&call.framework_id), ExecutorId::from(&call.executor_id));
+    let framework = FrameworkId::from(&call.framework_id);
+    let executor = ExecutorId::from(&call.executor_id);
     let call = parse(call, &framework, &executor)
         .map_err(|why| bad_request(format!("Failed to validate Executor::Call: {why}")))?;
     let (event, stream) = match call {
@@ -79,7 +77,8 @@ pub(super) async fn handle(
         ParsedCall::Subscribe(unacknowledged) => {
             let media = media::accept(&headers)?;
             let events = api.context.executors.open(connection.clone());
-            let (framework, executor) = (framework.clone(), executor.clone());
+            let framework = framework.clone();
+            let executor = executor.clone();
             let event =
                 Event::ExecutorSubscribed { connection: events.id, framework, executor, unacknowledged };
             (Some(event), Some((events, media)))
@@ -108,7 +107,7 @@ pub(super) async fn handle(
     }
 }
 
-/// Validates a call. Mesos: with these texts, of which the first one counts.
+/// Validates a call, with Mesos' messages and in Mesos' order.
 pub(super) fn parse(
     call: Call,
     framework: &FrameworkId,
@@ -117,13 +116,14 @@ pub(super) fn parse(
     let required = |name: &str| format!("Expecting '{name}' to be present");
     // Mesos: an unknown number or name counts as a missing type.
     let kind = call.r#type.and_then(|kind| Type::try_from(kind).ok()).ok_or_else(|| required("type"))?;
-    let (framework, executor) = (framework.clone(), executor.clone());
+    let framework = framework.clone();
+    let executor = executor.clone();
     match kind {
         Type::Unknown => Ok(ParsedCall::Unknown),
         Type::Heartbeat => Ok(ParsedCall::Heartbeat),
         Type::Subscribe => {
             let subscribe = call.subscribe.ok_or_else(|| required("subscribe"))?;
-            // Mesos: such an update ends the agent.
+            // Mesos: such an update crashes the agent.
             let mut updates = subscribe.unacknowledged_updates.iter();
             updates.try_for_each(|update| check_uuid(update.status.uuid.as_ref()))?;
             Ok(ParsedCall::Subscribe(Box::new(subscribe)))
@@ -167,38 +167,11 @@ fn check_uuid(uuid: Option<&Bytes>) -> Result<(), String> {
     if uuid.len() == 16 && uuid[8] & 0xc0 == 0x80 { Ok(()) } else { Err("Not a valid UUID".to_owned()) }
 }
 
-/// Builds the response to SUBSCRIBE. Mesos: RecordIO, with the content type of one message.
+/// Builds the response to SUBSCRIBE. When it closes, the executor is reported as disconnected.
 fn respond(events: ExecutorEvents, media: ContentType, connection: ConnectionHandle) -> Response<Body> {
-    let (records, body) = mpsc::channel(1);
-    tokio::spawn(forward(events, records, media, connection));
-    let mut response = Response::new(Body::records(ReceiverStream::new(body)));
-    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(media.content_type()));
-    response
-}
-
-/// Encodes events and heartbeats as records. Dropping the events reports the executor as disconnected.
-async fn forward(
-    mut events: ExecutorEvents,
-    records: mpsc::Sender<Bytes>,
-    media: ContentType,
-    connection: ConnectionHandle,
-) {
     let heartbeat = Message { r#type: Some(event::Type::Heartbeat.into()), ..Message::default() };
-    let mut ticks = interval_at(Instant::now() + HEARTBEAT_INTERVAL, HEARTBEAT_INTERVAL);
-    loop {
-        let record = tokio::select! {
-            event = events.next() => match event {
-                Some(event) => media::encode_record(media, &*event),
-                None => return,
-            },
-            _ = ticks.tick() => media::encode_record(media, &heartbeat),
-            () = records.closed() => return,
-            () = connection.server_ends() => return,
-        };
-        if records.send(record).await.is_err() {
-            return;
-        }
-    }
+    let events = events.map(|event| *event);
+    super::stream::respond(events, &heartbeat, HEARTBEAT_INTERVAL, BodyFormat::Message(media), connection)
 }
 
 #[cfg(test)]

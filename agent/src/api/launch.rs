@@ -25,7 +25,7 @@ pub(super) async fn launch(
 ) -> Result<Response<Body>, ErrorResponse> {
     if call.container.as_ref().is_some_and(|container| container.r#type() == v1::container_info::Type::Docker)
     {
-        // Mesos: this text.
+        // Same message as in Mesos.
         return Err(bad_request("The provided ContainerInfo is not supported"));
     }
     let id = id_of(&call.container_id);
@@ -33,7 +33,7 @@ pub(super) async fn launch(
     let container = view.resolve(&id);
     let parent = container.as_str().rsplit_once('.').map(|(parent, _)| ContainerId::new(parent));
     if parent.is_none() && call.container_id.parent.is_some() {
-        // It names a task of a group. If that ended just now, a launch would make it a standalone container.
+        // The id names a task of a group. If that task has just exited, a launch would create a standalone container.
         return Ok(empty(StatusCode::ACCEPTED));
     }
     if parent.as_ref().is_some_and(|parent| !view.is_live(parent)) {
@@ -58,7 +58,6 @@ pub(super) async fn launch(
     }
 }
 
-/// The description of the container, as that of a task.
 fn describe(call: &LaunchContainer) -> v1::TaskInfo {
     let id = &call.container_id.value;
     v1::TaskInfo {

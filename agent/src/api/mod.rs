@@ -16,11 +16,11 @@ mod process_io;
 mod routes;
 mod show;
 mod state;
+mod stream;
 mod trash;
 mod usage;
 mod validate;
 
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -31,6 +31,7 @@ use serde_json::{Value, json};
 use serving::audit::{self, AuditLog};
 use serving::body::{Body, BodyReader};
 use serving::client_limits::ClientLimits;
+use serving::clock::Clock;
 use serving::jsonp;
 use serving::large_body::ResponseBudget;
 use serving::metrics::{PROMETHEUS, RateLimiter};
@@ -40,15 +41,17 @@ use serving::responses::{
 };
 use serving::routes::{Found, NoRoute};
 use serving::server::{ConnectionHandle, RequestBody};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use wire::query::Query;
 
-use crate::config::{READONLY, READWRITE};
-use crate::containerizer::{Containerizer, ImagePull};
+use crate::AgentError;
+use crate::config::{Config, READONLY, READWRITE};
+use crate::containerizer::{Containerizer, ImageCache, ImagePull};
 use crate::logic::View;
 use crate::service::{AgentPolicy, DiskUsage, ExecutorAccess, ExecutorStreams, Handle, Paths, Sessions};
 use client::{ClientPages, ClientView};
-pub(crate) use drivers::{Drivers, NetworkPort};
+use drivers::Drivers;
+pub(crate) use drivers::NetworkPort;
 use routes::{PROCESS, Page, ROUTES, Route};
 use usage::RecentUsage;
 
@@ -61,16 +64,26 @@ pub(crate) struct ServerInfo {
     pub(crate) started: f64,
     /// Start of the process on the monotonic clock.
     pub(crate) since: Instant,
-    /// Whether statistics contain numbers of processes and threads.
-    pub(crate) counts_processes: bool,
     /// Duration of the recovery, once it is over.
     pub(crate) recovery: watch::Receiver<Option<Duration>>,
-    /// Heartbeat interval of output streams.
-    pub(crate) heartbeat_interval: Duration,
-    /// The process' log file, if another program writes one.
-    pub(crate) external_log_file: Option<PathBuf>,
-    /// All flags with a value.
-    pub(crate) flags: Vec<(String, String)>,
+    pub(crate) config: Config,
+}
+
+impl ServerInfo {
+    pub(crate) fn new(
+        config: &Config,
+        clock: &Clock,
+        since: Instant,
+        recovery: watch::Receiver<Option<Duration>>,
+    ) -> Self {
+        ServerInfo {
+            pid: format!("{PROCESS}@{}", config.endpoint()),
+            started: clock.started().as_secs_f64(),
+            since,
+            recovery,
+            config: config.clone(),
+        }
+    }
 }
 
 /// State and services that the API reads from.
@@ -80,6 +93,7 @@ pub(crate) struct AgentContext {
     pub(crate) paths: Paths,
     pub(crate) master: watch::Receiver<Option<HostPort>>,
     pub(crate) containers: Arc<dyn Containerizer>,
+    pub(crate) images: Arc<dyn ImageCache>,
     pub(crate) disk: DiskUsage,
     pub(crate) policy: AgentPolicy,
     pub(crate) sessions: Sessions,
@@ -94,11 +108,11 @@ pub(crate) struct ClientRights {
     pub(crate) authenticated: bool,
     /// Whether the client may use endpoints that change something.
     pub(crate) may_write: bool,
-    /// Its name is empty if the master is older.
+    /// The name is empty if the master is of an older version.
     pub(crate) caller: Caller,
 }
 
-/// Most views that are encoded at the same time: each may take large buffers.
+/// Maximum number of views that are encoded at the same time: each may take large buffers.
 const ENCODERS: usize = 4;
 
 /// Largest request body, in bytes.
@@ -111,8 +125,6 @@ pub(crate) struct Api {
     metrics_rate: RateLimiter,
     statistics_rate: RateLimiter,
     recent_usage: RecentUsage,
-    /// Permits to test the networks of containers.
-    network_tests: Arc<Semaphore>,
     encoders: Encoders,
     budget: ResponseBudget,
     bodies: BodyReader,
@@ -124,31 +136,28 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    /// `metrics_rate` is the rate limit of `/metrics/snapshot`.
     pub(crate) fn new(
+        config: &Config,
         about: ServerInfo,
         context: AgentContext,
-        metrics_rate: RateLimiter,
-        (guard, audit, limits): (RequestGuard, AuditLog, ClientLimits),
-        drivers: Drivers,
-    ) -> Api {
-        // Mesos: statistics also have a limit of two requests a second; requests above it wait.
-        Api {
+        guard: RequestGuard,
+    ) -> Result<Api, AgentError> {
+        Ok(Api {
             about: Arc::new(about),
             context,
-            metrics_rate,
+            metrics_rate: RateLimiter::from_environment().map_err(AgentError::Environment)?,
+            // Mesos: statistics also have a limit of two requests a second; requests above it wait.
             statistics_rate: RateLimiter::default(),
             recent_usage: RecentUsage::default(),
-            network_tests: Arc::new(Semaphore::new(network::MAX_CONCURRENT)),
             encoders: Encoders::new(ENCODERS),
             budget: ResponseBudget::default(),
             bodies: BodyReader::new(MAX_BODY),
             executor_bodies: BodyReader::new(executor::MAX_BODY),
             guard,
-            audit,
-            limits,
-            drivers,
-        }
+            audit: AuditLog::open(&config.audit)?,
+            limits: ClientLimits::new(config.http_rate_limit),
+            drivers: Drivers::load(config)?,
+        })
     }
 
     pub(crate) fn policy(&self) -> &AgentPolicy {
@@ -231,7 +240,7 @@ impl Api {
         };
         let realm = found.and_then(Route::realm);
         let Some(client) = client else {
-            // The audit log needs a login even if only the realm for changes does.
+            // The audit log needs credentials even if only the realm for changes does.
             let realm = if found == Some(Route::Audit) && !self.guard.protects(READONLY) {
                 Some(READWRITE)
             } else {
@@ -239,7 +248,7 @@ impl Api {
             };
             let principal =
                 self.guard.admit(request, realm, same).map_err(serving::refusals::unauthenticated)?;
-            // Mesos ignores logins in a realm that requires none. Grants need them there, too.
+            // Mesos ignores credentials in a realm that requires none. Grants need them there, too.
             let is_open = self.context.policy.now().grants.is_open();
             let optional = || self.guard.optional_principal(request.headers()).filter(|_| !is_open);
             let caller = Caller::of(principal.or_else(optional), connection.peer().ip());
@@ -261,7 +270,7 @@ impl Api {
         }
         if realm.is_some_and(|realm| self.guard.protects(realm)) && !client.authenticated {
             return refused(
-                "This agent needs a login, and its master asks for none: start the master with --authenticate_http_readonly \
+                "This agent requires authentication, but its master doesn't: start the master with --authenticate_http_readonly \
                  and --authenticate_http_readwrite",
             );
         }
@@ -288,7 +297,7 @@ impl Api {
             }
             // Shows only pulls: other steps have deadlines of seconds.
             Page::Containerizer => {
-                let pulls = self.context.containers.pulls();
+                let pulls = self.context.images.pulls();
                 json!({ "pending": pulls.iter().map(pending).collect::<Vec<_>>() }).to_string().into_bytes()
             }
         };
@@ -297,7 +306,8 @@ impl Api {
 
     async fn state(&self, caller: &Caller) -> Result<Vec<u8>, ErrorResponse> {
         let view = self.view(caller).await?.visible(View::visible_to);
-        let (about, paths) = (self.about.clone(), self.context.paths.clone());
+        let about = self.about.clone();
+        let paths = self.context.paths.clone();
         let master = self.context.master.borrow().as_ref().map(|master| master.host.clone());
         blocking(move || state::json(&about, &view, &paths, master.as_deref())).await
     }
@@ -315,9 +325,8 @@ impl Api {
     async fn view(&self, caller: &Caller) -> Result<ClientView, ErrorResponse> {
         self.need_recovered()?;
         let view = self.context.reader.view().await.ok_or_else(containers::agent_ending)?;
-        let view = ClientView::new(view, caller.clone(), self.context.policy.now().rights(caller.subject()));
-        tracing::trace!("reading the state for {}", view.caller.name);
-        Ok(view)
+        tracing::trace!("reading the state for {}", caller.name);
+        Ok(ClientView::new(view, self.context.policy.now().rights(caller.subject())))
     }
 
     /// Mesos: 503 while the agent recovers.

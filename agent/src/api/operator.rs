@@ -54,25 +54,21 @@ pub(super) async fn handle(
         let id = id.as_ref().map(ContainerId::as_str);
         tracing::info!(container = id, "{} called by {}", kind.as_str_name(), caller.name);
     }
-    match kind {
+    let stream = match kind {
         Type::AttachContainerOutput => {
-            let call = call.attach_container_output;
-            return Ok(permit
-                .guard(process_io::attach_output(api, &caller, call, (&headers, query), connection).await?));
+            process_io::attach_output(api, &caller, call.attach_container_output, &headers, query, connection)
+                .await?
         }
         Type::LaunchNestedContainerSession => {
             let call = call.launch_nested_container_session;
-            return Ok(
-                permit.guard(process_io::launch_session(api, &caller, call, &headers, connection).await?)
-            );
+            process_io::launch_session(api, &caller, call, &headers, connection).await?
         }
-        _ => {}
-    }
-    let media = single_message(accepted, kind)?;
-    respond(api, Box::new(call), (kind, media), caller, connection).await
+        _ => return respond(api, Box::new(call), single_message(accepted, kind)?, caller, connection).await,
+    };
+    Ok(permit.guard(stream))
 }
 
-/// The content type of a response that is no stream.
+/// The content type of a non-streaming response.
 pub(super) fn single_message(accepted: BodyFormat, kind: Type) -> Result<ContentType, ErrorResponse> {
     match accepted {
         BodyFormat::Message(media) => Ok(media),
@@ -87,27 +83,36 @@ pub(super) fn single_message(accepted: BodyFormat, kind: Type) -> Result<Content
 async fn respond(
     api: &Api,
     call: Box<Call>,
-    (kind, media): (Type, ContentType),
+    media: ContentType,
     caller: Caller,
     connection: &ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
-    if let Some(response) =
-        process_api::agent_call(&ClientPages { api, caller: &caller }, &call, media).await?
-    {
+    let pages = ClientPages { api, caller: &caller };
+    if let Some(response) = process_api::agent_call(&pages, &call, media).await? {
         return Ok(response);
     }
+    let kind = call.r#type();
     match kind {
         Type::Unknown => Err(not_implemented()),
         Type::LaunchContainer | Type::LaunchNestedContainer => {
             let launch = launch_of(call, kind).ok_or_else(not_implemented)?;
             launch::launch(api, launch, caller, connection).await
         }
-        Type::WaitContainer
-        | Type::WaitNestedContainer
-        | Type::KillContainer
-        | Type::KillNestedContainer
-        | Type::RemoveContainer
-        | Type::RemoveNestedContainer => container_call(api, call, (kind, media), caller, connection).await,
+        Type::WaitContainer | Type::WaitNestedContainer => {
+            let exit_status = containers::wait(api, target(api, &call, &caller).await?, connection).await?;
+            Ok(encoded(media, &ended(kind, exit_status)))
+        }
+        Type::KillContainer | Type::KillNestedContainer => {
+            let id = target(api, &call, &caller).await?;
+            let signal = match kind {
+                Type::KillContainer => call.kill_container.and_then(|kill| kill.signal),
+                _ => call.kill_nested_container.and_then(|kill| kill.signal),
+            };
+            containers::kill(api, id, signal, caller).await
+        }
+        Type::RemoveContainer | Type::RemoveNestedContainer => {
+            containers::remove(api, target(api, &call, &caller).await?, &caller).await
+        }
         Type::PruneImages => prune_images(api, call.prune_images).await,
         Type::GetContainers => {
             let wanted = call.get_containers.unwrap_or_default();
@@ -130,31 +135,10 @@ async fn respond(
     }
 }
 
-/// Waits for a container, kills it, or removes its record.
-async fn container_call(
-    api: &Api,
-    call: Box<Call>,
-    (kind, media): (Type, ContentType),
-    caller: Caller,
-    connection: &ConnectionHandle,
-) -> Result<Response<Body>, ErrorResponse> {
-    let id = container_of(&call, kind).map(containers::id_of).ok_or_else(not_implemented)?;
-    let id = containers::find(api, &caller, &id).await?;
-    match kind {
-        Type::KillContainer => {
-            let signal = call.kill_container.and_then(|kill| kill.signal);
-            containers::kill(api, id, signal, caller).await
-        }
-        Type::KillNestedContainer => {
-            let signal = call.kill_nested_container.and_then(|kill| kill.signal);
-            containers::kill(api, id, signal, caller).await
-        }
-        Type::RemoveContainer | Type::RemoveNestedContainer => containers::remove(api, id, &caller).await,
-        _ => {
-            let exit_status = containers::wait(api, id, connection).await?;
-            Ok(encoded(media, &ended(kind, exit_status)))
-        }
-    }
+/// Resolves the container that a call names.
+async fn target(api: &Api, call: &Call, caller: &Caller) -> Result<ContainerId, ErrorResponse> {
+    let id = container_of(call, call.r#type()).map(containers::id_of).ok_or_else(not_implemented)?;
+    containers::find(api, caller, &id).await
 }
 
 fn is_change(kind: Type) -> bool {
@@ -209,7 +193,7 @@ fn ended(kind: Type, exit_status: Option<i32>) -> Message {
 async fn prune_images(api: &Api, call: Option<call::PruneImages>) -> Result<Response<Body>, ErrorResponse> {
     let images = call.unwrap_or_default().excluded_images.into_iter();
     let excluded = images.filter_map(|image| image.docker).map(|docker| docker.name).collect();
-    let pruned = api.context.containers.prune_images(excluded).await;
+    let pruned = api.context.images.prune(excluded).await;
     pruned
         .map(|()| empty(StatusCode::OK))
         .map_err(|why| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why))

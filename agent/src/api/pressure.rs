@@ -1,7 +1,7 @@
 //! Pressure stall information (PSI) of containers: how long their tasks stalled for want of CPU, memory or block
 //! devices.
 //!
-//! Mesos has no fields for it, so it has a key of its own beside Mesos' statistics.
+//! Mesos has no fields for it, so it has its own key beside Mesos' statistics.
 
 use runtime::{Pressure, PressureLine, Statistics};
 use serde_json::{Map, Value, json};

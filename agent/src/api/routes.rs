@@ -56,7 +56,7 @@ impl Route {
     }
 
     /// The realm in which the client may have to authenticate. Mesos: endpoints that show nothing of the tasks are
-    /// never protected. Executors have no login; the handler of their calls identifies them.
+    /// never protected. Executors have no credentials; the handler of their calls identifies them.
     pub(super) fn realm(self) -> Option<&'static str> {
         match self {
             Route::Health
@@ -68,10 +68,8 @@ impl Route {
             // The master recognises such requests by `api` in their path.
             | Route::ChangeTrash
             | Route::Network { takes_name: true } => Some(READWRITE),
-            Route::Trash => Some(READONLY),
-            Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) | Route::Network { takes_name: false } => {
-                Some(READONLY)
-            }
+            Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) => Some(READONLY),
+Route::Trash | Route::Network { takes_name: false } => Some(READONLY),
         }
     }
 }

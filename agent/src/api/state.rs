@@ -36,9 +36,9 @@ pub(super) fn json(about: &ServerInfo, view: &ClientView, paths: &Paths, master:
         o.attributes(&settings.info.attributes);
         o.message_if("domain", settings.info.domain.as_ref());
         if view.rights.may(Action::ViewFlags, &access::Object::cluster()) {
-            o.flags(&about.flags);
+            o.flags(&about.config.flags);
             // Mesos: repeated here. There is no `log_dir`, since the agent logs only to standard error.
-            let log = about.external_log_file.as_ref().map(|file| file.to_string_lossy());
+            let log = about.config.external_log_file.as_ref().map(|file| file.to_string_lossy());
             o.text_if("external_log_file", log.as_deref());
         }
         o.text_if("master_hostname", master.filter(|_| view.registered));
@@ -67,7 +67,8 @@ fn framework(o: &mut Object<'_>, framework: &Framework, view: &View, paths: &Pat
 
 /// Mesos: a command task runs in an executor that has the task's id.
 fn executor(o: &mut Object<'_>, executor: &Executor, view: &View, paths: &Paths) {
-    let (run, resources) = (&executor.run, view.resources_of(executor));
+    let run = &executor.run;
+    let resources = view.resources_of(executor);
     o.text("id", run.executor.as_str());
     o.text("name", &executor.name());
     o.text("source", executor.source());

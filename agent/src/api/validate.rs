@@ -1,4 +1,4 @@
-//! Validates calls of the operator API. Mesos: with these texts, of which the first one counts.
+//! Validates calls of the operator API, with Mesos' messages and in Mesos' order.
 
 use model::Resources;
 use wire::v1;
@@ -89,7 +89,7 @@ pub(super) fn container_of(call: &Call, kind: Type) -> Option<&v1::ContainerId> 
 fn check_id(id: &v1::ContainerId) -> Result<(), String> {
     let value = &id.value;
     model::ids::check(value).map_err(|error| error.to_string())?;
-    // The texts of ids have dots between the parts.
+    // Dots separate the parts of a flattened id.
     if value.contains(['.', ' ']) {
         return Err(format!("'ContainerID.value' '{value}' contains invalid characters"));
     }

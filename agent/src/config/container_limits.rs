@@ -52,7 +52,7 @@ pub(super) fn limits_by_flag(flags: &Flags, all: &Limits) -> impl Iterator<Item 
         FlagLimits::new(
             &flags.container_io_max,
             Limits { io_max: all.io_max.clone(), ..no_limits() },
-            "name whole disks, no partitions (lsblk shows them), and limits that are not 0",
+            "name whole disks, not partitions (lsblk shows them), and limits that are not 0",
         ),
         FlagLimits::new(
             &flags.container_hugetlb,
@@ -97,7 +97,6 @@ pub(super) fn overhead(flags: &Flags) -> Result<Overhead, BadFlag> {
     if only.is_empty() { Ok(overhead) } else { Err(refuse("expected cpus and mem, such as cpus:0.1;mem:32")) }
 }
 
-/// Reads the limits.
 pub(super) fn limits(flags: &Flags, isolators: &Isolators) -> Result<Limits, BadFlag> {
     let limits = Limits {
         cpuset_cpus: flags.container_cpuset_cpus.get()?,
@@ -163,7 +162,7 @@ fn device(text: &str) -> Result<(u32, u32), String> {
             let number = metadata.rdev();
             let block = metadata.file_type().is_block_device();
             let numbers = (rustix::fs::major(number), rustix::fs::minor(number));
-            block.then_some(numbers).ok_or_else(|| format!("{text} is no block device"))
+            block.then_some(numbers).ok_or_else(|| format!("{text} is not a block device"))
         }
         None => Err(format!("expected a disk such as /dev/sda or 8:0 first, not '{text}'")),
     }
@@ -208,7 +207,7 @@ mod tests {
         for (text, word) in [
             ("", "a disk"),
             ("sda rbps=1", "a disk"),
-            ("/dev/null rbps=1", "no block device"),
+            ("/dev/null rbps=1", "not a block device"),
             ("/does/not/exist rbps=1", "can't look at"),
             ("8:0", "limits after"),
             ("8:0 rbps=0", "above 0"),

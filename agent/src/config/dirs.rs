@@ -9,7 +9,7 @@ use crate::Flags;
 /// Files and directories of the host that tasks may mount.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct HostVolumes {
-    /// Directories that contain them, including those of `created_in`.
+    /// The allowed directories, including `created_in`.
     pub dirs: Vec<PathBuf>,
     /// Directories in which missing volumes are created.
     pub created_in: Vec<PathBuf>,

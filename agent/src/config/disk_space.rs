@@ -21,15 +21,11 @@ pub struct Logger {
 }
 
 pub(super) fn logger(flags: &Flags) -> Result<Logger, BadFlag> {
-    let rotates = match flags.container_logger.text() {
-        "sandbox" => false,
-        name if LOGROTATE_NAMES.contains(&name) => true,
-        _ => {
-            return Err(flags
-                .container_logger
-                .invalid("expected sandbox or logrotate; modules can't be loaded"));
-        }
-    };
+    let logger = flags.container_logger.text();
+    let rotates = LOGROTATE_NAMES.contains(&logger);
+    if !rotates && logger != "sandbox" {
+        return Err(flags.container_logger.invalid("expected sandbox or logrotate; modules can't be loaded"));
+    }
     // Tasks override these settings by name, so `rotation` looks them up by name.
     let given = [
         (flags.max_stdout_size.name(), Some(flags.max_stdout_size.text())),
@@ -58,7 +54,7 @@ pub struct DiskQuota {
     pub measured: bool,
     /// Kill a task that uses more disk than it requested.
     pub enforced: bool,
-    /// Time between two measurements of all tasks. Mesos: 15 s.
+    /// Interval between measurements of all tasks. Mesos: 15 s.
     pub interval: Duration,
 }
 
@@ -67,17 +63,15 @@ pub struct DiskQuota {
 pub struct MinFreeDisk {
     /// In percent of the disk.
     pub percent: Option<f64>,
-    /// In bytes.
     pub bytes: Option<u64>,
 }
 
 impl MinFreeDisk {
-    /// Most free files that are required, whatever the disk's size.
+    /// Maximum number of free files that are required, whatever the disk's size.
     const MAX_FILES: u64 = 10_000;
     /// Free files that are required in percent, if only bytes are set.
     const FILES_PERCENT: f64 = 5.0;
 
-    /// Whether there is no limit.
     pub fn is_off(self) -> bool {
         self.percent == Some(0.0) || self.bytes == Some(0)
     }

@@ -13,7 +13,7 @@ const MAX_REREGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Treatment of custom executors.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Executors {
-    /// Longest time between the launch of an executor and its subscription. Mesos: 1 min.
+    /// Maximum time between the launch of an executor and its subscription. Mesos: 1 min.
     pub registration_timeout: Duration,
     /// Time that running executors have to subscribe again after a restart of the agent. Mesos: 2 s.
     pub reregistration_timeout: Duration,

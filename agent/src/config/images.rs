@@ -43,7 +43,7 @@ pub struct Images {
 pub struct ImageCollection {
     /// Share of the disk that is kept free.
     pub headroom: f64,
-    /// Time between two checks of the disk.
+    /// Interval between checks of the disk.
     pub interval: Duration,
     /// Names of images that are never removed.
     pub excluded: Vec<String>,
@@ -55,14 +55,10 @@ pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
     };
     let store_dir = flags.docker_store_dir.text().map(|_| absolute(&flags.docker_store_dir)).transpose()?;
     let mut insecure_registries = flags.insecure_registries.text().map(list).unwrap_or_default();
-    let registry = flags
-        .docker_registry
-        .text()
-        .map(|text| registry(flags, text, &mut insecure_registries))
-        .transpose()?;
+    let registry = flags.docker_registry.text().map(|text| registry(flags, text, &mut insecure_registries));
     Ok(Images {
         store_dir,
-        registry,
+        registry: registry.transpose()?,
         credentials: flags.docker_config.get()?,
         insecure_registries,
         registry_ca_file: flags.registry_ca_file.path(),
@@ -75,7 +71,7 @@ pub(super) fn images(flags: &Flags) -> Result<Images, BadFlag> {
     })
 }
 
-/// Mesos takes a URL or a directory of saved images; here directories have a flag of their own.
+/// Mesos takes a URL or a directory of saved images; here directories have their own flag.
 fn registry(flags: &Flags, text: &str, insecure: &mut Vec<String>) -> Result<String, BadFlag> {
     let plain = text.strip_prefix("http://");
     let bare = plain.or(text.strip_prefix("https://")).unwrap_or(text).trim_end_matches('/');
@@ -95,8 +91,12 @@ fn registry(flags: &Flags, text: &str, insecure: &mut Vec<String>) -> Result<Str
 fn mirrors(flags: &Flags) -> Result<Mirrors, BadFlag> {
     let Some(text) = flags.registry_mirrors.text() else { return Ok(Mirrors::default()) };
     text.parse().map_err(|why: images::MirrorsError| {
-        // The parser's message would repeat a part of the login.
-        let why = if text.contains('@') { "a mirror can't have a login".to_owned() } else { why.to_string() };
+        // The parser's message would repeat a part of the credentials.
+        let why = if text.contains('@') {
+            "a mirror URL can't contain credentials".to_owned()
+        } else {
+            why.to_string()
+        };
         flags.registry_mirrors.invalid_value(&without_login(text), why)
     })
 }
@@ -105,16 +105,14 @@ fn token_services(flags: &Flags) -> Result<Vec<(String, String)>, BadFlag> {
     let Some(text) = flags.registry_token_services.text() else { return Ok(Vec::new()) };
     let pair = |part: &str| {
         let (registry, host) = part.split_once('=')?;
-        let (registry, host) = (registry.trim(), host.trim());
+        let registry = registry.trim();
+        let host = host.trim();
         (!registry.is_empty() && !host.is_empty()).then(|| (registry.to_owned(), host.to_owned()))
     };
     let parts = text.split(',').filter(|part| !part.trim().is_empty());
     let pairs: Option<Vec<(String, String)>> = parts.map(pair).collect();
-    pairs.ok_or_else(|| {
-        flags
-            .registry_token_services
-            .invalid("expected registry=host, such as r.example.com=gitlab.example.com")
-    })
+    let why = "expected registry=host, such as r.example.com=gitlab.example.com";
+    pairs.ok_or_else(|| flags.registry_token_services.invalid(why))
 }
 
 /// `--image_gc_config`: JSON of three fields, of which the first two are required.
@@ -122,7 +120,7 @@ fn collection(flags: &Flags) -> Result<Option<ImageCollection>, BadFlag> {
     let Some(text) = flags.image_gc_config.text() else { return Ok(None) };
     let refuse = |why: &str| flags.image_gc_config.invalid(why);
     let json: serde_json::Value =
-        serde_json::from_str(text).map_err(|why| refuse(&format!("no JSON: {why}")))?;
+        serde_json::from_str(text).map_err(|why| refuse(&format!("invalid JSON: {why}")))?;
     let headroom = json["image_disk_headroom"].as_f64().filter(|share| (0.0..=1.0).contains(share));
     let headroom = headroom.ok_or_else(|| refuse("expected image_disk_headroom, a share from 0 to 1"))?;
     let nanoseconds = json["image_disk_watch_interval"]["nanoseconds"].as_u64().filter(|ns| *ns > 0);

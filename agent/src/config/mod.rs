@@ -40,8 +40,6 @@ pub use disk_space::{DiskQuota, Logger, MinFreeDisk};
 pub use executors::Executors;
 pub use fetcher::Fetcher;
 pub use images::{ImageCollection, Images};
-pub(crate) use networks::BUILT_IN_NETWORK;
-pub use networks::{CniSettings, ContainerNetworks, Dns, NetworkDns};
 pub use privileges::Privileges;
 pub use resources::ConfiguredResources;
 
@@ -53,7 +51,7 @@ pub(crate) const READWRITE: &str = "mesos-agent-readwrite";
 /// Treatment of the tasks of the earlier agent process after a restart. Mesos: `--recover`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Recover {
-    /// Tasks go on.
+    /// Tasks keep running.
     Reconnect,
     /// Tasks are killed, and the agent exits.
     Cleanup,
@@ -128,7 +126,7 @@ pub struct Config {
     pub fetcher: Fetcher,
     /// Files and directories of the host that tasks may mount.
     pub host_volumes: HostVolumes,
-    pub networks: ContainerNetworks,
+    pub networks: network::NetworkSettings,
     /// Path of the sandbox in containers with an image.
     pub sandbox_directory: PathBuf,
     /// Run tasks as the user of the command or framework.
@@ -162,13 +160,13 @@ pub struct Config {
     pub recover: Recover,
     /// A damaged checkpoint stops the agent.
     pub strict: bool,
-    /// Longest time that the sandbox of a finished task is kept. Mesos: 1 week.
+    /// Maximum time that the sandbox of a finished task is kept. Mesos: 1 week.
     pub gc_delay: Duration,
-    /// Longest time that the data of a destroyed persistent volume is kept.
+    /// Maximum time that the data of a destroyed persistent volume is kept.
     pub volume_trash_retention: Duration,
     /// Share of the disk kept free. Mesos: 0.1.
     pub gc_disk_headroom: f64,
-    /// Time between two checks of the disk. Mesos: 1 min.
+    /// Interval between checks of the disk. Mesos: 1 min.
     pub disk_watch_interval: Duration,
     /// Finished tasks kept in memory per framework. Mesos: 150.
     pub max_completed_executors: usize,
@@ -181,6 +179,11 @@ pub struct Config {
 impl Config {
     pub(crate) fn endpoint(&self) -> SocketAddr {
         SocketAddr::new(self.advertise_ip.unwrap_or(self.ip), self.advertise_port.unwrap_or(self.port))
+    }
+
+    /// The directory of the image store.
+    pub(crate) fn image_dir(&self) -> PathBuf {
+        self.images.store_dir.clone().unwrap_or_else(|| self.work_dir.join("images"))
     }
 
     /// Reads and checks the flags of [`Flags`].
@@ -345,7 +348,7 @@ fn absolute<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
     Ok(path.components().collect())
 }
 
-/// A directory that is mounted into containers. Below /dev, /proc or /sys every task with a filesystem of its own would
+/// A directory that is mounted into containers. Below /dev, /proc or /sys every task with its own filesystem would
 /// fail.
 fn seen_by_tasks<T>(flag: &Setting<T>) -> Result<PathBuf, BadFlag> {
     let path = absolute(flag)?;
@@ -378,13 +381,11 @@ fn cgroups_root(flags: &Flags) -> Result<String, BadFlag> {
 }
 
 fn environment(flags: &Flags) -> Result<BTreeMap<String, String>, BadFlag> {
-    let Some(text) = flags.executor_environment_variables.text() else { return Ok(BTreeMap::new()) };
+    let flag = &flags.executor_environment_variables;
+    let Some(text) = flag.text() else { return Ok(BTreeMap::new()) };
     // The values may be secrets.
-    serde_json::from_str(text).map_err(|why| {
-        flags
-            .executor_environment_variables
-            .invalid_value("…", format!("expected a JSON object of texts: {why}"))
-    })
+    let refuse = |why| flag.invalid_value("…", format!("expected a JSON object of strings: {why}"));
+    serde_json::from_str(text).map_err(refuse)
 }
 
 fn recover(flags: &Flags) -> Result<Recover, BadFlag> {

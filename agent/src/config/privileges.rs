@@ -56,21 +56,14 @@ fn capabilities(
 fn read(text: &str) -> Result<BTreeSet<Capability>, String> {
     let expected =
         || r#"expected {"capabilities":["NET_RAW",...]} or names such as NET_RAW,SYS_PTRACE"#.to_owned();
-    let names: Vec<String> = if text.trim_start().starts_with('{') {
-        let json: serde_json::Value =
-            serde_json::from_str(text).map_err(|why| format!("{}: {why}", expected()))?;
-        let names = json["capabilities"].as_array().ok_or_else(expected)?;
-        names
-            .iter()
-            .map(|name| name.as_str().map(str::to_owned).ok_or_else(expected))
-            .collect::<Result<_, String>>()?
-    } else {
-        let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
-        Some(names.map(str::to_owned).collect())
-            .filter(|names: &Vec<_>| !names.is_empty())
-            .ok_or_else(expected)?
-    };
-    names.iter().map(|name| name.trim().parse()).collect()
+    if !text.trim_start().starts_with('{') {
+        let names: Vec<&str> = text.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
+        return if names.is_empty() { Err(expected()) } else { names.into_iter().map(str::parse).collect() };
+    }
+    let json: serde_json::Value =
+        serde_json::from_str(text).map_err(|why| format!("{}: {why}", expected()))?;
+    let names = json["capabilities"].as_array().ok_or_else(expected)?;
+    names.iter().map(|name| name.as_str().ok_or_else(expected)?.trim().parse()).collect()
 }
 
 #[cfg(test)]

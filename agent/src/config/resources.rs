@@ -40,7 +40,8 @@ fn one_line(text: &str) -> String {
         line[..end].trim().to_owned()
     };
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with('#'));
-    let (mut all, mut is_open) = (String::new(), false);
+    let mut all = String::new();
+    let mut is_open = false;
     for line in lines.map(plain).filter(|line| !line.is_empty()) {
         // Ranges and sets may continue on the next line.
         if !is_open && !all.is_empty() {
@@ -58,7 +59,7 @@ fn one_line(text: &str) -> String {
 
 fn of_json(text: &str, role: &Role) -> Result<ConfiguredResources, String> {
     let list: Vec<serde_json::Value> =
-        serde_json::from_str(text).map_err(|why| format!("no JSON array of resources: {why}"))?;
+        serde_json::from_str(text).map_err(|why| format!("not a valid JSON array of resources: {why}"))?;
     let mut given = ConfiguredResources::default();
     for value in list {
         let mut message: v1::Resource =

@@ -58,7 +58,7 @@ fn refusals_name_the_flag() {
         ("master", "nonsense", "host:port"),
         ("master", "http://u:hush@h:5050", "…@h:5050: expected host:port"),
         ("docker_registry", "https://u:hush@h", "…@h: expected a registry"),
-        ("registry_mirrors", "r=http://u:hush@h", "…@h: a mirror can't have a login"),
+        ("registry_mirrors", "r=http://u:hush@h", "…@h: a mirror URL can't contain credentials"),
         ("work_dir", "relative", "absolute"),
         ("work_dir", "/a/../b", "absolute"),
         ("work_dir", "/dev/shm/tepui", "has its own /dev"),

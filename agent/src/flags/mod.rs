@@ -59,8 +59,8 @@ model::flags! {
         /// Host ids that users and groups in containers are mapped to (with namespaces/user or a workload policy), as
         /// FIRST:COUNT. Nothing else on the host may use them.
         user_namespace_ids: String = "1879048192:65536",
-        /// Cgroup that contains the cgroups of all containers. Each agent on a host needs its own. Default: that of the
-        /// unit tepui-tasks.service if it runs, else mesos.
+        /// Parent cgroup of all containers. Each agent on a host needs its own. Default: the cgroup of
+        /// tepui-tasks.service if that unit is running, else mesos.
         cgroups_root: Option<String>,
         /// Limit the CPU time of tasks without a CPU limit to what they requested (CFS quota).
         cgroups_enable_cfs: bool,
@@ -69,7 +69,7 @@ model::flags! {
         /// CPUs and memory that containers get beyond what their tasks request, such as cpus:0.1;mem:32, which Mesos
         /// adds for the command executor. Default: none.
         task_overhead: Option<String>,
-        /// Most processes and threads in each container. Default: 16384.
+        /// Maximum number of processes and threads in each container. Default: 16384.
         container_pids_max: Option<u64>,
         /// CPUs that containers may run on, such as 0-3,5.
         container_cpuset_cpus: Option<String>,
@@ -83,19 +83,20 @@ model::flags! {
         /// Huge page limits for each container by page size, such as 2MB=64MB,1GB=0GB. Needs cgroups/hugetlb in
         /// --isolation.
         container_hugetlb: Option<String>,
-        /// IPv4 addresses for containers with a network of their own (docker.network BRIDGE or port mappings). Each
-        /// agent on a host takes a free part of them, a /20 at most.
+        /// IPv4 addresses for containers with their own network (docker.network BRIDGE or port mappings). Each agent on
+        /// a host takes a free part of them, a /20 at most.
         container_network_ranges: String = "10.215.0.0/16,172.29.0.0/16",
-        /// Longest packet of these containers in bytes. Default: that of the interface with the host's default route;
-        /// for overlay networks, that of the interface with the agent's address.
+        /// MTU of container networks in bytes. Default: the MTU of the interface with the host's default route; for
+        /// overlay networks, of the interface with the agent's address.
         container_network_mtu: Option<u32>,
-        /// DNS servers for these containers, as ip or host:port, separated by commas, such as that of `tepui dns`. The
-        /// agent passes on what containers ask, so 127.0.0.1 will do. Default: the host's.
+        /// Comma-separated DNS servers (ip or host:port) for containers with their own network, such as `tepui dns`.
+        /// The agent forwards their queries, so 127.0.0.1 works. Default: the host's.
         dns: Option<String>,
-        /// DNS of these containers, as JSON: {"docker":[{"network_mode":"BRIDGE","dns":{"nameservers":[...]}}]}, the
-        /// same with "mesos" and "CNI" for the type MESOS. They ask these servers themselves, and not those in --dns.
+        /// DNS settings for containers with their own network, as JSON:
+        /// {"docker":[{"network_mode":"BRIDGE","dns":{"nameservers":[...]}}]}, or with "mesos" and "CNI" for the type
+        /// MESOS. Containers query these servers directly, instead of --dns.
         default_container_dns: Option<Json>,
-        /// UDP port at which the agents exchange the packets of overlay networks. Each agent on a host needs its own.
+        /// UDP port for the VXLAN traffic of overlay networks. Each agent on a host needs its own.
         vxlan_port: u16 = "4789",
         /// Colon-separated directories of CNI plugins. Needs --network_cni_config_dir.
         network_cni_plugins_dir: Option<String>,
@@ -122,17 +123,17 @@ model::flags! {
         image_gc_config: Option<Json>,
         /// Run a task as the USER of its image if its command names no user.
         image_user: bool,
-        /// Most disk space for files that tasks ask to fetch and cache. 0B: cache nothing.
+        /// Size limit of the fetcher's cache. 0B disables the cache.
         fetcher_cache_size: String = "2GB",
-        /// Directory for the cached files, which have no names there and are gone when the agent ends. Default: fetcher
-        /// in --work_dir.
+        /// Directory for the fetcher's cache. Its files are unlinked, so they disappear when the agent stops. Default:
+        /// fetcher in --work_dir.
         fetcher_cache_dir: Option<PathBuf>,
-        /// Give up a download that brings less than a byte per second for this long, after one more try.
+        /// Abort a download that receives less than a byte per second for this long, after one retry.
         fetcher_stall_timeout: Duration = "1mins",
         /// Comma-separated directories from which tasks may fetch files of this host (file:///...). Default: none.
         /// Default in Mesos: any directory.
         fetcher_local_dirs: Option<String>,
-        /// Directory to which relative paths of files to fetch belong. Tasks may fetch all files in it.
+        /// Base directory for relative paths of files to fetch. Tasks may fetch all files in it.
         frameworks_home: Option<PathBuf>,
         /// Comma-separated directories of this host from which tasks may mount files and directories as volumes.
         /// Default: none. Default in Mesos: any directory.
@@ -174,7 +175,7 @@ model::flags! {
         /// Options of logrotate. Only 'rotate N' has an effect: keep N old files of stdout, as stdout.1 and so on.
         /// Default: keep none.
         logrotate_stdout_options: Option<String>,
-        /// The same for stderr.
+        /// Like --logrotate_stdout_options, for stderr.
         logrotate_stderr_options: Option<String>,
         /// Prefix of the variables by which a task overrides its log rotation, such as
         /// CONTAINER_LOGGER_MAX_STDOUT_SIZE=1MB.
@@ -192,7 +193,7 @@ model::flags! {
         /// Capabilities of tasks that request none: {"capabilities":["CHOWN",...]} or names separated by commas.
         /// Default: those in the documentation, as far as --bounding_capabilities has them.
         effective_capabilities | allowed_capabilities: Option<Json>,
-        /// Most capabilities that tasks may request, in the same form. Default: --effective_capabilities.
+        /// Capabilities that tasks may request, in the same form. Default: --effective_capabilities.
         bounding_capabilities: Option<Json>,
         /// Run tasks with docker.privileged. They can do everything that root can do on this host.
         allow_privileged: bool,
@@ -217,12 +218,12 @@ model::flags! {
         max_completed_executors_per_framework: usize = "150",
         /// Size of /dev/shm in containers, such as 64MB.
         default_container_shm_size: Option<String>,
-        /// File with this agent's login for the master: {"principal":...,"secret":...} or both words on a line.
+        /// File with this agent's credentials for the master: {"principal":...,"secret":...} or both words on a line.
         credential: Option<PathBuf>,
-        /// Require a login or token for HTTP requests that can change something. Needs --http_credentials or
+        /// Require credentials or a token for HTTP requests that can change something. Needs --http_credentials or
         /// --jwt_secret_key.
         authenticate_http_readwrite | authenticate_http: bool,
-        /// Require a login or token for read-only HTTP requests. Needs --http_credentials or --jwt_secret_key.
+        /// Require credentials or a token for read-only HTTP requests. Needs --http_credentials or --jwt_secret_key.
         authenticate_http_readonly: bool,
         http_credentials: shared::Credentials,
         jwt_secret_key | executor_secret_key: shared::JwtSecretKey,

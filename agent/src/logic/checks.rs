@@ -1,7 +1,7 @@
 //! Reports the results of a task's health check and of its other check.
 //!
-//! Mesos: each result is an update with the task's present state and a reason of its own, and repeats the last result
-//! of the other check.
+//! Mesos: each result is an update with the task's present state and its own reason, and repeats the last result of the
+//! other check.
 
 use std::sync::Arc;
 
@@ -87,7 +87,9 @@ fn of_check(task: &Task, finding: Option<Finding>) -> Option<StatusDraft> {
 
 /// A check's result as a message. Mesos: without a result it only has the check's type.
 pub(super) fn status_info(check: &v1::CheckInfo, finding: Option<Finding>) -> v1::CheckStatusInfo {
-    let (mut exit_code, mut status_code, mut succeeded) = (None, None, None);
+    let mut exit_code = None;
+    let mut status_code = None;
+    let mut succeeded = None;
     match finding {
         Some(Finding::ExitCode(code)) => exit_code = Some(code),
         Some(Finding::HttpStatus(status)) => status_code = Some(status.into()),

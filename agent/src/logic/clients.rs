@@ -1,7 +1,7 @@
-//! Containers of API calls: standalone ones, and those within others. Each has a sandbox of its own.
+//! Containers launched through the API, standalone or nested. Each has its own sandbox.
 //!
-//! They are not checkpointed, and schedulers get no updates about them. The exit record of a container is its only
-//! record. So an earlier process' containers are known again after a restart, and WAIT returns how they ended.
+//! They are not checkpointed, and schedulers get no updates about them. A restarted agent recovers them from their exit
+//! records alone, so WAIT still returns their exit status.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,28 +17,27 @@ use super::event::{ContainerExit, ContainerState, ExitStatus, KillCause, LaunchF
 use super::kills::DEFAULT_GRACE;
 use super::state::{ContainerSize, Executor, Framework, State};
 
-/// Most ended containers of API calls whose records are kept. Mesos: keeps all of them as long as the container around
-/// them lives.
+/// Maximum number of exited API containers whose records are kept. Mesos: keeps all of them while their parent lives.
 const MAX_ENDED: usize = 1000;
 
 /// The user of standalone containers: the agent's own.
 const OWN_USER: &str = "root";
 
-/// What only a container of an API call has.
+/// The additional state of a container launched through the API.
 #[derive(Clone, Debug)]
 pub(super) struct ClientContainer {
     /// Names its sandbox.
     pub(super) run: Arc<RunId>,
-    /// Its description, as that of a task; unknown after a restart of the agent.
+    /// The container described as a task; unknown after an agent restart.
     pub(super) task: Option<Arc<v1::TaskInfo>>,
 }
 
 /// A container that an API call launches.
 #[derive(Clone, Debug)]
 pub struct ClientLaunch {
-    /// Its id, which names the container around it; see [`nested_id`](super::nested_id).
+    /// Includes the parent's id; see [`nested_id`](super::nested_id).
     pub container: ContainerId,
-    /// Its command, image, resources and limits, as those of a task.
+    /// The command, image, resources and limits, described as a task.
     pub task: Arc<v1::TaskInfo>,
     pub caller: Caller,
 }
@@ -46,9 +45,9 @@ pub struct ClientLaunch {
 /// Why a container of an API call is not launched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientLaunchError {
-    /// A container with its id has not ended. Mesos: 202.
+    /// A container with this id is still running. Mesos: 202.
     Exists,
-    /// The container around it doesn't run. Mesos: 400.
+    /// The parent container doesn't run. Mesos: 400.
     NoParent,
 }
 
@@ -57,8 +56,7 @@ impl Container {
         if let Owner::Client(client) = &self.owner { Some(client) } else { None }
     }
 
-    /// Resources of a container that an API call launched, and limits above them; none if it has none of its own, and
-    /// after a restart of the agent.
+    /// Resources and limits of an API container; none if it has none, or after an agent restart.
     pub fn client_size(&self) -> Option<ContainerSize> {
         let task = self.client()?.task.as_ref().filter(|task| !task.resources.is_empty())?;
         Some((Resources::from_wire(&task.resources).unwrap_or_default(), task.limits.clone()))
@@ -67,9 +65,6 @@ impl Container {
 
 impl State {
     /// Checks whether a container can be launched now.
-    ///
-    /// # Errors
-    /// Its id is in use, or the container around it doesn't run.
     pub fn check_client_launch(&self, id: &ContainerId) -> Result<(), ClientLaunchError> {
         if self.containers.get(id).is_some_and(|found| !found.is_of_client() || !found.is_closed) {
             return Err(ClientLaunchError::Exists);
@@ -90,10 +85,11 @@ impl State {
         if self.check_client_launch(&id).is_err() {
             return;
         }
-        // The id of a container that has ended can be used again.
+        // The id of a container that has exited can be used again.
         self.forget_container(&id);
         self.take_from_garbage(&id);
-        let (parent, run) = (outer_id(&id), Arc::new(RunId::of_client(id.clone())));
+        let parent = outer_id(&id);
+        let run = Arc::new(RunId::of_client(id.clone()));
         let outer = parent.as_ref().and_then(|parent| sandbox_of(&self.containers, parent));
         let around = self.executor_around(parent.as_ref());
         let launch = Launch {
@@ -120,7 +116,7 @@ impl State {
         Some((self.executor(run)?, self.frameworks.get(&run.framework)?))
     }
 
-    /// Whether and how a start ended that a client waits for; none while it is in progress.
+    /// The result of a launch that a client waits for; none while it is in progress.
     pub fn started(&self, id: &ContainerId) -> Option<Result<(), LaunchFailure>> {
         let Some(container) = self.containers.get(id).or_else(|| self.forgotten.get(id)) else {
             let message = "The container was removed during its launch".to_owned();
@@ -138,7 +134,7 @@ impl State {
         }
     }
 
-    /// Records a client's command in a container. It may have ended just now; then its exit event follows.
+    /// Records an exec session. If it has just exited, its exit event follows.
     pub(super) fn session_started(&mut self, id: &ContainerId, pid: u32) {
         let is_free = self.containers.get(id).is_none_or(|found| found.is_of_client() && found.is_closed);
         let Some(parent) = outer_id(id).filter(|parent| is_free && self.containers.contains_key(parent))
@@ -152,21 +148,21 @@ impl State {
         }
     }
 
-    /// Nothing runs in a container any more that an API call launched.
+    /// Nothing runs in a container anymore that an API call launched.
     pub(super) fn client_container_closed(&mut self, container: &Container, client: &ClientContainer) {
         self.effects.push(Effect::Release { container: container.id.clone() });
         self.garbage.push_back((self.now, client.run.clone()));
         self.remember_end(&container.id);
     }
 
-    /// Keeps the record of a container that has ended, and forgets the oldest one if there are too many.
+    /// Keeps the record of a container that has exited, and forgets the oldest one if there are too many.
     pub(super) fn remember_end(&mut self, id: &ContainerId) {
         self.ended_clients.push_back(id.clone());
         if self.ended_clients.len() <= MAX_ENDED {
             return;
         }
         let Some(oldest) = self.ended_clients.pop_front() else { return };
-        // Its id may have been used again since.
+        // The id may have been reused since.
         let has_ended =
             self.containers.get(&oldest).is_some_and(|found| found.is_of_client() && found.is_closed);
         if has_ended && !self.ended_clients.contains(&oldest) {
@@ -187,7 +183,7 @@ impl State {
         }
     }
 
-    /// Removes the record and the sandbox of a container that an API call launched, after its end.
+    /// Removes the record and the sandbox of an exited API container.
     pub(super) fn remove_container(&mut self, id: &ContainerId) {
         if self.containers.get(id).is_some_and(|found| !found.is_of_client() || !found.is_closed) {
             return;
@@ -198,14 +194,14 @@ impl State {
         }
     }
 
-    /// Takes a container of an API call from those whose sandboxes wait for garbage collection; false if it isn't there.
+    /// Removes an API container's sandbox from the garbage collection queue; false if it isn't queued.
     fn take_from_garbage(&mut self, id: &ContainerId) -> bool {
         let before = self.garbage.len();
         self.garbage.retain(|(_, run)| !run.is_of_client() || run.container != *id);
         self.garbage.len() < before
     }
 
-    /// A client has received the exit status of a container. Mesos: that of a standalone one is known only once.
+    /// A client has received a container's exit status. Mesos: a standalone container's status can be read only once.
     pub(super) fn exit_reported(&mut self, id: &ContainerId) {
         let is_standalone = |found: &Container| found.parent.is_none() && found.is_of_client();
         if self.containers.get(id).is_some_and(|found| found.is_closed && is_standalone(found)) {
@@ -233,7 +229,7 @@ impl State {
     }
 
     /// Restores all containers that API calls have launched in this one before a restart. Returns them, each after the
-    /// one around it.
+    /// parent container.
     pub(super) fn recover_clients_in(
         &mut self,
         outer: &ContainerId,
@@ -263,7 +259,7 @@ impl State {
         }
     }
 
-    /// Draws the consequences of ends while the agent was down, after all containers are known.
+    /// Handles the exits that happened while the agent was down. All containers must be restored first.
     pub(super) fn settle_recovered(&mut self, containers: &[ContainerId]) {
         for id in containers.iter().rev() {
             if self.has_container_ended(id) {
@@ -273,8 +269,8 @@ impl State {
     }
 }
 
-/// The framework of the executor around a container, with the executor's user. Mesos: that is the default user of all
-/// containers in it, and standalone ones have the agent's. For these the caller stands in for the framework.
+/// The framework of the enclosing executor, with the executor's user. Mesos: nested containers default to that user,
+/// and standalone ones to the agent's. For a standalone container the caller stands in for the framework.
 fn framework_of(around: Option<(&Executor, &Framework)>, caller: Caller) -> v1::FrameworkInfo {
     let Some((executor, framework)) = around else {
         return v1::FrameworkInfo {
@@ -288,7 +284,7 @@ fn framework_of(around: Option<(&Executor, &Framework)>, caller: Caller) -> v1::
     v1::FrameworkInfo { user, ..(*framework.info).clone() }
 }
 
-/// The exit status of a container of an API call that could not be started. Mesos: as if its command had ended.
+/// The exit status of an API container that failed to start. Mesos: as if its command had exited.
 pub(super) fn exit_of(failure: &LaunchFailure) -> ContainerExit {
     let (status, killed) = match failure.kind {
         LaunchFailureKind::Killed => (ExitStatus::Signal(9), Some(KillCause::Requested)),

@@ -1,7 +1,7 @@
-//! The tree of containers: those of executors, those of tasks within these, standalone ones, and those of API calls
-//! within any other.
+//! The tree of containers. Executors and standalone containers are roots; tasks of a group and containers launched
+//! through the API are nested.
 //!
-//! A container is closed when it has ended and all containers within it are closed. Only then is the end of its
+//! A container is closed when it has exited and all containers within it are closed. Only then is the exit of its
 //! executor or task reported. `clients` has what is special about the containers of API calls.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,14 +22,13 @@ use super::status::StatusDraft;
 #[derive(Clone, Debug)]
 pub struct Container {
     pub id: ContainerId,
-    /// The container around it.
     pub parent: Option<ContainerId>,
     /// The containers in it.
     pub(super) children: BTreeSet<ContainerId>,
     pub(super) owner: Owner,
     /// Process id of its first process on the host, once its command runs.
     pub pid: Option<u32>,
-    /// Its interfaces, if it has networks of its own.
+    /// The container's interfaces, unless it uses the host's network.
     pub networks: Vec<v1::NetworkInfo>,
     /// Whether its command was started.
     pub has_started: bool,
@@ -37,13 +36,12 @@ pub struct Container {
     pub(super) over_quota: Option<String>,
     /// Latest results of its checks.
     pub(super) checked: Option<CheckResults>,
-    /// Whether and how it has ended.
+    /// Whether and how it has exited.
     pub state: ContainerState,
-    /// Whether it and all containers within it have ended.
+    /// Whether the container and all its descendants have exited.
     pub(super) is_closed: bool,
 }
 
-/// What a container belongs to.
 #[derive(Clone, Debug)]
 pub(super) enum Owner {
     /// A run of an executor.
@@ -52,30 +50,12 @@ pub(super) enum Owner {
     Task(TaskKey),
     /// An API call.
     Client(Arc<ClientContainer>),
-    /// A client's connection. It is only a command, which shares everything with the container around it. Nothing waits
-    /// for its end.
+    /// An exec session: only a command, which shares everything with the parent container. Nothing waits for it to
+    /// exit.
     Session,
 }
 
 impl Container {
-    /// A container that is not started yet.
-    pub(super) fn new(id: ContainerId, parent: Option<ContainerId>, owner: Owner) -> Container {
-        Container {
-            id,
-            parent,
-            children: BTreeSet::new(),
-            owner,
-            pid: None,
-            networks: Vec::new(),
-            has_started: false,
-            over_quota: None,
-            checked: None,
-            state: ContainerState::Running,
-            is_closed: false,
-        }
-    }
-
-    /// Whether it has ended.
     pub fn has_ended(&self) -> bool {
         self.state != ContainerState::Running
     }
@@ -110,12 +90,12 @@ pub fn nested_id(parent: &ContainerId, id: &str) -> ContainerId {
     ContainerId::new(format!("{parent}.{id}"))
 }
 
-/// The container around one whose id names it, as that of an API call does.
+/// The parent in a flattened id. Only API containers have such ids.
 pub(super) fn outer_id(id: &ContainerId) -> Option<ContainerId> {
     id.as_str().rsplit_once('.').map(|(parent, _)| ContainerId::new(parent))
 }
 
-/// A container's id as a message, with those of the containers around it.
+/// Converts a container's id to Mesos' nested form.
 pub(super) fn wire_id(
     containers: &BTreeMap<ContainerId, Arc<Container>>,
     id: &ContainerId,
@@ -128,7 +108,7 @@ pub(super) fn wire_id(
     v1::ContainerId { value: value.to_owned(), parent }
 }
 
-/// The outermost container around one, or that itself.
+/// The root container of one, or that itself.
 pub(super) fn root_of<'a>(
     containers: &'a BTreeMap<ContainerId, Arc<Container>>,
     container: &'a Container,
@@ -140,7 +120,7 @@ pub(super) fn root_of<'a>(
     root
 }
 
-/// A container and all within it, each after the one around it.
+/// A container and all within it, parents first.
 pub(super) fn within<'a>(
     containers: &'a BTreeMap<ContainerId, Arc<Container>>,
     id: &ContainerId,
@@ -171,7 +151,7 @@ pub(super) fn sandbox_of(
     }
 }
 
-/// Whether a container is closed, or its task or executor has ended before its start; none for an unknown container.
+/// Whether a container is closed, or its task or executor has exited before its start; none for an unknown container.
 pub(super) fn has_ended(
     containers: &BTreeMap<ContainerId, Arc<Container>>,
     frameworks: &BTreeMap<FrameworkId, Framework>,
@@ -188,19 +168,31 @@ pub(super) fn has_ended(
     })
 }
 
-/// Whether and how a container ended.
+/// Whether and how a container exited.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Ending {
     Unknown,
-    /// It runs or is starting.
+    /// The container is running or starting.
     Pending,
-    /// It has ended, with its exit status if known.
+    /// The container has exited, with this status if known.
     Ended(Option<ContainerExit>),
 }
 
 impl State {
     pub(super) fn add_container(&mut self, id: &ContainerId, parent: Option<&ContainerId>, owner: Owner) {
-        let container = Container::new(id.clone(), parent.cloned(), owner);
+        let container = Container {
+            id: id.clone(),
+            parent: parent.cloned(),
+            children: BTreeSet::new(),
+            owner,
+            pid: None,
+            networks: Vec::new(),
+            has_started: false,
+            over_quota: None,
+            checked: None,
+            state: ContainerState::Running,
+            is_closed: false,
+        };
         self.containers.insert(id.clone(), Arc::new(container));
         if let Some(parent) = parent
             && let Some(parent) = self.container_mut(parent)
@@ -209,7 +201,7 @@ impl State {
         }
     }
 
-    /// Removes the records of a container, and of those that API calls have launched in it.
+    /// Removes the records of a container and of the API containers nested in it.
     pub(super) fn forget_container(&mut self, id: &ContainerId) {
         let Some(container) = self.containers.remove(id) else { return };
         if let Some(parent) = &container.parent
@@ -228,7 +220,7 @@ impl State {
         self.containers.get_mut(id).map(Arc::make_mut)
     }
 
-    /// Whether a container has ended, as far as is known.
+    /// Whether a container has exited, as far as is known.
     pub(super) fn has_container_ended(&self, id: &ContainerId) -> bool {
         self.containers.get(id).is_some_and(|container| container.has_ended())
     }
@@ -246,7 +238,7 @@ impl State {
         }
     }
 
-    /// Whether and how a container ended.
+    /// Whether and how a container exited.
     pub fn ending(&self, id: &ContainerId) -> Ending {
         match has_ended(&self.containers, &self.frameworks, id) {
             None => Ending::Unknown,
@@ -299,7 +291,7 @@ impl State {
         }
     }
 
-    /// The first process of a container has ended, or could not be started.
+    /// The first process of a container has exited, or could not be started.
     pub(super) fn container_ended(&mut self, id: &ContainerId, state: ContainerState) {
         if let Some(container) = self.container_mut(id).filter(|container| !container.has_ended()) {
             container.state = state;
@@ -307,14 +299,14 @@ impl State {
         }
     }
 
-    /// Draws the consequences of a container's end.
+    /// Handles a container's exit.
     pub(super) fn settle_container(&mut self, id: &ContainerId) {
         let Some(container) = self.containers.get(id).cloned() else { return };
         self.kill_children(&container);
         self.close_container(id);
     }
 
-    /// Kills all containers in one that has ended.
+    /// Kills the children of an exited container.
     fn kill_children(&mut self, container: &Container) {
         let children = container.children.iter().filter_map(|child| self.containers.get(child));
         let running = children.filter(|child| !child.has_ended() && !child.is_session());
@@ -322,14 +314,14 @@ impl State {
         if let Owner::Executor(run) = &container.owner
             && let Some(executor) = self.executor_mut(run).filter(|_| !running.is_empty())
         {
-            // It gets no more tasks.
+            // The executor accepts no more tasks.
             (executor.stage, executor.deadline) = (ExecutorStage::Ending, None);
         }
         let kill = |container| Effect::Kill { container, grace: Duration::ZERO };
         self.effects.extend(running.into_iter().map(kill));
     }
 
-    /// Ends what a container belongs to, once nothing runs in it any more.
+    /// Terminates a container's task or executor, once nothing runs in the container.
     fn close_container(&mut self, id: &ContainerId) {
         let is_open = |child: &ContainerId| {
             self.containers.get(child).is_some_and(|child| !child.is_closed && !child.is_session())

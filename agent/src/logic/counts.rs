@@ -13,13 +13,13 @@ pub struct Counts {
     pub gone: u64,
     /// Status updates that were queued.
     pub updates: u64,
-    /// Those of executors that were ignored.
+    /// Status updates from executors that were ignored.
     pub invalid_updates: u64,
-    /// Ended executors, also those of command tasks.
+    /// Includes command executors.
     pub executors_terminated: u64,
     /// Messages between executors and schedulers that were passed on.
     pub messages: u64,
-    /// Those that were not, because the executor has not subscribed or the agent isn't registered.
+    /// Messages that were dropped, because the executor has not subscribed or the agent isn't registered.
     pub invalid_messages: u64,
     /// Containers that could not be started.
     pub launch_errors: u64,

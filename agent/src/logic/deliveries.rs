@@ -1,5 +1,5 @@
-//! What an executor gets, in order: tasks once they are on disk, and messages of its scheduler. Its container is
-//! started for the first tasks, and grows before it gets further ones.
+//! Delivers tasks and scheduler messages to executors, in order; a task only after it is checkpointed. An executor's
+//! container is started for its first tasks, and resized before it gets further ones.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,11 +27,12 @@ impl State {
         }
     }
 
-    /// Starts the container once the first tasks are on disk. If all of them have ended, the executor is over.
+    /// Starts the container once the first tasks are on disk. If all of them have terminated, the executor is closed.
     fn launch_executor(&mut self, run: &RunId) {
         let next = self.next_delivery(run);
         let Some(executor) = self.executor_mut(run) else { return };
-        let (is_command, is_custom) = (executor.kind.is_command(), executor.kind.is_custom());
+        let is_command = executor.kind.is_command();
+        let is_custom = executor.kind.is_custom();
         let Some(next) = next else {
             if executor.queue.is_empty() {
                 self.close_executor(run);
@@ -69,7 +70,8 @@ impl State {
     }
 
     fn launch_of_executor(&mut self, run: &RunId) -> Option<Launch> {
-        let (epoch, grace) = (self.epoch, self.settings.shutdown_grace);
+        let epoch = self.epoch;
+        let grace = self.settings.shutdown_grace;
         let framework = self.frameworks.get(&run.framework)?.info.clone();
         let paths = self.frameworks.get(&run.framework)?.paths_of(self.executor(run)?);
         let (resources, _) = self.needed_size(run)?;
@@ -88,8 +90,8 @@ impl State {
         Some(Launch { run: executor.run.clone(), framework, paths, program, resources, grace, epoch })
     }
 
-    /// Takes the front of the queue if it can be handed out. Tasks that have ended are left out. All others wait for the
-    /// disk, for their resources, and until the containers of an earlier process are gone.
+    /// Takes the front of the queue if it can be handed out. Tasks that have terminated are left out. All others wait
+    /// for the disk, for their resources, and until the containers of an earlier process are gone.
     fn next_delivery(&mut self, run: &RunId) -> Option<Delivery> {
         let is_held = self.has_leftovers() || self.holds_tasks_of(run);
         let framework = self.frameworks.get_mut(&run.framework)?;
@@ -126,10 +128,8 @@ impl State {
                 Some(Delivery::Tasks(tasks)) => self.deliver_tasks(run, &tasks),
                 Some(Delivery::Message(data)) => {
                     let message = Some(event::Message { data });
-                    self.send_to_executor(
-                        run,
-                        v1::executor::Event { message, ..executor_event(EventType::Message) },
-                    );
+                    let event = v1::executor::Event { message, ..executor_event(EventType::Message) };
+                    self.send_to_executor(run, event);
                 }
             }
         }
@@ -141,7 +141,7 @@ impl State {
         let Some(executor) = self.executor(run).cloned() else { return };
         let tasks = tasks.iter().map(|key| (run.framework.clone(), key.clone()));
         match &executor.kind {
-            // Its task was launched with its container.
+            // The task was launched with the container.
             ExecutorKind::Command(_) => {}
             ExecutorKind::Custom(info) => {
                 let delivered: Vec<Arc<Task>> = tasks.filter_map(|key| self.mark_delivered(&key)).collect();
@@ -158,7 +158,7 @@ impl State {
         self.task(key).cloned()
     }
 
-    /// Starts the container of a task within that of the default executor.
+    /// Starts a task's container, nested in the default executor's.
     fn launch_within(&mut self, parent: &Arc<RunId>, executor: &Arc<v1::ExecutorInfo>, key: &TaskKey) {
         let Some(framework) = self.frameworks.get(&key.0).map(|f| f.info.clone()) else { return };
         let Some(task) = self.task_mut(key) else { return };
@@ -182,7 +182,7 @@ impl State {
         self.report_status(key, StatusDraft::executor(TaskState::Starting));
     }
 
-    /// What the container of an executor needs for its tasks.
+    /// The resources and limits that an executor's container needs for its tasks.
     pub(super) fn needed_size(&self, run: &RunId) -> Option<ContainerSize> {
         let executor = self.executor(run)?;
         let tasks = self.frameworks.get(&run.framework).map(|framework| &framework.tasks)?;
@@ -215,7 +215,7 @@ impl State {
 }
 
 impl Task {
-    /// Names the container of the task's own: its run is that of the executor, but for the container.
+    /// The executor's run id, with the task's own container.
     pub(super) fn container_run(&self) -> Arc<RunId> {
         match &self.container {
             Some(container) if *container != self.run.container => {

@@ -27,8 +27,8 @@ pub struct RunId {
 }
 
 impl RunId {
-    /// Names a container that an API call launched. Its sandbox is not in that of an executor: the user of the
-    /// container around it could redirect the agent there with links.
+    /// Identifies a container launched through the API. Its sandbox is outside the executor's, where the parent
+    /// container's user could redirect the agent with symlinks.
     pub fn of_client(container: ContainerId) -> RunId {
         RunId {
             agent: AgentId::new(""),
@@ -39,18 +39,16 @@ impl RunId {
         }
     }
 
-    /// Whether it names a container that an API call launched.
     pub fn is_of_client(&self) -> bool {
         self.framework.as_str().is_empty()
     }
 }
 
-/// Names the sandbox of a container.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SandboxName {
     /// The run of an executor, or a container that an API call launched.
     pub run: Arc<RunId>,
-    /// The container of a default executor's task, whose sandbox is in that of the run.
+    /// Set for a default executor's task, whose sandbox is inside the run's sandbox.
     pub task: Option<ContainerId>,
 }
 
@@ -99,7 +97,7 @@ pub enum Effect {
     },
     /// Start a container.
     Launch(Box<Launch>),
-    /// Give the container of a custom executor another size, because it gets or has ended a task.
+    /// Resize the container of a custom executor, because a task was added or has terminated.
     Resize {
         container: ContainerId,
         resources: Resources,
@@ -118,14 +116,13 @@ pub enum Effect {
     Evict { container: ContainerId },
     /// Remove all remains of a container but its sandbox: processes, cgroups, snapshot, exit record.
     Destroy { container: ContainerId },
-    /// Remove the same of a container that has ended, but keep its exit record.
+    /// Remove the same of a container that has exited, but keep its exit record.
     Release { container: ContainerId },
     /// Delete the sandbox of a container that an API call launched.
     DeleteSandbox { container: ContainerId },
-    /// Use these addresses and peers in named networks. The master sends all of them each time.
+    /// Use these addresses and peers in overlay networks. The master sends all of them each time.
     AssignNetworks(Box<link::NetworkAssignments>),
-    /// Apply changes of the cluster's virtual addresses. After each registration the master sends all of them, if there
-    /// are any.
+    /// Apply changes of the cluster's VIPs. After each registration the master sends all of them, if there are any.
     SetVirtualAddresses(Box<link::VirtualAddresses>),
     /// Apply changes of what isolated containers may reach.
     Isolate(Box<link::Isolation>),
@@ -162,7 +159,7 @@ pub enum Write {
         run: Arc<RunId>,
         /// The framework's info, `id` set.
         framework: Arc<v1::FrameworkInfo>,
-        /// The executor; none for that of a command task.
+        /// None for a command task.
         executor: Option<Arc<v1::ExecutorInfo>>,
         task: Arc<v1::TaskInfo>,
         launch: LaunchId,
@@ -181,15 +178,15 @@ pub enum Write {
         /// The uuid of the update.
         uuid: Bytes,
     },
-    /// An update that came after the end of its task. It isn't sent, so it counts as acknowledged.
+    /// An update that came after the termination of its task. It isn't sent, so it counts as acknowledged.
     LateUpdate {
         run: Arc<RunId>,
         /// The update with its uuid.
         status: Arc<v1::TaskStatus>,
     },
-    /// Remove what is written of a task that ended long ago. Its executor goes on.
+    /// Remove the checkpoint of a task that terminated long ago, while its executor keeps running.
     Forget { run: Arc<RunId> },
-    /// The end of a run is acknowledged: recovery skips it.
+    /// Mark a run as complete, so that recovery skips it.
     Done { run: Arc<RunId> },
 }
 
@@ -199,11 +196,10 @@ pub struct Launch {
     /// Names the container and its directories. For an executor `task` is its id.
     pub run: Arc<RunId>,
     pub framework: Arc<v1::FrameworkInfo>,
-    /// The paths whose workload policy applies: that of the task, or those of the executor's tasks.
+    /// The paths whose workload policy applies: the task's, or for an executor those of its tasks.
     pub paths: Vec<Path>,
     pub program: Program,
-    /// What the container gets: of a command task or a task in a group its own resources, of an executor those of
-    /// itself and its first tasks.
+    /// A task's own resources; for an executor, its own plus those of its first tasks.
     pub resources: Resources,
     /// Time between SIGTERM and SIGKILL unless the task's kill policy or a kill call sets another.
     pub grace: Duration,
@@ -211,7 +207,6 @@ pub struct Launch {
     pub epoch: u64,
 }
 
-/// What runs in a container.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Program {
     /// The command of a command task.
@@ -220,21 +215,20 @@ pub enum Program {
     Executor(Arc<v1::ExecutorInfo>),
     /// No command: the container whose network and volumes the tasks of a default executor share.
     Shared(Arc<v1::ExecutorInfo>),
-    /// A task of a default executor, in a container of its own within that of `parent`.
+    /// A task of a default executor, in its own container nested in `parent`.
     GroupTask { parent: Arc<RunId>, executor: Arc<v1::ExecutorInfo>, task: Arc<v1::TaskInfo> },
     /// The command of an API call, in a standalone container or in one within `parent`. `task` describes it.
     Client { parent: Option<SandboxName>, task: Arc<v1::TaskInfo> },
 }
 
 impl Program {
-    /// Whether it runs in a container within another.
     pub fn is_nested(&self) -> bool {
         matches!(self, Program::GroupTask { .. } | Program::Client { parent: Some(_), .. })
     }
 }
 
 impl Launch {
-    /// The container around this one, named by its sandbox.
+    /// The parent container, named by its sandbox.
     pub fn parent(&self) -> Option<SandboxName> {
         match &self.program {
             Program::Task(_) | Program::Executor(_) | Program::Shared(_) => None,

@@ -32,29 +32,38 @@ pub enum Event {
     /// Checkpoints and containers of the earlier process. Always the first event, and only once.
     Recovered(Box<Recovered>),
     /// A link to the leading master is up; the agent sends the first message.
-    LinkUp { link: LinkId },
-    /// A message from the master.
-    MasterMessage { link: LinkId, epoch: u64, body: Box<link::from_master::Body> },
-    /// A link ended, or could not be established.
-    LinkLost { link: LinkId },
+    LinkUp {
+        link: LinkId,
+    },
+    MasterMessage {
+        link: LinkId,
+        epoch: u64,
+        body: Box<link::from_master::Body>,
+    },
+    /// A link closed, or could not be established.
+    LinkLost {
+        link: LinkId,
+    },
     /// A checkpoint is on disk, or could not be written (nothing of it is left then).
     Checkpointed {
         ticket: Ticket,
         /// On failure, the reason.
         outcome: Result<(), String>,
     },
-    /// The agent needs something else in named networks than before. Reported again only after the answer,
+    /// The agent needs something else in overlay networks than before. Reported again only after the answer,
     /// [`AssignNetworks`](super::Effect::AssignNetworks).
     NetworksNeeded(Box<link::NetworkNeeds>),
-    /// A container has networks of its own. Reported before it is prepared, and when it was found running after a
-    /// restart of the agent.
+    /// A container has its own networks. Reported before it is prepared, and when it was found running after a restart
+    /// of the agent.
     ContainerConnected {
         container: ContainerId,
         /// Each of its interfaces: the network's name if the task gave one, IP addresses and port mappings.
         networks: Vec<v1::NetworkInfo>,
     },
     /// The image and the sandbox of a container are ready; its command starts next.
-    ContainerPrepared { container: ContainerId },
+    ContainerPrepared {
+        container: ContainerId,
+    },
     /// The command of a container runs, or was found running after a restart of the agent.
     ContainerStarted {
         container: ContainerId,
@@ -62,32 +71,47 @@ pub enum Event {
         pid: u32,
     },
     /// The checks of a container have new results, or had some before a restart of the agent.
-    ContainerChecked { container: ContainerId, results: CheckResults },
+    ContainerChecked {
+        container: ContainerId,
+        results: CheckResults,
+    },
     /// A container could not be started; nothing of it is left.
-    ContainerFailed { container: ContainerId, failure: LaunchFailure },
-    /// The command of a container ended.
-    ContainerExited { container: ContainerId, exit: ContainerExit },
+    ContainerFailed {
+        container: ContainerId,
+        failure: LaunchFailure,
+    },
+    /// A container's command exited.
+    ContainerExited {
+        container: ContainerId,
+        exit: ContainerExit,
+    },
     /// A container is gone, and its exit status is unknown.
     ContainerLost {
         container: ContainerId,
         /// An explanation for users.
         why: String,
     },
-    /// A client's command runs in a container. Its end is reported as that of a container.
+    /// An exec session has started. Its exit is reported like a container's.
     SessionStarted {
-        /// Its id, which names the container around it.
+        /// Includes the parent's id.
         container: ContainerId,
         /// Process id on the host.
         pid: u32,
     },
     /// An API call launches a container. Mesos: LAUNCH_CONTAINER.
     LaunchContainer(Box<ClientLaunch>),
-    /// An operator removes a container that an API call launched and that has ended. Mesos: REMOVE_CONTAINER.
-    RemoveContainer { container: ContainerId },
+    /// An operator removes an exited API container. Mesos: REMOVE_CONTAINER.
+    RemoveContainer {
+        container: ContainerId,
+    },
     /// A client has received the exit status of a container.
-    ExitReported { container: ContainerId },
+    ExitReported {
+        container: ContainerId,
+    },
     /// Share of the work directory's disk that is used, from 0 to 1.
-    DiskUsage { used: f64 },
+    DiskUsage {
+        used: f64,
+    },
     /// A problem that keeps the agent from running new tasks has appeared or gone.
     ProblemChanged {
         /// A sentence for operators.
@@ -101,7 +125,6 @@ pub enum Event {
     },
     /// A sandbox was deleted, or the deletion failed.
     Collected {
-        /// Whether it was deleted.
         removed: bool,
     },
     /// An operator kills a container's task, or an executor. Mesos: KILL_CONTAINER.
@@ -121,11 +144,21 @@ pub enum Event {
         unacknowledged: Box<v1::executor::call::Subscribe>,
     },
     /// The event stream of an executor broke.
-    ExecutorDisconnected { connection: ConnectionId },
+    ExecutorDisconnected {
+        connection: ConnectionId,
+    },
     /// A status update from a custom executor.
-    ExecutorUpdate { framework: FrameworkId, executor: ExecutorId, status: Box<v1::TaskStatus> },
+    ExecutorUpdate {
+        framework: FrameworkId,
+        executor: ExecutorId,
+        status: Box<v1::TaskStatus>,
+    },
     /// A message from a custom executor to its scheduler.
-    ExecutorMessage { framework: FrameworkId, executor: ExecutorId, data: Bytes },
+    ExecutorMessage {
+        framework: FrameworkId,
+        executor: ExecutorId,
+        data: Bytes,
+    },
     /// The operator wants the agent to kill its tasks and unregister. Mesos: SIGUSR1.
     ShutdownRequested,
     /// A timer may be due. See [`State::next_wakeup`](super::State::next_wakeup).
@@ -146,7 +179,7 @@ pub enum LaunchFailureKind {
     Invalid,
     /// The launch failed on this agent: TASK_FAILED.
     Failed,
-    /// The same, because there is no such program or it can't be executed.
+    /// Like `Failed`, because the program is missing or not executable.
     Program,
     /// The task was killed during its launch: TASK_KILLED.
     Killed,
@@ -186,11 +219,11 @@ pub enum Shortage {
 pub enum KillCause {
     /// A scheduler or operator requested it.
     Requested,
-    /// It ran longer than its `max_completion_time`.
+    /// The task ran longer than its `max_completion_time`.
     CompletionTime,
-    /// It exceeded its disk quota.
+    /// The task exceeded its disk quota.
     DiskQuota,
-    /// Its health check failed too often.
+    /// The health check failed too often.
     Unhealthy,
 }
 
@@ -227,10 +260,10 @@ pub struct RecoveredFramework {
 pub struct RecoveredRun {
     /// Names the run; `task` is the executor's id.
     pub run: Arc<RunId>,
-    /// The executor as launched; none for that of a command task.
+    /// The executor as launched; none for a command task.
     pub executor: Option<Arc<v1::ExecutorInfo>>,
     pub tasks: Vec<RecoveredTask>,
-    /// It ended, and the last updates of its tasks were acknowledged.
+    /// The run has terminated, and the last updates of its tasks were acknowledged.
     pub done: bool,
     /// Time of the last write to its checkpoints.
     pub touched: model::Timestamp,
@@ -244,7 +277,7 @@ pub struct RecoveredTask {
     pub group: Arc<[LaunchKey]>,
     /// The task as launched.
     pub info: Arc<v1::TaskInfo>,
-    /// Its updates, oldest first.
+    /// Oldest first.
     pub updates: Vec<RecoveredUpdate>,
     /// Uuids of the updates of earlier launches with the same task id, in case the executor repeats them.
     pub earlier: Vec<Bytes>,
@@ -261,12 +294,12 @@ pub struct RecoveredUpdate {
 /// State of a container that the runtime found.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum ContainerState {
-    /// Its keeper responds: it runs or is starting.
+    /// The keeper responds: the container is running or starting.
     Running,
-    /// It ended while the agent was down.
+    /// The container exited while the agent was down.
     Exited(ContainerExit),
-    /// Its start failed while the agent was down.
+    /// The start failed while the agent was down.
     Failed(LaunchFailure),
-    /// Its keeper is gone and left no exit record.
+    /// The keeper is gone and left no exit record.
     Lost(String),
 }

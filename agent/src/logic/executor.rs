@@ -1,4 +1,4 @@
-//! What is known of an executor without its containers: its description, and the resources that it needs.
+//! An executor's description, and the resources that it needs.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -92,7 +92,7 @@ impl Executor {
         own.and_then(Result::ok).unwrap_or_default()
     }
 
-    /// Its name, as older pages show it.
+    /// The executor's name in the legacy endpoints.
     pub fn name(&self) -> String {
         match &self.kind {
             ExecutorKind::Command(task) => crate::executor_name(task),
@@ -100,7 +100,7 @@ impl Executor {
         }
     }
 
-    /// The source of its tasks, a text that the framework chooses. Mesos: the id of a command task.
+    /// A string that the framework chooses. Mesos: a command task's id.
     pub fn source(&self) -> &str {
         match &self.kind {
             ExecutorKind::Command(task) => &task.task_id.value,
@@ -115,8 +115,8 @@ impl Executor {
         }
     }
 
-    /// Its description as a message, without the values of secrets. Mesos: that of a command task's executor has the
-    /// task's command, resources and labels.
+    /// The `ExecutorInfo`, with secrets redacted. Mesos: a command executor has its task's command, resources and
+    /// labels.
     pub fn to_wire(&self) -> v1::ExecutorInfo {
         let mut shown = match &self.kind {
             ExecutorKind::Command(task) => v1::ExecutorInfo {
@@ -143,7 +143,7 @@ impl Executor {
         self.ran || self.kind.command().is_some_and(|command| !command.uris.is_empty())
     }
 
-    /// How long it may take to end after SHUTDOWN. Mesos: its own grace period, else the agent's.
+    /// Time to exit after SHUTDOWN. Mesos: the executor's own grace period, else the agent's.
     pub(super) fn shutdown_grace(&self, default: Duration) -> Duration {
         let own = self.kind.info().and_then(|info| info.shutdown_grace_period);
         own.and_then(|own| u64::try_from(own.nanoseconds).ok()).map_or(default, Duration::from_nanos)
@@ -164,8 +164,8 @@ pub(super) fn sum_of_resources<'a>(executor: &Executor, tasks: impl Iterator<Ite
     sum
 }
 
-/// What an executor's container needs for these tasks. Mesos: if one of them has a limit of a resource, there is one
-/// for the container. It is the sum of the limits, where requests count for those without one.
+/// The size of an executor's container for these tasks. Mesos: if any task limits a resource, the container's limit is
+/// the sum of the limits, counting the request of each task that has none.
 pub(super) fn size_of(executor: &Executor, tasks: &[&Task]) -> ContainerSize {
     let own = executor.own_resources();
     let mut limits = BTreeMap::new();

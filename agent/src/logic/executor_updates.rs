@@ -15,7 +15,7 @@ use super::effect::{RunId, Write};
 use super::report::{log_end, record_status, state_of};
 use super::state::{AfterCheckpoint, Framework, LaunchId, LaunchKey, Stage, State, TaskKey};
 
-/// Most updates of a run by which repeated ones are recognized.
+/// Maximum number of updates of a run by which repeated ones are recognized.
 const MAX_RECEIVED: usize = 10_000;
 
 /// The uuids of the newest updates that an executor has sent.
@@ -59,7 +59,7 @@ impl State {
         executor: &ExecutorId,
         status: v1::TaskStatus,
     ) {
-        // It may have ended since the call was checked.
+        // The executor may have exited since the call was checked.
         let current = self.current_run(framework, executor).filter(|executor| executor.subscribed);
         if let Some(run) = current.map(|executor| executor.run.clone()) {
             self.take_update(&run, status);
@@ -71,10 +71,8 @@ impl State {
         if status.agent_id.as_ref().is_some_and(|agent| agent.value != run.agent.as_str()) {
             // Mesos: the scheduler doesn't get it, and the executor no ACKNOWLEDGED.
             self.counts.invalid_updates += 1;
-            return self.warn(format!(
-                "Ignoring an update of executor '{}', which names another agent",
-                run.executor
-            ));
+            let id = &run.executor;
+            return self.warn(format!("Ignoring an update of executor '{id}', which names another agent"));
         }
         let uuid = status.uuid.clone().unwrap_or_default();
         let id = TaskId::from(&status.task_id);
@@ -105,7 +103,7 @@ impl State {
                 let status = self.complete_status(run, status);
                 self.queue_update(&(run.framework.clone(), key), None, Arc::new(status));
             }
-            // It has not been given to the executor yet.
+            // The task has not been delivered to the executor yet.
             (None, None) => {}
         }
     }
@@ -116,7 +114,7 @@ impl State {
         }
     }
 
-    /// Queues an update of a task that has not ended.
+    /// Queues an update of a task that has not terminated.
     fn queue_executor_update(&mut self, key: &TaskKey, status: v1::TaskStatus) {
         let framework = self.frameworks.get(&key.0);
         let is_terminating = framework.is_some_and(|framework| framework.terminating);
@@ -125,7 +123,8 @@ impl State {
         let mut status = self.complete_status(&run, status);
         status.container_status =
             Some(self.container_status_of_executor(&run, status.container_status.take()));
-        let (uuid, state) = (status.uuid.clone().unwrap_or_default(), state_of(&status));
+        let uuid = status.uuid.clone().unwrap_or_default();
+        let state = state_of(&status);
         self.remember_update(&run, &uuid);
         let Some(task) = self.task_mut(key) else { return };
         task.state = state;
@@ -165,8 +164,8 @@ impl State {
         v1::ContainerStatus { network_infos, cgroup_info: reported.cgroup_info, ..known }
     }
 
-    /// Writes an update that came after the end of its task, which is final: the update isn't sent to the scheduler. If
-    /// the executor repeats it after a restart of the agent, its task id may be that of another task.
+    /// Writes an update that came after the termination of its task, which is final: the update isn't sent to the
+    /// scheduler. If the executor repeats it after a restart of the agent, its task id may be that of another task.
     fn save_late_update(&mut self, task: &Arc<RunId>, status: v1::TaskStatus) {
         let uuid = status.uuid.clone().unwrap_or_default();
         if self.frameworks.get(&task.framework).is_some_and(Framework::checkpoints) {

@@ -1,6 +1,6 @@
-//! The life of an executor: its first tasks, its shutdown and its end.
+//! The lifecycle of an executor: start, shutdown and termination.
 //!
-//! A command task has an executor of its own, which is its command's container. A custom executor is a program that
+//! A command task has its own executor, which is its command's container. A custom executor is a program that
 //! subscribes. The default executor has a container without a command, and each of its tasks one within that.
 
 use std::time::Duration;
@@ -46,7 +46,7 @@ impl State {
         }
     }
 
-    /// Tasks of an executor that have not ended.
+    /// An executor's non-terminal tasks.
     pub(super) fn live_tasks(&self, run: &RunId) -> Vec<TaskKey> {
         let all = self.executor(run).into_iter().flat_map(|executor| &executor.tasks);
         let all = all.map(|key| (run.framework.clone(), key.clone()));
@@ -63,15 +63,17 @@ impl State {
         }
     }
 
-    /// Asks an executor to end, with all of its tasks. A custom executor is killed after its grace period.
+    /// Asks an executor to stop, with all of its tasks. A custom executor is killed after its grace period.
     pub(super) fn shut_down_executor(&mut self, run: &RunId, by: &str) {
-        let (now, grace) = (self.now, self.settings.shutdown_grace);
+        let now = self.now;
+        let grace = self.settings.shutdown_grace;
         let Some(executor) = self.executor_mut(run) else { return };
         let grace = executor.shutdown_grace(grace);
         if matches!(executor.stage, ExecutorStage::Ending | ExecutorStage::Ended) {
             return;
         }
-        let (is_custom, was_launched) = (executor.kind.is_custom(), executor.stage != ExecutorStage::Saving);
+        let is_custom = executor.kind.is_custom();
+        let was_launched = executor.stage != ExecutorStage::Saving;
         if was_launched && !executor.kind.is_command() {
             executor.stage = ExecutorStage::Ending;
             self.set_deadline(run, Some(now + grace));
@@ -79,7 +81,7 @@ impl State {
                 return self.send_to_executor(run, executor_event(EventType::Shutdown));
             }
         }
-        // Mesos: the executor has the shutdown grace less a second to end its command.
+        // Mesos: the executor gives its command one second less than the shutdown grace period.
         let grace = grace.saturating_sub(Duration::from_secs(1));
         for key in self.live_tasks(run) {
             self.kill(&key, Some(grace), by.to_owned());
@@ -95,7 +97,7 @@ impl State {
         self.deadlines.extend(deadline.map(|at| (at, run)));
     }
 
-    /// Kills executors that took too long to subscribe or to end.
+    /// Kills executors that took too long to subscribe or to exit.
     pub(super) fn check_deadlines(&mut self) {
         while let Some((at, run)) = self.deadlines.first().cloned().filter(|(at, _)| *at <= self.now) {
             self.deadlines.pop_first();
@@ -126,7 +128,7 @@ impl State {
         self.effects.push(Effect::Kill { container: run.container.clone(), grace: Duration::ZERO });
     }
 
-    /// Nothing runs in the container of an executor any more, or it was never started. Ends the tasks that are left.
+    /// Terminates the remaining tasks of an executor whose container is closed or was never started.
     pub(super) fn close_executor(&mut self, run: &RunId) {
         let container = self.containers.get(&run.container).cloned();
         let Some(executor) = self.executor_mut(run).filter(|e| e.stage != ExecutorStage::Ended) else {
@@ -135,12 +137,14 @@ impl State {
         let was_launched = executor.stage != ExecutorStage::Saving;
         (executor.stage, executor.deadline) = (ExecutorStage::Ended, None);
         executor.queue.clear();
-        let (connection, size) = (executor.connection.take(), executor.size.take().unwrap_or_default());
+        let connection = executor.connection.take();
+        let size = executor.size.take().unwrap_or_default();
         let container = container.filter(|_| was_launched);
         let state = container.as_ref().map(|container| &container.state);
         executor.exit_status = state.map(|state| exit_status(&executor.kind, state));
         executor.ran |= matches!(state, Some(ContainerState::Exited(_)));
-        let (is_command, end_reason) = (executor.kind.is_command(), executor.end_reason.clone());
+        let is_command = executor.kind.is_command();
+        let end_reason = executor.end_reason.clone();
         self.effects.extend(connection.map(|connection| Effect::CloseExecutor { connection }));
         let live = self.live_tasks(run);
         if let Some(container) = container.as_ref().filter(|_| is_command) {
@@ -156,7 +160,7 @@ impl State {
         self.finish_executor(run);
     }
 
-    /// Takes the next step towards the end of an executor, if none of its tasks needs it.
+    /// Advances an executor's termination, once none of its tasks needs it.
     pub(super) fn finish_executor(&mut self, run: &RunId) {
         self.resize(run);
         let Some(executor) = self.executor(run) else { return };
@@ -167,7 +171,8 @@ impl State {
         if executor.tasks.iter().any(|key| is_needed(&(run.framework.clone(), key.clone()))) {
             return;
         }
-        let (is_over, is_reported) = (executor.tasks.is_empty(), executor.reported);
+        let is_over = executor.tasks.is_empty();
+        let is_reported = executor.reported;
         let is_being_killed = executor.stage == ExecutorStage::Ending && executor.deadline.is_none();
         match executor.stage {
             ExecutorStage::Ended => {
@@ -179,16 +184,16 @@ impl State {
                 }
             }
             ExecutorStage::Saving => {}
-            // Mesos: the default executor ends with its last task.
+            // Mesos: the default executor exits with its last task.
             _ if executor.kind.is_default() && !is_being_killed => self.kill_executor(run),
             _ => {}
         }
     }
 
-    /// Removes what is left of an executor's container, and reports its end to the master. Mesos: the master knows
-    /// nothing of the executors of command tasks.
+    /// Destroys an executor's container, and reports its exit to the master. Mesos: the master doesn't know command
+    /// executors.
     fn report_end(&mut self, run: &RunId) {
-        let is_terminating = self.frameworks.get(&run.framework).is_some_and(|f| f.terminating);
+        let is_terminating = self.is_terminating(&run.framework);
         let Some(executor) = self.executor_mut(run) else { return };
         executor.reported = true;
         let status = executor.exit_status;
@@ -201,7 +206,7 @@ impl State {
         }
     }
 
-    /// Reports that an executor's resources are free. `status` is that of its process, if it ever ran.
+    /// Reports that an executor's resources are free. `status` is its wait status, if it ever ran.
     pub(super) fn send_executor_end(
         &mut self,
         framework: &FrameworkId,
@@ -222,19 +227,16 @@ impl State {
     }
 }
 
-/// Status of an executor's end, as from wait(2).
+/// Status of an executor's exit, as from wait(2).
 fn exit_status(kind: &ExecutorKind, state: &ContainerState) -> i32 {
     match state {
-        // That is the regular end of a default executor.
+        // A default executor normally stops this way.
         ContainerState::Exited(exit) if kind.is_default() && exit.killed == Some(KillCause::Requested) => 0,
         ContainerState::Exited(exit) => exit.wait_status(),
-        ContainerState::Failed(failure) if failure.kind == LaunchFailureKind::Killed => {
-            if kind.is_default() {
-                0
-            } else {
-                KILLED
-            }
+        ContainerState::Failed(failure) if failure.kind == LaunchFailureKind::Killed && kind.is_default() => {
+            0
         }
+        ContainerState::Failed(failure) if failure.kind == LaunchFailureKind::Killed => KILLED,
         ContainerState::Failed(_) => NOT_STARTED,
         ContainerState::Running | ContainerState::Lost(_) => UNKNOWN_STATUS,
     }

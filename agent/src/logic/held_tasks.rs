@@ -1,7 +1,7 @@
 //! Tasks that wait for their resources: for operations that came before them, or for a volume that is still in use.
 //!
-//! The master offers the resources of a removed framework at once, while its tasks may still be ending here. So only
-//! the agent can make sure that a volume that isn't shared has one user at a time.
+//! The master offers the resources of a removed framework at once, while its tasks may still be stopping here. So only
+//! the agent can ensure that a non-shared volume has one user at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,11 +79,9 @@ impl State {
     fn undelivered<'a>(&'a self, executor: &'a Executor) -> impl Iterator<Item = (TaskKey, &'a Task)> {
         let framework = self.frameworks.get(&executor.run.framework);
         executor.tasks.iter().filter_map(move |key| {
-            let task = framework?
-                .tasks
-                .get(key)
-                .filter(|task| matches!(task.stage, Stage::Saving | Stage::Queued))?;
-            Some(((executor.run.framework.clone(), key.clone()), &**task))
+            let task = framework?.tasks.get(key)?;
+            let is_waiting = matches!(task.stage, Stage::Saving | Stage::Queued);
+            is_waiting.then(|| ((executor.run.framework.clone(), key.clone()), &**task))
         })
     }
 
@@ -102,10 +100,9 @@ impl State {
                 || tasks.any(|task| has_it(task) && task.resources.has_volume(volume))
         };
         needed.volumes().filter(|volume| !volume.kind.shared).any(|volume| {
-            let executors = self.frameworks.values().flat_map(|framework| framework.executors.values());
-            let mut started =
-                executors.filter(|it| !matches!(it.stage, ExecutorStage::Saving | ExecutorStage::Ended));
-            started.any(|executor| uses(volume, executor))
+            let is_started =
+                |it: &&Arc<Executor>| !matches!(it.stage, ExecutorStage::Saving | ExecutorStage::Ended);
+            self.executors().filter(is_started).any(|executor| uses(volume, executor))
         })
     }
 }

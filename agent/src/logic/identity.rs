@@ -1,4 +1,4 @@
-//! Decides as which agent a restarted one goes on, and tells schedulers if its address has changed.
+//! Decides whether a restarted agent keeps its id, and tells schedulers if its address has changed.
 
 use core::net::IpAddr;
 
@@ -52,7 +52,7 @@ impl State {
             ))),
             Err(why) => Err(format!(
                 "This agent is not what it was when it registered as {}: {why}. Start it as it was (or with \
-                 --reconfiguration_policy=additive if it only has more than before), or give up its tasks: end it \
+                 --reconfiguration_policy=additive if it only has more than before), or give up its tasks: stop it \
                  with SIGUSR1, or remove meta/slaves/latest from its work directory",
                 id.value
             )),

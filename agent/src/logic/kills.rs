@@ -40,7 +40,7 @@ impl State {
         if let Some(key) = self.task_in(id) {
             return self.kill(&key, grace, caller.name);
         }
-        // The container may have ended since the request.
+        // The container may have exited since the request.
         if self.containers.get(id).is_some_and(|container| !container.has_ended()) {
             let grace = grace.unwrap_or(DEFAULT_GRACE);
             self.effects.push(Effect::Kill { container: id.clone(), grace });
@@ -53,7 +53,7 @@ impl State {
         let Some(task) = self.task_mut(key).filter(|t| t.stage != Stage::Ended) else { return };
         task.kill.get_or_insert(Kill { grace, by }).grace = grace;
         match task.stage {
-            // When its checkpoint is written, the task ends.
+            // The task is terminated once its checkpoint is written.
             Stage::Saving | Stage::Ended => {}
             Stage::Queued => {
                 let draft = killed_before_delivery(task);
@@ -74,14 +74,14 @@ impl State {
         self.effects.push(Effect::Kill { container, grace });
     }
 
-    /// Ends the rest of a group after one of its tasks has ended without success. A custom executor decides that
-    /// itself, once it has the group.
+    /// Kills the rest of a group after one of its tasks has failed. Once a custom executor has the group, it decides
+    /// that itself.
     pub(super) fn kill_group(&mut self, ended: &TaskKey, group: &[LaunchKey]) {
         for member in group.iter().filter(|member| **member != ended.1) {
             let key = (ended.0.clone(), member.clone());
             let Some(task) = self.task(&key) else { continue };
             let is_queued = matches!(task.stage, Stage::Saving | Stage::Queued);
-            // A task that has exited keeps its own end, and one whose executor has ended gets that reason.
+            // A task that has exited keeps its own status, and one whose executor has exited gets that reason.
             let own_container_runs =
                 task.container.as_ref().is_some_and(|own| !self.has_container_ended(own));
             let runs = task.stage.is_delivered() && own_container_runs && task.kill.is_none();

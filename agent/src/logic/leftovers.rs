@@ -1,9 +1,9 @@
-//! Containers of an earlier process that no checkpoint names: those of frameworks without checkpointing.
+//! Orphans: containers of an earlier agent process whose frameworks don't checkpoint.
 //!
-//! The agent no longer knows their executors. An executor learns that from the refusal of its next call, and can end
-//! in order. It has as much time for this as other executors have to subscribe again; then its container is destroyed.
-//! Mesos leaves such executors alone (with the launcher `posix`). But the master offers their resources again, so
-//! nothing new is started here until they are gone.
+//! The agent no longer knows their executors. Such an executor learns this when its next call is rejected, and can exit
+//! cleanly within the reregistration timeout; then its container is destroyed. Mesos leaves these executors alone (with
+//! the launcher `posix`). But the master offers their resources again, so nothing new is started here until they are
+//! gone.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ pub(super) struct Leftovers {
 }
 
 impl State {
-    /// Destroys containers without a checkpoint: those that have ended at once, the others later.
+    /// Destroys containers without a checkpoint: exited ones at once, running ones later.
     pub(super) fn keep_leftovers(&mut self, found: BTreeMap<ContainerId, ContainerState>) {
         let mut containers = Vec::new();
         for (container, state) in found {
@@ -33,7 +33,8 @@ impl State {
             }
         }
         if !containers.is_empty() {
-            let (count, timeout) = (containers.len(), self.settings.executor_reregistration_timeout);
+            let count = containers.len();
+            let timeout = self.settings.executor_reregistration_timeout;
             tracing::info!(
                 count,
                 ?timeout,
@@ -60,8 +61,7 @@ impl State {
         let Some(leftovers) = self.leftovers.take() else { return };
         let destroy = |container| Effect::Destroy { container };
         self.effects.extend(leftovers.containers.into_iter().map(destroy));
-        let executors = self.frameworks.values().flat_map(|framework| framework.executors.values());
-        for run in executors.map(|executor| executor.run.clone()).collect::<Vec<_>>() {
+        for run in self.executors().map(|executor| executor.run.clone()).collect::<Vec<_>>() {
             self.advance(&run);
         }
     }

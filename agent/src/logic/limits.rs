@@ -1,5 +1,4 @@
-//! Resource limits: validates those that a task sets above its requests, and handles containers that exceed their disk
-//! quota.
+//! Validates a task's resource limits, and kills containers that exceed their disk quota.
 
 use model::resources::Amount;
 use model::size::format_bytes;
@@ -11,7 +10,7 @@ use super::effect::Effect;
 use super::state::{Stage, State};
 use super::status::StatusDraft;
 
-/// Mesos: only these can have a limit of their own.
+/// Mesos: only these can have their own limit.
 pub(super) const LIMITED: [&str; 2] = ["cpus", "mem"];
 
 /// Checks a task's limits against its requests.
@@ -19,11 +18,7 @@ pub(super) const LIMITED: [&str; 2] = ["cpus", "mem"];
 /// # Errors
 /// Mesos: only cpus and mem, each not below its request; infinity is a limit.
 pub(super) fn check(task: &v1::TaskInfo, requests: &Resources) -> Result<(), String> {
-    // Sorted by name, so that the same task always gets the same message.
-    let mut limits: Vec<(&String, f64)> =
-        task.limits.iter().map(|(name, limit)| (name, limit.value)).collect();
-    limits.sort_by(|a, b| a.0.cmp(b.0));
-    for (name, limit) in limits {
+    for (name, &v1::value::Scalar { value: limit }) in &task.limits {
         if !LIMITED.contains(&name.as_str()) {
             return Err(format!("The task has a limit of '{name}'; only cpus and mem can have one"));
         }
@@ -41,7 +36,7 @@ pub(super) fn check(task: &v1::TaskInfo, requests: &Resources) -> Result<(), Str
 
 /// The disk quota of a task's sandbox in bytes; none if it requests no disk.
 ///
-/// Mesos: disk with a source or a volume on it has a quota of its own.
+/// Mesos: disk with a source or a volume on it has its own quota.
 pub fn disk_quota(resources: &Resources) -> Option<u64> {
     let plain = resources.iter().filter(|r| &*r.name == "disk" && r.kind.disk.is_none());
     let amounts =
@@ -54,7 +49,8 @@ pub fn volume_quota(volume: &model::Resource) -> Option<u64> {
     (!volume.is_on_mount_disk()).then(|| to_bytes(volume.size()))
 }
 
-fn to_bytes(megabytes: Milli) -> u64 {
+/// Converts an amount in MB to bytes.
+pub fn to_bytes(megabytes: Milli) -> u64 {
     let bytes = u128::try_from(megabytes.millis()).unwrap_or(0) * (1 << 20) / 1000;
     u64::try_from(bytes).unwrap_or(u64::MAX)
 }

@@ -1,6 +1,6 @@
 //! The agent's decisions, without any I/O: a state, events that change it, and the resulting effects.
 //!
-//! The service passes each [`Event`] with the present time to [`State::step`] and executes the [`Effect`]s in order.
+//! The service passes each [`Event`] with the current time to [`State::step`] and executes the [`Effect`]s in order.
 //! Steps that have to wait for the disk are kept in the state, keyed by a [`Ticket`].
 
 mod checks;
@@ -57,7 +57,7 @@ pub use event::{
     Shortage, Ticket,
 };
 pub use kills::DEFAULT_GRACE;
-pub use limits::{disk_quota, volume_quota};
+pub use limits::{disk_quota, to_bytes, volume_quota};
 pub use operations::{SavedResources, VolumeChange};
 pub use permissions::{ContainerOwner, Workload};
 pub use reconfiguration::Reconfiguration;
@@ -82,7 +82,6 @@ impl State {
             acls: None,
             random: SeededRng::new(seed),
             agent: None,
-            master: None,
             epoch: 0,
             registration: RegistrationState::Disconnected,
             recovered: false,
@@ -202,7 +201,6 @@ impl State {
         self.agent.as_ref()
     }
 
-    /// Whether it is registered now.
     pub fn is_registered(&self) -> bool {
         self.registered_link().is_some()
     }
@@ -256,7 +254,7 @@ impl State {
         }
     }
 
-    /// Ends the process. The state ignores all further events.
+    /// Exits the process. The state ignores all further events.
     fn exit(&mut self, clean: bool, why: String) {
         self.has_exited = true;
         self.effects.push(Effect::Exit { clean, why });

@@ -3,11 +3,10 @@
 use wire::link;
 use wire::link::from_agent::Body;
 
-use super::effect::Effect;
 use super::state::State;
 
 impl State {
-    /// The service needs something else in named networks. It waits for the answer before it changes its needs again.
+    /// The service needs something else in overlay networks. It waits for the answer before it changes its needs again.
     pub(super) fn networks_needed(&mut self, needs: link::NetworkNeeds) {
         self.network_needs = Some(needs);
         self.send_network_needs();
@@ -18,9 +17,5 @@ impl State {
         if let (Some(link), Some(needs)) = (self.registered_link(), self.network_needs.clone()) {
             self.send_to_master(link, Body::NetworkNeeds(needs));
         }
-    }
-
-    pub(super) fn networks_assigned(&mut self, assignments: link::NetworkAssignments) {
-        self.effects.push(Effect::AssignNetworks(Box::new(assignments)));
     }
 }

@@ -3,8 +3,9 @@
 //! They are applied one at a time. The new resources and the operation's status are one write, and the status is sent
 //! after it. Registrations and tasks that came after an operation wait for that write; other messages don't.
 //!
-//! The master has counted on an operation since it sent it. So after a failure the agent ends its link: its next
-//! registration has the true resources and the failed operation, and lacks those that were to follow.
+//! The master assumes that an operation succeeds as soon as it sends it. So after a failure the agent reconnects: its
+//! next registration has the true resources and the failed operation, and omits the operations that were queued behind
+//! it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -22,11 +23,11 @@ use super::state::{AfterCheckpoint, State};
 pub struct SavedResources {
     /// Dynamic reservations and persistent volumes.
     pub checkpointed: Resources,
-    /// Ended operations whose status is not acknowledged yet.
+    /// Terminal operations whose status is not acknowledged yet.
     pub operations: Vec<v1::Operation>,
 }
 
-/// What an operation does to the files of a volume.
+/// The effect of an operation on a volume's files.
 #[derive(Clone, Debug, PartialEq)]
 pub enum VolumeChange {
     /// Create its directory, before the checkpoint is written.
@@ -42,9 +43,9 @@ pub enum VolumeChange {
 pub(super) struct Operations {
     /// All resources, with the reservations and volumes that are on disk.
     pub(super) total: Arc<Resources>,
-    /// Ended operations whose status is not acknowledged yet.
+    /// Terminal operations whose status is not acknowledged yet.
     pub(super) ended: Arc<Vec<v1::Operation>>,
-    /// Operations that have not ended, in order.
+    /// Pending operations, in order.
     pub(super) queue: VecDeque<v1::Operation>,
     /// Number of operations that have left the queue.
     pub(super) dequeued: u64,
@@ -72,7 +73,7 @@ pub(super) struct Applied {
 }
 
 impl State {
-    /// Takes over the reservations and volumes on disk. The error says why the agent's flags don't allow that.
+    /// Restores the checkpointed reservations and volumes. Fails if the agent's `--resources` don't cover them.
     pub(super) fn recover_resources(&mut self, checkpointed: &Resources) -> Result<(), String> {
         let configured = &self.settings.total;
         let total = configured.with_checkpointed(checkpointed).map_err(|missing| {
@@ -89,7 +90,7 @@ impl State {
         Ok(())
     }
 
-    /// Takes over the operations on disk, unless they belong to an earlier id of the agent.
+    /// Restores the checkpointed operations, unless they belong to an earlier agent id.
     pub(super) fn recover_operations(&mut self, mut operations: Vec<v1::Operation>) {
         operations.retain(|operation| operation.agent_id.as_ref().map(AgentId::from) == self.agent);
         self.operations.ended = operations.into();
@@ -164,7 +165,7 @@ impl State {
         self.write_resources();
     }
 
-    /// Fails the first operation of the queue, discards the others, and ends the link.
+    /// Fails the first operation of the queue, discards the others, and reconnects.
     fn fail_operation(&mut self, why: String) {
         let queue = std::mem::take(&mut self.operations.queue);
         self.operations.dequeued += queue.len() as u64;

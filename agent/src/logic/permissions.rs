@@ -68,12 +68,11 @@ impl Framework {
     }
 }
 
-/// What a container belongs to.
 #[derive(Debug)]
 pub enum ContainerOwner {
     /// An executor, with its objects.
     Executor(Vec<Object>),
-    /// An API call, with no executor around it.
+    /// An API call, outside of any executor.
     Standalone,
     Unknown,
 }
@@ -83,7 +82,7 @@ pub enum ContainerOwner {
 pub struct Workload {
     pub paths: Vec<Path>,
     pub framework: Arc<v1::FrameworkInfo>,
-    /// Whether the container is that of a default executor, whose user no launch has checked.
+    /// Whether the container is a default executor's, whose user no launch has checked.
     pub is_default_executor: bool,
 }
 
@@ -105,21 +104,20 @@ impl View {
         })
     }
 
-    /// The paths of the tasks of an executor.
     pub fn paths_of_executor(&self, framework: &FrameworkId, id: &ExecutorId) -> Vec<Path> {
         let Some(framework) = self.frameworks.get(framework) else { return Vec::new() };
         let runs = framework.executors.values().filter(|executor| executor.run.executor == *id);
         runs.flat_map(|executor| framework.paths_of(executor)).collect()
     }
 
-    /// The number of running containers that API calls have launched within the outermost container around this one.
+    /// The number of running containers that API calls have launched within the root container of this one.
     pub fn nested_count(&self, id: &ContainerId) -> usize {
         let Some(root) = self.containers.get(id).map(|one| root_of(&self.containers, one)) else { return 0 };
         let running = self.containers.values().filter(|one| one.client().is_some() && !one.is_closed);
         running.filter(|one| root_of(&self.containers, one).id == root.id).count()
     }
 
-    /// Checks a running container and those around it against a policy, which may be newer than they are.
+    /// Checks a running container and its ancestors against a policy, which may be newer than they are.
     pub fn check_running(&self, id: &ContainerId, restrictions: Restrictions<'_>) -> Result<(), Violation> {
         let Some(container) = self.containers.get(id) else { return Ok(()) };
         let task = match &container.owner {
@@ -141,7 +139,7 @@ impl View {
         }
     }
 
-    /// The owner of a container, which may have ended. An unknown one has the owner of the container around it.
+    /// The owner of a container, which may have exited. An unknown container has its parent's owner.
     pub fn owner_of(&self, container: &ContainerId) -> ContainerOwner {
         let outer: Vec<ContainerId> = std::iter::successors(Some(container.clone()), outer_id).collect();
         let known = outer.iter().find_map(|id| self.containers.get(id));
@@ -212,16 +210,10 @@ impl View {
     }
 
     fn with_frameworks(&self, shown: impl Fn(&Framework) -> Option<Framework>) -> View {
-        View {
-            frameworks: self
-                .frameworks
-                .values()
-                .filter_map(&shown)
-                .map(|row| (row.id.clone(), row))
-                .collect(),
-            completed_frameworks: self.completed_frameworks.iter().filter_map(&shown).collect(),
-            ..self.clone()
-        }
+        let frameworks =
+            self.frameworks.values().filter_map(&shown).map(|row| (row.id.clone(), row)).collect();
+        let completed_frameworks = self.completed_frameworks.iter().filter_map(&shown).collect();
+        View { frameworks, completed_frameworks, ..self.clone() }
     }
 }
 

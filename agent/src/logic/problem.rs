@@ -5,7 +5,7 @@ use wire::link;
 use super::state::State;
 
 impl State {
-    /// Logs a problem when it begins and ends, and reports it. Running tasks go on.
+    /// Logs and reports a problem when it appears and when it clears. Running tasks are not affected.
     pub(super) fn set_problem(&mut self, problem: Option<String>) {
         if self.problem == problem || self.shutdown.is_some() {
             return;

@@ -40,7 +40,8 @@ impl Reconfiguration {
                 let equal = was.contains(&is) && is.contains(&was);
                 same(equal, format!("its resources were {was} and are {is}"))?;
                 // Mesos: attributes as well, as many as before and each of them on either side.
-                let (was, is) = (&before.attributes, &now.attributes);
+                let was = &before.attributes;
+                let is = &now.attributes;
                 let equal = was.len() == is.len() && all_of(was, is) && all_of(is, was);
                 same(equal, attributes(before, now))
             }

@@ -21,7 +21,7 @@ use super::state::{
     AfterCheckpoint, Executor, ExecutorKind, ExecutorStage, Framework, Stage, State, Task, TaskKey,
 };
 use super::status::StatusDraft;
-use super::tasks::new_task;
+use super::tasks::{NewTask, new_task};
 use super::updates::UpdateStream;
 
 impl State {
@@ -37,7 +37,7 @@ impl State {
         let has_running_containers = containers.values().any(|state| *state == ContainerState::Running);
         let identity = match found.id_without_info {
             None => self.take_identity(found.agent, found.rebooted, has_running_containers),
-            // Its earlier info is lost, so changes can't be checked. Recovering the tasks is more important.
+            // The earlier info is lost, so changes can't be checked. Recovering the tasks is more important.
             Some(id) => {
                 let info = v1::AgentInfo { id: Some((&id).into()), ..self.settings.info.clone() };
                 self.agent = Some(id);
@@ -49,7 +49,9 @@ impl State {
             Ok(Identity::Another(why)) => {
                 self.warn(why);
                 self.effects.push(Effect::ForgetAgent);
-                self.schedule_gc(found.frameworks);
+                // Only the sandboxes of the former id are kept, until they are garbage collected.
+                let runs = found.frameworks.into_values().flat_map(|framework| framework.runs);
+                self.garbage.extend(runs.map(|run| (run.touched, run.run)));
             }
             Ok(identity) => {
                 if let Identity::Changed(info) = identity {
@@ -71,16 +73,10 @@ impl State {
         self.recover_standalone(&mut strays, &mut containers);
         self.keep_leftovers(containers);
         self.garbage.extend(strays);
-        // Times in the future, written while the clock was ahead, would delay their deletion and that of others.
+        // A time in the future, written while the clock was ahead, would block the whole queue.
         self.garbage.iter_mut().for_each(|(at, _)| *at = (*at).min(self.now));
         self.garbage.make_contiguous().sort_by_key(|(at, _)| *at);
         self.effects.push(Effect::Connect);
-    }
-
-    /// Of an agent whose id is given up, only the sandboxes are kept until their garbage collection.
-    fn schedule_gc(&mut self, frameworks: BTreeMap<FrameworkId, RecoveredFramework>) {
-        let runs = frameworks.into_values().flat_map(|framework| framework.runs);
-        self.garbage.extend(runs.map(|run| (run.touched, run.run)));
     }
 
     /// Adds a framework with its finished runs; returns the unfinished ones.
@@ -100,14 +96,14 @@ impl State {
                 self.garbage.push_back((run.touched, run.run));
                 continue;
             }
-            // The id of a command task is reused only after its end was acknowledged, so the older of two runs is over.
+            // A command task's id is reused only after its terminal update is acknowledged, so the older run is
+            // complete.
             let is_same =
                 |have: &RecoveredRun| is_command && have.executor.is_none() && have.run.task == run.run.task;
             if let Some(older) = open.iter().position(is_same) {
                 let older = open.remove(older);
-                // Otherwise a restart after the end of the later run would report the end of this one again.
-                let run = older.run.clone();
-                self.checkpoint(AfterCheckpoint::Done(run.clone()), Write::Done { run });
+                // Otherwise a restart after the later run would report this one's terminal state again.
+                self.checkpoint_completion(older.run.clone());
                 entry.completed.push_back(Arc::new(completed(&older, &entry.info)));
                 self.garbage.push_back((older.touched, older.run));
             }
@@ -120,17 +116,19 @@ impl State {
         open
     }
 
-    /// Continues an unfinished run. Its containers run on, or their ends are reported now.
+    /// Resumes an unfinished run: reattaches to its containers, or reports their exits.
     fn recover_run(
         &mut self,
         found: &RecoveredRun,
         containers: &mut BTreeMap<ContainerId, ContainerState>,
         rebooted: bool,
     ) {
-        let (run, own) = (&found.run, containers.remove(&found.run.container));
-        let (is_gone, runs) = (own.is_none(), own == Some(ContainerState::Running));
+        let run = &found.run;
+        let own = containers.remove(&found.run.container);
+        let is_gone = own.is_none();
+        let runs = own == Some(ContainerState::Running);
         let tasks = self.restore_run(found, own);
-        // All containers are known before the first end has consequences, and followed again before any is killed.
+        // All containers are restored before the first exit is handled, and reattached before any is killed.
         tasks.iter().for_each(|key| self.recover_container(key, containers));
         let live = self.live_tasks(run);
         if found.executor.is_none() && live.is_empty() {
@@ -174,8 +172,8 @@ impl State {
         self.finish_executor(run);
     }
 
-    /// Repeats the kill of a task: the agent may have died before it. It also marks the task, whose end would otherwise
-    /// seem to be that of its executor, if that has ended since.
+    /// Repeats the kill of a task, since the agent may have crashed before sending it. This also marks the task as
+    /// killed; otherwise its exit could be attributed to its executor's.
     fn recall_kill(&mut self, key: &TaskKey) {
         if self.task(key).is_some_and(|task| task.state == TaskState::Killing) {
             self.kill(key, None, "a request before the agent was restarted".to_owned());
@@ -199,7 +197,8 @@ impl State {
                 open.push((row, task));
             }
         }
-        let (is_custom, is_default) = (executor.kind.is_custom(), executor.kind.is_default());
+        let is_custom = executor.kind.is_custom();
+        let is_default = executor.kind.is_default();
         let has_worked = !executor.received.is_empty();
         self.add_executor(executor);
         let updates = found.tasks.last().map(|task| &*task.updates).unwrap_or_default();
@@ -232,7 +231,7 @@ impl State {
         keys
     }
 
-    /// Follows the container of a task again, or removes what is left of it if the task has ended.
+    /// Follows the container of a task again, or removes what is left of it if the task has terminated.
     fn recover_container(&mut self, key: &TaskKey, containers: &mut BTreeMap<ContainerId, ContainerState>) {
         let Some(task) = self.task(key).cloned() else { return };
         let Some(container) = task.container.clone() else { return };
@@ -240,7 +239,7 @@ impl State {
         if task.stage == Stage::Ended {
             return self.effects.push(Effect::Destroy { container });
         }
-        // That of a command task is its executor's.
+        // A command task shares its executor's container.
         let Some(state) = found.filter(|_| container != task.run.container) else { return };
         self.add_container(&container, Some(&task.run.container), Owner::Task(key.clone()));
         if state == ContainerState::Running {
@@ -267,27 +266,24 @@ fn last_networks(updates: &[RecoveredUpdate]) -> Vec<v1::NetworkInfo> {
 
 const GONE: &str = "The task's container is gone and left no exit record";
 
-/// The last update of a run without a container. A container's record is removed only after the end of its task is on
-/// disk. So without a record and without a reboot, the task never got a container.
+/// The last update of a run without a container. A container's record is removed only after the termination of its task
+/// is on disk. So without a record and without a reboot, the task never got a container.
 fn not_found(state: TaskState, rebooted: bool) -> StatusDraft {
-    if rebooted {
-        let why = "The host was rebooted while the task ran";
-        return StatusDraft::agent(TaskState::Failed, Reason::ExecutorTerminated, why);
-    }
-    let why = "The agent was restarted before it could start the task";
-    match state {
-        TaskState::Staging => return StatusDraft::agent(TaskState::Dropped, Reason::AgentRestarted, why),
-        // After STARTING a scheduler doesn't expect DROPPED.
-        TaskState::Starting => {
-            return StatusDraft::agent(TaskState::Failed, Reason::ContainerLaunchFailed, why);
+    let restarted = "The agent was restarted before it could start the task";
+    let (state, reason, why) = match state {
+        _ if rebooted => {
+            (TaskState::Failed, Reason::ExecutorTerminated, "The host was rebooted while the task ran")
         }
-        _ => {}
-    }
-    StatusDraft::agent(TaskState::Failed, Reason::ExecutorTerminated, GONE)
+        TaskState::Staging => (TaskState::Dropped, Reason::AgentRestarted, restarted),
+        // After STARTING a scheduler doesn't expect DROPPED.
+        TaskState::Starting => (TaskState::Failed, Reason::ContainerLaunchFailed, restarted),
+        _ => (TaskState::Failed, Reason::ExecutorTerminated, GONE),
+    };
+    StatusDraft::agent(state, reason, why)
 }
 
 impl RecoveredTask {
-    /// Whether the task has ended, and its last update was acknowledged.
+    /// Whether the task has terminated, and its last update was acknowledged.
     fn is_over(&self) -> bool {
         self.updates.last().is_some_and(|u| u.acknowledged && state_of(&u.status).is_terminal())
     }
@@ -335,7 +331,8 @@ fn restore(found: &RecoveredRun, task: &RecoveredTask, framework: &v1::Framework
     };
     let is_custom = found.executor.clone().is_some_and(|info| ExecutorKind::of(info).is_custom());
     let container = (!is_custom).then(|| task.launch.clone());
-    let mut row = new_task(run, (task.info.clone(), task.launch.clone()), container, framework);
+    let new = NewTask { info: task.info.clone(), launch: task.launch.clone() };
+    let mut row = new_task(run, new, container, framework);
     for update in &task.updates {
         record_status(&mut row, update.status.clone());
     }

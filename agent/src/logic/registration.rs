@@ -84,12 +84,6 @@ impl State {
             Body::Shutdown(shutdown) => {
                 self.start_shutdown(Initiator::Master { keeps_id: shutdown.keeps_id }, shutdown.message);
             }
-            body => self.on_master_command(body),
-        }
-    }
-
-    fn on_master_command(&mut self, body: Body) {
-        match body {
             Body::RunTask(run) => self.run_task(*run),
             Body::RunTasks(run) => self.run_tasks(*run),
             Body::KillTask(kill) => self.kill_task(&kill),
@@ -111,14 +105,9 @@ impl State {
             Body::AcknowledgeOperation(message) => self.acknowledge_operation(&message),
             Body::TellHistory(_) => self.send_history(),
             Body::Drain(drain) => self.drain = drain.config.map(|config| (config, self.now)),
-            Body::NetworkAssignments(assignments) => self.networks_assigned(assignments),
-            Body::Grants(_) => {}
-            // `OpenTunnel` is handled by the link itself.
-            Body::Registered(_)
-            | Body::Refused(_)
-            | Body::Ping(_)
-            | Body::Shutdown(_)
-            | Body::OpenTunnel(_) => {}
+            Body::NetworkAssignments(message) => self.effects.push(Effect::AssignNetworks(Box::new(message))),
+            // The link handles these itself.
+            Body::Grants(_) | Body::OpenTunnel(_) => {}
         }
     }
 
@@ -127,7 +116,7 @@ impl State {
             // Retried with back-off: another master may be elected soon, or this one upgraded.
             return self.warn(format!("Not registering with this master: {other}"));
         }
-        // The master sends a drain again that goes on.
+        // The master resends a drain that is still in progress.
         self.drain = None;
         let id = AgentId::new(message.agent_id.as_str());
         match &self.agent {
@@ -147,7 +136,6 @@ impl State {
                 self.checkpoint(AfterCheckpoint::Agent, Write::Agent(Box::new(info)));
             }
         }
-        self.master = Some(message.master_id.clone());
         let timeout = Duration::try_from_secs_f64(message.ping_timeout_seconds).unwrap_or(MAX_BACKOFF);
         let ping_timeout = timeout.max(MIN_PING_TIMEOUT);
         self.registration = RegistrationState::Registered { link, ping_timeout, pinged: self.now };
@@ -266,8 +254,7 @@ impl State {
     }
 }
 
-/// An executor whose resources are in use, without the values of its secrets. Mesos: the master knows nothing of those
-/// of command tasks.
+/// An executor whose resources are in use, with secrets redacted. Mesos: the master doesn't know command executors.
 fn reported_executor(executor: &Executor) -> Option<link::Executor> {
     let is_reported = !executor.kind.is_command() && !executor.reported;
     is_reported.then(|| link::Executor {

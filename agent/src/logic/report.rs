@@ -15,7 +15,7 @@ use super::state::{Framework, Stage, State, Task, TaskKey};
 use super::status::StatusDraft;
 
 impl Task {
-    /// The reason of its end for the master's log, if it has ended.
+    /// The reason why the task terminated, for the master's log.
     pub(super) fn end_reason(&self) -> Option<String> {
         let last = self.statuses.last().filter(|_| self.state.is_terminal())?;
         Some(end_reason(self, self.state, last.message.as_deref()))
@@ -23,7 +23,7 @@ impl Task {
 }
 
 impl State {
-    /// Ends a task that has not ended yet, and reports it. Unless it has finished, the rest of its group ends, too.
+    /// Moves a task to a terminal state, and reports it. Unless that is FINISHED, the rest of its group is killed.
     pub(super) fn end(&mut self, key: &TaskKey, draft: StatusDraft) {
         let group = self.task(key).map(|task| task.group.clone()).unwrap_or_default();
         let has_finished = draft.state == TaskState::Finished;
@@ -33,26 +33,24 @@ impl State {
         }
     }
 
-    /// Ends a task that has not ended yet, and reports it. The rest of its group goes on.
+    /// Moves a task to a terminal state, and reports it. The rest of its group keeps running.
     pub(super) fn end_alone(&mut self, key: &TaskKey, draft: StatusDraft) {
-        let terminating = self.frameworks.get(&key.0).is_some_and(|f| f.terminating);
+        let terminating = self.is_terminating(&key.0);
         let Some(task) = self.task_mut(key).filter(|t| t.stage != Stage::Ended) else { return };
         task.stage = Stage::Ended;
         let container = task.container.clone();
-        // An executor that has more than one task is counted when it ends itself.
+        // Other executors are counted when they exit.
         let is_command = container.as_ref() == Some(&task.run.container);
         if terminating {
             log_end(key, task, draft.state, draft.message.as_deref());
             task.state = draft.state;
-        }
-        self.counts.executors_terminated += u64::from(is_command);
-        if terminating {
             self.streams.remove(key);
             self.effects.extend(container.map(|container| Effect::Destroy { container }));
             self.complete(key);
         } else {
             self.report_status(key, draft);
         }
+        self.counts.executors_terminated += u64::from(is_command);
     }
 
     /// Reports a status of a task, checkpointed if its framework has checkpointing.
@@ -61,9 +59,9 @@ impl State {
         self.queue_status(key, draft, is_checkpointed);
     }
 
-    /// Reports the end of a task that has no checkpoints.
+    /// Reports the termination of a task that has no checkpoints.
     pub(super) fn report_status_unsaved(&mut self, key: &TaskKey, draft: StatusDraft) {
-        if self.frameworks.get(&key.0).is_some_and(|framework| framework.terminating) {
+        if self.is_terminating(&key.0) {
             return self.end_alone(key, draft);
         }
         if let Some(task) = self.task_mut(key) {
@@ -102,7 +100,7 @@ impl State {
         self.queue_update(key, None, Arc::new(status));
     }
 
-    /// The end of a task is on disk, so the remains of its container can be removed.
+    /// The termination of a task is on disk, so the remains of its container can be removed.
     pub(super) fn end_checkpointed(&mut self, key: &TaskKey) {
         let ended = self.task(key).filter(|t| t.stage == Stage::Ended);
         let container = ended.and_then(|task| task.container.clone());
@@ -117,7 +115,7 @@ impl State {
     }
 }
 
-/// Adds a status to those that the agent shows.
+/// Adds a status to the task's history.
 pub(super) fn record_status(task: &mut Task, status: Arc<v1::TaskStatus>) {
     if task.statuses.last().is_some_and(|last| last.state == status.state) {
         task.statuses.pop();
@@ -125,14 +123,14 @@ pub(super) fn record_status(task: &mut Task, status: Arc<v1::TaskStatus>) {
     task.statuses.push(status);
 }
 
-/// The reason of a task's end and the client that requested it, for logs.
+/// The reason of a task's termination and the client that requested it, for logs.
 fn end_reason(task: &Task, state: TaskState, message: Option<&str>) -> String {
     let killed_by = task.kill.as_ref().filter(|_| state == TaskState::Killed);
     let killed_by = killed_by.map(|kill| format!("; killed by {}", kill.by)).unwrap_or_default();
     format!("{}{killed_by}", message.unwrap_or("no reason known"))
 }
 
-/// Logs the end of a task with its reason. An agent starts few enough tasks a second to log each.
+/// Logs the termination of a task with its reason. An agent starts few enough tasks a second to log each.
 pub(super) fn log_end(key: &TaskKey, task: &Task, state: TaskState, message: Option<&str>) {
     let (framework, (id, _)) = key;
     tracing::info!(
@@ -171,7 +169,7 @@ fn to_status(
     }
 }
 
-/// Mesos: a container in the host's network has the agent's address; one in networks of its own repeats its
+/// Mesos: a container in the host's network has the agent's address; one in its own networks repeats its
 /// `NetworkInfo`s with the addresses that it got. A container within another shares its networks.
 pub(super) fn container_status(
     container: &Container,
@@ -215,7 +213,7 @@ fn requested_networks<'a>(
 fn with_request(network: &v1::NetworkInfo, requested: &[v1::NetworkInfo]) -> v1::NetworkInfo {
     let mut network = network.clone();
     let same = requested.iter().find(|requested| requested.name == network.name);
-    // The built-in network may be requested by its name or without one.
+    // The bridge network may be requested by its name or without one.
     let first = || requested.first().filter(|_| network.name.is_none());
     if let Some(requested) = same.or_else(first) {
         network.name.clone_from(&requested.name);

@@ -1,4 +1,4 @@
-//! Shuts the agent down for good: ends its executors and tasks, waits for the acknowledgements, and exits.
+//! Shuts the agent down for good: stops its executors and tasks, waits for the acknowledgements, and exits.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::state::{ExecutorStage, ShutdownState, State};
 
 /// How long an agent that shuts down waits for its tasks beyond their grace period.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
-/// The client that ends the tasks, for the log.
+/// The origin of the kills, for the log.
 const BY: &str = "the shutdown of the agent";
 
 /// Who asked for a shutdown.
@@ -39,8 +39,8 @@ impl State {
         }
     }
 
-    /// Whether this is the container of an executor and has not ended. Those of API calls end with the one around them,
-    /// and standalone ones outlive the agent.
+    /// Whether this is a running container of an executor. API containers die with their parent, and standalone ones
+    /// outlive the agent.
     fn is_running_executor(&self, container: &ContainerId) -> bool {
         let found = self.containers.get(container);
         found.is_some_and(|found| !found.is_of_client() && !found.has_ended())
@@ -55,18 +55,16 @@ impl State {
         let unregister = matches!(initiator, Initiator::Operator);
         let keeps_id = matches!(initiator, Initiator::Master { keeps_id: true });
         self.shutdown = Some(ShutdownState { keeps_id, unregister, why, deadline, ended: None });
-        let executors = self.frameworks.values().flat_map(|framework| framework.executors.values());
-        for run in executors.map(|executor| executor.run.clone()).collect::<Vec<_>>() {
+        for run in self.executors().map(|executor| executor.run.clone()).collect::<Vec<_>>() {
             self.shut_down_executor(&run, BY);
         }
         self.destroy_leftovers();
     }
 
-    /// Exits once all executors have ended, all writes are on disk and schedulers have acknowledged the last updates,
-    /// or when the deadline is over.
+    /// Exits once all executors have exited, all writes are on disk and schedulers have acknowledged the last updates,
+    /// or at the deadline.
     pub(super) fn finish_shutdown(&mut self) {
-        let mut executors = self.frameworks.values().flat_map(|framework| framework.executors.values());
-        let runs = executors.any(|executor| executor.stage != ExecutorStage::Ended);
+        let runs = self.executors().any(|executor| executor.stage != ExecutorStage::Ended);
         let busy = runs || !self.tickets.is_empty();
         let is_unacknowledged = self.registered_link().is_some() && !self.streams.is_empty();
         let Some(shutdown) = &mut self.shutdown else { return };
@@ -74,17 +72,15 @@ impl State {
             let soon = self.now + self.settings.last_acknowledgements;
             shutdown.deadline = shutdown.deadline.min(*shutdown.ended.get_or_insert(soon));
         }
-        if self.has_exited
-            || ((busy || is_unacknowledged && shutdown.unregister) && self.now < shutdown.deadline)
-        {
-            if shutdown.unregister && !self.has_exited {
+        if (busy || is_unacknowledged && shutdown.unregister) && self.now < shutdown.deadline {
+            if shutdown.unregister {
                 // The master stops its offers, whose launches would be dropped.
                 self.problem.get_or_insert_with(|| "it is leaving the cluster".to_owned());
                 self.report_problem();
             }
             return;
         }
-        let (unregister, keeps_id, why) = (shutdown.unregister, shutdown.keeps_id, shutdown.why.clone());
+        let ShutdownState { unregister, keeps_id, why, .. } = shutdown.clone();
         if let (true, Some(link)) = (unregister, self.registered_link()) {
             self.send_to_master(link, link::Unregister {});
         }

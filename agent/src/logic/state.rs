@@ -47,15 +47,15 @@ pub struct Settings {
     pub reconfiguration: Reconfiguration,
     /// First back-off of a registration; it doubles. Mesos: 1 s.
     pub registration_backoff: Duration,
-    /// Longest time that a custom executor may take from its launch to its SUBSCRIBE. Mesos: 1 min.
+    /// Maximum time that a custom executor may take from its launch to its SUBSCRIBE. Mesos: 1 min.
     pub executor_registration_timeout: Duration,
-    /// Longest time that a custom executor may take to subscribe again after a restart of the agent. Mesos: 2 s.
+    /// Maximum time that a custom executor may take to subscribe again after a restart of the agent. Mesos: 2 s.
     pub executor_reregistration_timeout: Duration,
     /// Grace period of executors and tasks when they, their framework or the agent are shut down. Mesos: 5 s.
     pub shutdown_grace: Duration,
     /// How long an agent that shuts down waits for acknowledgements of its tasks' last updates.
     pub last_acknowledgements: Duration,
-    /// Longest time that the sandbox of a finished task is kept. Mesos: 1 week.
+    /// Maximum time that the sandbox of a finished task is kept. Mesos: 1 week.
     pub gc_delay: Duration,
     /// Share of the disk that garbage collection keeps free. Mesos: 0.1.
     pub gc_disk_headroom: f64,
@@ -65,10 +65,11 @@ pub struct Settings {
     pub max_completed_executors: usize,
 }
 
-/// Id of one launch of a task. It is also the id of the task's container, if it has one of its own.
+/// Id of one launch of a task. Also the id of the task's container, if it has its own.
 pub type LaunchId = ContainerId;
 
-/// Identifies one launch of a task among those of its framework: a task id can be used again after the task's end.
+/// Identifies one launch of a task among those of its framework: a task id can be used again after the task's
+/// termination.
 pub type LaunchKey = (TaskId, LaunchId);
 
 /// Identifies one launch of a task on one agent.
@@ -80,20 +81,20 @@ pub type RunKey = (ExecutorId, ContainerId);
 /// Stage of a task's life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Stage {
-    /// Its checkpoint is being written.
+    /// The task's checkpoint is being written.
     Saving,
-    /// It waits for its executor.
+    /// The task waits for its executor.
     Queued,
-    /// Its image is being pulled, and its container created.
+    /// The image is being pulled, and the container created.
     Launching,
-    /// Its command runs, or its custom executor has received it.
+    /// The command is running, or a custom executor has received the task.
     Running,
-    /// None of its processes runs any more.
+    /// None of its processes runs anymore.
     Ended,
 }
 
 impl Stage {
-    /// Whether the task was given to its executor and has not ended.
+    /// Whether the task was given to its executor and has not terminated.
     pub(super) fn is_delivered(self) -> bool {
         matches!(self, Stage::Launching | Stage::Running)
     }
@@ -102,7 +103,7 @@ impl Stage {
 /// A kill that was requested.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Kill {
-    /// Grace period of the latest request, if it has one of its own.
+    /// Grace period of the latest request, if it sets one.
     pub grace: Option<Duration>,
     /// The scheduler or operator that requested it first.
     pub by: String,
@@ -116,8 +117,8 @@ pub struct Task {
     pub launch: LaunchId,
     /// The launches of its group, its own included; none without a group.
     pub group: Arc<[LaunchKey]>,
-    /// The container whose first process is its command; none in a custom executor. That of a command task is its
-    /// executor's, too.
+    /// The container that runs the task's command; none under a custom executor. A command task shares it with its
+    /// executor.
     pub container: Option<ContainerId>,
     /// The task as the master sent it.
     pub info: Arc<v1::TaskInfo>,
@@ -129,69 +130,68 @@ pub struct Task {
     /// The latest reported state; STAGING before the first report.
     pub state: TaskState,
     pub kill: Option<Kill>,
-    /// Its updates, without `data`; of consecutive ones with the same state only the last.
+    /// The status history, without `data`. Of consecutive updates with the same state, only the last is kept.
     pub statuses: Vec<Arc<v1::TaskStatus>>,
 }
 
-/// What runs the tasks of an executor.
 #[derive(Clone, Debug)]
 pub enum ExecutorKind {
     /// The agent, for one task: its command is the container's own.
     Command(Arc<v1::TaskInfo>),
     /// A program of the framework.
     Custom(Arc<v1::ExecutorInfo>),
-    /// The agent, for groups of tasks that have containers of their own within the executor's.
+    /// The agent, for groups of tasks that have their own containers within the executor's.
     Default(Arc<v1::ExecutorInfo>),
 }
 
 /// Stage of an executor's life.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ExecutorStage {
-    /// Its first tasks are being written; nothing was started.
+    /// The first tasks are being checkpointed; nothing was started.
     Saving,
-    /// Its container is being created, or its program has not subscribed to this process of the agent.
+    /// The container is being created, or the executor has not subscribed to this agent process.
     Starting,
     Running,
-    /// It was asked to end.
+    /// The executor was asked to stop.
     Ending,
-    /// Nothing of it runs. It stays until the ends of its tasks are acknowledged.
+    /// The executor has exited. It is kept until the terminal updates of its tasks are acknowledged.
     Ended,
 }
 
 /// One run of an executor.
 #[derive(Clone, Debug)]
 pub struct Executor {
-    /// Its run; `task` is the executor's id.
+    /// `task` is the executor's id.
     pub run: Arc<RunId>,
     pub kind: ExecutorKind,
     pub stage: ExecutorStage,
     /// Whether its container was started.
     pub ran: bool,
-    /// Its tasks, also ended ones whose end is not acknowledged yet.
+    /// Includes terminated tasks whose last update is not acknowledged yet.
     pub tasks: BTreeSet<LaunchKey>,
-    /// Tasks whose end is acknowledged, oldest first.
+    /// Tasks whose terminal update is acknowledged, oldest first.
     pub completed: VecDeque<Arc<Task>>,
-    /// It is killed at this time, unless it has subscribed or ended before.
+    /// The executor is killed at this time, unless it has subscribed or exited before.
     pub(super) deadline: Option<Timestamp>,
-    /// Its event stream, unless that is broken.
+    /// The event stream, while it is open.
     pub(super) connection: Option<ConnectionId>,
-    /// Whether it has subscribed to this process of the agent.
+    /// Whether the executor has subscribed to this agent process.
     pub(super) subscribed: bool,
     /// Whether an earlier process of the agent has started it.
     pub(super) recovered: bool,
-    /// What it gets next, in order. The front waits for the disk, for the container or for SUBSCRIBE.
+    /// Pending deliveries, in order. The front waits for the disk, for the container or for SUBSCRIBE.
     pub(super) queue: VecDeque<Delivery>,
-    /// The present size of its container.
+    /// The current size of its container.
     pub(super) size: Option<ContainerSize>,
     /// The persistent volumes in the container of a custom executor.
     pub(super) mounted: Resources,
     /// Updates that a custom executor has sent.
     pub(super) received: ReceivedUpdates,
-    /// The last update of the tasks that are left when its container ends, if the agent has ended it.
+    /// The last update of the tasks that are left when its container exits, if the agent has stopped it.
     pub(super) end_reason: Option<StatusDraft>,
-    /// Status of its end for the master, as from wait(2); none if it was never started.
+    /// The wait(2) status for the master; none if the executor was never started.
     pub(super) exit_status: Option<i32>,
-    /// Whether the master knows of its end, or will.
+    /// Whether the exit has been reported to the master, or is queued for that.
     pub(super) reported: bool,
 }
 
@@ -213,11 +213,11 @@ pub struct Framework {
     pub id: FrameworkId,
     /// The latest info, `id` set.
     pub info: Arc<v1::FrameworkInfo>,
-    /// It is being shut down: its executors and tasks are ended, and their updates are not sent.
+    /// The framework is being shut down: its executors and tasks are killed, and their updates are not sent.
     pub terminating: bool,
     /// Runs of executors that are not over.
     pub executors: BTreeMap<RunKey, Arc<Executor>>,
-    /// Tasks whose end is not acknowledged yet.
+    /// Tasks whose terminal update is not acknowledged yet.
     pub tasks: BTreeMap<LaunchKey, Arc<Task>>,
     /// Runs that are over, oldest first.
     pub completed: VecDeque<Arc<Executor>>,
@@ -240,7 +240,7 @@ impl Framework {
         self.info.checkpoint()
     }
 
-    /// Completed tasks: first those of executors that are over, then those of others; each oldest first.
+    /// Completed tasks of completed executors, then of running ones; each oldest first.
     pub fn completed_tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.completed.iter().chain(self.executors.values()).flat_map(|executor| &executor.completed)
     }
@@ -278,7 +278,7 @@ pub(super) enum AfterCheckpoint {
     Acknowledged(TaskKey, Bytes),
     /// Acknowledge an update to a custom executor that is not sent to the master.
     LateUpdate(Arc<RunId>, Bytes),
-    /// The end of a run was recorded; retried until it succeeds.
+    /// The completion of a run was written; retried until it succeeds.
     Done(Arc<RunId>),
     /// The resources were written: with the result of an operation, or without acknowledged operations.
     Resources(Option<Box<Applied>>),
@@ -297,7 +297,7 @@ pub(super) struct ShutdownState {
     pub(super) why: String,
     /// The agent exits at this time even if tasks still run.
     pub(super) deadline: Timestamp,
-    /// Set once all tasks have ended: wait for acknowledgements until this time.
+    /// Set once all tasks have terminated: wait for acknowledgements until this time.
     pub(super) ended: Option<Timestamp>,
 }
 
@@ -312,7 +312,6 @@ pub struct State {
     pub(super) acls: Option<Arc<Acls>>,
     pub(super) random: SeededRng,
     pub(super) agent: Option<AgentId>,
-    pub(super) master: Option<String>,
     pub(super) epoch: u64,
     pub(super) registration: RegistrationState,
     pub(super) recovered: bool,
@@ -322,14 +321,14 @@ pub struct State {
     pub(super) containers: BTreeMap<ContainerId, Arc<Container>>,
     /// Containers whose records were removed in the current step.
     pub(super) forgotten: BTreeMap<ContainerId, Arc<Container>>,
-    /// Containers of API calls that have ended, oldest first. Some may be forgotten, or launched again.
+    /// Exited API containers, oldest first. Some may have been forgotten, or launched again.
     pub(super) ended_clients: VecDeque<ContainerId>,
     /// Deadlines of executors. An executor may have another one, or none, since.
     pub(super) deadlines: BTreeSet<(Timestamp, Arc<RunId>)>,
     /// Running containers of an earlier process without a checkpoint.
     pub(super) leftovers: Option<Leftovers>,
-    /// Ends of executors since the present link was made, while the agent isn't registered on it. A master handles only
-    /// the first registration message on a link, which may name these executors.
+    /// Executor exits on the current link while the agent isn't registered yet. A master handles only the first
+    /// registration message on a link, which may name these executors.
     pub(super) unsent_ends: Vec<link::ExecutorEnded>,
     pub(super) operations: Operations,
     pub(super) held: HeldTasks,
@@ -337,7 +336,7 @@ pub struct State {
     pub(super) tickets: BTreeMap<Ticket, AfterCheckpoint>,
     pub(super) next_ticket: u64,
     pub(super) garbage: VecDeque<(Timestamp, Arc<RunId>)>,
-    /// Finished runs whose end could not be written to disk.
+    /// Runs whose completion could not be written to disk.
     pub(super) unsaved_completions: VecDeque<Arc<RunId>>,
     /// When to retry the first of them.
     pub(super) completion_retry_due: Option<Timestamp>,
@@ -346,7 +345,7 @@ pub struct State {
     pub(super) problem: Option<String>,
     /// The problem as last reported to the master.
     pub(super) reported_problem: Option<String>,
-    /// What the agent needs in named networks; none before the service has stated it.
+    /// The latest request for overlay networks, once the service has made one.
     pub(super) network_needs: Option<link::NetworkNeeds>,
     pub(super) counts: Counts,
     /// Settings and start of a drain, while the master kills the tasks for it.

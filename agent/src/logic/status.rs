@@ -1,4 +1,4 @@
-//! Translates the end of a command to a task state, with Mesos' reasons, sources and messages.
+//! Translates the exit of a command to a task state, with Mesos' reasons, sources and messages.
 
 use model::{Resources, TaskState};
 use wire::v1;
@@ -40,7 +40,8 @@ impl StatusDraft {
 
     /// A status with the agent as its source.
     pub(super) fn agent(state: TaskState, reason: Reason, message: impl Into<String>) -> StatusDraft {
-        let (reason, message) = (Some(reason), Some(message.into()));
+        let reason = Some(reason);
+        let message = Some(message.into());
         StatusDraft { source: Source::Agent, reason, message, ..StatusDraft::executor(state) }
     }
 
@@ -54,11 +55,6 @@ impl StatusDraft {
 
     fn message(mut self, message: String) -> StatusDraft {
         self.message = Some(message);
-        self
-    }
-
-    fn reason(mut self, reason: Reason) -> StatusDraft {
-        self.reason = Some(reason);
         self
     }
 }
@@ -75,9 +71,8 @@ pub(super) fn of_exit(exit: ContainerExit, task: &v1::TaskInfo, resources: &Reso
             let limit = task.max_completion_time.as_ref().map_or(0, |t| t.nanoseconds / 1_000_000);
             let message =
                 format!("{message}: the task ran longer than its max_completion_time of {limit} ms");
-            return StatusDraft::executor(TaskState::Failed)
-                .reason(Reason::MaxCompletionTimeReached)
-                .message(message);
+            let reason = Some(Reason::MaxCompletionTimeReached);
+            return StatusDraft { reason, ..StatusDraft::executor(TaskState::Failed).message(message) };
         }
         None => {}
     }
@@ -110,13 +105,8 @@ pub(super) fn of_failure(failure: &LaunchFailure) -> StatusDraft {
     }
 }
 
-/// The status of a task whose executor has ended. Mesos: this text.
-fn executor_terminated() -> StatusDraft {
-    StatusDraft::agent(TaskState::Failed, Reason::ExecutorTerminated, "Executor terminated")
-}
-
-/// The status of the tasks that an executor leaves behind, after its container has ended like this. `over_quota` is set
-/// if it was killed for its disk usage; `resources` are those of the container.
+/// The status of the tasks that an executor leaves behind when its container exits. `over_quota` is set if it was
+/// killed for its disk usage; `resources` are the container's.
 pub(super) fn of_executor_end(
     state: &ContainerState,
     over_quota: Option<String>,
@@ -140,7 +130,8 @@ pub(super) fn of_executor_end(
         ContainerState::Lost(why) => {
             StatusDraft::agent(TaskState::Failed, Reason::ExecutorTerminated, why.as_str())
         }
-        _ => executor_terminated(),
+        // Same message as in Mesos.
+        _ => StatusDraft::agent(TaskState::Failed, Reason::ExecutorTerminated, "Executor terminated"),
     }
 }
 

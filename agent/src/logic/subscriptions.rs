@@ -45,9 +45,6 @@ impl ExecutorCallError {
 
 impl State {
     /// Checks a call of an executor. `container` is the run for which its token was made, if it has one.
-    ///
-    /// # Errors
-    /// The call must not be passed on as an event.
     pub fn check_executor_call(
         &self,
         framework: &FrameworkId,
@@ -84,7 +81,7 @@ impl State {
     ) {
         let current = self.current_run(framework, executor).filter(|executor| executor.kind.is_custom());
         let Some(run) = current.map(|executor| executor.run.clone()) else {
-            // It has ended since the call was checked.
+            // The executor has exited since the call was checked.
             return self.effects.push(Effect::CloseExecutor { connection });
         };
         let Some(executor) = self.executor_mut(&run) else { return };
@@ -115,7 +112,7 @@ impl State {
     }
 
     /// The tasks that an executor has, by its SUBSCRIBE. An update that the agent knows may be of an earlier task with
-    /// the same id, so it doesn't show that the executor has the present one.
+    /// the same id, so it doesn't show that the executor has the current one.
     fn named_tasks(&self, run: &RunId, unacknowledged: &Subscribe) -> BTreeSet<TaskId> {
         let executor = self.executor(run);
         let is_known = |uuid: &[u8]| executor.is_some_and(|executor| executor.received.contains(uuid));
@@ -150,7 +147,7 @@ impl State {
                 task.stage.is_delivered() && task.state == TaskState::Staging && !named.contains(&key.1.0)
             });
             if is_lost {
-                // Mesos: this text, also without a restart.
+                // Same message as in Mesos, even without a restart.
                 let why = "Task launched during agent restart";
                 let draft = StatusDraft::agent(TaskState::Dropped, Reason::AgentRestarted, why);
                 self.end_alone(&key, draft);
@@ -167,8 +164,7 @@ impl State {
         }
     }
 
-    /// Sends KILL to a custom executor. Mesos: with the grace period of the call only, since the executor knows that of
-    /// the task.
+    /// Sends KILL to a custom executor. Mesos: only with the call's grace period, since the executor knows the task's.
     pub(super) fn send_kill(&mut self, key: &TaskKey) {
         let Some(task) = self.task(key).cloned() else { return };
         let grace = task.kill.as_ref().and_then(|kill| kill.grace);
@@ -182,8 +178,7 @@ impl State {
 
     /// The event stream of an executor broke.
     pub(super) fn executor_disconnected(&mut self, connection: ConnectionId) {
-        let executors = self.frameworks.values().flat_map(|framework| framework.executors.values());
-        let lost = executors.filter(|executor| executor.connection == Some(connection));
+        let lost = self.executors().filter(|executor| executor.connection == Some(connection));
         for run in lost.map(|executor| executor.run.clone()).collect::<Vec<_>>() {
             if let Some(executor) = self.executor_mut(&run) {
                 executor.connection = None;

@@ -11,7 +11,7 @@ use super::state::{
 };
 use super::updates::FIRST_RETRY;
 
-/// Most completed tasks of an executor that are kept. Mesos: 200.
+/// Maximum number of completed tasks of an executor that are kept. Mesos: 200.
 const MAX_COMPLETED_TASKS: usize = 200;
 
 impl State {
@@ -32,12 +32,13 @@ impl State {
         }
     }
 
-    /// Whether a task has ended.
+    /// Whether a task has terminated.
     pub(super) fn ended(&self, key: &TaskKey) -> bool {
         self.task(key).is_some_and(|t| t.stage == Stage::Ended)
     }
 
-    /// Moves a task to the completed ones of its executor, after its end is acknowledged or its framework is shut down.
+    /// Moves a task to its executor's completed tasks, after its terminal update is acknowledged or its framework is
+    /// shut down.
     pub(super) fn complete(&mut self, key: &TaskKey) {
         let Some(framework) = self.frameworks.get_mut(&key.0) else { return };
         let Some(task) = framework.tasks.remove(&key.1) else { return };
@@ -63,26 +64,32 @@ impl State {
         let most = self.settings.max_completed_executors;
         let Some(framework) = self.frameworks.get_mut(&run.framework) else { return };
         let Some(executor) = framework.executors.remove(&run.key()) else { return };
-        let (run, saved, used) = (executor.run.clone(), framework.checkpoints(), executor.has_files());
+        let run = executor.run.clone();
+        let saved = framework.checkpoints();
+        let used = executor.has_files();
         framework.completed.push_back(executor);
         while framework.completed.len() > most {
             framework.completed.pop_front();
         }
         self.forget_container(&run.container);
         if saved {
-            self.checkpoint(AfterCheckpoint::Done(run.clone()), Write::Done { run: run.clone() });
+            self.checkpoint_completion(run.clone());
         }
         if used {
             self.garbage.push_back((self.now, run.clone()));
         } else {
-            // Its sandbox is empty.
+            // The sandbox is empty.
             self.effects.push(Effect::Collect { run: run.clone() });
         }
         self.complete_framework(&run.framework);
     }
 
-    /// Handles the result of recording a run's end. Without the record a restart would report the end again. So failed
-    /// writes are retried: one at a time, and all of them once one succeeds.
+    pub(super) fn checkpoint_completion(&mut self, run: Arc<RunId>) {
+        self.checkpoint(AfterCheckpoint::Done(run.clone()), Write::Done { run });
+    }
+
+    /// Handles the result of checkpointing a run's completion. Without it a restart would report the terminal state
+    /// again, so failed writes are retried: one at a time, and all of them once one succeeds.
     pub(super) fn completion_checkpointed(&mut self, run: Arc<RunId>, done: bool) {
         if !done {
             self.unsaved_completions.push_back(run);
@@ -91,7 +98,7 @@ impl State {
         }
         self.completion_retry_due = None;
         for run in std::mem::take(&mut self.unsaved_completions) {
-            self.checkpoint(AfterCheckpoint::Done(run.clone()), Write::Done { run });
+            self.checkpoint_completion(run);
         }
     }
 
@@ -99,7 +106,7 @@ impl State {
         if self.completion_retry_due.is_some_and(|due| due <= self.now) {
             self.completion_retry_due = None;
             if let Some(run) = self.unsaved_completions.pop_front() {
-                self.checkpoint(AfterCheckpoint::Done(run.clone()), Write::Done { run });
+                self.checkpoint_completion(run);
             }
         }
     }
@@ -144,7 +151,7 @@ impl State {
         let completed = || self.completed_frameworks.iter().rev().find(|f| f.id == name.framework);
         let framework = self.frameworks.get(&name.framework).or_else(completed)?;
         let present = framework.runs_of(&name.executor);
-        // If an id is used again before the end of the earlier run is acknowledged, that one has ended.
+        // An id may be reused before the earlier run's last update is acknowledged.
         let (ended, running): (Vec<_>, Vec<_>) = present.partition(|run| run.stage == ExecutorStage::Ended);
         let newest_first = running.into_iter().chain(ended).chain(framework.completed.iter().rev());
         newest_first.map(|executor| &executor.run).find(|run| {
@@ -154,7 +161,7 @@ impl State {
         })
     }
 
-    /// The run of a framework's executor to which new tasks go. A command task always gets a run of its own.
+    /// The run of a framework's executor to which new tasks go. A command task always gets its own run.
     pub(super) fn current_run(
         &self,
         framework: &FrameworkId,
@@ -164,10 +171,11 @@ impl State {
         runs.find(|run| run.stage != ExecutorStage::Ended && !run.kind.is_command())
     }
 
-    /// The launch of a task that a message of the master is about. Older masters name only the task: then it is the
-    /// launch that has not ended, or else one whose updates are not acknowledged.
+    /// Finds the launch that a master's message refers to. Older masters name only the task: then it is the
+    /// non-terminal launch, or else one with unacknowledged updates.
     pub(super) fn launch_of(&self, framework: &str, task: &str, launch: &str) -> TaskKey {
-        let (framework, task) = (FrameworkId::new(framework), TaskId::new(task));
+        let framework = FrameworkId::new(framework);
+        let task = TaskId::new(task);
         let named = (task, LaunchId::new(launch));
         if !launch.is_empty() {
             return (framework, named);
@@ -188,6 +196,14 @@ impl State {
             (None, Some(key)) => key.clone(),
             (None, None) => first,
         }
+    }
+
+    pub(super) fn is_terminating(&self, framework: &FrameworkId) -> bool {
+        self.frameworks.get(framework).is_some_and(|framework| framework.terminating)
+    }
+
+    pub(super) fn executors(&self) -> impl Iterator<Item = &Arc<Executor>> {
+        self.frameworks.values().flat_map(|framework| framework.executors.values())
     }
 
     pub(super) fn executor(&self, run: &RunId) -> Option<&Arc<Executor>> {

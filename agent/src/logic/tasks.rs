@@ -1,4 +1,4 @@
-//! Tasks on their way from the master to their executors, and their ends.
+//! Accepts tasks from the master, queues them for their executors, and derives their terminal states.
 
 use std::sync::Arc;
 
@@ -19,19 +19,20 @@ use super::state::{
 use super::status::{self, StatusDraft};
 
 /// A task from the master, with the id of its launch.
-type NewTask = (Arc<v1::TaskInfo>, LaunchId);
+pub(super) struct NewTask {
+    pub(super) info: Arc<v1::TaskInfo>,
+    pub(super) launch: LaunchId,
+}
 
 impl State {
     /// Launches a command task. It is the only task of an executor with the task's id.
     pub(super) fn run_task(&mut self, message: link::RunTask) {
-        let (Some(info), Some(task), Some(agent)) = (message.framework, message.task, self.agent.clone())
-        else {
-            return;
-        };
+        let Some(agent) = self.agent.clone() else { return };
+        let (Some(info), Some(task)) = (message.framework, message.task) else { return };
         let Some(framework) = info.id.as_ref().map(FrameworkId::from) else { return };
         let id = TaskId::from(&task.task_id);
         let known = self.launch_of(framework.as_str(), id.as_str(), &message.launch_id);
-        if self.task(&known).is_some() || self.streams.contains_key(&known) {
+        if self.knows_task(&known) {
             self.warn(format!("Ignoring task '{id}': it was launched already"));
             return;
         }
@@ -50,31 +51,26 @@ impl State {
         let run = Arc::new(RunId { agent, framework, executor, task: id, container: launch.clone() });
         let task = Arc::new(task);
         self.add_executor(Executor::new(run.clone(), ExecutorKind::Command(task.clone())));
-        self.add_tasks(&run, vec![(task, launch)], false);
+        self.add_tasks(&run, vec![NewTask { info: task, launch }], false);
     }
 
     /// Gives one task or a group to an executor of its framework, which is started first if it doesn't run.
     pub(super) fn run_tasks(&mut self, message: link::RunTasks) {
-        let (Some(info), Some(executor), Some(agent)) =
-            (message.framework, message.executor, self.agent.clone())
-        else {
-            return;
-        };
+        let Some(agent) = self.agent.clone() else { return };
+        let (Some(info), Some(executor)) = (message.framework, message.executor) else { return };
         let Some(framework) = info.id.as_ref().map(FrameworkId::from) else { return };
         let launches = message.launch_ids.into_iter().map(LaunchId::new);
-        let mut tasks: Vec<NewTask> = message.tasks.into_iter().map(Arc::new).zip(launches).collect();
+        let tasks = message.tasks.into_iter().map(Arc::new).zip(launches);
+        let mut tasks: Vec<NewTask> = tasks.map(|(info, launch)| NewTask { info, launch }).collect();
         // The message may be a repeated one.
-        tasks.retain(|task| {
-            let key = (framework.clone(), key_of(task));
-            self.task(&key).is_none() && !self.streams.contains_key(&key)
-        });
+        tasks.retain(|task| !self.knows_task(&(framework.clone(), key_of(task))));
         if tasks.is_empty() {
             return;
         }
         let id = ExecutorId::from(&executor.executor_id);
         let current = self.current_run(&framework, &id).map(|current| (current.run.clone(), current.stage));
         let refusal = self.refusal(&framework).or_else(|| {
-            // Mesos: these texts.
+            // Same messages as in Mesos.
             let why = match &current {
                 Some((_, ExecutorStage::Ending)) => "Executor terminating",
                 None if !message.new_executor => {
@@ -82,7 +78,7 @@ impl State {
                 }
                 _ => {
                     let running = self.current_run(&framework, &id)?;
-                    return tasks.iter().find_map(|(task, _)| unmounted_volume(running, task));
+                    return tasks.iter().find_map(|task| unmounted_volume(running, &task.info));
                 }
             };
             Some(why.to_owned())
@@ -100,7 +96,8 @@ impl State {
         let run = match current {
             Some((run, _)) => run,
             None => {
-                let (task, container) = (TaskId::new(id.as_str()), self.new_container_id());
+                let task = TaskId::new(id.as_str());
+                let container = self.new_container_id();
                 let run = Arc::new(RunId { agent, framework, executor: id, task, container });
                 self.add_executor(Executor::new(run.clone(), ExecutorKind::of(Arc::new(executor))));
                 run
@@ -109,13 +106,18 @@ impl State {
         self.add_tasks(&run, tasks, message.group);
     }
 
+    /// Whether the agent has a task, or unacknowledged updates for it.
+    fn knows_task(&self, key: &TaskKey) -> bool {
+        self.task(key).is_some() || self.streams.contains_key(key)
+    }
+
     fn new_container_id(&mut self) -> ContainerId {
         ContainerId::new(model::random::uuid_text(&self.random.uuid()))
     }
 
     /// Why new tasks of a framework are refused, if they are.
     fn refusal(&self, framework: &FrameworkId) -> Option<String> {
-        let terminating = self.frameworks.get(framework).is_some_and(|f| f.terminating);
+        let terminating = self.is_terminating(framework);
         match &self.shutdown {
             Some(shutdown) => Some(format!("The agent is shutting down: {}", shutdown.why)),
             None => terminating.then(|| format!("The framework {framework} is being shut down on the agent")),
@@ -134,20 +136,18 @@ impl State {
         let group: Arc<[LaunchKey]> = if is_group { keys.as_slice().into() } else { Arc::default() };
         let has_containers = self.executor(run).is_some_and(|executor| !executor.kind.is_custom());
         let mut invalid = None;
-        for ((info, launch), key) in tasks.into_iter().zip(&keys) {
+        for (new, key) in tasks.into_iter().zip(&keys) {
             let run = if run.task == key.0 {
                 run.clone()
             } else {
                 Arc::new(RunId { task: key.0.clone(), ..(**run).clone() })
             };
-            let container = has_containers.then(|| launch.clone());
-            let mut task = new_task(run, (info, launch), container, &framework);
+            let container = has_containers.then(|| new.launch.clone());
+            let mut task = new_task(run, new, container, &framework);
             (task.group, task.epoch) = (group.clone(), self.epoch);
             if let Err(why) = validate(&mut task) {
-                invalid.get_or_insert((
-                    if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid },
-                    why,
-                ));
+                let reason = if is_group { Reason::TaskGroupInvalid } else { Reason::TaskInvalid };
+                invalid.get_or_insert((reason, why));
             }
             if let Err(why) = self.check_launch(&framework, &task) {
                 let reason = if is_group { Reason::TaskGroupUnauthorized } else { Reason::TaskUnauthorized };
@@ -194,7 +194,8 @@ impl State {
     /// The task's checkpoint was written (or failed); nothing was done for the task before.
     pub(super) fn task_checkpointed(&mut self, key: &TaskKey, outcome: Result<(), String>) {
         let Some(task) = self.task_mut(key).filter(|task| task.stage == Stage::Saving) else { return };
-        let (run, group) = (task.run.clone(), task.group.clone());
+        let run = task.run.clone();
+        let group = task.group.clone();
         match outcome {
             Ok(()) => {
                 task.stage = Stage::Queued;
@@ -213,7 +214,7 @@ impl State {
         self.advance(&run);
     }
 
-    /// Ends a task whose own container has ended.
+    /// Terminates a task whose own container has exited.
     pub(super) fn task_exited(&mut self, key: &TaskKey, container: &Container) {
         let Some(draft) = self.draft_of_exit(key, container) else { return };
         if let ContainerState::Failed(_) = container.state
@@ -224,7 +225,7 @@ impl State {
         self.end(key, draft);
     }
 
-    /// The last update of a task whose own container has ended.
+    /// The last update of a task whose own container has exited.
     fn draft_of_exit(&self, key: &TaskKey, container: &Container) -> Option<StatusDraft> {
         let task = self.task(key)?;
         let was_killed = task.kill.is_some();
@@ -232,15 +233,12 @@ impl State {
         let ended_executor = outer.filter(|outer| outer.has_ended() && !was_killed);
         Some(match &container.state {
             ContainerState::Running => return None,
-            ContainerState::Failed(failure) => {
-                if was_killed || failure.kind == LaunchFailureKind::Killed {
-                    killed_during_launch()
-                } else {
-                    status::of_failure(failure)
-                }
+            ContainerState::Failed(failure) if was_killed || failure.kind == LaunchFailureKind::Killed => {
+                killed_during_launch()
             }
+            ContainerState::Failed(failure) => status::of_failure(failure),
             ContainerState::Exited(exit) => match (exit.killed, ended_executor) {
-                // The agent has killed the task, because its executor had ended.
+                // The agent killed the task, because its executor had exited.
                 (None | Some(KillCause::Requested), Some(executor)) => match exit.status {
                     ExitStatus::Signal(_) => {
                         let (resources, _) = self.needed_size(&task.run).unwrap_or_default();
@@ -272,7 +270,7 @@ impl State {
         for (index, task) in message.task_ids.iter().enumerate() {
             let launch = message.launch_ids.get(index).map_or("", String::as_str);
             let key = self.launch_of(&message.framework_id, task, launch);
-            if self.task(&key).is_none() && !self.streams.contains_key(&key) {
+            if !self.knows_task(&key) {
                 let why = "The agent does not know the task";
                 let draft = StatusDraft::agent(TaskState::Dropped, Reason::Reconciliation, why);
                 self.report_unknown_task(&key, draft);
@@ -281,14 +279,14 @@ impl State {
     }
 }
 
-fn key_of((task, launch): &NewTask) -> LaunchKey {
-    (TaskId::from(&task.task_id), launch.clone())
+fn key_of(task: &NewTask) -> LaunchKey {
+    (TaskId::from(&task.info.task_id), task.launch.clone())
 }
 
 /// A task that is not on disk yet.
 pub(super) fn new_task(
     run: Arc<RunId>,
-    (info, launch): NewTask,
+    NewTask { info, launch }: NewTask,
     container: Option<ContainerId>,
     framework: &v1::FrameworkInfo,
 ) -> Task {
@@ -323,7 +321,7 @@ fn validate(task: &mut Task) -> Result<(), String> {
     }
     let is_command = task.container.as_ref() == Some(&run.container);
     if is_command && (task.info.executor.is_some() || task.info.command.is_none()) {
-        // Mesos: this text.
+        // Same message as in Mesos.
         let why = "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present";
         return Err(why.to_owned());
     }
@@ -331,20 +329,17 @@ fn validate(task: &mut Task) -> Result<(), String> {
     limits::check(&task.info, &task.resources)
 }
 
-/// The end of a task whose container was killed before its command was started.
+/// The termination of a task whose container was killed before its command was started.
 fn killed_during_launch() -> StatusDraft {
-    StatusDraft::agent(
-        TaskState::Killed,
-        Reason::TaskKilledDuringLaunch,
-        "The task was killed before its command was started",
-    )
+    let why = "The task was killed before its command was started";
+    StatusDraft::agent(TaskState::Killed, Reason::TaskKilledDuringLaunch, why)
 }
 
-/// The end of a task that was killed before its executor got it.
+/// The termination of a task that was killed before its executor got it.
 pub(super) fn killed_before_delivery(task: &Task) -> StatusDraft {
     let why = match (&task.container, &*task.group) {
         (Some(_), []) => return killed_during_launch(),
-        // Mesos: these texts.
+        // Same messages as in Mesos.
         (None, []) => "Killed before delivery to the executor",
         _ => "A task within the task group was killed before delivery to the executor",
     };

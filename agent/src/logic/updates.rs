@@ -18,7 +18,7 @@ use super::state::{AfterCheckpoint, Framework, LaunchId, State, TaskKey};
 
 /// Time until an update is sent again for the first time.
 pub const FIRST_RETRY: Duration = Duration::from_secs(10);
-/// Longest time between two retries.
+/// Maximum time between two retries.
 pub const MAX_RETRY_WAIT: Duration = Duration::from_secs(600);
 /// Length of a task's queue from which on check results wait.
 const LONG_QUEUE: usize = 10;
@@ -122,7 +122,7 @@ impl State {
             // Space for updates is reserved when a task starts, so the disk is broken rather than full. The scheduler
             // still needs the update.
             self.warn(format!(
-                "Could not checkpoint an update of task '{}', which is sent all the same: {why}",
+                "Could not checkpoint an update of task '{}', which is sent anyway: {why}",
                 key.1.0
             ));
         }
@@ -187,13 +187,9 @@ impl State {
 
     /// Sends overdue updates again.
     pub(super) fn retry_updates(&mut self) {
-        let overdue: Vec<TaskKey> = self
-            .streams
-            .iter()
-            .filter(|(_, s)| s.due().is_some_and(|d| d <= self.now))
-            .map(|(k, _)| k.clone())
-            .collect();
-        for key in overdue {
+        let overdue =
+            self.streams.iter().filter(|(_, stream)| stream.due().is_some_and(|due| due <= self.now));
+        for key in overdue.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let Some(stream) = self.streams.get_mut(&key) else { continue };
             let waited = stream.retry.take().map_or(FIRST_RETRY, |(_, wait)| wait);
             self.send(&key, (waited * 2).min(MAX_RETRY_WAIT));
@@ -203,8 +199,8 @@ impl State {
     /// The launch whose update is acknowledged. Without a launch id, the update itself shows that: of two launches with
     /// the same task id, the earlier one may still wait for this.
     fn acknowledged_launch(&self, message: &link::Acknowledge) -> Option<TaskKey> {
-        let (framework, task) =
-            (FrameworkId::new(message.framework_id.as_str()), TaskId::new(message.task_id.as_str()));
+        let framework = FrameworkId::new(message.framework_id.as_str());
+        let task = TaskId::new(message.task_id.as_str());
         let named = (framework, (task, LaunchId::new(message.launch_id.as_str())));
         if !message.launch_id.is_empty() {
             return Some(named);

@@ -20,13 +20,12 @@ pub struct View {
     pub settings: Arc<Settings>,
     /// All resources, with dynamic reservations and persistent volumes.
     pub total: Arc<Resources>,
-    /// Ended operations whose status is not acknowledged yet.
+    /// Terminal operations whose status is not acknowledged yet.
     pub ended_operations: Arc<Vec<v1::Operation>>,
     /// Operations whose results are not on disk yet.
     pub pending_operations: VecDeque<v1::Operation>,
     /// The agent's id, once registered.
     pub agent: Option<AgentId>,
-    /// Whether it is registered now.
     pub registered: bool,
     /// The problem that keeps the agent from running new tasks, as a sentence for operators.
     pub problem: Option<String>,
@@ -67,17 +66,17 @@ impl State {
 }
 
 impl View {
-    /// Tasks whose end is not acknowledged yet.
+    /// Tasks whose terminal update is not acknowledged yet.
     pub fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
         self.frameworks.values().flat_map(|framework| framework.tasks.values())
     }
 
-    /// Runs of executors that are not over, also those of command tasks.
+    /// Executors that are not completed, including command executors.
     pub fn executors(&self) -> impl Iterator<Item = &Arc<Executor>> {
         self.frameworks.values().flat_map(|framework| framework.executors.values())
     }
 
-    /// Tasks of an executor whose end is not acknowledged yet.
+    /// An executor's tasks whose terminal update is not acknowledged yet.
     pub fn tasks_of(&self, executor: &Executor) -> impl Iterator<Item = &Arc<Task>> {
         let framework = self.frameworks.get(&executor.run.framework);
         executor.tasks.iter().filter_map(move |key| framework?.tasks.get(key))
@@ -111,7 +110,7 @@ impl View {
         has_ended(&self.containers, &self.frameworks, container) == Some(false)
     }
 
-    /// The running containers of an executor: its own, and then those of its tasks within it.
+    /// The running containers of an executor: its own, then its tasks'.
     pub fn containers_of(&self, executor: &Executor) -> impl Iterator<Item = &Arc<Container>> {
         let inner = executor.tasks.iter().filter_map(move |(_, launch)| self.containers.get(launch));
         let inner = inner.filter(|container| container.parent.is_some());
@@ -119,8 +118,8 @@ impl View {
         own.into_iter().chain(inner).filter(|container| container.is_running())
     }
 
-    /// Resources of an executor: its own, and those of its tasks that have not ended. Mesos: the executor of a command
-    /// task has what its task has, also after the end.
+    /// Resources of an executor and its non-terminal tasks. Mesos: a command executor has its task's resources, even
+    /// after the task has terminated.
     pub fn resources_of(&self, executor: &Executor) -> Resources {
         let tasks = self.tasks_of(executor);
         if executor.kind.info().is_none() {
@@ -144,7 +143,7 @@ impl View {
         used
     }
 
-    /// A container's id as a message, with those of the containers around it.
+    /// Converts a container's id to Mesos' nested form.
     pub fn wire_id(&self, container: &ContainerId) -> v1::ContainerId {
         wire_id(&self.containers, container)
     }
@@ -154,14 +153,11 @@ impl View {
     pub fn resolve(&self, id: &ContainerId) -> ContainerId {
         let Some((parent, rest)) = id.as_str().split_once('.') else { return id.clone() };
         let own = rest.split('.').next().unwrap_or(rest);
-        let task = self
-            .containers
-            .get(own)
-            .filter(|found| found.parent.as_ref().is_some_and(|p| p.as_str() == parent));
-        if task.is_some() { ContainerId::new(rest) } else { id.clone() }
+        let outer = self.containers.get(own).and_then(|found| found.parent.as_ref());
+        if outer.is_some_and(|outer| outer.as_str() == parent) { ContainerId::new(rest) } else { id.clone() }
     }
 
-    /// Whether a container's own command is that of a task.
+    /// Whether a container's main command is a task.
     pub fn is_task(&self, container: &ContainerId) -> bool {
         self.tasks().any(|task| task.container.as_ref() == Some(container))
     }
@@ -171,18 +167,17 @@ impl View {
         sandbox_of(&self.containers, container)
     }
 
-    /// A container and all within it, each after the one around it.
+    /// A container and all within it, parents first.
     pub fn within(&self, container: &ContainerId) -> Vec<&Arc<Container>> {
         within(&self.containers, container)
     }
 
-    /// Containers of API calls that run, and whether the outermost one around each is standalone.
+    /// Running API containers, each with whether its root is a standalone container.
     pub fn client_containers(&self) -> impl Iterator<Item = (&Arc<Container>, bool)> {
         let all = self.containers.values().filter(|found| found.is_of_client() && found.is_running());
         all.map(move |container| (container, root_of(&self.containers, container).is_of_client()))
     }
 
-    /// Status of a container.
     pub fn container_status(&self, container: &ContainerId) -> Option<v1::ContainerStatus> {
         let row = self.containers.get(container)?;
         Some(container_status(row, &self.containers, &self.frameworks, &self.settings.host_ip))

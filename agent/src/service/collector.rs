@@ -1,73 +1,31 @@
-//! Deletes sandboxes of finished tasks one after the other, so that a mass deletion doesn't slow down running tasks.
+//! Deletes the sandboxes of finished tasks one at a time, so that a mass deletion doesn't slow down running tasks.
 
-use std::path::Path;
-use std::sync::Arc;
-use std::sync::mpsc as blocking;
+use std::sync::{Arc, mpsc};
 
-use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::task::spawn_blocking;
 
 use super::checkpoint::{CheckpointCommand, remove_run};
 use super::paths::Paths;
 use crate::containerizer::EventSink;
 use crate::logic::{Event, RunId};
 
-/// The task that deletes sandboxes. If it is dropped, the next start of the agent deletes the remaining ones.
-pub(crate) struct Collector {
-    runs: mpsc::UnboundedSender<Arc<RunId>>,
-    task: JoinHandle<()>,
-}
-
-impl Collector {
-    /// Starts the task. `disk` deletes the checkpoints of a run; each result is sent to `reports`.
-    pub(crate) fn start(
-        paths: Paths,
-        disk: blocking::Sender<CheckpointCommand>,
-        reports: EventSink,
-    ) -> Collector {
-        let (runs, mut waiting) = mpsc::unbounded_channel::<Arc<RunId>>();
-        let task = tokio::spawn(async move {
-            while let Some(run) = waiting.recv().await {
-                tracing::info!(task = %run.task, container = %run.container, "deleting the sandbox");
-                let sandbox = paths.sandbox(&run);
-                let removed = remove(&sandbox).await;
-                if removed {
-                    // Deleted last: without checkpoints the next start couldn't find the remaining files.
-                    let _ = disk.send(CheckpointCommand::Collect(run));
-                }
-                reports.send(Event::Collected { removed });
-            }
-        });
-        Collector { runs, task }
-    }
-
-    /// Queues a run, whose sandbox and then checkpoints are deleted.
-    pub(crate) fn collect(&self, run: Arc<RunId>) {
-        if self.runs.send(run).is_err() {
-            tracing::error!(
-                "sandboxes of finished tasks are no longer deleted (internal error); restart the agent"
-            );
+/// Deletes the sandbox and then the checkpoints of each run. If this is aborted, the agent's next start deletes the rest.
+pub(super) async fn run(
+    mut runs: UnboundedReceiver<Arc<RunId>>,
+    paths: Paths,
+    disk: mpsc::Sender<CheckpointCommand>,
+    reports: EventSink,
+) {
+    while let Some(run) = runs.recv().await {
+        tracing::info!(task = %run.task, container = %run.container, "deleting the sandbox");
+        let sandbox = paths.sandbox(&run);
+        let removal = move || remove_run(&sandbox).inspect_err(|error| tracing::warn!("{}", error.chain()));
+        let removed = matches!(spawn_blocking(removal).await, Ok(Ok(())));
+        if removed {
+            // Deleted last: without checkpoints the next start couldn't find the remaining files.
+            let _ = disk.send(CheckpointCommand::Collect(run));
         }
-    }
-}
-
-impl Drop for Collector {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-async fn remove(sandbox: &Path) -> bool {
-    let directory = sandbox.to_owned();
-    match spawn_blocking(move || remove_run(&directory)).await {
-        Ok(Ok(())) => true,
-        Ok(Err(error)) => {
-            tracing::warn!("{}", error.chain());
-            false
-        }
-        Err(error) => {
-            tracing::warn!("can't remove {}: {error}", sandbox.display());
-            false
-        }
+        reports.send(Event::Collected { removed });
     }
 }

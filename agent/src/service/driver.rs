@@ -11,18 +11,18 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{JoinHandle, spawn_blocking};
 
 use super::checkpoint::CheckpointCommand;
-use super::collector::Collector;
 use super::executors::{CallRefusal, ExecutorCall, ExecutorStreams};
 use super::master_link::LinkCommand;
+use super::port::Background;
 use super::waiters::Waiters;
 use crate::AgentError;
-use crate::containerizer::{Containerizer, EventSink};
+use crate::containerizer::{Containerizer, EventSink, KillRequest};
 use crate::logic::{
     ClientLaunch, ClientLaunchError, Effect, Ending, Event, LaunchFailure, Recovered, RunId, RunName, State,
     View,
 };
 
-/// Timeout for removals of containers when the agent ends.
+/// Timeout for removals of containers when the agent stops.
 const REMOVALS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Input of the event loop.
@@ -33,7 +33,7 @@ pub(crate) enum Input {
     View(oneshot::Sender<Arc<View>>),
     /// A request for a run.
     FindRun(RunName, oneshot::Sender<Option<Arc<RunId>>>),
-    /// A request to wait for the end of a container.
+    /// A request to wait for the exit of a container.
     Wait(ContainerId, oneshot::Sender<Ending>),
     /// A request to launch a container, which is checked and applied in one step.
     Launch(Box<ClientLaunch>, oneshot::Sender<Result<Started, ClientLaunchError>>),
@@ -41,7 +41,7 @@ pub(crate) enum Input {
     ExecutorCall(Box<ExecutorCall>, oneshot::Sender<Result<(), CallRefusal>>),
 }
 
-/// Receives how the start of a container ends.
+/// Receives how the start of a container exits.
 type Started = oneshot::Receiver<Result<(), LaunchFailure>>;
 
 /// Why a container could not be launched for a client.
@@ -60,47 +60,42 @@ impl Handle {
         Handle(inputs)
     }
 
-    /// Sends an event to the loop; false if the agent has ended.
+    /// Sends an event to the loop; false if the agent has stopped.
     pub(crate) async fn send(&self, event: Event) -> bool {
         self.0.send(Input::Event(event)).await.is_ok()
     }
 
-    /// A snapshot of the present state; none if the agent has ended.
+    /// Sends a request and waits for its response. This and all methods below return none if the agent stops first.
+    async fn request<T>(&self, input: impl FnOnce(oneshot::Sender<T>) -> Input) -> Option<T> {
+        let (sender, response) = oneshot::channel();
+        self.0.send(input(sender)).await.ok()?;
+        response.await.ok()
+    }
+
     pub(crate) async fn view(&self) -> Option<Arc<View>> {
-        let (response, view) = oneshot::channel();
-        self.0.send(Input::View(response)).await.ok()?;
-        view.await.ok()
+        self.request(Input::View).await
     }
 
-    /// Finds a run that the agent lists; the outer option is none if the agent has ended.
     pub(crate) async fn find_run(&self, name: RunName) -> Option<Option<Arc<RunId>>> {
-        let (response, run) = oneshot::channel();
-        self.0.send(Input::FindRun(name, response)).await.ok()?;
-        run.await.ok()
+        self.request(|response| Input::FindRun(name, response)).await
     }
 
-    /// Waits for the end of a container, if it exists; none if the agent ends before.
+    /// Waits for a container to exit, if it exists.
     pub(crate) async fn ending(&self, container: ContainerId) -> Option<Ending> {
-        let (response, ending) = oneshot::channel();
-        self.0.send(Input::Wait(container, response)).await.ok()?;
-        ending.await.ok()
+        self.request(|response| Input::Wait(container, response)).await
     }
 
-    /// Launches a container, and waits until its command runs; none if the agent ends before.
+    /// Launches a container, and waits until its command runs.
     pub(crate) async fn launch(&self, launch: ClientLaunch) -> Option<Result<(), LaunchError>> {
-        let (response, checked) = oneshot::channel();
-        self.0.send(Input::Launch(Box::new(launch), response)).await.ok()?;
-        match checked.await.ok()? {
+        match self.request(|response| Input::Launch(Box::new(launch), response)).await? {
             Ok(started) => Some(started.await.ok()?.map_err(LaunchError::Failed)),
             Err(refusal) => Some(Err(LaunchError::Refused(refusal))),
         }
     }
 
-    /// Applies an executor's call if it is allowed; none if the agent has ended.
+    /// Applies an executor's call if it is allowed.
     pub(crate) async fn call(&self, call: ExecutorCall) -> Option<Result<(), CallRefusal>> {
-        let (response, checked) = oneshot::channel();
-        self.0.send(Input::ExecutorCall(Box::new(call), response)).await.ok()?;
-        checked.await.ok()
+        self.request(|response| Input::ExecutorCall(Box::new(call), response)).await
     }
 }
 
@@ -119,9 +114,10 @@ pub(crate) struct EventLoop {
     pub(crate) agent_id: watch::Sender<Option<AgentId>>,
     pub(crate) registered: watch::Sender<bool>,
     pub(crate) disk_watch_interval: Duration,
-    pub(crate) collector: Collector,
-    /// Measures the disk usage of tasks, if turned on.
-    pub(crate) disk_watch: Option<JoinHandle<()>>,
+    /// The collector's queue of runs to delete.
+    pub(crate) garbage: mpsc::UnboundedSender<Arc<RunId>>,
+    /// The collector, and the measurement of disk usage if it is enabled.
+    pub(crate) disk_tasks: Vec<Background>,
     /// The last epoch of a master that was logged.
     pub(crate) last_epoch: u64,
     pub(crate) waiters: Waiters,
@@ -133,7 +129,7 @@ pub(crate) struct EventSources {
     pub(crate) inputs: mpsc::Receiver<Input>,
     /// Events of the link to the master, bounded so that a master can't flood the agent.
     pub(crate) link: mpsc::Receiver<Event>,
-    /// Events of containers, and ends of executors' streams: a few for each, so unbounded.
+    /// Container events and executor disconnections: only a few for each, so unbounded.
     pub(crate) containers: mpsc::UnboundedReceiver<Event>,
     /// The problem that keeps the agent from running new tasks, if any.
     pub(crate) problem: watch::Receiver<Option<String>>,
@@ -143,7 +139,7 @@ pub(crate) struct EventSources {
     pub(crate) stop: oneshot::Receiver<()>,
 }
 
-/// Why the loop ended.
+/// Why the loop exited.
 enum End {
     /// The logic has requested it.
     Exit { clean: bool, why: String },
@@ -152,7 +148,7 @@ enum End {
 }
 
 impl EventLoop {
-    /// Runs until the agent ends.
+    /// Runs until the agent stops.
     pub(crate) async fn run(
         mut self,
         recovered: Recovered,
@@ -199,19 +195,10 @@ impl EventLoop {
     /// Answers a request, and returns the event in an input. Sending an answer fails if the requester is gone.
     fn receive(&mut self, input: Input) -> Option<Event> {
         match input {
-            Input::Event(event) => Some(event),
-            Input::View(response) => {
-                let _ = response.send(Arc::new(self.state.view()));
-                None
-            }
-            Input::FindRun(name, response) => {
-                let _ = response.send(self.state.find_run(&name).cloned());
-                None
-            }
-            Input::Wait(container, response) => {
-                self.waiters.add(&self.state, container, response);
-                None
-            }
+            Input::Event(event) => return Some(event),
+            Input::View(response) => drop(response.send(Arc::new(self.state.view()))),
+            Input::FindRun(name, response) => drop(response.send(self.state.find_run(&name).cloned())),
+            Input::Wait(container, response) => self.waiters.add(&self.state, container, response),
             Input::Launch(launch, response) => {
                 let checked = self.state.check_client_launch(&launch.container).map(|()| {
                     let (sender, started) = oneshot::channel();
@@ -220,19 +207,20 @@ impl EventLoop {
                 });
                 let event = checked.is_ok().then(|| Event::LaunchContainer(launch));
                 let _ = response.send(checked);
-                event
+                return event;
             }
             Input::ExecutorCall(call, response) => {
                 let checked = call.check(&self.state);
                 let event = if checked.is_ok() { call.event } else { None };
                 let _ = response.send(checked);
-                event.filter(|event| self.has_stream(event))
+                return event.filter(|event| self.has_stream(event));
             }
         }
+        None
     }
 
-    /// Whether the stream of a new subscription is open. If it ended before, its end was reported already, and the
-    /// executor would seem to be connected for ever.
+    /// Whether the stream of a new subscription is open. If it closed earlier, that was reported already, and the
+    /// executor would seem to be connected forever.
     fn has_stream(&self, event: &Event) -> bool {
         match event {
             Event::ExecutorSubscribed { connection, .. } => self.executors.is_open(*connection),
@@ -249,18 +237,15 @@ impl EventLoop {
     }
 
     fn publish(&self) {
-        let view = (self.state.agent_id(), self.state.is_registered());
-        self.agent_id.send_if_modified(|have| {
-            let changed = have.as_ref() != view.0;
-            if changed {
-                *have = view.0.cloned();
-            }
-            changed
-        });
-        self.registered.send_if_modified(|have| std::mem::replace(have, view.1) != view.1);
+        let id = self.state.agent_id();
+        if self.agent_id.borrow().as_ref() != id {
+            self.agent_id.send_replace(id.cloned());
+        }
+        let is_registered = self.state.is_registered();
+        self.registered.send_if_modified(|have| std::mem::replace(have, is_registered) != is_registered);
     }
 
-    /// Executes the effects in order, up to one that ends the loop.
+    /// Executes the effects in order, up to one that exits the loop.
     fn execute(&self, effects: &mut Vec<Effect>) -> Option<End> {
         for effect in effects.drain(..) {
             tracing::debug!(?effect, "effect");
@@ -285,8 +270,10 @@ impl EventLoop {
                     tracing::info!(task = %run.task, container = %run.container, "found running");
                     self.containers.reattach(run, self.reports.clone());
                 }
-                Effect::Kill { container, grace } => self.containers.kill(&container, grace),
-                Effect::Evict { container } => self.containers.evict(&container),
+                Effect::Kill { container, grace } => {
+                    self.containers.kill(&container, KillRequest { grace, why: None });
+                }
+                Effect::Evict { container } => self.containers.kill(&container, KillRequest::DISK_QUOTA),
                 Effect::Resize { container, resources, limits } => {
                     self.containers.resize(&container, &resources, &limits);
                 }
@@ -295,10 +282,10 @@ impl EventLoop {
                 Effect::Destroy { container } => self.containers.destroy(&container),
                 Effect::Release { container } => self.containers.release(&container),
                 Effect::DeleteSandbox { container } => self.containers.delete_sandbox(&container),
-                Effect::AssignNetworks(assignments) => self.containers.assign_networks(*assignments),
-                Effect::SetVirtualAddresses(addresses) => self.containers.set_virtual_addresses(*addresses),
-                Effect::Isolate(message) => self.containers.isolate(*message),
-                Effect::Collect { run } => self.collector.collect(run),
+                Effect::AssignNetworks(message) => self.with_network(|it| it.update_assignments(*message)),
+                Effect::SetVirtualAddresses(message) => self.with_network(|it| it.update_vips(*message)),
+                Effect::Isolate(message) => self.with_network(|it| it.update_isolation(*message)),
+                Effect::Collect { run } => drop(self.garbage.send(run)),
                 Effect::Warn(text) => tracing::warn!("{text}"),
                 Effect::Exit { clean, why } => return Some(End::Exit { clean, why }),
             }
@@ -306,9 +293,15 @@ impl EventLoop {
         None
     }
 
+    fn with_network(&self, update: impl FnOnce(&network::NetworkManager)) {
+        if let Some(network) = self.containers.network() {
+            update(network);
+        }
+    }
+
     fn send_to_link(&self, command: LinkCommand) {
         if self.link.send(command).is_err() {
-            tracing::debug!("the link has ended");
+            tracing::debug!("the link has closed");
         }
     }
 
@@ -326,13 +319,10 @@ impl EventLoop {
                 self.containers.destroy(&container);
             }
         }
-        if let Some(watch) = &self.disk_watch {
-            watch.abort();
-        }
-        drop(self.collector);
+        drop(self.disk_tasks);
         drop(self.link);
         if let Err(error) = self.link_task.await {
-            tracing::debug!("the link ended: {error}");
+            tracing::debug!("the link task failed: {error}");
         }
         if tokio::time::timeout(REMOVALS_TIMEOUT, self.containers.wait_for_removals()).await.is_err() {
             tracing::warn!(
@@ -348,7 +338,7 @@ impl EventLoop {
         match end {
             End::Exit { clean: false, why } => Err(AgentError::Ended(why)),
             End::Exit { clean: true, why } => {
-                tracing::info!("ending: {why}");
+                tracing::info!("exiting: {why}");
                 Ok(())
             }
             End::Stop => Ok(()),

@@ -117,10 +117,12 @@ impl AgentPolicy {
 
     /// Writes the grants to disk whenever they change; never returns.
     pub(crate) fn save_changes(&self) -> impl Future<Output = ()> + Send + use<> {
-        let (mut policy, file) = (self.subscribe(), self.file.clone());
+        let mut policy = self.subscribe();
+        let file = self.file.clone();
         async move {
             while policy.changed().await.is_ok() {
-                let (json, path) = (policy.borrow_and_update().grants.to_json(), file.clone());
+                let json = policy.borrow_and_update().grants.to_json();
+                let path = file.clone();
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(move || write(&path, &json)).await {
                     tracing::warn!(
                         "can't write {}: {error}; after a restart the earlier grants hold until the agent has registered",

@@ -93,7 +93,7 @@ pub(super) fn own_runtime_dir(
         // Earlier versions created no link.
         Err(_) => {}
     }
-    symlink(&work_dir, &link).map_err(failed("make", &link))
+    symlink(&work_dir, &link).map_err(failed("create", &link))
 }
 
 /// Adds `current` to the recorded parent cgroups, and returns the others: after a change of `--cgroups_root`,
@@ -110,7 +110,7 @@ pub(super) fn earlier_cgroups_roots(runtime_dir: &Path, current: &str) -> Result
     Ok(roots)
 }
 
-/// Creates a directory with exactly this mode, whatever the umask or its present mode is.
+/// Creates a directory with exactly this mode, whatever the umask or its current mode is.
 fn make(directory: &Path, mode: u32) -> Result<(), AgentError> {
     let made = || {
         DirBuilder::new().recursive(true).mode(mode).create(directory)?;
@@ -119,7 +119,7 @@ fn make(directory: &Path, mode: u32) -> Result<(), AgentError> {
         }
         Ok(())
     };
-    made().map_err(failed("make", directory))
+    made().map_err(failed("create", directory))
 }
 
 #[cfg(test)]

@@ -1,25 +1,14 @@
 //! Sets up the container runtime: checks and tries at the start whether the host supports the configured isolation.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::path::PathBuf;
 
 use runtime::{ContainerId, ContainerSpec, Host, LaunchError, Rootfs, Runtime, RuntimeConfig, Stage};
+use serving::logging::warn_once;
 
-use super::host;
+use super::{Paths, host};
 use crate::AgentError;
 use crate::config::Config;
-
-/// Warnings about the host that were logged. The agents of `tepui dev` share a process, and would repeat them.
-static LOGGED_WARNINGS: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-
-/// Logs a warning that was not logged before.
-pub(super) fn warn_once(warning: &str) {
-    if LOGGED_WARNINGS.lock().unwrap_or_else(PoisonError::into_inner).insert(warning.to_owned()) {
-        tracing::warn!("{warning}");
-    }
-}
 
 pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
     let mut runtime = RuntimeConfig::new(&config.runtime_dir);
@@ -47,15 +36,6 @@ pub(super) fn runtime(config: &Config) -> Result<Runtime, AgentError> {
     Ok(runtime)
 }
 
-/// Logs what an operator can do about firewalls of this host that are in the way of containers.
-pub(super) fn warn_of_firewalls(config: &Config) {
-    match runtime::firewall_advice(config.networks.vxlan_port) {
-        Ok(advice) => advice.iter().for_each(|line| warn_once(line)),
-        // Only containers with networks need more rights than this agent may have.
-        Err(error) => tracing::debug!("can't look at the host's firewalls: {}", model::error_chain(&error)),
-    }
-}
-
 /// Refuses settings with which every task would fail, whether `--isolation_strict` is given or not.
 fn refuse_impossible(config: &Config, host: &Host) -> Result<(), AgentError> {
     // Mesos: an agent with cgroups/blkio doesn't start on a host with cgroup v2 alone.
@@ -71,20 +51,21 @@ fn refuse_impossible(config: &Config, host: &Host) -> Result<(), AgentError> {
 }
 
 /// Tries a container with a user namespace, which has all but a command. Only this shows whether kernel and filesystems
-/// support idmapped mounts of images. `layers` is the directory of images, `directory` a new one for root filesystems.
+/// support idmapped mounts of images.
 pub(super) fn try_user_namespace(
     config: &Config,
     runtime: &Runtime,
-    layers: &Path,
-    directory: &Path,
+    paths: &Paths,
 ) -> Result<(), AgentError> {
     let Some(ids) = config.user_namespace else { return Ok(()) };
     let id = ContainerId::new("trial").expect("the name is a plain word");
-    let [lower, upper, work] = [layers.join("trial"), directory.join("upper"), directory.join("work")];
+    let directory = paths.rootfs(&"trial".into());
+    let lower = config.image_dir().join("trial");
+    let [upper, work] = ["upper", "work"].map(|name| directory.join(name));
     // An interrupted trial may have left files.
     let clean = || {
         let removed = runtime.cleanup(&id).map_err(|error| model::error_chain(&error));
-        let directories = [lower.as_path(), directory].into_iter().try_for_each(images::remove_tree);
+        let directories = images::remove_tree(&lower).and_then(|()| images::remove_tree(&directory));
         removed.and(directories.map_err(|error| error.to_string()))
     };
     let attempt = || {

@@ -13,6 +13,7 @@ mod isolate;
 mod master_link;
 pub(crate) mod paths;
 mod port;
+mod random;
 mod sessions;
 mod start;
 pub(crate) mod trash;

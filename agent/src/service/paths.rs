@@ -18,8 +18,8 @@
 //! fetcher/containers/<container>                                   files on their way into a sandbox
 //! ```
 //!
-//! A run of a command task has no `executor.info` of its own. Mesos: only standalone containers are below `containers`,
-//! and those of other API calls in the sandbox of the container around them. The user of that could put links there.
+//! A command task's run has no `executor.info`. Mesos keeps only standalone containers below `containers`, and nested
+//! ones in their parent's sandbox; but the parent's user could plant symlinks there.
 //!
 //! Characters of ids that a file name can't contain are percent-encoded, see `names`.
 
@@ -31,10 +31,9 @@ use model::{AgentId, ContainerId, ExecutorId, FrameworkId, TaskId};
 use crate::logic::{RunId, SandboxName};
 use crate::service::host::OWNER_LINK;
 
-/// Directory in an executor's sandbox with the sandboxes of the containers within its own; also the one in the work directory
-/// for those of API calls.
+/// Directory for nested sandboxes in an executor's sandbox, and for API containers in the work directory.
 pub(crate) const CONTAINERS: &str = "containers";
-/// Directory in an executor's sandbox with links to those of its tasks.
+/// Directory in an executor's sandbox with links to its tasks' sandboxes.
 pub(crate) const TASKS: &str = "tasks";
 
 /// Paths in the work directory.
@@ -79,6 +78,13 @@ impl Paths {
         self.provisioner().join(encode(container.as_str()))
     }
 
+    /// The writable layer of a container's root filesystem, if that is an overlay.
+    pub(crate) fn writable_layer(&self, container: &ContainerId) -> Option<PathBuf> {
+        let directory = self.rootfs(container);
+        // Overlayfs creates this directory when it is mounted; without an overlay, `upper` contains the image itself.
+        directory.join("work/work").is_dir().then(|| directory.join("upper"))
+    }
+
     pub fn fetcher(&self) -> PathBuf {
         self.work_dir.join("fetcher")
     }
@@ -91,11 +97,6 @@ impl Paths {
     /// Incomplete files of one container's sandbox.
     pub fn fetch(&self, container: &ContainerId) -> PathBuf {
         self.fetches().join(encode(container.as_str()))
-    }
-
-    /// Image layers, unless the operator sets another directory.
-    pub fn images(&self) -> PathBuf {
-        self.work_dir.join("images")
     }
 
     pub fn sandbox(&self, run: &RunId) -> PathBuf {
@@ -113,7 +114,7 @@ impl Paths {
         }
     }
 
-    /// Sandbox of a task of a default executor, within that of the executor's run. `container` is the task's own.
+    /// Sandbox of a default executor's task, inside the executor's. `container` is the task's own.
     pub fn sandbox_of_group_task(&self, parent: &RunId, container: &ContainerId) -> PathBuf {
         self.sandbox(parent).join(CONTAINERS).join(encode(container.as_str()))
     }

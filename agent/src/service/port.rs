@@ -1,13 +1,10 @@
-//! The agent's port: listens, and serves the HTTP API until the agent ends.
+//! The agent's port: listens, and serves the HTTP API until the agent stops.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use security::{AuthHeader, ClientTls, GuardError, RequestGuard, ServerTls};
 use serving::address;
-use serving::audit::AuditLog;
-use serving::client_limits::ClientLimits;
-use serving::metrics::RateLimiter;
 use serving::server::{self, ServerLimits};
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -16,21 +13,38 @@ use super::executors::{serve_containers, serve_sockets};
 use super::master_link::ConnectOptions;
 use super::tunnels::Tunnels;
 use crate::AgentError;
-use crate::api::{AgentContext, Api, Drivers, ServerInfo};
+use crate::api::{AgentContext, Api, ServerInfo};
 use crate::config::Config;
 
-/// The HTTP API, and what belongs to it.
 pub(super) struct OpenedApi {
-    /// Serves the port.
-    pub(super) serving: Background,
+    pub(super) server: HttpServer,
     /// Options of the link to the master, through which the API is served, too.
     pub(super) link_options: ConnectOptions,
     /// Watch certificates and credentials, and serve executors in containers.
     pub(super) helpers: Vec<Background>,
 }
 
+/// The task that serves the agent's port. Dropping it stops the server at once.
+pub(super) struct HttpServer {
+    task: Background,
+    stop: oneshot::Sender<()>,
+}
+
+impl HttpServer {
+    pub(super) async fn stop(mut self) {
+        drop(self.stop);
+        let _ = (&mut self.task.0).await;
+    }
+}
+
 /// A task that is aborted when this is dropped.
-pub(super) struct Background(pub(super) tokio::task::JoinHandle<()>);
+pub(crate) struct Background(tokio::task::JoinHandle<()>);
+
+impl Background {
+    pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) -> Background {
+        Background(tokio::spawn(task))
+    }
+}
 
 impl Drop for Background {
     fn drop(&mut self) {
@@ -50,52 +64,44 @@ pub(super) fn listen(config: &mut Config) -> Result<(TcpListener, SocketAddr), A
     Ok((listener, bound))
 }
 
-/// Starts the HTTP API. It ends with `ended`.
 pub(super) fn open_api(
     config: &Config,
     listener: TcpListener,
     about: ServerInfo,
     context: AgentContext,
-    ended: oneshot::Receiver<()>,
 ) -> Result<OpenedApi, AgentError> {
-    let pace = RateLimiter::from_environment().map_err(AgentError::Environment)?;
     let guard = RequestGuard::load(&config.guard)?;
     guard.warn_of_listeners(config.ip, config.tls.as_ref());
     let tls = config.tls.clone().map(ServerTls::load).transpose()?;
     let mut link_options = link_options(config)?;
     let mut helpers = watch_files(&guard, tls.as_ref(), &link_options);
-    let (gateway, sockets) = (context.containers.gateway(), context.containers.executor_sockets());
+    let network = context.containers.network().cloned();
     let access = context.executor_access.clone();
-    helpers.push(Background(tokio::spawn(context.policy.save_changes())));
-    let (audit, limits) = (AuditLog::open(&config.audit)?, ClientLimits::new(config.http_rate_limit));
-    let api = Arc::new(Api::new(about, context, pace, (guard, audit, limits), Drivers::load(config)?));
-    helpers.push(Background(tokio::spawn(api.clone().reconnect_drivers())));
+    helpers.push(Background::spawn(context.policy.save_changes()));
+    let api = Arc::new(Api::new(config, about, context, guard)?);
+    helpers.push(Background::spawn(api.clone().reconnect_drivers()));
     link_options.tunnels = Some(Tunnels::new(api.clone()));
-    if config.ip.is_loopback() {
-        let serving = serve_containers(api.clone(), tls.clone(), config.port, gateway);
-        helpers.push(Background(tokio::spawn(serving)));
+    if let Some(network) = network {
+        if config.ip.is_loopback() {
+            let serving = serve_containers(api.clone(), tls.clone(), config.port, network.gateway());
+            helpers.push(Background::spawn(serving));
+        }
+        let serving = serve_sockets(api.clone(), access, tls.clone(), network.executor_sockets());
+        helpers.push(Background::spawn(serving));
     }
-    let serving = serve_sockets(api.clone(), access, tls.clone(), sockets);
-    helpers.push(Background(tokio::spawn(serving)));
-    Ok(OpenedApi { serving: serve(listener, tls, api, ended), link_options, helpers })
+    Ok(OpenedApi { server: serve(listener, tls, api), link_options, helpers })
 }
 
-fn serve(
-    listener: TcpListener,
-    tls: Option<ServerTls>,
-    api: Arc<Api>,
-    ended: oneshot::Receiver<()>,
-) -> Background {
+fn serve(listener: TcpListener, tls: Option<ServerTls>, api: Arc<Api>) -> HttpServer {
     let handler = move |request, connection| {
         api.handle_on_port(request, connection, |api, request, connection| async move {
             api.handle(request, connection, None).await
         })
     };
-    let ended = async {
-        // A dropped sender also means that the agent has ended.
-        let _ = ended.await;
-    };
-    Background(tokio::spawn(server::serve(listener, tls, ServerLimits::default(), handler, ended)))
+    let (stop, stopped) = oneshot::channel();
+    let stopped = async { drop(stopped.await) };
+    let task = Background::spawn(server::serve(listener, tls, ServerLimits::default(), handler, stopped));
+    HttpServer { task, stop }
 }
 
 /// Loads TLS and credentials for the link to the master.
@@ -115,9 +121,8 @@ fn watch_files(
     port: Option<&ServerTls>,
     link_options: &ConnectOptions,
 ) -> Vec<Background> {
-    let port = port.map(|tls| tokio::spawn(tls.watch_files()));
-    let link = link_options.tls.as_ref().map(|tls| tokio::spawn(tls.watch_files()));
-    let login = link_options.login.as_ref().map(|login| tokio::spawn(login.watch_files()));
-    let all = [Some(tokio::spawn(guard.watch_files())), port, link, login];
-    all.into_iter().flatten().map(Background).collect()
+    let port = port.map(|tls| Background::spawn(tls.watch_files()));
+    let link = link_options.tls.as_ref().map(|tls| Background::spawn(tls.watch_files()));
+    let credentials = link_options.login.as_ref().map(|header| Background::spawn(header.watch_files()));
+    [Some(Background::spawn(guard.watch_files())), port, link, credentials].into_iter().flatten().collect()
 }

@@ -1,9 +1,9 @@
 //! Starts an agent: checks the host, recovers the earlier state, listens, and runs the event loop.
 
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use coordination::LeaderDetector;
 use images::{DockerConfig, ImageStore, StoreConfig};
@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::spawn_blocking;
 use wire::v1;
 
-use super::checkpoint::{self, CheckpointCommand, CheckpointStore, FileStore};
-use super::collector::Collector;
+use super::checkpoint::{self, CheckpointStore, FileStore, Writer};
+use super::collector;
 use super::containerizer::{RuntimeContainerizer, close_earlier_sandboxes};
 use super::disk::{DiskUsage, DiskWatch, watch_free_space};
 use super::driver::{EventLoop, EventSources, Handle, Input};
@@ -26,13 +26,14 @@ use super::host;
 use super::isolate;
 use super::master_link::MasterLink;
 use super::paths::Paths;
-use super::port::{Background, OpenedApi, listen, open_api};
+use super::port::{Background, HttpServer, OpenedApi, listen, open_api};
+use super::random::random;
 use super::sessions::Sessions;
 use super::trash::Trash;
 use super::waiters::Waiters;
 use crate::api::{AgentContext, ServerInfo};
 use crate::config::{Config, Recover};
-use crate::containerizer::{Containerizer, EventSink};
+use crate::containerizer::{Containerizer, EventSink, ImageCache};
 use crate::logic::{Event, Recovered, Settings, State};
 use crate::{AgentError, Running, VERSION};
 
@@ -46,7 +47,7 @@ const CAPABILITIES: [&str; 7] = [
     "AGENT_DRAINING",
     "TASK_RESOURCE_LIMITS",
 ];
-/// Most inputs that wait for the event loop; further senders have to wait.
+/// Maximum number of inputs that wait for the event loop; further senders have to wait.
 const MAX_QUEUED: usize = 1024;
 /// Finished frameworks kept in memory. Mesos: 50, no flag.
 const MAX_COMPLETED_FRAMEWORKS: usize = 50;
@@ -54,7 +55,29 @@ const MAX_COMPLETED_FRAMEWORKS: usize = 50;
 /// The replaceable components of an agent; tests use fakes.
 pub struct Parts {
     pub containers: Arc<dyn Containerizer>,
+    pub images: Arc<dyn ImageCache>,
     pub store: Box<dyn CheckpointStore>,
+}
+
+/// The agent's port, and the state that authorizes its clients.
+struct Frontend {
+    listener: TcpListener,
+    address: SocketAddr,
+    tokens: Option<ExecutorTokens>,
+    policy: AgentPolicy,
+}
+
+impl Frontend {
+    fn open(config: &mut Config) -> Result<Frontend, AgentError> {
+        let (listener, address) = listen(config)?;
+        let tokens = ExecutorTokens::load(&config.executors)?;
+        Ok(Frontend {
+            listener,
+            address,
+            tokens,
+            policy: AgentPolicy::load(config, &Paths::new(&config.work_dir)),
+        })
+    }
 }
 
 /// Starts an agent with the real container runtime and checkpoints on disk.
@@ -64,40 +87,27 @@ pub(crate) async fn start(
 ) -> Result<Running, AgentError> {
     let work_dir = host::lock_work_dir(&config.work_dir)?;
     let runtime_dir = host::lock_runtime_dir(&config.runtime_dir)?;
-    let port = listen(&mut config)?;
-    let tokens = ExecutorTokens::load(&config.executors)?;
+    let frontend = Frontend::open(&mut config)?;
     let paths = Paths::new(&config.work_dir);
     let runtime = isolate::runtime(&config)?;
     host::own_runtime_dir(&config.runtime_dir, &config.work_dir, !runtime.containers().is_empty())?;
     host::warn_of_overlay(&config.work_dir);
-    isolate::warn_of_firewalls(&config);
-    let images = images(&config, &paths).await?;
-    isolate::try_user_namespace(
-        &config,
-        &runtime,
-        &image_dir(&config, &paths),
-        &paths.rootfs(&"trial".into()),
-    )?;
-    let policy = AgentPolicy::load(&config, &paths);
-    let containers = RuntimeContainerizer::new(
-        runtime,
-        images,
-        config.clone(),
-        paths.clone(),
-        tokens.clone(),
-        policy.clone(),
-    )?;
-    let collection = config.images.collection.clone();
-    // These background tasks end with the agent, like the locks on its directories.
-    let collecting =
-        collection.map(|collection| Background(tokio::spawn(containers.clone().collect_images(collection))));
-    let maintaining = Background(tokio::spawn(containers.clone().maintain_network()));
-    let protecting = Background(tokio::spawn(containers.clone().protect_requests()));
+    let images = images(&config).await?;
+    isolate::try_user_namespace(&config, &runtime, &paths)?;
+    let tokens = frontend.tokens.clone();
+    let containers =
+        RuntimeContainerizer::new(runtime, images, config.clone(), tokens, frontend.policy.clone())?;
+    let images = containers.provisioner();
+    // These tasks stop with the agent, before the locks on its directories are released.
+    let mut tasks = vec![Background::spawn(containers.clone().protect_requests())];
+    tasks.extend(containers.network().map(|network| Background::spawn(network.clone().run())));
+    tasks.extend(
+        config.images.collection.clone().map(|gc| Background::spawn(images.clone().collect_garbage(gc))),
+    );
     let boot_id = FileStore::host_boot_id().map_err(AgentError::Recovery)?;
     let store = FileStore::new(paths, config.strict, boot_id);
-    let parts = Parts { containers: Arc::new(containers), store: Box::new(store) };
-    let held: Box<dyn Send> = Box::new((collecting, maintaining, protecting, runtime_dir, work_dir));
-    begin(config, detector, parts, port, tokens, policy, held).await
+    let parts = Parts { containers: Arc::new(containers), images, store: Box::new(store) };
+    begin(config, detector, parts, frontend, Box::new((tasks, runtime_dir, work_dir))).await
 }
 
 /// Starts an agent with other components. Its work directory then contains only sandboxes.
@@ -106,42 +116,20 @@ pub async fn start_with(
     detector: Arc<dyn LeaderDetector>,
     parts: Parts,
 ) -> Result<Running, AgentError> {
-    let port = listen(&mut config)?;
-    let tokens = ExecutorTokens::load(&config.executors)?;
-    let policy = AgentPolicy::load(&config, &Paths::new(&config.work_dir));
-    begin(config, detector, parts, port, tokens, policy, Box::new(())).await
-}
-
-fn server_info(
-    config: &Config,
-    clock: &Clock,
-    since: Instant,
-    recovery: watch::Receiver<Option<Duration>>,
-) -> ServerInfo {
-    ServerInfo {
-        pid: format!("slave(1)@{}", config.endpoint()),
-        started: clock.started().as_secs_f64(),
-        since,
-        counts_processes: config.counts_processes,
-        recovery,
-        heartbeat_interval: config.heartbeat_interval,
-        external_log_file: config.external_log_file.clone(),
-        flags: config.flags.clone(),
-    }
+    let frontend = Frontend::open(&mut config)?;
+    begin(config, detector, parts, frontend, Box::new(())).await
 }
 
 async fn begin(
     config: Config,
     detector: Arc<dyn LeaderDetector>,
     parts: Parts,
-    (listener, bound): (TcpListener, SocketAddr),
-    tokens: Option<ExecutorTokens>,
-    policy: AgentPolicy,
+    frontend: Frontend,
     held: Box<dyn Send>,
 ) -> Result<Running, AgentError> {
+    let Frontend { listener, address: bound, tokens, policy } = frontend;
     let clock = Clock::start();
     let since = Instant::now();
-    let endpoint = config.endpoint();
     let paths = Paths::new(&config.work_dir);
     let master = watch::Sender::new(None);
     let (inputs, inputs_out) = mpsc::channel(MAX_QUEUED);
@@ -151,49 +139,50 @@ async fn begin(
     let reports = EventSink(container_events);
     let executors = ExecutorStreams::new(reports.clone());
     let tokens = tokens.filter(|_| config.executors.needs_token);
+    let network = parts.containers.network().cloned();
     let context = AgentContext {
         sessions: Sessions::new(reader.clone(), parts.containers.clone()),
         reader,
         paths: paths.clone(),
         master: master.subscribe(),
         containers: parts.containers.clone(),
+        images: parts.images.clone(),
         disk: DiskUsage::default(),
         policy,
         executors: executors.clone(),
-        executor_access: ExecutorAccess::new(tokens, parts.containers.clone()),
+        executor_access: ExecutorAccess::new(tokens, network.clone()),
     };
-    let about = server_info(&config, &clock, since, recovery_out);
-    let (end, ended) = oneshot::channel();
+    let about = ServerInfo::new(&config, &clock, since, recovery_out);
     // Started before the recovery: Mesos responds with 503 meanwhile.
-    let opened = open_api(&config, listener, about, context.clone(), ended)?;
-    let OpenedApi { serving, link_options, helpers } = opened;
-    let held: Box<dyn Send> = Box::new((helpers, held));
+    let OpenedApi { server, link_options, helpers } = open_api(&config, listener, about, context.clone())?;
     let (parts, recovered) = recover(parts, paths.clone()).await?;
     if config.recover == Recover::Cleanup {
-        return Ok(cleanup(parts, recovered, bound, Box::new((serving, end, held))));
+        return Ok(cleanup(parts, recovered, bound, Box::new((server, helpers, held))));
     }
-    parts.containers.report_networks(reports.clone());
+    if let Some(network) = network {
+        let sink = reports.clone();
+        network.report_needs(move |needs| sink.send(Event::NetworksNeeded(Box::new(needs))));
+    }
     recovery.send_replace(Some(since.elapsed()));
     // After a reboot of the host no earlier task runs.
     let before = recovered.agent.as_ref().filter(|_| !recovered.rebooted);
-    let settings = settings(&config, endpoint, before).await;
+    let settings = settings(&config, before).await;
     let (shut_down, shut_down_out) = mpsc::channel(1);
     let (stop, stop_out) = oneshot::channel();
     let (agent_id, agent_id_out) = watch::channel(None);
     let (registered, registered_out) = watch::channel(false);
-    let disk_watch = config.disk_quota.measured.then(|| {
-        let watch = DiskWatch { quota: config.disk_quota, context };
-        tokio::spawn(watch.run())
-    });
-    let (problem, space_watch) = watch_free_space(&config, &paths);
-    let trash = tokio::spawn(Trash::new(&paths).run(config.volume_trash_retention, config.min_free_disk));
-    let held: Box<dyn Send> = Box::new((Background(space_watch), Background(trash), held));
-    let (disk, disk_thread) = disk(parts.store, inputs)?;
-    let collector = Collector::start(paths, disk.clone(), reports.clone());
+    let quota = config.disk_quota;
+    let disk_watch = quota.measured.then(|| Background::spawn(DiskWatch { quota, context }.run()));
+    let (problem, space_watch) = watch_free_space(&config);
+    let trash =
+        Background::spawn(Trash::new(&paths).run(config.volume_trash_retention, config.min_free_disk));
+    let (disk, disk_thread) = start_checkpoints(parts.store, inputs)?;
+    let (garbage, garbage_out) = mpsc::unbounded_channel();
+    let collector = Background::spawn(collector::run(garbage_out, paths, disk.clone(), reports.clone()));
     let (link_events, link_out) = mpsc::channel(MAX_QUEUED);
-    let (link, link_commands) = mpsc::unbounded_channel();
+    let (link, commands) = mpsc::unbounded_channel();
     let link_task =
-        tokio::spawn(MasterLink::new(detector, link_options, link_commands, link_events, master).run());
+        tokio::spawn(MasterLink::new(detector, link_options, commands, link_events, master).run());
     let driver = EventLoop {
         state: State::new(settings, u64::from_le_bytes(random())).with_acls(config.acls),
         clock,
@@ -208,8 +197,8 @@ async fn begin(
         registered,
         work_dir: config.work_dir,
         disk_watch_interval: config.disk_watch_interval,
-        collector,
-        disk_watch,
+        garbage,
+        disk_tasks: disk_watch.into_iter().chain([collector]).collect(),
         last_epoch: 0,
         waiters: Waiters::default(),
     };
@@ -222,30 +211,29 @@ async fn begin(
         stop: stop_out,
     };
     tracing::info!(address = %bound, "the agent is listening");
-    let task = tokio::spawn(live(driver, recovered, event_sources, (serving, end), held));
+    let held = Box::new((space_watch, trash, helpers, held));
+    let task = tokio::spawn(live(driver, recovered, event_sources, server, held));
     let stop = Some(stop);
     Ok(Running { address: bound, agent_id: agent_id_out, registered: registered_out, shut_down, stop, task })
 }
 
-/// Runs the event loop and the API until the loop ends. `held` is dropped last.
+/// Runs the event loop and the API until the loop exits. `held` is dropped last.
 async fn live(
     driver: EventLoop,
     recovered: Recovered,
     event_sources: EventSources,
-    (mut serving, end): (Background, oneshot::Sender<()>),
+    server: HttpServer,
     held: Box<dyn Send>,
 ) -> Result<(), AgentError> {
     let outcome = driver.run(recovered, event_sources).await;
-    // Fails if the server has ended before.
-    let _ = end.send(());
-    let _ = (&mut serving.0).await;
+    server.stop().await;
     drop(held);
     outcome
 }
 
 /// Loads the checkpoints and finds the containers of the earlier agent process.
 async fn recover(parts: Parts, paths: Paths) -> Result<(Parts, Recovered), AgentError> {
-    let Parts { containers, mut store } = parts;
+    let mut store = parts.store;
     let loaded = spawn_blocking(move || {
         let mut errors = 0;
         let loaded = store.load(&mut |text| {
@@ -256,21 +244,21 @@ async fn recover(parts: Parts, paths: Paths) -> Result<(Parts, Recovered), Agent
     });
     let loaded = loaded.await.map_err(|error| AgentError::Ended(error.to_string()))?;
     let (mut recovered, store) = loaded.map_err(AgentError::Recovery)?;
-    recovered.containers = containers.recover().await.map_err(AgentError::Containers)?;
+    recovered.containers = parts.containers.recover().await.map_err(AgentError::Containers)?;
     let closed = spawn_blocking(move || {
         close_earlier_sandboxes(&paths, &recovered);
         recovered
     });
     let recovered = closed.await.map_err(|error| AgentError::Ended(error.to_string()))?;
-    Ok((Parts { containers, store }, recovered))
+    Ok((Parts { store, ..parts }, recovered))
 }
 
-type Disk = (std::sync::mpsc::Sender<CheckpointCommand>, std::thread::JoinHandle<()>);
-
-/// Starts the thread that writes checkpoints.
-fn disk(store: Box<dyn CheckpointStore>, inputs: mpsc::Sender<Input>) -> Result<Disk, AgentError> {
+fn start_checkpoints(
+    store: Box<dyn CheckpointStore>,
+    inputs: mpsc::Sender<Input>,
+) -> Result<Writer, AgentError> {
     let done = move |ticket, outcome| {
-        // Fails only at the very end, when the event loop has ended.
+        // Fails only after the event loop has exited.
         let _ = inputs.blocking_send(Input::Event(Event::Checkpointed { ticket, outcome }));
     };
     checkpoint::start(store, done)
@@ -300,16 +288,12 @@ fn cleanup(parts: Parts, recovered: Recovered, bound: SocketAddr, held: Box<dyn 
     }
 }
 
-fn image_dir(config: &Config, paths: &Paths) -> PathBuf {
-    config.images.store_dir.clone().unwrap_or_else(|| paths.images())
-}
-
-async fn images(config: &Config, paths: &Paths) -> Result<ImageStore, AgentError> {
+async fn images(config: &Config) -> Result<ImageStore, AgentError> {
     if rustls::crypto::CryptoProvider::get_default().is_none() {
         // Fails if another thread has installed the same provider.
         let _ = rustls::crypto::ring::default_provider().install_default();
     }
-    let root = image_dir(config, paths);
+    let root = config.image_dir();
     let mut store = StoreConfig::at(&root);
     store.docker_config = docker_config(config.images.credentials.as_deref())?;
     store.insecure_registries.clone_from(&config.images.insecure_registries);
@@ -342,7 +326,8 @@ fn docker_config(given: Option<&str>) -> Result<Option<DockerConfig>, AgentError
     read.map(Some).map_err(AgentError::Credentials)
 }
 
-async fn settings(config: &Config, endpoint: SocketAddr, before: Option<&v1::AgentInfo>) -> Settings {
+async fn settings(config: &Config, before: Option<&v1::AgentInfo>) -> Settings {
+    let endpoint = config.endpoint();
     let hostname = match (&config.hostname, config.host_ip) {
         (Some(name), _) => name.clone(),
         (None, Some(ip)) => ip.to_string(),
@@ -379,10 +364,4 @@ async fn settings(config: &Config, endpoint: SocketAddr, before: Option<&v1::Age
         max_completed_frameworks: MAX_COMPLETED_FRAMEWORKS,
         max_completed_executors: config.max_completed_executors,
     }
-}
-
-pub(super) fn random<const N: usize>() -> [u8; N] {
-    let mut bytes = [0; N];
-    getrandom::fill(&mut bytes).expect("a host that runs containers has a source of randomness");
-    bytes
 }

@@ -12,18 +12,19 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use model::Resource;
 use serde::{Deserialize, Serialize};
 
-use super::checkpoint::{CheckpointError, Directories, failed, replace_bytes};
+use super::checkpoint::{CheckpointError, Directories, failed, remove_tree, replace_bytes};
 use super::disk::is_short_of_space;
 use super::paths::Paths;
-use super::start::random;
+use super::random::random;
 use super::volume_dirs::{DESTROYED, VolumeDir, rename};
 use crate::config::MinFreeDisk;
+use crate::sync::lock;
 
 const TRASH: &str = "volumes/trash";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
@@ -74,10 +75,6 @@ pub(crate) struct Trash {
     records: PathBuf,
 }
 
-fn lock() -> MutexGuard<'static, ()> {
-    LOCK.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn now_secs() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
 }
@@ -89,7 +86,7 @@ impl Trash {
 
     /// The entries that have data or were restored, oldest first.
     pub(crate) fn list(&self) -> Vec<TrashEntry> {
-        let _guard = lock();
+        let _guard = lock(&LOCK);
         self.read_records().into_iter().filter(|entry| entry.is_restored || entry.path.exists()).collect()
     }
 
@@ -105,10 +102,8 @@ impl Trash {
 
     /// The newest entry with data for which a condition holds.
     fn find(&self, is_wanted: impl Fn(&TrashEntry) -> bool) -> Option<TrashEntry> {
-        self.read_records()
-            .into_iter()
-            .rev()
-            .find(|entry| !entry.is_restored && is_wanted(entry) && entry.path.exists())
+        let mut newest_first = self.read_records().into_iter().rev();
+        newest_first.find(|entry| !entry.is_restored && is_wanted(entry) && entry.path.exists())
     }
 
     fn record_file(&self, entry: &TrashEntry) -> PathBuf {
@@ -118,17 +113,13 @@ impl Trash {
     fn store(&self, entry: &TrashEntry) -> Result<(), CheckpointError> {
         let file = self.record_file(entry);
         let json = serde_json::to_vec(entry).map_err(|error| failed("write", &file, error.into()))?;
-        let mut directories = Directories::default();
-        directories.make(&self.records)?;
-        replace_bytes(&file, &json)?;
-        directories.changed.insert(self.records.clone());
-        directories.sync()
+        Directories::write_in(&self.records, || replace_bytes(&file, &json))
     }
 
     /// Moves the data of a destroyed volume here, unless that was done before. A full disk has no room for that, and
     /// the data is deleted.
     pub(super) fn add(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
-        let _guard = lock();
+        let _guard = lock(&LOCK);
         match self.move_in(volume, directory) {
             Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
                 tracing::warn!(
@@ -152,15 +143,12 @@ impl Trash {
         // A crash may have interrupted the move of a MOUNT disk's files.
         let begun =
             is_mount.then(|| self.find(|entry| entry.is_mount && entry.path.parent() == path.parent()));
+        let persistence = volume.kind.disk.as_ref().and_then(|disk| disk.persistence.as_ref());
         let entry = begun.flatten().unwrap_or_else(|| TrashEntry {
             id,
             volume: volume.volume_id().unwrap_or_default().to_owned(),
             role: volume.reserved_for().to_string(),
-            principal: volume
-                .kind
-                .disk
-                .as_ref()
-                .and_then(|disk| disk.persistence.as_ref()?.principal.clone()),
+            principal: persistence.and_then(|it| it.principal.clone()),
             size: volume.size().as_f64(),
             disk: super::volume_dirs::source_root(volume).map(str::to_owned),
             is_mount,
@@ -181,7 +169,7 @@ impl Trash {
 
     /// Assigns an entry to a future volume. Returns false if there is no such entry.
     pub(crate) fn assign(&self, id: &str, assignment: Assignment) -> Result<bool, CheckpointError> {
-        let _guard = lock();
+        let _guard = lock(&LOCK);
         let Some(entry) = self.find(|entry| entry.id == id) else { return Ok(false) };
         self.store(&TrashEntry { assigned: Some(assignment), assigned_at: now_secs(), ..entry })
             .map(|()| true)
@@ -190,7 +178,7 @@ impl Trash {
     /// Prepares the directory of a new volume: moves the entry that is assigned to it there. A MOUNT disk belongs to the
     /// new volume as a whole, so any other entry on it is deleted.
     pub(super) fn prepare(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
-        let _guard = lock();
+        let _guard = lock(&LOCK);
         let role = volume.reserved_for().to_string();
         let assigned = Some(Assignment { role, volume: volume.volume_id().unwrap_or_default().to_owned() });
         let parent = match &directory.root {
@@ -226,13 +214,13 @@ impl Trash {
         matches: impl Fn(&TrashEntry) -> bool,
         why: &str,
     ) -> Result<bool, CheckpointError> {
-        let guard = lock();
+        let guard = lock(&LOCK);
         let Some(entry) = self.read_records().into_iter().find(matches) else {
             return Ok(false);
         };
         let rest = self.remove(&entry, why)?;
         drop(guard);
-        rest.map_or(Ok(()), |rest| delete(&rest)).map(|()| true)
+        rest.map_or(Ok(()), |rest| remove_tree(&rest)).map(|()| true)
     }
 
     /// Removes an entry. Returns a directory that the caller has to delete, which may take long.
@@ -246,9 +234,9 @@ impl Trash {
             .map(|root| root.join(DESTROYED).join(&entry.id))
             .filter(|to| rename(&entry.path, to).is_ok());
         if rest.is_none() {
-            delete(&entry.path)?;
+            remove_tree(&entry.path)?;
         }
-        delete(&self.record_file(entry))?;
+        remove_tree(&self.record_file(entry))?;
         Ok(rest)
     }
 
@@ -284,10 +272,6 @@ impl Trash {
             }
         }
     }
-}
-
-fn delete(path: &Path) -> Result<(), CheckpointError> {
-    images::remove_tree(path).map_err(|error| failed("remove", path, error))
 }
 
 /// Moves everything in a directory into another one on the same filesystem, durably. One may contain the other.

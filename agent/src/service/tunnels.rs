@@ -23,16 +23,16 @@ use wire::link::{MAX_PIECE, OpenTunnel, Piece};
 
 use crate::api::{Api, ClientRights};
 
-/// Most concurrent tunnels. The server of the master allows as many streams on a connection, with those below.
+/// Maximum number of concurrent tunnels. With `MAX_REFUSALS` it equals the master's limit of streams per connection.
 const MAX_TUNNELS: usize = 128;
-/// Most additional tunnels, whose clients get an error because of the limit.
+/// Maximum number of additional tunnels, whose clients get an error because of the limit.
 const MAX_REFUSALS: usize = 16;
 /// Timeout for the connection of a tunnel. The master gives up earlier.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Flow-control window of a tunnel, for the data of requests.
 const WINDOW_SIZE: u32 = 64 << 10;
-/// Flow-control windows of a tunnel and of the connection. That of the connection has room for those of all tunnels, so
-/// that a request whose data isn't read doesn't block the others.
+/// Flow-control windows of a tunnel and of the connection. The connection's has room for all tunnels, so that a request
+/// whose data isn't read doesn't block the others.
 pub(crate) const WINDOW_SIZES: [u32; 2] = [WINDOW_SIZE, (MAX_TUNNELS + MAX_REFUSALS) as u32 * WINDOW_SIZE];
 /// Placeholder for the client's address, which the master doesn't send.
 const UNKNOWN_PEER: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
@@ -45,8 +45,8 @@ pub(crate) struct Tunnels {
     refusals: Arc<Semaphore>,
 }
 
-/// The connection for the tunnels of one link. It is opened for the first tunnel and closed after the last one. It is
-/// separate from that of the link, so that large responses don't delay messages to the master.
+/// The connection for the tunnels of one link, opened for the first tunnel and closed after the last. It is separate
+/// from the link's, so that large responses don't delay messages to the master.
 #[derive(Default)]
 pub(crate) struct TunnelConnection(Weak<OnceCell<Channel>>);
 
@@ -130,7 +130,8 @@ async fn serve_tunnel(api: Option<Arc<Api>>, request: OpenTunnel, channel: Chann
     let (near, far) = tokio::io::duplex(MAX_PIECE);
     let (from_api, to_api) = tokio::io::split(far);
     let handler = move |request, connection| {
-        let (api, rights) = (api.clone(), rights.clone());
+        let api = api.clone();
+        let rights = rights.clone();
         async move {
             match api {
                 Some(api) => api.handle(request, connection, Some(rights)).await,

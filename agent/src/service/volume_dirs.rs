@@ -17,7 +17,7 @@ use model::Resource;
 use rustix::fs::{Mode, OFlags, ResolveFlags};
 use rustix::io::Errno;
 
-use super::checkpoint::{CheckpointError, Directories, failed};
+use super::checkpoint::{CheckpointError, Directories, failed, remove_tree};
 use super::paths::Paths;
 
 /// Mode of a new volume. Mesos: 0755.
@@ -93,7 +93,7 @@ impl VolumeDir {
     /// Deletes the volume without the trash.
     pub(super) fn delete_files(&self) -> Result<(), CheckpointError> {
         match self.root {
-            Some(_) => images::remove_tree(&self.path).map_err(|error| failed("remove", &self.path, error)),
+            Some(_) => remove_tree(&self.path),
             None => empty_filesystem(&self.find()?),
         }
     }

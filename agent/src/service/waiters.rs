@@ -1,4 +1,4 @@
-//! Requests that wait for the start or the end of a container.
+//! Requests that wait for the start or the exit of a container.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ impl Waiters {
         self.starts.insert(container, response);
     }
 
-    /// Adds a request. Responds at once if the container has ended or doesn't exist.
+    /// Adds a request. Responds at once if the container has exited or doesn't exist.
     pub(crate) fn add(&mut self, state: &State, container: ContainerId, response: oneshot::Sender<Ending>) {
         match state.ending(&container) {
             Ending::Pending => self.ends.entry(container).or_default().push(response),
@@ -35,7 +35,7 @@ impl Waiters {
         }
     }
 
-    /// Responds to requests whose containers have started or ended. Must be called after each step of the logic.
+    /// Responds to requests whose containers have started or exited. Must be called after each step of the logic.
     pub(crate) fn notify(&mut self, state: &State) {
         let started = self.starts.keys().filter_map(|id| Some((id.clone(), state.started(id)?)));
         for (container, outcome) in started.collect::<Vec<_>>() {

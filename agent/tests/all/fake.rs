@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 
 use agent::logic::{ContainerExit, ContainerState, Event, ExitStatus, KillCause, Launch, RunId};
 use agent::service::{MemoryStore, Parts, Paths, start_with};
 use agent::{
-    Config, ContainerTally, Containerizer, EventSink, InputEnd, JoinError, Joined, JoinedProcess, Pending,
-    Running,
+    Config, ContainerMetrics, Containerizer, EventSink, ImageCache, ImagePull, InputEnd, JoinError, Joined,
+    JoinedProcess, KillRequest, Pending, Running,
 };
 use model::ContainerId;
 use model::flags::FlagGroup as _;
@@ -30,7 +29,7 @@ pub struct FakeContainerizer {
     pub statistics: Mutex<Option<runtime::Statistics>>,
     /// If set, statistics are returned only after this many requests have arrived.
     pub together: Mutex<Option<Arc<Barrier>>>,
-    pub tally: Mutex<ContainerTally>,
+    pub metrics: Mutex<ContainerMetrics>,
     /// If set, the recovery waits for this.
     pub recovers: Mutex<Option<oneshot::Receiver<()>>>,
     /// Commands that joined a container.
@@ -121,7 +120,7 @@ impl Containerizer for FakeContainerizer {
         reports.send(Event::ContainerStarted { container: run.container.clone(), pid: 42 });
     }
 
-    fn kill(&self, container: &ContainerId, grace: Duration) {
+    fn kill(&self, container: &ContainerId, KillRequest { grace, .. }: KillRequest) {
         self.call(format!("kill {grace:?}"));
         let launched = self.launched.lock().unwrap();
         let reports = launched.iter().find(|(launch, _)| launch.run.container == *container);
@@ -134,6 +133,8 @@ impl Containerizer for FakeContainerizer {
             reports.send(Event::ContainerExited { container: container.clone(), exit });
         }
     }
+
+    fn resize(&self, _: &ContainerId, _: &model::Resources, _: &BTreeMap<String, wire::v1::value::Scalar>) {}
 
     fn destroy(&self, _: &ContainerId) {
         self.call("destroy".to_owned());
@@ -163,7 +164,11 @@ impl Containerizer for FakeContainerizer {
         })
     }
 
-    fn input(&self, container: &ContainerId) -> Pending<'_, Result<InputEnd, JoinError>> {
+    fn close_input(&self, _: &ContainerId) -> Pending<'_, Result<(), JoinError>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn open_input(&self, container: &ContainerId) -> Pending<'_, Result<InputEnd, JoinError>> {
         let refused = JoinError::Refused("It reads nothing".to_owned());
         let error = if self.has_launched(container) { refused } else { JoinError::NotRunning };
         Box::pin(async { Err(error) })
@@ -188,17 +193,27 @@ impl Containerizer for FakeContainerizer {
         Box::pin(async { Ok(Joined { pid: 43, ends: vec![input, output, errors], process }) })
     }
 
-    fn prune_images(&self, excluded: Vec<String>) -> Pending<'_, Result<(), String>> {
-        self.call(format!("prune but {excluded:?}"));
-        Box::pin(async { Ok(()) })
+    fn metrics(&self) -> ContainerMetrics {
+        self.metrics.lock().unwrap().clone()
     }
 
-    fn tally(&self) -> ContainerTally {
-        self.tally.lock().unwrap().clone()
+    fn network(&self) -> Option<&network::NetworkManager> {
+        None
     }
 
     fn wait_for_removals(&self) -> Pending<'_, ()> {
         Box::pin(async {})
+    }
+}
+
+impl ImageCache for FakeContainerizer {
+    fn prune(&self, excluded: Vec<String>) -> Pending<'_, Result<(), String>> {
+        self.call(format!("prune but {excluded:?}"));
+        Box::pin(async { Ok(()) })
+    }
+
+    fn pulls(&self) -> Vec<ImagePull> {
+        Vec::new()
     }
 }
 
@@ -246,7 +261,11 @@ impl TestAgent {
 
     pub async fn agent_with(&self, flags: &[(&str, &str)]) -> Running {
         std::fs::create_dir_all(self.work_dir()).unwrap();
-        let parts = Parts { containers: self.fake.clone(), store: Box::new(self.store.clone()) };
+        let parts = Parts {
+            containers: self.fake.clone(),
+            images: self.fake.clone(),
+            store: Box::new(self.store.clone()),
+        };
         let mut config = self.config_with(flags);
         // The same port at each start, because with another one it would be a different agent.
         config.advertise_port = Some(5051);

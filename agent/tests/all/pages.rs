@@ -381,16 +381,17 @@ async fn metrics_have_the_keys_of_mesos() {
     assert!(metrics[pull].is_null());
     set.fake.exit(0, 0).await;
     set.master.status().await;
-    let mut tally = agent::ContainerTally {
+    let mut counters = agent::ContainerMetrics {
         destroy_errors: 2,
         rootfs_errors: 3,
         fetches_succeeded: 4,
         fetches_failed: 5,
-        fetch_cache: (7, 6),
+        fetch_cache_limit: 7,
+        fetch_cache_used: 6,
         ..Default::default()
     };
-    tally.pulled(Duration::from_secs(1), Duration::from_millis(250));
-    *set.fake.tally.lock().unwrap() = tally;
+    counters.record_pull(Duration::from_secs(1), Duration::from_millis(250));
+    *set.fake.metrics.lock().unwrap() = counters;
     let later = get(at, "/metrics/snapshot?timeout=10secs").await.json();
     let counted = [
         "containerizer/mesos/container_destroy_errors",

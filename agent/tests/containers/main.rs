@@ -30,7 +30,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 fn main() {
     let args: Vec<String> = std::env::args().skip(1).collect();
     if args.first().is_some_and(|arg| arg == "supervise") {
-        runtime::supervise_main();
+        network::supervise_main();
     }
     if args.first().is_some_and(|arg| arg == "agent") {
         return world::agent(&args[1..]);

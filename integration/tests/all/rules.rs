@@ -47,7 +47,11 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("ensemble", &["model", "coordination", "serving", "security"]),
     ("master", &["wire", "model", "routing", "coordination", "serving", "security", "libmesos"]),
-    ("agent", &["wire", "model", "coordination", "serving", "security", "libmesos", "images", "runtime"]),
+    ("network", &["wire", "model", "coordination", "serving", "security", "runtime"]),
+    (
+        "agent",
+        &["wire", "model", "coordination", "serving", "security", "libmesos", "images", "runtime", "network"],
+    ),
     ("authority", &["model", "coordination", "sdk", "serving", "security"]),
     (
         "tepui",
@@ -60,6 +64,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "security",
             "images",
             "runtime",
+            "network",
             "agent",
             "master",
             "sdk",
@@ -350,6 +355,48 @@ fn the_masters_tables_import_no_handler() {
         }
     }
     fail_if_any("tables that depend on handlers", &violations);
+}
+
+/// The names that a file imports through `prefix`, alone or in a list.
+fn imported_names(text: &str, prefix: &str) -> Vec<String> {
+    let code: String =
+        product(text).iter().map(|(_, line)| line.split("//").next().unwrap_or(line)).collect();
+    let mut names = Vec::new();
+    for rest in code.split(prefix).skip(1) {
+        let paths = match rest.strip_prefix('{') {
+            Some(list) => list.split('}').next().unwrap().split(',').collect(),
+            None => vec![rest],
+        };
+        let first =
+            |path: &str| path.trim().chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
+        names.extend(paths.into_iter().map(first).filter(|name: &String| !name.is_empty()));
+    }
+    names
+}
+
+#[test]
+fn the_containerizer_has_no_import_cycle() {
+    let mut imports: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for (name, text) in sources() {
+        let Some(path) = name.strip_prefix("agent/src/service/containerizer/") else { continue };
+        if path == "mod.rs" || path.ends_with("tests.rs") {
+            continue;
+        }
+        let is_nested = path.contains('/') && !path.ends_with("/mod.rs");
+        let prefix = if is_nested { "super::super::" } else { "super::" };
+        let module = path.split(['/', '.']).next().unwrap();
+        imports.entry(module.to_owned()).or_default().extend(imported_names(&text, prefix));
+    }
+    assert!(imports["steps"].len() > 5, "the rule must see the imports");
+    // An item of mod.rs is never resolved, since mod.rs imports every module.
+    let mut resolved = BTreeSet::new();
+    while let Some(module) = imports.keys().find(|module| imports[*module].is_subset(&resolved)).cloned() {
+        imports.remove(&module);
+        resolved.insert(module);
+    }
+    let violations: Vec<_> =
+        imports.iter().map(|(module, uses)| format!("{module}: {:?}", uses - &resolved)).collect();
+    fail_if_any("modules that are in an import cycle or depend on one", &violations);
 }
 
 #[test]

@@ -1,5 +1,5 @@
-//! The way to an executor's driver, and its record for the next process of the agent. A driver doesn't look for a
-//! restarted agent: it waits for a message.
+//! The address of an executor's driver, persisted for the next agent process. A driver doesn't reconnect to a restarted
+//! agent: it waits for a message.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use serving::address::{is_own, source_for};
 use tokio::net::TcpSocket;
 
-use crate::api::Api;
 use crate::api::routes::PROCESS;
+use crate::api::{Api, ServerInfo};
 use crate::logic::RunId;
 use crate::service::Paths;
 
@@ -31,19 +31,14 @@ pub(super) struct DriverAddress {
 }
 
 impl DriverAddress {
-    /// `bound` is the address of the agent's own port, and `advertised` its usual PID.
-    pub(super) fn new(
-        peer: Peer,
-        port: Option<NetworkPort>,
-        bound: SocketAddr,
-        advertised: &str,
-    ) -> DriverAddress {
-        let gateway = || source_for(peer.source).filter(|_| bound.ip().is_loopback() && !is_own(peer.source));
+    pub(super) fn new(peer: Peer, port: Option<NetworkPort>, about: &ServerInfo) -> DriverAddress {
+        let bound = &about.config;
+        let gateway = || source_for(peer.source).filter(|_| bound.ip.is_loopback() && !is_own(peer.source));
         let address = match &port {
             Some(NetworkPort(_, port)) => Some(SocketAddr::from((Ipv4Addr::LOCALHOST, *port))),
-            None => gateway().map(|gateway| SocketAddr::new(gateway, bound.port())),
+            None => gateway().map(|gateway| SocketAddr::new(gateway, bound.port)),
         };
-        let agent = address.map_or_else(|| advertised.to_owned(), |address| format!("{PROCESS}@{address}"));
+        let agent = address.map_or_else(|| about.pid.clone(), |address| format!("{PROCESS}@{address}"));
         DriverAddress { peer, network: port.map(|port| port.0), agent }
     }
 
@@ -88,9 +83,10 @@ fn file(paths: &Paths, run: &RunId) -> PathBuf {
     paths.meta_run(run).join("libmesos.json")
 }
 
-/// Creates a socket in the network of a container. Its loopback address is not that of the host.
+/// Creates a socket in a container's network namespace, which has its own loopback interface.
 async fn socket_within(api: &Api, container: &ContainerId) -> io::Result<TcpSocket> {
-    let namespace = api.context.containers.network_namespace(container).await;
-    let namespace = namespace.ok_or_else(|| io::Error::other("its container has ended"))?;
+    let gone = || io::Error::other("its container has exited");
+    let network = api.context.containers.network().ok_or_else(gone)?;
+    let namespace = network.namespace(container).await.ok_or_else(gone)?;
     tokio::task::spawn_blocking(move || namespace.run(TcpSocket::new_v4)).await??
 }

@@ -3,6 +3,7 @@
 use libmesos::executor::ToExecutor;
 use libmesos::{Link, Message};
 use serving::server::ConnectionHandle;
+use tokio_stream::StreamExt as _;
 use wire::v1::executor::Event;
 
 use super::Registration;
@@ -10,18 +11,20 @@ use super::address::DriverAddress;
 use crate::api::Api;
 use crate::service::ExecutorEvents;
 
-/// Sends events until the logic ends the stream. A driver registers only once, so the stream outlives broken links.
+/// Sends events until the logic closes the stream. A driver registers only once, so the stream outlives broken links.
 pub(super) async fn forward(
     registration: Registration,
-    (driver, link): (DriverAddress, Link),
-    (mut events, outgoing): (ExecutorEvents, ConnectionHandle),
+    link: Link,
+    mut events: ExecutorEvents,
+    outgoing: ConnectionHandle,
     is_again: bool,
 ) {
-    let Registration { api, run } = &registration;
+    let Registration { api, run, driver } = &registration;
     let warn = |problem: String| {
         api.drivers.warnings.warn(&driver.peer, format!("executor '{}' {problem}", run.executor));
     };
-    let (mut messages, mut link) = (ToExecutor::new(is_again), Some(link));
+    let mut messages = ToExecutor::new(is_again);
+    let mut link = Some(link);
     let sending = async {
         while let Some(event) = next_event(&mut events, &mut link).await {
             let is_checkpointed =
@@ -37,7 +40,7 @@ pub(super) async fn forward(
                 warn("can't get a task group: the driver doesn't support them".to_owned());
             }
             if let Some(message) = messages.message(*event)
-                && let Err(why) = send(api, &driver, &mut link, &message).await
+                && let Err(why) = send(api, driver, &mut link, &message).await
             {
                 warn(format!("has missed {}: {why}", message.name));
             }
@@ -52,7 +55,7 @@ pub(super) async fn forward(
     }
 }
 
-/// Waits for the next event, and meanwhile drops the link if it ends.
+/// Waits for the next event, and meanwhile drops the link if it closes.
 async fn next_event(events: &mut ExecutorEvents, link: &mut Option<Link>) -> Option<Box<Event>> {
     if let Some(open) = link {
         tokio::select! {
@@ -64,7 +67,7 @@ async fn next_event(events: &mut ExecutorEvents, link: &mut Option<Link>) -> Opt
     events.next().await
 }
 
-/// Mesos: a message is sent once, on a new connection if the link has ended.
+/// Mesos: a message is sent once, on a new connection if the link has closed.
 async fn send(
     api: &Api,
     driver: &DriverAddress,

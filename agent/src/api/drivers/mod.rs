@@ -8,8 +8,7 @@ mod address;
 mod events;
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,18 +27,16 @@ use super::{Api, Body, ErrorResponse, bad_request, empty};
 use crate::config::Config;
 use crate::logic::{Event, ExecutorStage, RunId, RunName};
 use crate::service::{CallRefusal, ExecutorCall};
+use crate::sync::lock;
 use address::DriverAddress;
 pub(crate) use address::NetworkPort;
 
-/// Longest wait of a registration for the end of the agent's recovery. The driver doesn't repeat it.
+/// Maximum time that a registration waits for the agent's recovery. The driver doesn't retry.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The drivers of an agent.
 #[derive(Debug)]
 pub(crate) struct Drivers {
     is_enabled: bool,
-    /// The address of the agent's own port.
-    bound: SocketAddr,
     connector: Connector,
     /// The registered driver of each run.
     registered: Mutex<BTreeMap<Arc<RunId>, DriverAddress>>,
@@ -51,16 +48,10 @@ impl Drivers {
         let is_enabled = config.executors.accepts_libmesos;
         Ok(Drivers {
             is_enabled,
-            bound: SocketAddr::new(config.ip, config.port),
             connector: Connector::load(config.tls.as_ref().filter(|_| is_enabled))?,
             registered: Mutex::default(),
             warnings: Warnings::default(),
         })
-    }
-
-    /// No code panics while the table is locked.
-    fn registered(&self) -> MutexGuard<'_, BTreeMap<Arc<RunId>, DriverAddress>> {
-        self.registered.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -68,11 +59,12 @@ impl Drivers {
 struct Registration {
     api: Arc<Api>,
     run: Arc<RunId>,
+    driver: DriverAddress,
 }
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.api.drivers.registered().remove(&self.run);
+        lock(&self.api.drivers.registered).remove(&self.run);
     }
 }
 
@@ -85,23 +77,24 @@ impl Api {
         connection: ConnectionHandle,
         otherwise: fn(Arc<Api>, Request<RequestBody>, ConnectionHandle) -> F,
     ) -> impl Future<Output = Response<Body>> + use<F> {
-        let (api, envelope) = (self.clone(), Envelope::receive(&request, &connection));
+        let api = self.clone();
+        let envelope = Envelope::receive(&request, &connection);
         async move {
             let Some(envelope) = envelope else { return otherwise(api, request, connection).await };
             Box::pin(handle(&api, &envelope, request, connection)).await.unwrap_or_else(Into::into)
         }
     }
 
-    /// Asks the drivers of recovered executors to register again. Then it reloads changed certificates, for ever.
+    /// Asks the drivers of recovered executors to register again. Then it reloads changed certificates, forever.
     pub(crate) async fn reconnect_drivers(self: Arc<Self>) {
         let is_recovered = self.about.recovery.clone().wait_for(Option::is_some).await.is_ok();
         let view =
             if is_recovered && self.drivers.is_enabled { self.context.reader.view().await } else { None };
         let mut requests = JoinSet::new();
-        for executor in
-            view.iter().flat_map(|view| view.executors()).filter(|e| e.stage != ExecutorStage::Ended)
-        {
-            let (api, run) = (self.clone(), executor.run.clone());
+        let executors = view.iter().flat_map(|view| view.executors());
+        for executor in executors.filter(|executor| executor.stage != ExecutorStage::Ended) {
+            let api = self.clone();
+            let run = executor.run.clone();
             requests.spawn(async move {
                 let Some(driver) = DriverAddress::load(&api.context.paths, &run).await else { return };
                 if let Err(why) = send(&api, &driver, &reconnect((&run.agent).into())).await {
@@ -142,14 +135,14 @@ async fn handle(
     })?;
     let peer = Peer::of(request.headers(), &connection).map_err(bad_request)?;
     let port = request.extensions().get::<NetworkPort>().cloned();
-    let driver = DriverAddress::new(peer, port, api.drivers.bound, &api.about.pid);
+    let driver = DriverAddress::new(peer, port, &api.about);
     let body = api.executor_bodies.read(request).await?;
     let call = |framework: FrameworkId, executor: ExecutorId| {
         let container = client.container(&framework, &executor);
         ExecutorCall { framework, executor, container, event: None }
     };
-    match on_message(api, &driver, (&envelope.name, body), call).await {
-        // The driver takes the end of its connection for that of the agent.
+    match on_message(api, &driver, &envelope.name, body, call).await {
+        // The driver treats a closed connection as the agent's exit.
         Ok(()) => connection.keep_when_idle(),
         Err(why) => api.drivers.warnings.warn(&driver.peer, format!("dropped {}: {why}", envelope.name)),
     }
@@ -160,7 +153,8 @@ async fn handle(
 async fn on_message(
     api: &Arc<Api>,
     driver: &DriverAddress,
-    (name, body): (&str, Bytes),
+    name: &str,
+    body: Bytes,
     new_call: impl FnOnce(FrameworkId, ExecutorId) -> ExecutorCall,
 ) -> Result<(), String> {
     let FromExecutor { call: message, is_again } = FromExecutor::decode(name, body)?;
@@ -171,7 +165,7 @@ async fn on_message(
             let mut recovery = api.about.recovery.clone();
             let _ = tokio::time::timeout(RECOVERY_TIMEOUT, recovery.wait_for(Option::is_some)).await.is_ok();
             let run = find_run(api, &call).await?;
-            let Err(why) = register(api, driver, (call, run), unacknowledged, is_again).await else {
+            let Err(why) = register(api, driver, call, run, unacknowledged, is_again).await else {
                 return Ok(());
             };
             // Mesos: an executor that is unknown, or registers twice, is shut down.
@@ -180,13 +174,10 @@ async fn on_message(
         }
         ParsedCall::Report(event) => {
             let run = find_run(api, &call).await?;
-            let run = run.filter(|run| api.drivers.registered().get(run) == Some(driver));
-            let container = Some(run.ok_or("it doesn't come from the registered driver")?.container.clone());
-            apply(
-                api,
-                ExecutorCall { container: call.container.clone().or(container), event: Some(event), ..call },
-            )
-            .await
+            let run = run.filter(|run| lock(&api.drivers.registered).get(run) == Some(driver));
+            let run = run.ok_or("it doesn't come from the registered driver")?;
+            let container = call.container.clone().or(Some(run.container.clone()));
+            apply(api, ExecutorCall { container, event: Some(event), ..call }).await
         }
         ParsedCall::Heartbeat | ParsedCall::Unknown => Ok(()),
     }
@@ -195,15 +186,17 @@ async fn on_message(
 /// The newest run of the executor in a call.
 async fn find_run(api: &Api, call: &ExecutorCall) -> Result<Option<Arc<RunId>>, String> {
     api.need_recovered().map_err(|_| "the agent has not finished its recovery")?;
-    let (framework, executor) = (call.framework.clone(), call.executor.clone());
+    let framework = call.framework.clone();
+    let executor = call.executor.clone();
     let name = RunName { agent: None, framework, executor, container: None };
-    api.context.reader.find_run(name).await.ok_or_else(|| "the agent is ending".to_owned())
+    api.context.reader.find_run(name).await.ok_or_else(|| "the agent is shutting down".to_owned())
 }
 
 async fn register(
     api: &Arc<Api>,
     driver: &DriverAddress,
-    (call, run): (ExecutorCall, Option<Arc<RunId>>),
+    call: ExecutorCall,
+    run: Option<Arc<RunId>>,
     unacknowledged: Box<Subscribe>,
     is_again: bool,
 ) -> Result<(), String> {
@@ -216,7 +209,7 @@ async fn register(
     // Before the subscription, so that a driver that can't be reached changes nothing.
     let link = driver.connect(api).await?;
     {
-        let mut registered = api.drivers.registered();
+        let mut registered = lock(&api.drivers.registered);
         match registered.get(&run) {
             Some(known) if known == driver && is_again => return Ok(()),
             Some(_) => return Err(format!("executor '{}' is registered already", call.executor)),
@@ -224,26 +217,29 @@ async fn register(
         };
     }
     let container = Some(run.container.clone());
-    let registration = Registration { api: api.clone(), run };
+    let registration = Registration { api: api.clone(), run, driver: driver.clone() };
     let outgoing = ConnectionHandle::outgoing(driver.peer.reply_address());
     let events = api.context.executors.open(outgoing.clone());
-    let (framework, executor) = (call.framework.clone(), call.executor.clone());
+    let framework = call.framework.clone();
+    let executor = call.executor.clone();
     let event =
         Some(Event::ExecutorSubscribed { connection: events.id, framework, executor, unacknowledged });
     apply(api, ExecutorCall { container, event, ..call }).await?;
-    tokio::spawn(events::forward(registration, (driver.clone(), link), (events, outgoing), is_again));
+    tokio::spawn(events::forward(registration, link, events, outgoing, is_again));
     Ok(())
 }
 
 async fn apply(api: &Api, call: ExecutorCall) -> Result<(), String> {
     let call = super::admission::without_foreign_addresses(api, call).await;
-    api.context.reader.call(call).await.ok_or("the agent is ending")?.map_err(|refusal| match refusal {
-        CallRefusal::Call(why) => why.to_string(),
-        CallRefusal::OtherExecutor => "the sender is another executor".to_owned(),
-    })
+    api.context.reader.call(call).await.ok_or("the agent is shutting down")?.map_err(
+        |refusal| match refusal {
+            CallRefusal::Call(why) => why.to_string(),
+            CallRefusal::OtherExecutor => "the sender is another executor".to_owned(),
+        },
+    )
 }
 
-/// Sends one message on a connection of its own.
+/// Sends one message on its own connection.
 async fn send(api: &Api, driver: &DriverAddress, message: &Message) -> Result<(), String> {
     driver.connect(api).await?.send_last(message).await.map_err(|why| why.to_string())
 }

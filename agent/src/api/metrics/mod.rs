@@ -6,7 +6,6 @@ use model::{Milli, Resource, Resources};
 use serving::metrics::{Snapshot, add_process};
 
 use super::{AgentContext, ServerInfo};
-use crate::containerizer::ContainerTally;
 use crate::logic::{ExecutorStage, Stage, View};
 
 pub(super) mod descriptions;
@@ -19,7 +18,7 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
     if let Some(is_connected) = coordination::is_zookeeper_connected() {
         all.gauge_count("tepui/zookeeper/connected", usize::from(is_connected));
     }
-    let containers = &context.containers.tally();
+    let containers = &context.containers.metrics();
     all.gauge("slave/uptime_secs", about.since.elapsed().as_secs_f64());
     if let Some(took) = *about.recovery.borrow() {
         all.gauge("slave/recovery_time_secs", took.as_secs_f64());
@@ -34,17 +33,12 @@ pub(super) fn snapshot(about: &ServerInfo, view: &View, context: &AgentContext) 
     all.counter("containerizer/mesos/container_destroy_errors", containers.destroy_errors);
     all.counter("containerizer/mesos/provisioner/remove_container_errors", containers.rootfs_errors);
     all.timer("containerizer/mesos/provisioner/docker_store/image_pull_ms", &containers.pulls);
-    fetches(&mut all, containers);
-    all
-}
-
-fn fetches(all: &mut Snapshot, containers: &ContainerTally) {
     all.counter("containerizer/fetcher/task_fetches_succeeded", containers.fetches_succeeded);
     all.counter("containerizer/fetcher/task_fetches_failed", containers.fetches_failed);
-    let (most, used) = containers.fetch_cache;
     let bytes = |size: u64| usize::try_from(size).unwrap_or(usize::MAX);
-    all.gauge_count("containerizer/fetcher/cache_size_total_bytes", bytes(most));
-    all.gauge_count("containerizer/fetcher/cache_size_used_bytes", bytes(used));
+    all.gauge_count("containerizer/fetcher/cache_size_total_bytes", bytes(containers.fetch_cache_limit));
+    all.gauge_count("containerizer/fetcher/cache_size_used_bytes", bytes(containers.fetch_cache_used));
+    all
 }
 
 fn tasks(all: &mut Snapshot, view: &View) {
@@ -56,9 +50,11 @@ fn tasks(all: &mut Snapshot, view: &View) {
     ] {
         all.gauge_count(key, view.tasks().filter(|task| task.state.name() == state).count());
     }
-    let (mut registering, mut running, mut terminating) = (0, 0, 0);
+    let mut registering = 0;
+    let mut running = 0;
+    let mut terminating = 0;
     for executor in view.executors() {
-        // The kill of a command task is not that of its executor.
+        // A command executor stays in the running stage while its task is being killed.
         let is_killed = executor.kind.info().is_none() && view.tasks_of(executor).any(|t| t.kill.is_some());
         match executor.stage {
             ExecutorStage::Saving | ExecutorStage::Starting => registering += 1,
@@ -74,10 +70,8 @@ fn tasks(all: &mut Snapshot, view: &View) {
     let of_tasks = of_tasks.filter(|task| task.info.container.is_some());
     let infos = view.running_executors().filter_map(|executor| executor.kind.info());
     let of_executors = infos.filter(|info| info.container.is_some());
-    all.gauge_count(
-        "containerizer/mesos/filesystem/containers_new_rootfs",
-        of_tasks.count() + of_executors.count(),
-    );
+    let with_rootfs = of_tasks.count() + of_executors.count();
+    all.gauge_count("containerizer/mesos/filesystem/containers_new_rootfs", with_rootfs);
 }
 
 fn counters(all: &mut Snapshot, view: &View) {
@@ -108,9 +102,11 @@ fn counters(all: &mut Snapshot, view: &View) {
 fn resources(all: &mut Snapshot, total: &Resources, used: &Resources) {
     for (revocable, suffix) in [(false, ""), (true, "_revocable")] {
         let kind = |resource: &Resource| resource.kind.revocable == revocable;
-        let (total, used) = (total.filter(kind), used.filter(kind));
+        let total = total.filter(kind);
+        let used = used.filter(kind);
         for name in ["cpus", "gpus", "mem", "disk"] {
-            let (total, used) = (total.scalar(name), used.scalar(name));
+            let total = total.scalar(name);
+            let used = used.scalar(name);
             all.gauge(format!("slave/{name}{suffix}_total"), total.as_f64());
             all.gauge(format!("slave/{name}{suffix}_used"), used.as_f64());
             let part = if total > Milli::ZERO { used.as_f64() / total.as_f64() } else { 0.0 };

@@ -158,14 +158,15 @@ impl FileWatcher {
     }
 }
 
-/// Sends a task's output until the task has ended and all is read, or the client has left.
+/// Sends a task's output until the task has terminated and all is read, or the client has left.
 pub(super) async fn follow(
     mut output: TaskOutput,
     ended: impl Future<Output = ()>,
     client: mpsc::Sender<Output>,
 ) {
     let mut ended = pin!(ended);
-    let (changes, mut is_over) = (FileWatcher::new(), false);
+    let changes = FileWatcher::new();
+    let mut is_over = false;
     loop {
         for followed in &output.0 {
             changes.watch(&followed.path);
@@ -174,7 +175,7 @@ pub(super) async fn follow(
             let pieces = output.read();
             (output, pieces)
         });
-        // Fails only when the agent ends.
+        // Fails only when the agent stops.
         let Ok((back, pieces)) = reading.await else { return };
         output = back;
         let is_idle = pieces.is_empty();

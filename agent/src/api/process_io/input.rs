@@ -134,7 +134,7 @@ async fn write(
     tokio::select! {
         done = apply_records(calls, &mut input) => done,
         denied = permit.revoked() => Err(denied.into()),
-        // The command has ended, or the agent ends.
+        // The command has exited, or the agent stops.
         known = api.context.reader.ending(id) => known.map(|_| ()).ok_or_else(agent_ending),
     }
 }

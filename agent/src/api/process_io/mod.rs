@@ -36,7 +36,7 @@ fn heartbeat_message(interval: Duration) -> ProcessIo {
     ProcessIo { r#type: Some(Type::Control.into()), data: None, control: Some(control) }
 }
 
-/// Response for a container that has neither a terminal nor an input of its own. Mesos: this text.
+/// Response for a container that has neither a terminal nor its own input. Same message as in Mesos.
 fn no_switchboard() -> ErrorResponse {
     let why = "I/O switchboard server was disabled for this container";
     ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, why)

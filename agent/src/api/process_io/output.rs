@@ -1,18 +1,15 @@
 //! Streaming responses with a container's output.
 
-use std::time::Duration;
-
-use bytes::Bytes;
-use http::header::{CONTENT_TYPE, HeaderValue};
+use http::header::HeaderValue;
 use http::{HeaderMap, Response, StatusCode};
 use model::ContainerId;
 use security::Caller;
 use serving::server::ConnectionHandle;
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc};
-use tokio::time::{Instant, interval_at};
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
-use wire::media::{self, BodyFormat, ContentType, MESSAGE_CONTENT_TYPE, OUTPUT_OFFSETS};
+use wire::media::{self, BodyFormat, OUTPUT_OFFSETS};
 use wire::query::Query;
 use wire::v1::CommandInfo;
 use wire::v1::agent::call;
@@ -24,7 +21,7 @@ use super::follow::{Offsets, TaskOutput, follow};
 use super::{data_message, heartbeat_message, no_switchboard, not_joined};
 use crate::service::{Output, join_request};
 
-/// LAUNCH_NESTED_CONTAINER_SESSION: runs a command in a container. The command ends with the connection.
+/// LAUNCH_NESTED_CONTAINER_SESSION: runs a command in a container. The command exits with the connection.
 pub(in crate::api) async fn launch_session(
     api: &Api,
     caller: &Caller,
@@ -54,7 +51,7 @@ pub(in crate::api) async fn launch_session(
     let output = api.context.sessions.run(&parent, &call.container_id.value, command).await;
     match output.map_err(|error| not_joined(&error))? {
         Some(output) => Ok(respond(api, format, output, connection)),
-        // It is starting.
+        // A session with this id is starting.
         None => Ok(empty(StatusCode::ACCEPTED)),
     }
 }
@@ -66,7 +63,8 @@ pub(in crate::api) async fn attach_output(
     api: &Api,
     caller: &Caller,
     call: Option<call::AttachContainerOutput>,
-    (headers, query): (&HeaderMap, &Query),
+    headers: &HeaderMap,
+    query: &Query,
     connection: &ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
     let id = containers::id_of(&required(call, "attach_container_output")?.container_id);
@@ -87,10 +85,7 @@ pub(in crate::api) async fn attach_output(
     let files = blocking(move || TaskOutput::open(sandbox, offsets)).await?;
     let offsets = files.offsets();
     let reader = api.context.reader.clone();
-    let ended = async move {
-        // Without a result the agent ends.
-        let _ = reader.ending(id).await;
-    };
+    let ended = async move { reader.ending(id).await.map_or((), drop) };
     tokio::spawn(follow(files, ended, client));
     let mut response = respond(api, format, output, connection);
     response.headers_mut().extend(HeaderValue::try_from(offsets).map(|begin| (OUTPUT_OFFSETS, begin)));
@@ -99,7 +94,7 @@ pub(in crate::api) async fn attach_output(
 
 /// Whether a container's own command has a terminal.
 async fn has_terminal(api: &Api, id: &ContainerId) -> bool {
-    api.context.containers.input(id).await.is_ok_and(|input| input.is_terminal)
+    api.context.containers.open_input(id).await.is_ok_and(|input| input.is_terminal)
 }
 
 /// Streams the output of a session to an additional client.
@@ -126,46 +121,20 @@ async fn watch(
     }
 }
 
-/// Builds the streaming response. Mesos: RecordIO, also when the content type is that of one message.
+/// Builds the streaming response. When it closes, the output is dropped, which kills a session.
 fn respond(
     api: &Api,
     format: BodyFormat,
     output: mpsc::Receiver<Output>,
     connection: &ConnectionHandle,
 ) -> Response<Body> {
-    let (records, body) = mpsc::channel(1);
-    let interval = api.about.heartbeat_interval;
-    tokio::spawn(forward(output, records, format.media(), interval, connection.clone()));
-    let mut response = Response::new(Body::records(ReceiverStream::new(body)));
-    let headers = response.headers_mut();
-    headers.insert(CONTENT_TYPE, HeaderValue::from_static(format.content_type()));
-    if let Some(of_records) = format.message_content_type() {
-        headers.insert(MESSAGE_CONTENT_TYPE, HeaderValue::from_static(of_records));
-    }
-    response
-}
-
-/// Encodes output and heartbeats as records. Dropping this closes the output, which ends a session.
-async fn forward(
-    mut output: mpsc::Receiver<Output>,
-    records: mpsc::Sender<Bytes>,
-    media: ContentType,
-    interval: Duration,
-    connection: ConnectionHandle,
-) {
-    let mut ticks = interval_at(Instant::now() + interval, interval);
-    loop {
-        let message = tokio::select! {
-            output = output.recv() => match output {
-                Some(output) => data_message(output),
-                None => return,
-            },
-            _ = ticks.tick() => heartbeat_message(interval),
-            () = records.closed() => return,
-            () = connection.server_ends() => return,
-        };
-        if records.send(media::encode_record(media, &message)).await.is_err() {
-            return;
-        }
-    }
+    let interval = api.about.config.heartbeat_interval;
+    let messages = ReceiverStream::new(output).map(data_message);
+    super::super::stream::respond(
+        messages,
+        &heartbeat_message(interval),
+        interval,
+        format,
+        connection.clone(),
+    )
 }

@@ -12,7 +12,8 @@ use super::super::{Api, pressure};
 use super::statistics::{add, seconds};
 use crate::logic::{Container, Executor, RunId, View};
 
-/// Most containers that are measured at the same time. A keeper that hangs blocks its measurement for a second.
+/// Maximum number of containers that are measured at the same time. A keeper that hangs blocks its measurement for a
+/// second.
 const MAX_CONCURRENT: usize = 64;
 /// How long a measurement for Prometheus is used.
 const MAX_AGE: Duration = Duration::from_millis(500);
@@ -20,7 +21,7 @@ const MAX_AGE: Duration = Duration::from_millis(500);
 /// A running executor, and the usage of its containers.
 pub(super) struct Measured {
     pub(super) executor: Arc<Executor>,
-    /// Its own container, and then those of its tasks within it; without statistics if these are unknown.
+    /// The executor's container, then its tasks' containers.
     pub(super) containers: Vec<MeasuredContainer>,
 }
 
@@ -36,7 +37,8 @@ impl Measured {
 
 /// Measures the containers of all running executors that are wanted. The results are in the order of the executors.
 pub(super) async fn measure(api: &Api, view: &View, is_wanted: impl Fn(&RunId) -> bool) -> Vec<Measured> {
-    let (mut executors, mut containers) = (Vec::new(), Vec::new());
+    let mut executors = Vec::new();
+    let mut containers = Vec::new();
     for executor in view.running_executors().filter(|executor| is_wanted(&executor.run)) {
         let before = containers.len();
         containers.extend(view.containers_of(executor).cloned());

@@ -18,7 +18,7 @@ use wire::v1;
 use wire::v1::agent::{call, response};
 
 use super::{Api, ErrorResponse, pressure};
-use crate::logic::{Container, Executor, RunId, View, disk_quota};
+use crate::logic::{Container, Executor, RunId, View, disk_quota, to_bytes};
 pub(super) use measure::RecentUsage;
 use measure::{Measured, measure, measure_all};
 use statistics::of_cgroups;
@@ -94,7 +94,7 @@ pub(super) async fn get_containers(
     Ok(all)
 }
 
-/// A container in the answer to GET_CONTAINERS. Mesos: only its status names the containers around it.
+/// A container in the answer to GET_CONTAINERS. Mesos: only its status names its ancestors.
 fn shown(view: &View, container: &ContainerId, usage: Option<Usage>) -> response::get_containers::Container {
     response::get_containers::Container {
         framework_id: None,
@@ -106,7 +106,7 @@ fn shown(view: &View, container: &ContainerId, usage: Option<Usage>) -> response
     }
 }
 
-/// The containers of tasks within that of their executor.
+/// The containers of a default executor's tasks.
 fn tasks_in(api: &Api, view: &View, measured: &Measured) -> Vec<response::get_containers::Container> {
     let executor = &measured.executor;
     let tasks = measured.containers.iter().filter(|(container, _)| container.id != executor.run.container);
@@ -131,7 +131,6 @@ struct Usage {
     pressure: Option<Value>,
 }
 
-/// The usage of an executor with its tasks.
 fn usage_of(api: &Api, view: &View, measured: &Measured) -> Option<Usage> {
     let executor = &measured.executor;
     let disk = api.context.disk.of(&executor.run.container);
@@ -153,7 +152,7 @@ impl Usage {
         }
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let measured = measured.unwrap_or_default();
-        let mut all = of_cgroups(&measured, api.about.counts_processes);
+        let mut all = of_cgroups(&measured, api.about.config.counts_processes);
         all.timestamp = now.as_secs_f64();
         all.disk_used_bytes = disk;
         match size {
@@ -185,10 +184,7 @@ fn add_allocation(
     let cpus = resources.cpus().as_f64();
     all.cpus_soft_limit = Some(cpus);
     all.cpus_limit = Some(limit("cpus").unwrap_or(cpus)).filter(|cpus| cpus.is_finite());
-    let bytes = |megabytes: f64| {
-        let milli = model::Milli::from_f64(megabytes).map_or(0, model::Milli::millis);
-        u64::try_from(i128::from(milli) * (1 << 20) / 1000).unwrap_or(u64::MAX)
-    };
+    let bytes = |megabytes: f64| model::Milli::from_f64(megabytes).map_or(0, to_bytes);
     let mem = resources.mem().as_f64();
     all.mem_soft_limit_bytes = Some(bytes(mem));
     all.mem_limit_bytes = Some(limit("mem").unwrap_or(mem)).filter(|mem| mem.is_finite()).map(bytes);

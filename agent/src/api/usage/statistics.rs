@@ -4,8 +4,7 @@ use runtime::Statistics;
 use wire::v1;
 use wire::v1::cgroup_info::blkio::{self, Operation, throttling};
 
-/// Adds the usage of a container within an executor's to that of the executor, but for I/O and pressure. Mesos: they
-/// share a cgroup.
+/// Adds a nested container's usage to its executor's, except for I/O and pressure. Mesos: they share a cgroup.
 pub(super) fn add(all: &mut Statistics, inner: &Statistics) {
     for (sum, more) in [
         (&mut all.cpu_user_us, inner.cpu_user_us),

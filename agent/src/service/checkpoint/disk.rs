@@ -39,13 +39,24 @@ impl Directories {
         self.make(parent)?;
         match DirBuilder::new().mode(0o700).create(directory) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
-                Err(failed("make", directory, error))
+                Err(failed("create", directory, error))
             }
             _ => {
                 self.changed.insert(parent.to_owned());
                 Ok(())
             }
         }
+    }
+
+    /// Creates a directory if it is missing, calls `write` to change its entries, and syncs it.
+    pub(crate) fn write_in(
+        directory: &Path,
+        write: impl FnOnce() -> Result<(), CheckpointError>,
+    ) -> Result<(), CheckpointError> {
+        let mut directories = Directories { changed: [directory.to_owned()].into() };
+        directories.make(directory)?;
+        write()?;
+        directories.sync()
     }
 
     /// Syncs the changed directories, the innermost first.
@@ -56,9 +67,18 @@ impl Directories {
     }
 }
 
+pub(crate) fn remove_tree(path: &Path) -> Result<(), CheckpointError> {
+    images::remove_tree(path).map_err(|error| failed("remove", path, error))
+}
+
+pub(crate) fn remove_if_present(file: &Path) -> io::Result<()> {
+    fs::remove_file(file)
+        .or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
 /// Removes the directory of a run, the `latest` link to it, and then empty parents up to the framework's.
 pub(crate) fn remove_run(directory: &Path) -> Result<(), CheckpointError> {
-    images::remove_tree(directory).map_err(|e| failed("remove", directory, e))?;
+    remove_tree(directory)?;
     let (Some(runs), Some(name)) = (directory.parent(), directory.file_name()) else { return Ok(()) };
     let latest = runs.join(LATEST);
     if fs::read_link(&latest).is_ok_and(|to| to.file_name() == Some(name)) {
@@ -127,23 +147,18 @@ pub(super) fn replace_link(link: &Path, to: &str) -> Result<(), CheckpointError>
     let _ = fs::remove_file(&temporary);
     std::os::unix::fs::symlink(to, &temporary)
         .and_then(|()| fs::rename(&temporary, link))
-        .map_err(|e| failed("make the link", link, e))
+        .map_err(|e| failed("create the link", link, e))
 }
 
 /// Creates an empty file, and reserves disk space for the updates that will be appended.
 pub(super) fn reserve(file: &Path) -> Result<(), CheckpointError> {
-    let open = OpenOptions::new()
-        .append(true)
-        .create(true)
-        .mode(0o600)
-        .open(file)
-        .map_err(|e| failed("create", file, e))?;
+    let open = OpenOptions::new().append(true).create(true).mode(0o600).open(file);
+    let open = open.map_err(|e| failed("create", file, e))?;
     match rustix::fs::fallocate(&open, FallocateFlags::KEEP_SIZE, 0, UPDATES_RESERVE) {
         // Not every filesystem supports it.
-        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => {}
-        Err(error) => return Err(failed("make room in", file, error.into())),
+        Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+        Err(error) => Err(failed("reserve space in", file, error.into())),
     }
-    Ok(())
 }
 
 pub(crate) fn failed(operation: &'static str, path: &Path, source: io::Error) -> CheckpointError {

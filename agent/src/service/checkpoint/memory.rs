@@ -1,7 +1,7 @@
 //! Keeps checkpoints in memory, for tests and simulations.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use model::{FrameworkId, TaskId, Timestamp};
 use wire::v1;
@@ -10,6 +10,7 @@ use super::{CheckpointError, CheckpointStore};
 use crate::logic::{
     Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate, RunId, SavedResources, Write,
 };
+use crate::sync::lock;
 
 /// Clones share their content, so that a restarted agent finds the checkpoints of its predecessor.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +27,7 @@ struct Content {
 impl MemoryStore {
     /// Turns failures of writes for new tasks on or off, as on a full disk.
     pub fn set_full(&self, full: bool) {
-        self.content().full = full;
+        lock(&self.0).full = full;
     }
 
     /// Applies a write to what a restarted agent will find. The agent's own info and resources are not part of that.
@@ -89,16 +90,13 @@ impl MemoryStore {
             }
         }
     }
-
-    fn content(&self) -> std::sync::MutexGuard<'_, Content> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl CheckpointStore for MemoryStore {
     fn load(&mut self, _: &mut dyn FnMut(String)) -> Result<Recovered, CheckpointError> {
-        let content = self.content();
-        let (agent, frameworks) = (content.agent.clone(), content.frameworks.clone());
+        let content = lock(&self.0);
+        let agent = content.agent.clone();
+        let frameworks = content.frameworks.clone();
         Ok(Recovered { agent, frameworks, resources: content.resources.clone(), ..Default::default() })
     }
 
@@ -107,7 +105,7 @@ impl CheckpointStore for MemoryStore {
     }
 
     fn write(&mut self, write: &Write) -> Result<(), CheckpointError> {
-        let mut content = self.content();
+        let mut content = lock(&self.0);
         match write {
             Write::Agent(info) => content.agent = Some((**info).clone()),
             Write::Resources { saved, .. } => content.resources = (**saved).clone(),
@@ -124,14 +122,14 @@ impl CheckpointStore for MemoryStore {
     }
 
     fn collect(&mut self, run: &RunId) -> Result<(), CheckpointError> {
-        if let Some(framework) = self.content().frameworks.get_mut(&run.framework) {
+        if let Some(framework) = lock(&self.0).frameworks.get_mut(&run.framework) {
             framework.runs.retain(|have| have.run.container != run.container);
         }
         Ok(())
     }
 
     fn forget_agent(&mut self) -> Result<(), CheckpointError> {
-        let mut content = self.content();
+        let mut content = lock(&self.0);
         *content = Content { resources: std::mem::take(&mut content.resources), ..Content::default() };
         Ok(())
     }

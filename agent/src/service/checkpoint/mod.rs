@@ -12,9 +12,9 @@ mod updates;
 use std::path::PathBuf;
 use std::sync::mpsc;
 
-use crate::logic::{Recovered, RecoveredFramework, RunId, Ticket, Write};
+use crate::logic::{Recovered, RunId, Ticket, Write};
 
-pub(crate) use disk::{Directories, failed, remove_run, replace_bytes};
+pub(crate) use disk::{Directories, failed, remove_if_present, remove_run, remove_tree, replace_bytes};
 pub use file::FileStore;
 pub use memory::MemoryStore;
 
@@ -50,14 +50,9 @@ pub trait CheckpointStore: Send {
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
     #[error("can't {operation} {path}")]
-    Io {
-        operation: &'static str,
-        path: PathBuf,
-        #[source]
-        source: std::io::Error,
-    },
+    Io { operation: &'static str, path: PathBuf, source: std::io::Error },
     /// A file has invalid content.
-    #[error("{path} is damaged: {why}; restore it, or start with --no-strict to go on without it")]
+    #[error("{path} is damaged: {why}; restore it, or start with --no-strict to continue without it")]
     Damaged { path: PathBuf, why: String },
 }
 
@@ -81,12 +76,14 @@ pub(crate) enum CheckpointCommand {
     ForgetAgent,
 }
 
-/// Starts the thread that writes. It ends when the sender is dropped and all commands are done. `done` is called with
-/// the result of each write.
+pub(crate) type Writer = (mpsc::Sender<CheckpointCommand>, std::thread::JoinHandle<()>);
+
+/// Starts the checkpoint thread, which exits when the sender is dropped and all commands are done. `done` is called
+/// with the result of each write.
 pub(crate) fn start(
     mut store: Box<dyn CheckpointStore>,
     done: impl Fn(Ticket, Result<(), String>) + Send + 'static,
-) -> std::io::Result<(mpsc::Sender<CheckpointCommand>, std::thread::JoinHandle<()>)> {
+) -> std::io::Result<Writer> {
     let (sender, commands) = mpsc::channel();
     let body = move || {
         let mut retries = retry::RetryQueue::default();
@@ -108,7 +105,7 @@ pub(crate) fn start(
     Ok((sender, thread))
 }
 
-/// Waits for a command, and meanwhile retries failed writes; none at the end.
+/// Waits for a command, and meanwhile retries failed writes; none once the channel is closed.
 fn next_command(
     commands: &mpsc::Receiver<CheckpointCommand>,
     retries: &mut retry::RetryQueue,
@@ -128,12 +125,5 @@ fn next_command(
 fn warn(outcome: Result<(), CheckpointError>) {
     if let Err(error) = outcome {
         tracing::warn!("{}", error.chain());
-    }
-}
-
-/// Adds a recovered framework.
-pub(crate) fn insert(recovered: &mut Recovered, framework: RecoveredFramework) {
-    if let Some(id) = &framework.info.id {
-        recovered.frameworks.insert(id.into(), framework);
     }
 }

@@ -1,7 +1,7 @@
 //! Keeps checkpoint writes that failed, and retries them until they succeed.
 //!
-//! The end of a task is reported even if it can't be written. If it were never written, a restarted agent would find no
-//! container either, and report a different end.
+//! A task's terminal state is reported even if it can't be written. If it were never written, a restarted agent would
+//! find no container either, and report a different state.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -10,9 +10,9 @@ use std::time::{Duration, Instant};
 use super::{CheckpointError, CheckpointStore};
 use crate::logic::{RunId, Write};
 
-/// Time between two retries.
+/// Interval between retries.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Most writes that are kept. A permanently broken disk must not fill the memory.
+/// Maximum number of writes that are kept. A permanently broken disk must not fill the memory.
 const MAX_WRITES: usize = 20_000;
 
 /// Failed writes by run, in their order.

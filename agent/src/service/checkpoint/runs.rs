@@ -1,4 +1,4 @@
-//! The files of one run of an executor: its description, its tasks with their updates, and the mark of its end.
+//! The checkpoint files of one executor run: its description, its tasks with their updates, and the completion marker.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -8,8 +8,8 @@ use model::{ContainerId, TaskId, Timestamp};
 use wire::v1;
 
 use super::disk::{
-    Directories, EXECUTOR_INFO, LATEST, failed, file_names, read_file, remove_run, replace, replace_link,
-    reserve, touched,
+    Directories, EXECUTOR_INFO, LATEST, failed, file_names, read_file, remove_run, remove_tree, replace,
+    replace_link, reserve, touched,
 };
 use super::record::{self, GroupMember, LaunchRecord, UpdateRecord};
 use super::{CheckpointError, updates};
@@ -23,7 +23,7 @@ const SENTINEL: &str = "executor.sentinel";
 /// A task that is not on disk yet.
 pub(super) struct NewTask<'a> {
     pub(super) run: &'a RunId,
-    /// The executor; none for that of a command task.
+    /// None for a command task.
     pub(super) executor: Option<&'a v1::ExecutorInfo>,
     pub(super) task: &'a v1::TaskInfo,
     pub(super) launch: &'a LaunchId,
@@ -36,7 +36,8 @@ impl NewTask<'_> {
     pub(super) fn write(&self, paths: &Paths, directories: &mut Directories) -> Result<(), CheckpointError> {
         let mut info = self.task.clone();
         model::secrets::redact_task_info(&mut info);
-        let (run, directory) = (paths.meta_run(self.run), paths.meta_task(self.run));
+        let run = paths.meta_run(self.run);
+        let directory = paths.meta_task(self.run);
         directories.make(&directory)?;
         let executor = self.executor_info(&info);
         if let Some(parent) = run.ancestors().nth(2) {
@@ -65,8 +66,7 @@ impl NewTask<'_> {
     /// Removes what was written, and the whole run if it has no other task.
     pub(super) fn remove(&self, paths: &Paths) -> Result<(), CheckpointError> {
         let run = paths.meta_run(self.run);
-        let directory = paths.meta_task(self.run);
-        images::remove_tree(&directory).map_err(|e| failed("remove", &directory, e))?;
+        remove_tree(&paths.meta_task(self.run))?;
         if file_names(&run.join("tasks"))?.is_empty() { remove_run(&run) } else { Ok(()) }
     }
 
@@ -147,7 +147,7 @@ fn load_task(
     Ok(Some((touched, task)))
 }
 
-/// Marks a run as ended. It may have been deleted before.
+/// Marks a run as complete, unless it was deleted already.
 pub(super) fn write_end(directory: &Path) -> Result<(), CheckpointError> {
     if !directory.exists() {
         return Ok(());

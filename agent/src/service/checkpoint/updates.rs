@@ -16,7 +16,7 @@ use crate::logic::RecoveredUpdate;
 
 /// Size in bytes above which the file is rewritten.
 const REWRITE_SIZE: u64 = 1 << 20;
-/// Most uuids of removed updates that are kept.
+/// Maximum number of uuids of removed updates that are kept.
 const MAX_EARLIER: usize = 10_000;
 
 /// Content of a file.
@@ -24,15 +24,14 @@ const MAX_EARLIER: usize = 10_000;
 pub(super) struct StoredUpdates {
     /// The latest launch; none for a command task.
     pub(super) launch: Option<LaunchRecord>,
-    /// Its updates.
     pub(super) updates: Vec<RecoveredUpdate>,
-    /// Uuids of updates of earlier launches, and of those that came after the end of a task.
+    /// Uuids of updates of earlier launches, and of those that came after the termination of a task.
     pub(super) earlier: Vec<Bytes>,
 }
 
 pub(super) fn append(file: &Path, entry: &UpdateRecord) -> Result<(), CheckpointError> {
     let mut open = OpenOptions::new().append(true).open(file).map_err(|e| failed("open", file, e))?;
-    let before = open.metadata().map_err(|e| failed("look at", file, e))?.len();
+    let before = open.metadata().map_err(|e| failed("stat", file, e))?.len();
     let is_only_acknowledged = entry.update.is_none() && entry.launch.is_none();
     let written = open.write_all(&record::frame(entry)).and_then(|()| {
         // If an acknowledgement is lost in a power failure, the agent only sends the update once more.
@@ -63,7 +62,7 @@ pub(super) fn load(file: &Path) -> Result<StoredUpdates, CheckpointError> {
     if read.complete_length < bytes.len() {
         let open = OpenOptions::new().write(true).open(file).map_err(|e| failed("open", file, e))?;
         let length = u64::try_from(read.complete_length).unwrap_or(u64::MAX);
-        open.set_len(length).and_then(|()| open.sync_all()).map_err(|e| failed("cut", file, e))?;
+        open.set_len(length).and_then(|()| open.sync_all()).map_err(|e| failed("truncate", file, e))?;
     }
     let mut stored = StoredUpdates::default();
     read.messages.into_iter().for_each(|entry| stored.add(entry));
@@ -80,7 +79,7 @@ impl StoredUpdates {
         if let Some(status) = entry.update {
             let has_ended = |update: &RecoveredUpdate| TaskState::from(update.status.state()).is_terminal();
             if self.launch.is_some() && self.updates.iter().any(has_ended) {
-                // It came after the end of the task, which is final.
+                // The task's terminal state is final.
                 self.earlier.extend(status.uuid);
                 return;
             }
@@ -115,10 +114,7 @@ fn shorten(file: &Path) -> Result<(), CheckpointError> {
     };
     let records = launch.into_iter().chain(stored.updates.into_iter().map(record));
     let bytes: Vec<u8> = records.flat_map(|record| record::frame(&record)).collect();
-    replace_bytes(file, &bytes)?;
-    let mut directories = Directories::default();
-    directories.changed.extend(file.parent().map(Path::to_owned));
-    directories.sync()?;
+    Directories::write_in(file.parent().unwrap_or(file), || replace_bytes(file, &bytes))?;
     reserve(file)
 }
 

@@ -1,4 +1,4 @@
-//! Converts a task's health check and other check to those of the runtime. Does no I/O.
+//! Converts a task's `health_check` and `check` to the runtime's types. Does no I/O.
 
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(super) fn check(task: &v1::TaskInfo) -> Result<Option<Check>, String> {
 
 fn read_health_check(info: &v1::HealthCheck) -> Result<HealthCheck, String> {
     use health_check::Type;
-    // Mesos: without a type it is that of the field which is set, except for TCP.
+    // Mesos: a missing type is inferred from the field that is set, except for TCP.
     let may_be = |kind| info.r#type.is_none() || info.r#type() == kind;
     let probe = match (&info.command, &info.http, &info.tcp) {
         (Some(command), ..) if may_be(Type::Command) => command_probe(command)?,
@@ -39,9 +39,8 @@ fn read_health_check(info: &v1::HealthCheck) -> Result<HealthCheck, String> {
         (.., Some(tcp)) if info.r#type() == Type::Tcp => Probe::Tcp(address(tcp.port, tcp.protocol())?),
         _ => return Err(INCOMPLETE.to_owned()),
     };
-    let times = [info.delay_seconds(), info.interval_seconds(), info.timeout_seconds()];
     Ok(HealthCheck {
-        check: timed(probe, times)?,
+        check: timed(probe, info.delay_seconds(), info.interval_seconds(), info.timeout_seconds())?,
         grace: seconds("grace_period_seconds", info.grace_period_seconds())?,
         max_failures: info.consecutive_failures(),
     })
@@ -57,7 +56,7 @@ fn read_check(info: &v1::CheckInfo) -> Result<Check, String> {
         (Type::Tcp, .., Some(tcp)) => Probe::Tcp(address(tcp.port, Protocol::IPv4)?),
         _ => return Err(INCOMPLETE.to_owned()),
     };
-    timed(probe, [info.delay_seconds(), info.interval_seconds(), info.timeout_seconds()])
+    timed(probe, info.delay_seconds(), info.interval_seconds(), info.timeout_seconds())
 }
 
 const INCOMPLETE: &str =
@@ -86,7 +85,7 @@ fn address(port: u32, protocol: Protocol) -> Result<SocketAddr, String> {
     })
 }
 
-fn timed(probe: Probe, [delay, interval, timeout]: [f64; 3]) -> Result<Check, String> {
+fn timed(probe: Probe, delay: f64, interval: f64, timeout: f64) -> Result<Check, String> {
     let timeout = seconds("timeout_seconds", timeout)?;
     Ok(Check {
         probe,

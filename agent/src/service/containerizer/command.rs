@@ -29,13 +29,7 @@ pub(crate) fn merge(
 ) -> Result<Command, String> {
     let value = command.value.as_deref().filter(|value| !value.is_empty());
     if command.shell() {
-        let Some(value) = value else {
-            return Err(
-                "The command is empty: a shell command needs a 'value' (or set 'shell' to false to run what \
-                        the image names)"
-                    .to_owned(),
-            );
-        };
+        let value = value.ok_or("The command is empty: a shell command needs a 'value' (or set 'shell' to false to run what the image names)")?;
         let argv = ["/bin/sh", "-c", value].map(str::to_owned).to_vec();
         return Ok(Command { program: None, argv });
     }
@@ -70,19 +64,15 @@ fn of_value(value: &str, arguments: &[String]) -> Command {
 
 /// The task's own environment.
 pub(crate) fn environment(command: &v1::CommandInfo) -> Result<Vec<(String, String)>, String> {
-    let variables = command.environment.iter().flat_map(|e| &e.variables);
-    variables
-        .map(|variable| {
-            let name = variable.name.clone();
-            if variable.r#type() == Type::Secret {
-                return secret(variable).map(|value| (name, value));
-            }
-            let value = variable.value.clone();
-            value
-                .map(|value| (name.clone(), value))
-                .ok_or(format!("The environment variable {name} has no value"))
-        })
-        .collect()
+    let pair = |variable: &v1::environment::Variable| {
+        let name = &variable.name;
+        let value = match variable.r#type() {
+            Type::Secret => secret(variable)?,
+            _ => variable.value.clone().ok_or(format!("The environment variable {name} has no value"))?,
+        };
+        Ok((name.clone(), value))
+    };
+    command.environment.iter().flat_map(|environment| &environment.variables).map(pair).collect()
 }
 
 fn secret(variable: &v1::environment::Variable) -> Result<String, String> {

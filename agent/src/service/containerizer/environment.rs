@@ -9,7 +9,7 @@ use model::time::format_duration;
 use runtime::Network;
 use wire::v1;
 
-use super::spec::Prepared;
+use super::start::Prepared;
 use crate::config::Config;
 use crate::logic::{Launch, Program};
 
@@ -54,10 +54,11 @@ pub(super) fn variables(
     own.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
-/// What all executors find, also those of command tasks.
+/// The variables of all executors, including command executors.
 fn run(launch: &Launch, sandbox: &Path, inside: &Path, endpoint: String) -> Variables {
     let text = |path: &Path| path.to_string_lossy().into_owned();
-    let (run, checkpoints) = (&launch.run, launch.framework.checkpoint());
+    let run = &launch.run;
+    let checkpoints = launch.framework.checkpoint();
     let mut own = vec![
         ("MESOS_FRAMEWORK_ID", run.framework.to_string()),
         ("MESOS_EXECUTOR_ID", run.executor.to_string()),
@@ -77,11 +78,11 @@ fn run(launch: &Launch, sandbox: &Path, inside: &Path, endpoint: String) -> Vari
     own
 }
 
-/// What only executors of their own find.
+/// The additional variables of custom and default executors.
 fn of_executor(config: &Config, executor: &v1::ExecutorInfo, prepared: &Prepared<'_>) -> Variables {
     let own_grace = executor.shutdown_grace_period.and_then(|grace| u64::try_from(grace.nanoseconds).ok());
     let grace = own_grace.map_or(config.shutdown_grace, Duration::from_nanos);
-    // Mesos: programs with libprocess listen on this address. In a network of its own a container has only one.
+    // Mesos: programs with libprocess listen on this address. In its own network a container has only one.
     let listening = match prepared.network {
         Network::Host => config.ip,
         _ => Ipv4Addr::UNSPECIFIED.into(),
@@ -99,14 +100,14 @@ fn role(task: &v1::TaskInfo) -> Option<(&'static str, String)> {
     role.map(|role| ("MESOS_ALLOCATION_ROLE", role))
 }
 
-/// Where an executor reaches the agent: in a named network at a socket in its own, see `executors/sockets.rs`. If the
-/// agent listens only on a loopback address, containers in the built-in network reach it at their gateway, see
+/// Where an executor reaches the agent: in an overlay network at a socket in its own, see `executors/sockets.rs`. If
+/// the agent listens only on a loopback address, containers in the bridge network reach it at their gateway, see
 /// `executors/gateway.rs`.
 fn agent_endpoint(config: &Config, prepared: &Prepared<'_>) -> String {
-    match (&prepared.network, prepared.agent_port) {
+    match (prepared.gateway, prepared.agent_port) {
         (_, Some(port)) => format!("{}:{port}", Ipv4Addr::LOCALHOST),
-        (Network::Veth(network), None) if config.ip.is_loopback() => {
-            format!("{}:{}", network.gateway, config.port)
+        (Some(gateway), None) if config.ip.is_loopback() => {
+            format!("{gateway}:{}", config.port)
         }
         _ => config.endpoint().to_string(),
     }

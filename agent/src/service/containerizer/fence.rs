@@ -4,15 +4,15 @@
 use std::net::SocketAddr;
 
 use images::{Fence, Fenced, is_host_address};
+use network::NetworkManager;
 use security::access::{Restrictions, Rule, Violation};
 
-use super::failed;
-use super::steps::Start;
-use crate::containerizer::IsolatedContainer;
+use super::outcome::failed;
+use super::start::Start;
 use crate::logic::LaunchFailure;
 
 /// The fence of a container's transfers; none if they may reach everything.
-pub(super) async fn of(start: &Start) -> Result<Option<Fence>, LaunchFailure> {
+pub(super) async fn of(network: &NetworkManager, start: &Start) -> Result<Option<Fence>, LaunchFailure> {
     let Some(restrictions) = start.confinement.restrictions() else { return Ok(None) };
     let mut in_force = vec![Rule::AgentLoopback, Rule::ClusterAccess];
     in_force.retain(|rule| !restrictions.allows(*rule));
@@ -21,26 +21,22 @@ pub(super) async fn of(start: &Start) -> Result<Option<Fence>, LaunchFailure> {
     }
     let mut isolation = None;
     if in_force.contains(&Rule::ClusterAccess) {
-        let path = start.confinement.path.clone();
-        let policy = restrictions.path.clone();
-        let found = start.containerizer.blocking(move |shared| shared.isolation_at(&path, policy)).await?;
+        let found = network.egress_filter(start.confinement.path.clone()).await;
+        let found = found.map_err(|error| model::error_chain(&error));
         isolation =
             Some(found.map_err(|why| failed(format!("Can't find the addresses of the cluster: {why}")))?);
     }
     let name = format!("{} {} {in_force:?}", restrictions.path, start.confinement.path.top_level());
     let confinement = start.confinement.clone();
     Ok(Some(Fence::new(name, move |server| {
-        let checked =
-            confinement.restrictions().map(|restrictions| check(restrictions, isolation.as_ref(), server));
+        let is_blocked = isolation.as_ref().is_some_and(|filter| filter.blocks(server));
+        let checked = confinement.restrictions().map(|restrictions| check(restrictions, server, is_blocked));
         checked.unwrap_or(Ok(())).map_err(|violation| Fenced(violation.to_string()))
     })))
 }
 
-fn check(
-    restrictions: Restrictions<'_>,
-    isolation: Option<&IsolatedContainer>,
-    server: SocketAddr,
-) -> Result<(), Violation> {
+/// `is_blocked`: network isolation keeps the container from the server.
+fn check(restrictions: Restrictions<'_>, server: SocketAddr, is_blocked: bool) -> Result<(), Violation> {
     if is_host_address(server.ip()) {
         let what = format_args!(
             "the download leads to {}, a loopback, link-local or own address of the agent",
@@ -48,7 +44,7 @@ fn check(
         );
         return restrictions.require(Rule::AgentLoopback, what);
     }
-    if !isolation.is_some_and(|isolation| isolation.blocks(server)) {
+    if !is_blocked {
         return Ok(());
     }
     // The cluster's addresses are known only for IPv4.
@@ -59,7 +55,6 @@ fn check(
 
 #[cfg(test)]
 mod tests {
-    use runtime::{IsolatedTeam, IsolationRules};
     use security::access::{Path, WorkloadPolicy};
 
     use super::*;
@@ -68,17 +63,11 @@ mod tests {
     fn downloads_reach_only_what_the_container_reaches() {
         let path = Path::of("/shop");
         let policy = WorkloadPolicy::default();
-        let team = IsolatedTeam { reaches_outside: true, ..IsolatedTeam::default() };
-        let rules = IsolationRules {
-            teams: [(path.to_string(), team)].into(),
-            hosts: [[198, 51, 100, 1].into()].into(),
-            ..IsolationRules::default()
-        };
-        let isolation = IsolatedContainer { policy: path.clone(), team: path.to_string(), rules };
         let restrictions = Restrictions { path: &path, policy: &policy };
-        let reaches = |server: &str| check(restrictions, Some(&isolation), server.parse().unwrap()).is_ok();
-        assert!(reaches("198.51.100.2:80"));
-        assert!(!reaches("198.51.100.1:5051"));
-        assert!(!reaches("[2001:db8::1]:5051"));
+        let reaches =
+            |server: &str, is_blocked| check(restrictions, server.parse().unwrap(), is_blocked).is_ok();
+        assert!(reaches("198.51.100.2:80", false));
+        assert!(!reaches("198.51.100.1:5051", true));
+        assert!(!reaches("[2001:db8::1]:5051", true));
     }
 }

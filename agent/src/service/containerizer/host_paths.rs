@@ -1,5 +1,4 @@
-//! Looks up files and directories of this host that tasks name. Only those in directories that the operator allows are
-//! found.
+//! Resolves host paths that tasks name, within the directories that the operator allows.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -10,9 +9,9 @@ use images::host_files::{is_below, open_path};
 /// Why a path can't be used.
 #[derive(Debug)]
 pub(super) enum HostPathError {
-    /// It is outside of the allowed directories. The task must not learn whether it exists.
+    /// The path is outside the allowed directories. The task must not learn whether it exists.
     Forbidden,
-    /// It doesn't exist, or the agent has no access.
+    /// The path doesn't exist, or the agent has no access.
     Failed(io::Error),
 }
 

@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
-use model::ContainerId;
 use runtime::protocol::{self, Command, JoinRequest, Report, VERSION_WITH_SESSIONS, VERSION_WITH_SIGNALS};
 use runtime::{Exit, Failure};
 use tokio::io::AsyncWriteExt;
 
+use super::container::Container;
 use super::keeper::KeeperConnection;
-use super::{RuntimeContainerizer, process};
 use crate::containerizer::Pending;
 use crate::joined::{InputEnd, JoinError, Joined, JoinedProcess};
 
@@ -21,7 +20,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 impl JoinedProcess for KeeperConnection {
     fn signal(&mut self, signal: i32) -> Pending<'_, ()> {
         Box::pin(async move {
-            // If the keeper is gone, the command has ended.
+            // If the keeper is gone, the command has exited.
             let _ = self.send(&Command::Signal { signal }).await;
         })
     }
@@ -32,7 +31,7 @@ impl JoinedProcess for KeeperConnection {
                 match self.report().await {
                     Ok(Report::Left { status }) => return status,
                     Ok(_) => {}
-                    // The keeper is gone, so the whole container has ended.
+                    // The keeper is gone, so the whole container has exited.
                     Err(_) => return Exit::Signal(9),
                 }
             }
@@ -40,75 +39,53 @@ impl JoinedProcess for KeeperConnection {
     }
 }
 
-impl RuntimeContainerizer {
-    /// Runs a command in a container.
-    pub(super) async fn join_container(
-        &self,
-        container: ContainerId,
-        request: JoinRequest,
-    ) -> Result<Joined, JoinError> {
-        let request = process::permitted(&self.0.config, request);
-        let mut keeper = self.request(&container, &Command::Join(request)).await?;
-        match response(&mut keeper, START_TIMEOUT).await? {
-            Report::Joined { pid } => {
-                let ends = std::mem::take(&mut keeper.descriptors);
-                Ok(Joined { pid, ends, process: Box::new(keeper) })
-            }
-            _ => Err(JoinError::NotRunning),
-        }
-    }
+/// Runs a command in a container.
+pub(super) async fn join(container: &Container, command: JoinRequest) -> Result<Joined, JoinError> {
+    let mut keeper = request(container, &Command::Join(command)).await?;
+    let Report::Joined { pid } = response(&mut keeper, START_TIMEOUT).await? else {
+        return Err(JoinError::NotRunning);
+    };
+    let ends = std::mem::take(&mut keeper.descriptors);
+    Ok(Joined { pid, ends, process: Box::new(keeper) })
+}
 
-    /// Opens the standard input of a container's own command.
-    pub(super) async fn input_of(&self, container: ContainerId) -> Result<InputEnd, JoinError> {
-        let mut keeper = self.request(&container, &Command::Attach {}).await?;
-        match (response(&mut keeper, RESPONSE_TIMEOUT).await?, keeper.descriptors.pop()) {
-            (Report::Attached { terminal: is_terminal }, Some(descriptor)) => {
-                Ok(InputEnd { descriptor, is_terminal })
-            }
-            _ => Err(JoinError::NotRunning),
+pub(super) async fn open_input(container: &Container) -> Result<InputEnd, JoinError> {
+    let mut keeper = request(container, &Command::Attach {}).await?;
+    match (response(&mut keeper, RESPONSE_TIMEOUT).await?, keeper.descriptors.pop()) {
+        (Report::Attached { terminal }, Some(descriptor)) => {
+            Ok(InputEnd { descriptor, is_terminal: terminal })
         }
+        _ => Err(JoinError::NotRunning),
     }
+}
 
-    /// Closes the standard input of a container's own command.
-    pub(super) async fn end_input_of(&self, container: ContainerId) {
-        let ending = async {
-            let mut keeper = self.request(&container, &Command::CloseInput {}).await?;
-            // There is no response: the keeper closes the connection when it has read everything.
-            let _ = keeper.stream.shutdown().await;
-            while keeper.report().await.is_ok() {}
-            Ok::<(), JoinError>(())
-        };
-        if let Ok(Err(why)) = tokio::time::timeout(RESPONSE_TIMEOUT, ending).await {
-            tracing::debug!(%container, "its standard input is not ended: {why}");
-        }
-    }
+pub(super) async fn close_input(container: &Container) -> Result<(), JoinError> {
+    let closing = async {
+        let mut keeper = request(container, &Command::CloseInput {}).await?;
+        // There is no response: the keeper closes the connection when it has read everything.
+        let _ = keeper.stream.shutdown().await;
+        while keeper.report().await.is_ok() {}
+        Ok(())
+    };
+    tokio::time::timeout(RESPONSE_TIMEOUT, closing).await.map_err(|_| timed_out())?
+}
 
-    /// Sends a signal to a container's own command.
-    pub(super) async fn signal_container(
-        &self,
-        container: ContainerId,
-        signal: i32,
-    ) -> Result<(), JoinError> {
-        let mut keeper = self.request(&container, &Command::Signal { signal }).await?;
-        match response(&mut keeper, RESPONSE_TIMEOUT).await? {
-            Report::Signalled {} => Ok(()),
-            _ => Err(JoinError::NotRunning),
-        }
+pub(super) async fn signal(container: &Container, signal: i32) -> Result<(), JoinError> {
+    let mut keeper = request(container, &Command::Signal { signal }).await?;
+    match response(&mut keeper, RESPONSE_TIMEOUT).await? {
+        Report::Signalled {} => Ok(()),
+        _ => Err(JoinError::NotRunning),
     }
+}
 
-    /// Sends a command on a new connection.
-    async fn request(
-        &self,
-        container: &ContainerId,
-        command: &Command,
-    ) -> Result<KeeperConnection, JoinError> {
-        let frame = protocol::encode(command).map_err(|_| too_long())?;
-        let (mut keeper, _guard) = self.connect_locked(container).await.ok_or(JoinError::NotRunning)?;
-        let hello = tokio::time::timeout(RESPONSE_TIMEOUT, keeper.report()).await.map_err(|_| timed_out())?;
-        check_version(&hello.map_err(|_| JoinError::NotRunning)?, command)?;
-        keeper.stream.write_all(&frame).await.map_err(|_| JoinError::NotRunning)?;
-        Ok(keeper)
-    }
+/// Sends a command on a new connection.
+async fn request(container: &Container, command: &Command) -> Result<KeeperConnection, JoinError> {
+    let frame = protocol::encode(command).map_err(|_| too_long())?;
+    let (mut keeper, _guard) = container.connect_locked().await.ok_or(JoinError::NotRunning)?;
+    let hello = tokio::time::timeout(RESPONSE_TIMEOUT, keeper.report()).await.map_err(|_| timed_out())?;
+    check_version(&hello.map_err(|_| JoinError::NotRunning)?, command)?;
+    keeper.stream.write_all(&frame).await.map_err(|_| JoinError::NotRunning)?;
+    Ok(keeper)
 }
 
 /// Refuses a keeper that doesn't support a command, by the version in its first message. It may be older than this

@@ -1,16 +1,12 @@
-//! Connections to the keepers of containers.
+//! An async connection to a container's keeper, the per-container shim.
 
 use std::io;
 use std::os::fd::OwnedFd;
 
-use model::ContainerId;
 use runtime::protocol::{self, Command, Decoder, Report};
 use runtime::receive_with_descriptors;
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
-use tokio::sync::OwnedMutexGuard;
-
-use super::RuntimeContainerizer;
 
 pub(super) struct KeeperConnection {
     pub(super) stream: UnixStream,
@@ -46,25 +42,5 @@ impl KeeperConnection {
     pub(super) async fn send(&mut self, command: &Command) -> io::Result<()> {
         let frame = protocol::encode(command).map_err(io::Error::other)?;
         self.stream.write_all(&frame).await
-    }
-}
-
-impl RuntimeContainerizer {
-    /// Connects to a container's keeper, if it is running.
-    pub(super) async fn connect(&self, container: &ContainerId) -> Option<KeeperConnection> {
-        let id = runtime::ContainerId::new(container.as_str()).ok()?;
-        let stream = self.blocking(move |shared| shared.runtime.connect(&id)).await.ok()?.ok()?;
-        KeeperConnection::new(stream).ok()
-    }
-
-    /// Connects for a single request, and locks the container against further ones: a keeper closes the oldest of more
-    /// than eight connections, which is the one that follows the task.
-    pub(super) async fn connect_locked(
-        &self,
-        container: &ContainerId,
-    ) -> Option<(KeeperConnection, OwnedMutexGuard<()>)> {
-        let lock = self.0.controls().get(container).map(|control| control.request_lock.clone())?;
-        let guard = lock.lock_owned().await;
-        Some((self.connect(container).await?, guard))
     }
 }

@@ -8,6 +8,7 @@ use wire::v1;
 use wire::v1::r_limit_info::r_limit::Type as RlimitType;
 
 use crate::config::{Config, Overhead};
+use crate::logic::to_bytes;
 
 /// Mesos: smallest memory limit of a container.
 const MIN_MEMORY: u64 = 32 << 20;
@@ -27,14 +28,14 @@ pub(super) fn limits(
     let cpus = with(resources.cpus(), overhead.cpus);
     let cpu_limit = match limit("cpus") {
         Some(value) if value.is_infinite() => None,
-        Some(value) => Some((milli("cpus", value)? + whole(overhead.cpus)).max(MIN_CPU_MILLI)),
+        Some(value) => Some(whole(milli("cpus", value)? + overhead.cpus).max(MIN_CPU_MILLI)),
         None => config.cgroups_enable_cfs.then_some(whole(cpus).max(MIN_CPU_MILLI)),
     };
     let mem = with(resources.mem(), overhead.mem);
-    let requested = (mem > Milli::ZERO).then(|| bytes_of(whole(mem)).max(MIN_MEMORY));
+    let requested = (mem > Milli::ZERO).then(|| to_bytes(mem).max(MIN_MEMORY));
     let memory_limit = match limit("mem") {
         Some(value) if value.is_infinite() => None,
-        Some(value) => Some(bytes_of(milli("mem", value)? + whole(overhead.mem)).max(MIN_MEMORY)),
+        Some(value) => Some(to_bytes(milli("mem", value)? + overhead.mem).max(MIN_MEMORY)),
         None => requested,
     };
     Ok(Limits {
@@ -46,19 +47,14 @@ pub(super) fn limits(
     })
 }
 
-fn milli(name: &str, value: f64) -> Result<u64, String> {
+fn milli(name: &str, value: f64) -> Result<Milli, String> {
     let milli = Milli::from_f64(value).ok_or(format!("The limit of {name} is out of range: {value}"))?;
-    Ok(whole(milli))
+    Ok(milli.max(Milli::ZERO))
 }
 
 /// Converts to thousandths, never below zero.
 fn whole(amount: Milli) -> u64 {
     u64::try_from(amount.millis()).unwrap_or(0)
-}
-
-/// Converts thousandths of a MB to bytes.
-fn bytes_of(milli_megabytes: u64) -> u64 {
-    u64::try_from(u128::from(milli_megabytes) * (1 << 20) / 1000).unwrap_or(u64::MAX)
 }
 
 /// Mesos: a task sets both or none of soft and hard; none means unlimited.

@@ -1,9 +1,12 @@
 //! Runs containers with the runtime: starts them step by step, follows and kills them, and cleans up.
 //!
-//! [`steps`] lists the steps of a start, each in a file of its own. Each container has one async task that follows it.
+//! Each container has one async task, which runs the [`steps`] and then [`follow`]s the keeper. The modules here form
+//! no import cycle: each takes what it needs as parameters, and none imports this one.
 
 mod checks;
 mod command;
+mod container;
+mod dirs;
 mod environment;
 mod fence;
 mod fetch;
@@ -20,109 +23,62 @@ mod parameters;
 mod policy;
 mod privileges;
 mod process;
-mod protect;
-mod prune;
+mod provisioner;
 mod pulls;
 mod removals;
-mod resize;
 mod sandbox;
 mod spec;
+mod start;
 mod steps;
 mod volumes;
 
 use std::collections::BTreeMap;
-use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
-use images::{ImageStore, PrunePolicy};
+use ::network::{NetworkManager, is_overlay_container};
+use images::ImageStore;
 use model::{ContainerId, Resources};
 use runtime::protocol::JoinRequest;
-use runtime::{KillReason, Limits, NetworkNamespace, Runtime, Statistics};
-use tokio::sync::{Notify, mpsc, watch};
+use runtime::{Runtime, Statistics};
+use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
-use wire::{link, v1};
+use wire::v1;
 
 use super::executors::ExecutorTokens;
 use super::grants::AgentPolicy;
 use super::paths::Paths;
 use crate::AgentError;
-use crate::config::Config;
-use crate::containerizer::{
-    ConnectedInterface, ContainerTally, Containerizer, EventSink, ExecutorSocket, ImagePull,
-    IsolatedContainer, Pending,
-};
+use crate::config::{Config, Overhead};
+use crate::containerizer::{ContainerMetrics, Containerizer, EventSink, KillRequest, Pending};
 use crate::joined::{InputEnd, JoinError, Joined};
-use crate::logic::{ContainerExit, ContainerState, Event, Launch, LaunchFailure, RunId};
+use crate::logic::{ContainerState, Event, Launch, RunId};
+use crate::sync::lock;
 
+use container::{Container, call_runtime};
 use fetch::FileFetcher;
-use network::{BuiltInNetwork, CniNetworks, NamedNetworks, NetworkIsolation, VirtualAddresses};
-use outcome::{LOST, exit_of, failed, failure_of, invalid, killed};
+use follow::follow;
+use outcome::{SharedMetrics, blocking, failed, state_of};
 pub(crate) use process::join_request;
-use pulls::Pulls;
+use provisioner::Provisioner;
 use removals::Removals;
 pub(crate) use sandbox::close_earlier_sandboxes;
-use steps::{PREPARING_STEPS, STEPS, Start, Step};
+use start::Start;
+use steps::{Started, Step, Steps};
 
-/// A request to kill a container.
-#[derive(Clone, Copy, Debug)]
-struct KillRequest {
-    grace: Duration,
-    why: Option<KillReason>,
-}
+/// Pause between two updates of the protected memory, since many containers may start and exit at once.
+const PROTECTION_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Receives the latest request to kill a container, if any.
-type KillReceiver = watch::Receiver<Option<KillRequest>>;
-
-/// A container that is starting or running.
-struct ContainerControl {
-    kill: watch::Sender<Option<KillRequest>>,
-    /// Locked during any further connection to its keeper.
-    request_lock: Arc<tokio::sync::Mutex<()>>,
-    /// New limits that its keeper doesn't know yet.
-    limits: Option<Limits>,
-}
-
-/// Runs containers with the crates `runtime` and `images`.
+/// Runs containers with the crates `runtime` and `images`. Clones share their state.
 #[derive(Clone)]
-pub(crate) struct RuntimeContainerizer(Arc<Shared>);
-
-/// State shared by all containers.
-struct Shared {
-    runtime: Runtime,
-    images: ImageStore,
-    network: BuiltInNetwork,
-    named: NamedNetworks,
-    /// Networks of plugins that the operator has configured.
-    cni: Option<CniNetworks>,
-    virtual_addresses: VirtualAddresses,
-    isolation: NetworkIsolation,
-    fetcher: FileFetcher,
-    paths: Paths,
-    config: Config,
-    /// Creates tokens of custom executors, if there is a key for them.
-    tokens: Option<ExecutorTokens>,
+pub(crate) struct RuntimeContainerizer {
+    steps: Arc<Steps>,
     policy: AgentPolicy,
-    controls: Mutex<BTreeMap<ContainerId, ContainerControl>>,
-    pulls: Pulls,
+    /// The containers that are starting or running.
+    containers: Arc<Mutex<BTreeMap<ContainerId, Arc<Container>>>>,
     removals: Removals,
-    /// Notified when a container was started or removed.
-    changes: Notify,
-    tally: Mutex<ContainerTally>,
-    /// Start of the clock for times in the tally.
-    began: Instant,
-}
-
-impl Shared {
-    /// Counters are valid even if a thread panicked with the lock.
-    fn lock_tally(&self) -> MutexGuard<'_, ContainerTally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn controls(&self) -> MutexGuard<'_, BTreeMap<ContainerId, ContainerControl>> {
-        self.controls.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    /// Notified when a container was started, resized or removed.
+    changes: Arc<Notify>,
 }
 
 impl RuntimeContainerizer {
@@ -130,173 +86,160 @@ impl RuntimeContainerizer {
         runtime: Runtime,
         images: ImageStore,
         config: Config,
-        paths: Paths,
         tokens: Option<ExecutorTokens>,
         policy: AgentPolicy,
     ) -> Result<RuntimeContainerizer, AgentError> {
-        let (runtime_dir, work_dir) = (&config.runtime_dir, &config.work_dir);
-        let cni = config.networks.cni.as_ref().map(|cni| CniNetworks::new(cni, runtime_dir, work_dir));
-        let cni = cni.transpose().map_err(AgentError::Cni)?;
-        let named = NamedNetworks::new(&config);
-        Ok(RuntimeContainerizer(Arc::new(Shared {
-            runtime,
-            images,
-            network: BuiltInNetwork::new(config.networks.clone(), runtime_dir, named.published()),
-            named,
-            cni,
-            virtual_addresses: VirtualAddresses::new(&config),
-            isolation: NetworkIsolation::new(&config),
-            fetcher: FileFetcher::new(&config, &paths),
-            paths,
+        let runtime = Arc::new(runtime);
+        let paths = Paths::new(&config.work_dir);
+        let metrics = SharedMetrics::default();
+        let steps = Steps {
+            network: network::manager(runtime.clone(), &config, &paths, &policy)?,
+            provisioner: Arc::new(Provisioner::new(images, &config, paths.clone(), metrics.clone())),
+            fetcher: FileFetcher::new(&config, paths.clone(), metrics.clone()),
             config,
+            paths,
+            runtime,
             tokens,
+            metrics,
+        };
+        Ok(RuntimeContainerizer {
+            steps: Arc::new(steps),
             policy,
-            controls: Mutex::default(),
-            pulls: Pulls::default(),
+            containers: Arc::default(),
             removals: Removals::default(),
-            changes: Notify::new(),
-            tally: Mutex::default(),
-            began: Instant::now(),
-        })))
+            changes: Arc::default(),
+        })
     }
 
-    /// Converts a keeper's exit record, and counts incomplete cleanups.
-    fn exit(&self, record: &runtime::ExitRecord) -> ContainerExit {
-        self.0.lock_tally().destroy_errors += u64::from(!record.left_behind.is_empty());
-        exit_of(record)
+    pub(crate) fn provisioner(&self) -> Arc<Provisioner> {
+        self.steps.provisioner.clone()
     }
 
-    /// Registers a container, so that it can be killed.
-    fn register(&self, container: &ContainerId) -> KillReceiver {
-        let (sender, kill) = watch::channel(None);
-        let control = ContainerControl { kill: sender, request_lock: Arc::default(), limits: None };
-        self.0.controls().insert(container.clone(), control);
-        kill
-    }
-
-    fn request_kill(&self, container: &ContainerId, request: KillRequest) {
-        if let Some(control) = self.0.controls().get(container) {
-            control.kill.send_replace(Some(request));
+    /// Protects the memory that all containers requested from being reclaimed for other processes; never returns.
+    pub(crate) async fn protect_requests(self) {
+        let mut has_warned = false;
+        loop {
+            let runtime = self.steps.runtime.clone();
+            if let Ok(Err(error)) = blocking(move || runtime.protect_requests()).await
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                tracing::warn!("requested memory is not protected: {}", model::error_chain(&error));
+            }
+            self.changes.notified().await;
+            tokio::time::sleep(PROTECTION_INTERVAL).await;
         }
     }
 
-    /// Runs blocking work on another thread.
-    async fn blocking<T: Send + 'static>(
-        &self,
-        work: impl FnOnce(&Shared) -> T + Send + 'static,
-    ) -> Result<T, LaunchFailure> {
-        let shared = self.0.clone();
-        spawn_blocking(move || work(&shared))
-            .await
-            .map_err(|error| failed(format!("The agent is ending: {error}")))
+    fn register(&self, id: &ContainerId) -> Arc<Container> {
+        let container = Arc::new(Container::new(id.clone(), self.steps.runtime.clone()));
+        lock(&self.containers).insert(id.clone(), container.clone());
+        container
     }
 
-    /// Starts a container and follows it until its end. Earlier removals with its id, whose numbers are below
-    /// `removals`, are done before.
-    async fn run_container(self, launch: Launch, kill: KillReceiver, removals: u64, reports: EventSink) {
-        let container = launch.run.container.clone();
-        self.0.removals.wait_for_earlier(removals, &container).await;
-        let confinement =
-            match self.0.policy.confinement(&launch.paths, launch.framework.principal.as_deref()) {
-                Ok(confinement) => confinement,
-                Err(why) => {
-                    self.0.controls().remove(&container);
-                    return reports.send(Event::ContainerFailed { container, failure: failed(why) });
+    fn find(&self, id: &ContainerId) -> Result<Arc<Container>, JoinError> {
+        lock(&self.containers).get(id).cloned().ok_or(JoinError::NotRunning)
+    }
+
+    /// Starts a container and follows it until it exits. Returns its last event.
+    async fn run(&self, container: &Container, launch: Launch, reports: &EventSink) -> Event {
+        let id = container.id();
+        let starting = async {
+            let principal = launch.framework.principal.as_deref();
+            let confinement = self.policy.confinement(&launch.paths, principal).map_err(failed)?;
+            self.steps.run(Start::new(launch, confinement, container.kill_requests(), reports.clone())).await
+        };
+        // Boxed, so that the memory of the start is freed while the container runs.
+        let Started { keeper, namespace: _held } = match Box::pin(starting).await {
+            Ok(started) => started,
+            Err(failure) => return Event::ContainerFailed { container: id.clone(), failure },
+        };
+        self.changes.notify_one();
+        let last = follow(container, Some(keeper), reports, &self.steps.metrics).await;
+        // After an exit the logic decides when to clean up: the task's terminal status has to be on disk first.
+        if matches!(last, Event::ContainerFailed { .. } | Event::ContainerLost { .. }) {
+            self.steps.undo(Step::Launch, id).await;
+        }
+        last
+    }
+
+    /// Spawns the async task of a container, and reports the last event that it returns. If it panics, the container is
+    /// reported as lost, so that the scheduler gets a status.
+    fn supervise(
+        &self,
+        id: ContainerId,
+        reports: EventSink,
+        task: impl Future<Output = Event> + Send + 'static,
+    ) {
+        let own = self.clone();
+        let task = tokio::spawn(task);
+        tokio::spawn(async move {
+            let last = match task.await {
+                Ok(last) => last,
+                Err(error) if error.is_cancelled() => return,
+                Err(_) => {
+                    own.steps.undo(Step::Launch, &id).await;
+                    let why = "The agent had an internal error while it supervised the container".to_owned();
+                    Event::ContainerLost { container: id.clone(), why }
                 }
             };
-        // Drops all that only the start needs.
-        let (started, mut kill, keeper, _network) = {
-            let mut start = Start::new(self.clone(), launch, confinement, kill, reports.clone());
-            let started = start.run().await;
-            (started, start.kill, start.keeper, start.held)
-        };
-        let last = match started {
-            Ok(()) => {
-                self.0.changes.notify_one();
-                let last = self.follow(&container, keeper, &mut kill, &reports).await;
-                // After an exit the logic decides when to clean up: the task's end has to be on disk first.
-                if matches!(last, Event::ContainerFailed { .. } | Event::ContainerLost { .. }) {
-                    self.undo(STEPS, &container).await;
-                }
-                last
-            }
-            Err(failure) => Event::ContainerFailed { container: container.clone(), failure },
-        };
-        self.0.controls().remove(&container);
-        reports.send(last);
-    }
-
-    /// Follows a container that was started by an earlier agent process.
-    async fn reattach_container(self, container: ContainerId, mut kill: KillReceiver, reports: EventSink) {
-        let _network = self.resume_network(&container, &reports).await;
-        let keeper = self.connect(&container).await;
-        let last = self.follow(&container, keeper, &mut kill, &reports).await;
-        self.0.controls().remove(&container);
-        reports.send(last);
-    }
-
-    /// Runs the async task of a container. If it panics, the container is reported as lost, so that the scheduler gets
-    /// a status.
-    fn spawn(
-        &self,
-        container: ContainerId,
-        run: impl Future<Output = ()> + Send + 'static,
-        reports: EventSink,
-    ) {
-        let (own, task) = (self.clone(), tokio::spawn(run));
-        tokio::spawn(async move {
-            if task.await.is_err_and(|error| error.is_panic()) {
-                own.undo(STEPS, &container).await;
-                let why = "The agent failed while it looked after the container".to_owned();
-                reports.send(Event::ContainerLost { container, why });
-            }
+            lock(&own.containers).remove(&id);
+            reports.send(last);
         });
     }
 
-    /// Undoes steps of a container, the last one first.
-    async fn undo(&self, steps: &'static [&'static dyn Step], container: &ContainerId) {
-        let name = container.clone();
-        if let Err(failure) = self.blocking(move |shared| steps::undo(steps, shared, &name)).await {
-            tracing::warn!(%container, "{}", failure.message);
-        }
+    /// Undoes `last` and the steps before it in the background.
+    fn undo(&self, last: Step, container: &ContainerId) {
+        let own = self.clone();
+        let id = container.clone();
+        self.removals.spawn(container, async move {
+            own.steps.undo(last, &id).await;
+            own.changes.notify_one();
+        });
     }
 }
 
 impl Containerizer for RuntimeContainerizer {
     fn recover(&self) -> Pending<'_, Result<BTreeMap<ContainerId, ContainerState>, String>> {
-        let shared = self.0.clone();
-        Box::pin(async move {
-            let found = spawn_blocking(move || {
-                let found = launch::find(&shared.runtime);
-                steps::undo_unfinished(&shared, |container| found.contains_key(container));
-                shared.named.recover(&shared);
-                shared.virtual_addresses.remove_stale_tables();
-                shared.maintain_networks();
-                found
+        let steps = self.steps.clone();
+        let found = spawn_blocking(move || {
+            let found = steps.runtime.recover().into_iter().filter_map(|container| {
+                // A network's own container belongs to no task.
+                let id = ContainerId::new(container.id.as_str());
+                (!is_overlay_container(&id)).then(|| Some((id, state_of(&container.state)?)))?
             });
-            found.await.map_err(|error| error.to_string())
-        })
+            let found: BTreeMap<_, _> = found.collect();
+            steps.undo_unfinished(|container| found.contains_key(container));
+            steps.network.recover();
+            found
+        });
+        Box::pin(async { found.await.map_err(|error| error.to_string()) })
     }
 
     fn launch(&self, launch: Launch, reports: EventSink) {
-        let (container, removals) = (launch.run.container.clone(), self.0.removals.next_number());
-        let kill = self.register(&container);
-        let run = self.clone().run_container(launch, kill, removals, reports.clone());
-        self.spawn(container, Box::pin(run), reports);
+        let own = self.clone();
+        let container = self.register(&launch.run.container);
+        let removals_before = self.removals.next_number();
+        self.supervise(container.id().clone(), reports.clone(), async move {
+            own.removals.wait_for_earlier(removals_before, container.id()).await;
+            own.run(&container, launch, &reports).await
+        });
     }
 
     fn reattach(&self, run: Arc<RunId>, reports: EventSink) {
-        let (container, kill) = (run.container.clone(), self.register(&run.container));
-        let following = self.clone().reattach_container(container.clone(), kill, reports.clone());
-        self.spawn(container, following, reports);
+        let own = self.clone();
+        let container = self.register(&run.container);
+        self.supervise(run.container.clone(), reports.clone(), async move {
+            let id = container.id();
+            network::report_addresses(id, own.steps.network.network_infos(id).await, &reports);
+            let _held = own.steps.network.reattach(id).await;
+            follow(&container, container.connect().await, &reports, &own.steps.metrics).await
+        });
     }
 
-    fn kill(&self, container: &ContainerId, grace: Duration) {
-        self.request_kill(container, KillRequest { grace, why: None });
-    }
-
-    fn evict(&self, container: &ContainerId) {
-        self.request_kill(container, KillRequest { grace: Duration::ZERO, why: Some(KillReason::DiskQuota) });
+    fn kill(&self, container: &ContainerId, request: KillRequest) {
+        if let Ok(container) = self.find(container) {
+            container.kill(request);
+        }
     }
 
     fn resize(
@@ -305,42 +248,79 @@ impl Containerizer for RuntimeContainerizer {
         resources: &Resources,
         limits: &BTreeMap<String, v1::value::Scalar>,
     ) {
-        self.resize_container(container, resources, limits);
+        let limits = match limits::limits(&self.steps.config, resources, limits, Overhead::default()) {
+            Ok(limits) => limits,
+            Err(why) => {
+                return tracing::warn!(%container, "failed to change the limits of an executor: {why}");
+            }
+        };
+        let Ok(container) = self.find(container) else { return };
+        let resized = container.resize(limits);
+        let changes = self.changes.clone();
+        tokio::spawn(async move {
+            resized.await;
+            changes.notify_one();
+        });
     }
 
     fn destroy(&self, container: &ContainerId) {
-        self.remove(container, |shared, container| steps::undo(STEPS, shared, container));
+        self.undo(Step::Launch, container);
     }
 
     fn release(&self, container: &ContainerId) {
-        self.remove(container, |shared, container| steps::undo(PREPARING_STEPS, shared, container));
+        // Undoing the launch would remove the exit record.
+        self.undo(Step::Network, container);
     }
 
     fn delete_sandbox(&self, container: &ContainerId) {
-        self.remove(container, |shared, container| {
-            let sandbox = shared.paths.sandbox(&RunId::of_client(container.clone()));
-            if let Err(error) = images::remove_tree(&sandbox) {
+        let sandbox = self.steps.paths.sandbox(&RunId::of_client(container.clone()));
+        self.removals.spawn(container, async move {
+            let path = sandbox.clone();
+            if let Ok(Err(error)) = blocking(move || images::remove_tree(&path)).await {
                 tracing::warn!("can't remove {}: {error}", sandbox.display());
             }
         });
     }
 
-    fn writable(&self, container: &ContainerId) -> Option<PathBuf> {
-        let directory = self.0.paths.rootfs(container);
-        // Overlayfs creates this directory when it is mounted; without an overlay, `upper` contains the image itself.
-        directory.join("work/work").is_dir().then(|| directory.join("upper"))
+    fn wait_for_removals(&self) -> Pending<'_, ()> {
+        Box::pin(async move {
+            self.removals.wait_for_all().await;
+            let network = self.steps.network.clone();
+            // If this fails, the agent's next start removes them.
+            let _ = blocking(move || network.shut_down()).await;
+        })
     }
 
-    fn statistics(&self, container: &ContainerId) -> Pending<'_, Option<Statistics>> {
-        let container = container.clone();
+    fn join<'a>(
+        &'a self,
+        container: &'a ContainerId,
+        command: JoinRequest,
+    ) -> Pending<'a, Result<Joined, JoinError>> {
+        let command = process::permitted(&self.steps.config, command);
+        Box::pin(async move { join::join(&*self.find(container)?, command).await })
+    }
+
+    fn open_input<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Result<InputEnd, JoinError>> {
+        Box::pin(async move { join::open_input(&*self.find(container)?).await })
+    }
+
+    fn close_input<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Result<(), JoinError>> {
+        Box::pin(async move { join::close_input(&*self.find(container)?).await })
+    }
+
+    fn signal<'a>(&'a self, container: &'a ContainerId, signal: i32) -> Pending<'a, Result<(), JoinError>> {
+        Box::pin(async move { join::signal(&*self.find(container)?, signal).await })
+    }
+
+    fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<Statistics>> {
         Box::pin(async move {
-            let id = runtime::ContainerId::new(container.as_str()).ok()?;
-            let read = self.blocking(move |shared| shared.runtime.statistics(&id)).await.ok()?;
+            let read = call_runtime(&self.steps.runtime, container, Runtime::statistics).await?;
             let mut read = read
                 .inspect_err(|error| tracing::debug!(%container, "{}", model::error_chain(error)))
                 .ok()?;
             if read.pressure_low.is_none()
-                && let Some(more) = self.keeper_statistics(&container).await
+                && let Ok(container) = self.find(container)
+                && let Some(more) = follow::keeper_statistics(&container).await
             {
                 read.pressure_low = more.pressure_low;
                 read.pressure_medium = more.pressure_medium;
@@ -351,93 +331,12 @@ impl Containerizer for RuntimeContainerizer {
         })
     }
 
-    fn join(&self, container: &ContainerId, command: JoinRequest) -> Pending<'_, Result<Joined, JoinError>> {
-        Box::pin(self.join_container(container.clone(), command))
+    fn metrics(&self) -> ContainerMetrics {
+        let (fetch_cache_limit, fetch_cache_used) = self.steps.fetcher.cache_sizes();
+        ContainerMetrics { fetch_cache_limit, fetch_cache_used, ..lock(&self.steps.metrics).clone() }
     }
 
-    fn input(&self, container: &ContainerId) -> Pending<'_, Result<InputEnd, JoinError>> {
-        Box::pin(self.input_of(container.clone()))
-    }
-
-    fn end_input(&self, container: &ContainerId) -> Pending<'_, ()> {
-        Box::pin(self.end_input_of(container.clone()))
-    }
-
-    fn signal(&self, container: &ContainerId, signal: i32) -> Pending<'_, Result<(), JoinError>> {
-        Box::pin(self.signal_container(container.clone(), signal))
-    }
-
-    fn container_at(&self, address: IpAddr) -> Pending<'_, Option<ContainerId>> {
-        Box::pin(self.0.network.container_at(address))
-    }
-
-    fn gateway(&self) -> watch::Receiver<Option<Ipv4Addr>> {
-        self.0.network.gateway()
-    }
-
-    fn report_networks(&self, reports: EventSink) {
-        self.0.named.report_to(reports);
-    }
-
-    fn assign_networks(&self, assignments: link::NetworkAssignments) {
-        self.0.named.assign(assignments);
-    }
-
-    fn set_virtual_addresses(&self, addresses: link::VirtualAddresses) {
-        self.0.virtual_addresses.receive(addresses);
-    }
-
-    fn isolate(&self, message: link::Isolation) {
-        self.0.isolation.receive(message);
-    }
-
-    fn isolation(&self, container: &ContainerId) -> Pending<'_, Option<IsolatedContainer>> {
-        Box::pin(self.isolation_of(container.clone()))
-    }
-
-    fn interfaces(&self, container: &ContainerId) -> Pending<'_, Vec<ConnectedInterface>> {
-        Box::pin(self.interfaces_of(container.clone()))
-    }
-
-    fn network_namespace(&self, container: &ContainerId) -> Pending<'_, Option<NetworkNamespace>> {
-        let id = runtime::ContainerId::new(container.as_str());
-        Box::pin(async move {
-            let id = id.ok()?;
-            self.blocking(move |shared| shared.runtime.network_namespace(&id)).await.ok()?.ok()
-        })
-    }
-
-    fn executor_sockets(&self) -> mpsc::UnboundedReceiver<ExecutorSocket> {
-        self.0.named.executor_sockets()
-    }
-
-    fn prune_images(&self, excluded: Vec<String>) -> Pending<'_, Result<(), String>> {
-        Box::pin(self.prune(excluded, |keep| PrunePolicy {
-            unused_for: Some(Duration::ZERO),
-            keep,
-            ..PrunePolicy::default()
-        }))
-    }
-
-    fn pulls(&self) -> Vec<ImagePull> {
-        self.0.pulls.list()
-    }
-
-    fn tally(&self) -> ContainerTally {
-        ContainerTally { fetch_cache: self.0.fetcher.cache.sizes(), ..self.0.lock_tally().clone() }
-    }
-
-    fn wait_for_removals(&self) -> Pending<'_, ()> {
-        Box::pin(async move {
-            self.0.removals.wait_for_all().await;
-            // If it fails, the next start of the agent removes them.
-            let leave = |shared: &Shared| {
-                shared.named.leave_unused(shared);
-                shared.network.leave_unused();
-                shared.isolation.leave_unused(shared);
-                shared.virtual_addresses.leave_unused(shared);
-            };
-            let _ = self.blocking(leave).await;
-        })
+    fn network(&self) -> Option<&NetworkManager> {
+        Some(&self.steps.network)
     }
 }

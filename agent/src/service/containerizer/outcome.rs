@@ -1,11 +1,16 @@
-//! Converts outcomes of the runtime to those of the logic, with their messages.
+//! Converts the runtime's outcomes to the logic's types and messages.
 
-use runtime::{FailureKind, KillReason};
+use std::sync::{Arc, Mutex};
 
-use crate::logic::{ContainerExit, KillCause, LaunchFailure, LaunchFailureKind, Shortage};
+use runtime::{ContainerOutcome, FailureKind, KillReason};
+
+use crate::containerizer::ContainerMetrics;
+use crate::logic::{ContainerExit, ContainerState, KillCause, LaunchFailure, LaunchFailureKind, Shortage};
+
+pub(super) type SharedMetrics = Arc<Mutex<ContainerMetrics>>;
 
 pub(super) const LOST: &str =
-    "The container's keeper ended without an exit record, so nobody knows how the task ended";
+    "The container's keeper died without an exit record, so the task's exit status is unknown";
 
 pub(super) fn failed(message: impl Into<String>) -> LaunchFailure {
     LaunchFailure { kind: LaunchFailureKind::Failed, message: message.into() }
@@ -19,18 +24,32 @@ pub(super) fn killed() -> LaunchFailure {
     LaunchFailure { kind: LaunchFailureKind::Killed, message: "The task was killed".to_owned() }
 }
 
-fn cant_start(failure: &runtime::Failure) -> LaunchFailure {
-    failed(format!("Can't start the container: {}", failure.message))
+/// Runs blocking work on another thread.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, LaunchFailure> {
+    tokio::task::spawn_blocking(work).await.map_err(|error| failed(format!("The agent is stopping: {error}")))
 }
 
 pub(super) fn failure_of(failure: &runtime::Failure) -> LaunchFailure {
-    match failure.kind {
-        FailureKind::Killed => killed(),
-        FailureKind::ProgramNotFound | FailureKind::ProgramNotExecutable => {
-            LaunchFailure { kind: LaunchFailureKind::Program, ..cant_start(failure) }
-        }
-        _ => cant_start(failure),
-    }
+    let kind = match failure.kind {
+        FailureKind::Killed => return killed(),
+        FailureKind::ProgramNotFound | FailureKind::ProgramNotExecutable => LaunchFailureKind::Program,
+        _ => LaunchFailureKind::Failed,
+    };
+    LaunchFailure { kind, message: format!("Can't start the container: {}", failure.message) }
+}
+
+/// None if the container's start had not begun: the logic then reports that its task never ran.
+pub(super) fn state_of(state: &runtime::ContainerState) -> Option<ContainerState> {
+    use runtime::ContainerState as Found;
+    Some(match state {
+        Found::NeverStarted => return None,
+        Found::Running(_) => ContainerState::Running,
+        Found::Ended(ContainerOutcome::Exited(record)) => ContainerState::Exited(exit_of(record)),
+        Found::Ended(ContainerOutcome::Failed(failure)) => ContainerState::Failed(failure_of(failure)),
+        Found::Lost => ContainerState::Lost(LOST.to_owned()),
+    })
 }
 
 fn shortage_of(record: &runtime::ExitRecord) -> Option<Shortage> {

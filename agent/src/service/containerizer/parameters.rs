@@ -4,7 +4,6 @@ use model::docker::RunOptions;
 use wire::v1;
 use wire::v1::environment::variable;
 
-/// Parses the parameters.
 pub(super) fn options(task: &v1::TaskInfo) -> Result<RunOptions, String> {
     let docker = task.container.as_ref().and_then(|container| container.docker.as_ref());
     let parameters = docker.iter().flat_map(|docker| &docker.parameters);
@@ -14,7 +13,8 @@ pub(super) fn options(task: &v1::TaskInfo) -> Result<RunOptions, String> {
 
 /// Returns the task with its parameters converted, except for capabilities, which are added to the agent's defaults.
 pub(super) fn apply(task: &v1::TaskInfo) -> Result<v1::TaskInfo, String> {
-    let (mut task, options) = (task.clone(), options(task)?);
+    let options = options(task)?;
+    let mut task = task.clone();
     if let Some(container) = &mut task.container {
         options.apply(container);
     }

@@ -41,9 +41,9 @@ pub(super) fn process(
     })
 }
 
-/// The command of a container's first process. Mesos: a task in a group or an API call may have none, and runs that of
-/// its image then.
-/// If there is none either, it is started all the same and fails with status 1; here it also prints the reason.
+/// The command of a container's first process. Mesos: a task in a group or an API call may omit it to run the image's
+/// command. If the image has none either, the container still starts and exits with status 1; here it also prints the
+/// reason.
 pub(super) fn first_command(
     program: &Program,
     task: &v1::TaskInfo,

@@ -1,53 +1,40 @@
 //! Tracks image pulls in progress, which explain why a task is still staging.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, Weak};
 
 use images::{Digest, LayerEvent, Progress};
 
 use crate::containerizer::ImagePull;
 use crate::logic::RunId;
+use crate::sync::lock;
 
 /// All pulls in progress, by the runs that wait for them.
 #[derive(Default)]
-pub(super) struct Pulls(Mutex<BTreeMap<Arc<RunId>, Pull>>);
+pub(super) struct Pulls(Mutex<BTreeMap<Arc<RunId>, Weak<Pull>>>);
 
-struct Pull {
+pub(super) struct Pull {
     image: String,
-    progress: Arc<PullProgress>,
+    pub(super) progress: Arc<PullProgress>,
 }
 
 impl Pulls {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Arc<RunId>, Pull>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Adds a pull, which is listed until it is dropped.
+    pub(super) fn begin(&self, run: &Arc<RunId>, image: &str) -> Arc<Pull> {
+        let pull = Arc::new(Pull { image: image.to_owned(), progress: Arc::default() });
+        let mut all = lock(&self.0);
+        all.retain(|_, other| other.strong_count() > 0);
+        all.insert(run.clone(), Arc::downgrade(&pull));
+        pull
     }
 
-    /// Adds a pull, which is listed until the guard is dropped.
-    pub(super) fn begin<'a>(&'a self, run: &Arc<RunId>, image: &str) -> (PullGuard<'a>, Arc<PullProgress>) {
-        let progress = Arc::new(PullProgress::default());
-        self.lock().insert(run.clone(), Pull { image: image.to_owned(), progress: progress.clone() });
-        (PullGuard { pulls: self, run: run.clone() }, progress)
-    }
-
-    /// All pulls with their progress.
     pub(super) fn list(&self) -> Vec<ImagePull> {
-        let pull = |(run, pull): (&Arc<RunId>, &Pull)| {
+        let describe = |(run, pull): (&Arc<RunId>, &Weak<Pull>)| {
+            let pull = pull.upgrade()?;
             let (done, total) = pull.progress.bytes();
-            ImagePull { run: run.clone(), image: pull.image.clone(), done, total }
+            Some(ImagePull { run: run.clone(), image: pull.image.clone(), done, total })
         };
-        self.lock().iter().map(pull).collect()
-    }
-}
-
-/// Removes a pull from the list when dropped.
-pub(super) struct PullGuard<'a> {
-    pulls: &'a Pulls,
-    run: Arc<RunId>,
-}
-
-impl Drop for PullGuard<'_> {
-    fn drop(&mut self) {
-        self.pulls.lock().remove(&self.run);
+        lock(&self.0).iter().filter_map(describe).collect()
     }
 }
 
@@ -57,7 +44,7 @@ pub(super) struct PullProgress(Mutex<BTreeMap<Digest, (u64, u64)>>);
 
 impl PullProgress {
     fn bytes(&self) -> (u64, u64) {
-        let layers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let layers = lock(&self.0);
         let add = |(done, total): (u64, u64), layer: &(u64, u64)| {
             (done.saturating_add(layer.0), total.saturating_add(layer.1))
         };
@@ -67,7 +54,7 @@ impl PullProgress {
 
 impl Progress for PullProgress {
     fn layer(&self, digest: &Digest, event: LayerEvent) {
-        let mut layers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut layers = lock(&self.0);
         match event {
             LayerEvent::Planned { total } => {
                 layers.insert(digest.clone(), (0, total));
@@ -119,7 +106,7 @@ mod tests {
             container: "c".into(),
         });
         let pulls = Pulls::default();
-        let (guard, _) = pulls.begin(&run, "alpine");
+        let guard = pulls.begin(&run, "alpine");
         assert_eq!(pulls.list(), [ImagePull { run, image: "alpine".to_owned(), done: 0, total: 0 }]);
         drop(guard);
         assert!(pulls.list().is_empty());

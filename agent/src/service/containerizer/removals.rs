@@ -1,13 +1,11 @@
-//! Removals of containers' remains that are in progress. Those of one container are done one after the other, and a
-//! launch with its id waits for them.
+//! Container cleanups in progress. The cleanups of one container run in order, and a launch that reuses its id waits
+//! for them.
 
 use model::ContainerId;
 use tokio::sync::watch;
 
-use super::{RuntimeContainerizer, Shared};
-
 /// Removals in progress, oldest first.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Removals(watch::Sender<Queue>);
 
 #[derive(Debug, Default)]
@@ -24,19 +22,21 @@ struct Removal {
     number: u64,
 }
 
-impl Default for Removals {
-    fn default() -> Removals {
-        Removals(watch::Sender::new(Queue::default()))
-    }
-}
-
 impl Removals {
     /// The number of the next removal.
     pub(super) fn next_number(&self) -> u64 {
         self.0.borrow().next
     }
 
-    /// Adds a removal.
+    /// Runs a removal in the background, after the earlier ones of the same container.
+    pub(super) fn spawn(&self, container: &ContainerId, work: impl Future<Output = ()> + Send + 'static) {
+        let removal = self.begin(container);
+        tokio::spawn(async move {
+            removal.wait_for_earlier().await;
+            work.await;
+        });
+    }
+
     fn begin(&self, container: &ContainerId) -> Removal {
         let mut number = 0;
         self.0.send_modify(|queue| {
@@ -74,26 +74,6 @@ impl Removal {
 impl Drop for Removal {
     fn drop(&mut self) {
         self.all.0.send_modify(|queue| queue.removals.retain(|(number, _)| *number != self.number));
-    }
-}
-
-impl RuntimeContainerizer {
-    /// Removes some remains of a container in the background.
-    pub(super) fn remove(
-        &self,
-        container: &ContainerId,
-        work: impl FnOnce(&Shared, &ContainerId) + Send + 'static,
-    ) {
-        let removal = self.0.removals.begin(container);
-        let (own, container) = (self.clone(), container.clone());
-        tokio::spawn(async move {
-            removal.wait_for_earlier().await;
-            let name = container.clone();
-            if let Err(failure) = own.blocking(move |shared| work(shared, &name)).await {
-                tracing::warn!(%container, "{}", failure.message);
-            }
-            own.0.changes.notify_one();
-        });
     }
 }
 

@@ -1,4 +1,6 @@
 //! The sandbox step: creates the directory of a run, which is the task's working directory and contains its output.
+//!
+//! The step has no undo: a sandbox stays readable after its task exits, until the logic deletes it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, Permissions};
@@ -9,12 +11,11 @@ use std::path::{Path, PathBuf};
 use runtime::HostUser;
 
 use super::image::wanted_image;
-use super::steps::{Start, Step};
-use super::{failed as launch_failed, invalid, process};
+use super::outcome::{self, invalid};
+use super::process;
 use crate::config::Config;
-use crate::containerizer::Pending;
 use crate::logic::{ContainerState, Launch, LaunchFailure, Program, Recovered, RunId};
-use crate::service::checkpoint::{CheckpointError, failed, remove_run};
+use crate::service::checkpoint::{CheckpointError, failed, remove_if_present, remove_run};
 use crate::service::paths::{CONTAINERS, Paths};
 
 /// Mode of the parent directories: all users may pass through them, but not list them. For commands without an image the
@@ -30,33 +31,16 @@ const SANDBOX_MODE: u32 = 0o750;
 /// Retries if the parent directories are removed at the same time.
 const MAX_RETRIES: usize = 100;
 
-/// Has no undo: a task's sandbox stays readable after its end. The logic decides when it is deleted: after a while, or
-/// at once if the task never ran.
-pub(super) struct SandboxStep;
-
-impl Step for SandboxStep {
-    fn name(&self) -> &'static str {
-        "sandbox"
+pub(super) fn create(config: &Config, paths: &Paths, launch: &Launch) -> Result<PathBuf, LaunchFailure> {
+    if let Program::Client { .. } = launch.program {
+        find_user(config, launch)?;
     }
-
-    fn run<'a>(&'a self, start: &'a mut Start) -> Pending<'a, Result<(), LaunchFailure>> {
-        Box::pin(async move {
-            let launch = start.launch.clone();
-            let made = start.containerizer.blocking(move |shared| {
-                if let Program::Client { .. } = launch.program {
-                    find_user(&shared.config, &launch)?;
-                }
-                make_for(&shared.paths, &launch).map_err(|error| launch_failed(error.chain()))
-            });
-            start.sandbox = made.await??;
-            Ok(())
-        })
-    }
+    make_for(paths, launch).map_err(|error| outcome::failed(error.chain()))
 }
 
 /// Checks that the host has the user of a command. Mesos: an API call with an unknown user is refused with this text.
 fn find_user(config: &Config, launch: &Launch) -> Result<(), LaunchFailure> {
-    // An image has users of its own.
+    // An image has its own users.
     if !matches!(wanted_image(&launch.task()), Ok(None)) {
         return Ok(());
     }
@@ -66,8 +50,7 @@ fn find_user(config: &Config, launch: &Launch) -> Result<(), LaunchFailure> {
     }
 }
 
-/// Creates the sandbox of a container: that of a run, for a task in a group one within its executor's, or that of an
-/// API call's container.
+/// Creates a container's sandbox. A task in a group gets one inside its executor's.
 fn make_for(paths: &Paths, launch: &Launch) -> Result<PathBuf, CheckpointError> {
     let run = &launch.run;
     let (sandbox, made) = match &launch.program {
@@ -78,7 +61,7 @@ fn make_for(paths: &Paths, launch: &Launch) -> Result<PathBuf, CheckpointError> 
             let made = make_inner(&sandbox, PARENT_MODE).and_then(|()| link_task(&link, &sandbox));
             (sandbox, made)
         }
-        // Its id can be used again after its end; then the new sandbox replaces the old one.
+        // The id may be reused after the container exits; then the new sandbox replaces the old one.
         Program::Client { .. } => {
             let sandbox = paths.sandbox(run);
             let made = images::remove_tree(&sandbox).and_then(|()| make_inner(&sandbox, RUNS_MODE));
@@ -88,7 +71,7 @@ fn make_for(paths: &Paths, launch: &Launch) -> Result<PathBuf, CheckpointError> 
     made.map_err(|source| failed("make the sandbox", &sandbox, source)).map(|()| sandbox)
 }
 
-/// Creates a sandbox, and the directory around it with this mode.
+/// Creates a sandbox, and its parent directory with this mode.
 fn make_inner(sandbox: &Path, outer_mode: u32) -> io::Result<()> {
     sandbox.parent().map_or(Ok(()), |containers| make_way(containers, outer_mode))?;
     DirBuilder::new().mode(SANDBOX_MODE).create(sandbox)?;
@@ -97,13 +80,10 @@ fn make_inner(sandbox: &Path, outer_mode: u32) -> io::Result<()> {
 }
 
 /// Mesos: users find the sandbox of a task in a group by the task's id, too. The id can be used again after the task's
-/// end; then the link leads to the new sandbox.
+/// termination; then the link leads to the new sandbox.
 fn link_task(link: &Path, sandbox: &Path) -> io::Result<()> {
     link.parent().map_or(Ok(()), |tasks| make_way(tasks, PARENT_MODE))?;
-    match fs::remove_file(link) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    remove_if_present(link)?;
     // Relative, because files are read only by links that stay within the executor's sandbox.
     let target = Path::new("..").join(CONTAINERS).join(sandbox.file_name().unwrap_or_default());
     std::os::unix::fs::symlink(target, link)
@@ -142,11 +122,9 @@ fn make_dir(runs: &Path, sandbox: &Path) -> Result<(), CheckpointError> {
 }
 
 fn link_latest(runs: &Path, sandbox: &Path) -> io::Result<()> {
-    let (link, temporary) = (runs.join("latest"), runs.join("latest.tmp"));
-    match fs::remove_file(&temporary) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    let link = runs.join("latest");
+    let temporary = runs.join("latest.tmp");
+    remove_if_present(&temporary)?;
     // Mesos: the link contains the absolute path.
     std::os::unix::fs::symlink(sandbox, &temporary)?;
     fs::rename(&temporary, &link)
@@ -155,14 +133,9 @@ fn link_latest(runs: &Path, sandbox: &Path) -> io::Result<()> {
 /// Creates a directory and its parents. An existing directory gets the mode of a new one, because earlier versions left them
 /// open to local users.
 fn make_way(directory: &Path, mode: u32) -> io::Result<()> {
-    match fs::metadata(directory) {
-        Ok(found)
-            if found.is_dir() && (mode == PARENT_MODE || found.permissions().mode() & 0o7777 == mode) =>
-        {
-            return Ok(());
-        }
-        Ok(found) if found.is_dir() => return fs::set_permissions(directory, Permissions::from_mode(mode)),
-        _ => {}
+    if let Some(found) = fs::metadata(directory).ok().filter(fs::Metadata::is_dir) {
+        let is_right = mode == PARENT_MODE || found.permissions().mode() & 0o7777 == mode;
+        return if is_right { Ok(()) } else { fs::set_permissions(directory, Permissions::from_mode(mode)) };
     }
     if let Some(parent) = directory.parent() {
         make_way(parent, PARENT_MODE)?;
@@ -175,8 +148,8 @@ fn make_way(directory: &Path, mode: u32) -> io::Result<()> {
     }
 }
 
-/// Removes local users' access to sandboxes of earlier versions. Running tasks without an image may need it, so theirs
-/// are closed after their end.
+/// Removes local users' access to sandboxes of earlier versions. Running tasks without an image may need that access,
+/// so their sandboxes are skipped.
 pub(crate) fn close_earlier_sandboxes(paths: &Paths, recovered: &Recovered) {
     let runs = recovered.frameworks.values().flat_map(|framework| &framework.runs);
     let needed = runs

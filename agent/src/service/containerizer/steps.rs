@@ -1,178 +1,238 @@
-//! The steps of a container's start, each with its undo.
+//! The steps of a container's start, and their undo.
 //!
-//! They run in the order of [`STEPS`]. After a failure, the steps so far are undone, the last one first. After the end
-//! of a container all steps are undone, also if an earlier agent process started it: each step finds its files by the
-//! container's id, and needs no state in memory.
+//! After a failure, the steps so far are undone, the last one first. After a container's exit all steps are undone,
+//! even if an earlier agent process started it: each step finds its files by the container's id, and needs no state in
+//! memory.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use images::ImageConfig;
-use model::ContainerId;
-use runtime::{Network, Rootfs, Volume};
-use wire::v1;
+use ::network::{NamespaceGuard, NetworkManager, is_overlay_container};
+use model::{ContainerId, error_chain};
+use runtime::Runtime;
 
-use super::fetch::FetchStep;
-use super::image::ImageStep;
+use super::fetch::FileFetcher;
+use super::image::wanted_image;
 use super::keeper::KeeperConnection;
-use super::launch::LaunchStep;
-use super::network::{HeldNetwork, IsolationStep, NetworkStep, is_of_network};
-use super::sandbox::SandboxStep;
-use super::volumes::VolumesStep;
-use super::{KillReceiver, RuntimeContainerizer, Shared, failed, invalid, killed, policy};
-use crate::containerizer::{EventSink, Pending};
-use crate::logic::{Launch, LaunchFailure};
-use crate::service::Confinement;
+use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
+use super::provisioner::Provisioner;
+use super::start::{Prepared, Start};
+use super::{dirs, fence, launch, network, policy, process, sandbox, spec, volumes};
+use crate::config::Config;
+use crate::logic::{LaunchFailure, Program};
+use crate::service::executors::ExecutorTokens;
+use crate::service::paths::Paths;
+use crate::sync::lock;
 
-/// All steps in order. As in Mesos, the sandbox is created before the image is pulled, so that users find it while the
-/// task is staging.
-pub(super) const STEPS: &[&dyn Step] =
-    &[&SandboxStep, &IsolationStep, &ImageStep, &VolumesStep, &FetchStep, &NetworkStep, &LaunchStep];
-
-/// All steps but the launch, whose undo removes the exit record.
-pub(super) const PREPARING_STEPS: &[&dyn Step] = match STEPS.split_last() {
-    Some((_, before)) => before,
-    None => &[],
-};
-
-/// One step of a start. It does nothing if the task doesn't need it.
-pub(super) trait Step: Sync {
-    /// Name for the log.
-    fn name(&self) -> &'static str;
-
-    /// Refuses options that this step doesn't support. Called for all steps before the first one runs.
-    fn check(&self, _start: &Start) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// Runs the step, and stores in `start` what later steps need.
-    fn run<'a>(&'a self, _start: &'a mut Start) -> Pending<'a, Result<(), LaunchFailure>> {
-        Box::pin(async { Ok(()) })
-    }
-
-    /// Removes all that [`Step::run`] created for a container, also after an incomplete run. Succeeds if there is
-    /// nothing to remove. Blocks.
-    fn undo(&self, _shared: &Shared, _container: &ContainerId) -> Result<(), String> {
-        Ok(())
-    }
-
-    /// The containers for which [`Step::undo`] may have something to remove. Blocks.
-    fn leftovers(&self, _shared: &Shared) -> Vec<ContainerId> {
-        Vec::new()
-    }
+/// The steps in their order. As in Mesos, the sandbox is created before the image is pulled, so that users find it
+/// while the task is staging.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Step {
+    Sandbox,
+    Isolation,
+    Image,
+    Volumes,
+    Fetch,
+    Network,
+    Launch,
 }
 
-/// A start in progress: its parameters, and the results of the steps so far.
-pub(super) struct Start {
-    pub(super) containerizer: RuntimeContainerizer,
-    pub(super) launch: Launch,
-    /// The task whose container this is; for an executor, one with its command and container.
-    pub(super) task: Arc<v1::TaskInfo>,
-    pub(super) confinement: Confinement,
-    pub(super) kill: KillReceiver,
-    pub(super) reports: EventSink,
-    /// The sandbox on the host.
-    pub(super) sandbox: PathBuf,
-    /// The task's image, if it has one, and the root filesystem created from it.
-    pub(super) image: Option<(ImageConfig, Rootfs)>,
-    /// The volumes, with real paths of the host.
-    pub(super) volumes: Vec<Volume>,
-    /// The sources among them that the user of the command gets.
-    pub(super) owned_volumes: Vec<PathBuf>,
-    /// The sources among them that the agent manages, unlike host paths.
-    pub(super) data_volumes: Vec<PathBuf>,
-    pub(super) network: Network,
-    /// The container's address, unless it is the host's.
-    pub(super) address: Option<IpAddr>,
-    /// Port on the container's loopback interface at which its executor reaches the agent.
-    pub(super) agent_port: Option<u16>,
-    /// What the agent holds in the container's network.
-    pub(super) held: Option<HeldNetwork>,
-    /// The connection to the container's keeper.
-    pub(super) keeper: Option<KeeperConnection>,
+/// All steps with their names in the log, the last one first.
+const UNDO_ORDER: [(Step, &str); 7] = [
+    (Step::Launch, "launch"),
+    (Step::Network, "network"),
+    (Step::Fetch, "fetch"),
+    (Step::Volumes, "volumes"),
+    (Step::Image, "image"),
+    (Step::Isolation, "isolation"),
+    (Step::Sandbox, "sandbox"),
+];
+
+/// The components that run the steps.
+pub(super) struct Steps {
+    pub(super) config: Config,
+    pub(super) paths: Paths,
+    pub(super) runtime: Arc<Runtime>,
+    pub(super) provisioner: Arc<Provisioner>,
+    pub(super) fetcher: FileFetcher,
+    pub(super) network: NetworkManager,
+    /// Issues the tokens of custom executors, if there is a key for them.
+    pub(super) tokens: Option<ExecutorTokens>,
+    pub(super) metrics: SharedMetrics,
 }
 
-impl Start {
-    pub(super) fn new(
-        containerizer: RuntimeContainerizer,
-        launch: Launch,
-        confinement: Confinement,
-        kill: KillReceiver,
-        reports: EventSink,
-    ) -> Start {
-        Start {
-            containerizer,
-            task: launch.task(),
-            launch,
-            confinement,
-            kill,
-            reports,
-            sandbox: PathBuf::new(),
-            image: None,
-            volumes: Vec::new(),
-            owned_volumes: Vec::new(),
-            data_volumes: Vec::new(),
-            network: Network::Host,
-            address: None,
-            agent_port: None,
-            held: None,
-            keeper: None,
-        }
-    }
+pub(super) struct Started {
+    pub(super) keeper: KeeperConnection,
+    /// Held as long as the container runs.
+    pub(super) namespace: Option<NamespaceGuard>,
+}
 
-    pub(super) fn container(&self) -> &ContainerId {
-        &self.launch.run.container
-    }
-
+impl Steps {
     /// Runs all steps. After a failure only the sandbox is left.
-    pub(super) async fn run(&mut self) -> Result<(), LaunchFailure> {
-        if let Some(restrictions) = self.confinement.restrictions() {
-            let Shared { config, runtime, .. } = &*self.containerizer.0;
-            policy::check_launch(restrictions, &self.launch.program)
-                .map_err(|why| invalid(policy::refusal(&why)))?;
-            policy::check_isolators(restrictions, &config.isolation, &runtime.host().missing)
-                .map_err(failed)?;
-        }
-        STEPS.iter().try_for_each(|step| step.check(self)).map_err(invalid)?;
-        for (before, step) in STEPS.iter().enumerate() {
-            if self.kill.borrow().is_some() {
-                self.undo(before).await;
+    pub(super) async fn run(self: &Arc<Self>, start: Start) -> Result<Started, LaunchFailure> {
+        self.check(&start)?;
+        let start = Arc::new(start);
+        let mut last_begun = None;
+        let begin = |step| {
+            if start.is_killed() {
                 return Err(killed());
             }
-            if let Err(failure) = step.run(self).await {
-                // The failed step may have done a part of its work.
-                self.undo(before + 1).await;
-                return Err(failure);
-            }
+            last_begun = Some(step);
+            Ok(())
+        };
+        let started = self.run_in_order(&start, begin).await;
+        // The failed step may have done a part of its work.
+        if let (Err(_), Some(step)) = (&started, last_begun) {
+            self.undo(step, start.container()).await;
         }
-        Ok(())
+        started
     }
 
-    async fn undo(&self, begun: usize) {
-        self.containerizer.undo(&STEPS[..begun], self.container()).await;
+    /// Rejects what the workload policy forbids or a step doesn't support, before anything is created.
+    fn check(&self, start: &Start) -> Result<(), LaunchFailure> {
+        let program = &start.launch.program;
+        if let Some(restrictions) = start.confinement.restrictions() {
+            policy::check_launch(restrictions, program).map_err(|why| invalid(policy::refusal(&why)))?;
+            policy::check_isolators(restrictions, &self.config.isolation, &self.runtime.host().missing)
+                .map_err(failed)?;
+        }
+        wanted_image(&start.task).map_err(invalid)?;
+        volumes::check(start).map_err(invalid)?;
+        self.network
+            .check(&network::request(&self.config, start))
+            .map_err(|error| invalid(error_chain(&error)))?;
+        if is_overlay_container(start.container()) {
+            let id = start.container();
+            return Err(invalid(format!("The container id {id} belongs to a network; choose another one")));
+        }
+        spec::check(program, &start.task).map_err(invalid)
     }
-}
 
-/// Undoes steps of a container, the last one first. Blocks. Stops at a step that fails, because its files may be in use
-/// and need the earlier steps. The agent's next start tries again.
-pub(super) fn undo(steps: &[&dyn Step], shared: &Shared, container: &ContainerId) {
-    if is_of_network(container) {
-        // It goes on without a task. An API call that chose its id was refused.
-        return;
+    async fn run_in_order(
+        self: &Arc<Self>,
+        start: &Arc<Start>,
+        mut begin: impl FnMut(Step) -> Result<(), LaunchFailure>,
+    ) -> Result<Started, LaunchFailure> {
+        begin(Step::Sandbox)?;
+        let create =
+            |steps: &Steps, start: &Start| sandbox::create(&steps.config, &steps.paths, &start.launch);
+        let sandbox = self.blocking(start, create).await?;
+
+        begin(Step::Isolation)?;
+        let request = network::request(&self.config, start);
+        self.network.register(&request, start.killed()).await.map_err(network::failure)?;
+
+        begin(Step::Image)?;
+        let image = match wanted_image(&start.task).map_err(invalid)? {
+            Some(wanted) => {
+                Some(self.provisioner.provision(start, wanted, fence::of(&self.network, start).await?).await?)
+            }
+            None => None,
+        };
+
+        begin(Step::Volumes)?;
+        let mut mounts = volumes::Mounts::default();
+        if volumes::has_any(start) {
+            let has_image = image.is_some();
+            let resolve = move |steps: &Steps, start: &Start| {
+                volumes::resolve(&steps.config, &steps.paths, start, has_image)
+            };
+            mounts = self.blocking(start, resolve).await?;
+        }
+
+        begin(Step::Fetch)?;
+        if !start.uris().is_empty() {
+            let image_config = image.as_ref().map(|(config, _)| config);
+            let user = process::first_user(&self.config, &start.launch, image_config).map_err(invalid)?;
+            self.fetcher.fetch(start, &sandbox, user, fence::of(&self.network, start).await?).await?;
+        }
+
+        begin(Step::Network)?;
+        let attachment = self.network.attach(&request, start.killed()).await.map_err(network::failure)?;
+        network::report_addresses(start.container(), attachment.infos, &start.reports);
+
+        begin(Step::Launch)?;
+        let tokens = self.tokens.as_ref().filter(|_| matches!(start.launch.program, Program::Executor(_)));
+        let prepared = Prepared {
+            sandbox: &sandbox,
+            image: image.as_ref(),
+            network: attachment.network,
+            address: attachment.address,
+            gateway: attachment.gateway,
+            agent_port: attachment.agent_port,
+            token: tokens.map(|tokens| tokens.issue(&start.launch.run)),
+            sandboxes: self.paths.sandboxes(),
+        };
+        let keeper = launch::launch(self.runtime.clone(), &self.config, start, &prepared, mounts).await?;
+        Ok(Started { keeper, namespace: attachment.guard })
     }
-    for step in steps.iter().rev() {
-        if let Err(why) = step.undo(shared, container) {
-            tracing::warn!(%container, step = step.name(), "can't clean up after a container: {why}");
+
+    /// Runs a step on a blocking thread.
+    async fn blocking<T: Send + 'static>(
+        self: &Arc<Self>,
+        start: &Arc<Start>,
+        step: impl FnOnce(&Steps, &Start) -> Result<T, LaunchFailure> + Send + 'static,
+    ) -> Result<T, LaunchFailure> {
+        let steps = self.clone();
+        let start = start.clone();
+        blocking(move || step(&steps, &start)).await?
+    }
+
+    /// Undoes `last` and the steps before it.
+    pub(super) async fn undo(self: &Arc<Self>, last: Step, container: &ContainerId) {
+        let steps = self.clone();
+        let id = container.clone();
+        if let Err(failure) = blocking(move || steps.undo_blocking(last, &id)).await {
+            tracing::warn!(%container, "{}", failure.message);
+        }
+    }
+
+    /// Stops at a step that fails, because its files may be in use and need the earlier steps. The agent's next start
+    /// retries.
+    fn undo_blocking(&self, last: Step, container: &ContainerId) {
+        if is_overlay_container(container) {
+            // A network's own container runs without a task. An API call that chose its id was rejected.
             return;
         }
-        tracing::debug!(%container, step = step.name(), "undone");
+        for (step, name) in UNDO_ORDER.into_iter().filter(|(step, _)| *step <= last) {
+            if let Err(why) = self.undo_step(step, container) {
+                return tracing::warn!(%container, step = name, "can't clean up after a container: {why}");
+            }
+            tracing::debug!(%container, step = name, "undone");
+        }
     }
-}
 
-/// Cleans up containers that an earlier agent process left unfinished, which are all except the `known` ones. Blocks.
-pub(super) fn undo_unfinished(shared: &Shared, known: impl Fn(&ContainerId) -> bool) {
-    let left: BTreeSet<ContainerId> = STEPS.iter().flat_map(|step| step.leftovers(shared)).collect();
-    left.iter().filter(|container| !known(container)).for_each(|container| undo(STEPS, shared, container));
+    /// Removes all that a step created, even after an incomplete run. Succeeds if there is nothing to remove.
+    fn undo_step(&self, step: Step, container: &ContainerId) -> Result<(), String> {
+        match step {
+            // The sandbox stays readable until the logic deletes it. Mounts go with the container's processes.
+            Step::Sandbox | Step::Volumes => Ok(()),
+            Step::Isolation => self.network.unregister(container).map_err(|error| error_chain(&error)),
+            Step::Image => self.provisioner.remove_rootfs(container),
+            Step::Fetch => {
+                // Files that are in the sandbox already stay.
+                let staging = self.paths.fetch(container);
+                images::remove_tree(&staging)
+                    .map_err(|error| format!("can't remove {}: {error}", staging.display()))
+            }
+            Step::Network => self.network.detach(container).map_err(|error| error_chain(&error)),
+            Step::Launch => {
+                // A container with an invalid id was never launched.
+                let Ok(id) = runtime::ContainerId::new(container.as_str()) else { return Ok(()) };
+                let destroyed = self.runtime.destroy(&id).map_err(|error| error_chain(&error));
+                destroyed.inspect_err(|_| lock(&self.metrics).destroy_errors += 1)
+            }
+        }
+    }
+
+    /// Cleans up the containers that an earlier agent process left unfinished: all but the known ones. Blocks.
+    pub(super) fn undo_unfinished(&self, is_known: impl Fn(&ContainerId) -> bool) {
+        let mut leftovers = BTreeSet::from_iter(self.network.containers());
+        leftovers.extend(dirs::containers_in(&self.paths.provisioner()));
+        leftovers.extend(dirs::containers_in(&self.paths.fetches()));
+        leftovers.extend(self.runtime.containers().iter().map(|id| ContainerId::new(id.as_str())));
+        for container in leftovers.iter().filter(|container| !is_known(container)) {
+            self.undo_blocking(Step::Launch, container);
+        }
+    }
 }

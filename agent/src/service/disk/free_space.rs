@@ -9,12 +9,12 @@ use std::time::Duration;
 use model::size::format_bytes;
 use rustix::fs::{StatVfs, StatVfsMountFlags};
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::spawn_blocking;
 
 use crate::config::{Config, MinFreeDisk};
-use crate::service::Paths;
+use crate::service::port::Background;
 
-/// Time between two checks.
+/// Interval between checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A directory of the agent, with the flag that sets it.
@@ -29,20 +29,16 @@ struct SpaceCheck {
 }
 
 /// Starts the monitor. The receiver contains the result of the first check: a message if there is too little space.
-pub(crate) fn watch_free_space(
-    config: &Config,
-    paths: &Paths,
-) -> (watch::Receiver<Option<String>>, JoinHandle<()>) {
-    let store_dir = config.images.store_dir.clone();
+pub(crate) fn watch_free_space(config: &Config) -> (watch::Receiver<Option<String>>, Background) {
     let directories = vec![
-        ("work_dir", paths.work_dir().to_owned()),
-        ("docker_store_dir", store_dir.unwrap_or_else(|| paths.images())),
+        ("work_dir", config.work_dir.clone()),
+        ("docker_store_dir", config.image_dir()),
         ("runtime_dir", config.runtime_dir.clone()),
     ];
     let mut check =
         SpaceCheck { was_short: vec![false; directories.len()], directories, limit: config.min_free_disk };
     let (problem, receiver) = watch::channel(check.find_shortages());
-    let task = tokio::spawn(async move {
+    let task = Background::spawn(async move {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             // A network file system may be slow.
@@ -52,11 +48,7 @@ pub(crate) fn watch_free_space(
             });
             let Ok((same, found)) = checked.await else { return };
             check = same;
-            problem.send_if_modified(|problem| {
-                let is_new = *problem != found;
-                *problem = found;
-                is_new
-            });
+            problem.send_if_modified(|problem| std::mem::replace(problem, found) != *problem);
         }
     });
     (receiver, task)
@@ -86,7 +78,7 @@ impl SpaceCheck {
     }
 }
 
-/// Whether the file system of a path is below the limit, or so close to it that a shortage wouldn't end.
+/// Whether the file system of a path is below the limit, or within the hysteresis above it.
 pub(crate) fn is_short_of_space(limit: MinFreeDisk, path: &Path) -> bool {
     file_system(path).is_ok_and(|(_, space)| {
         !space.f_flag.contains(StatVfsMountFlags::RDONLY) && shortage(limit, &space, true).is_some()
@@ -104,8 +96,7 @@ fn file_system(path: &Path) -> io::Result<(u64, StatVfs)> {
     }
 }
 
-/// Describes a shortage on a file system. It ends only when a tenth more than the limit is free, so that it doesn't
-/// begin and end all the time.
+/// Describes a shortage on a file system. To avoid flapping, it clears only when a tenth more than the limit is free.
 fn shortage(limit: MinFreeDisk, space: &StatVfs, was_short: bool) -> Option<String> {
     if space.f_flag.contains(StatVfsMountFlags::RDONLY) {
         return Some("is read-only".to_owned());

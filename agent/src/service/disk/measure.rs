@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{AtFlags, CWD, Dir, FileType, Mode, OFlags, ResolveFlags, Stat};
+use rustix::fs::{AtFlags, Dir, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
-/// Most nested directories; each needs an open descriptor.
+/// Maximum number of nested directories; each needs an open descriptor.
 const MAX_DEPTH: usize = 128;
-/// Most files and directories that are counted.
+/// Maximum number of files and directories that are counted.
 const MAX_ENTRIES: usize = 2_000_000;
 
 /// Why a directory could not be measured.
@@ -25,7 +25,7 @@ pub(crate) enum MeasureError {
     /// Too many files to measure.
     #[error("there are more than {MAX_ENTRIES} files")]
     TooMany,
-    /// The directory doesn't exist (any more).
+    /// The directory doesn't exist (anymore).
     #[error("it is gone")]
     Gone,
     #[error("{0}")]
@@ -57,21 +57,17 @@ fn measure_up_to(directory: &Path, depth: usize, entries: usize) -> Result<u64, 
         let below = current.fd().map_err(MeasureError::Io)?;
         // Files that were deleted meanwhile are skipped.
         let Ok(stat) = rustix::fs::statat(below, name, AtFlags::SYMLINK_NOFOLLOW) else { continue };
-        let inner = match FileType::from_raw_mode(stat.st_mode) {
-            FileType::Directory => inner(below, name)?,
-            _ => None,
-        };
-        // Mount points are skipped, since the task can't create them.
-        if FileType::from_raw_mode(stat.st_mode) == FileType::Directory && inner.is_none() {
+        if FileType::from_raw_mode(stat.st_mode) != FileType::Directory {
+            walk.count(&stat)?;
             continue;
         }
+        // Mount points are skipped, since the task can't create them.
+        let Some(inner) = inner(below, name)? else { continue };
         walk.count(&stat)?;
-        if let Some(inner) = inner {
-            if walk.open.len() >= depth {
-                return Err(MeasureError::TooDeep);
-            }
-            walk.enter(inner)?;
+        if walk.open.len() >= depth {
+            return Err(MeasureError::TooDeep);
         }
+        walk.enter(inner)?;
     }
     Ok(walk.blocks.saturating_mul(512))
 }
@@ -122,12 +118,6 @@ impl Walk {
     }
 }
 
-/// Whether a directory exists.
-pub(crate) fn is_dir(path: &Path) -> bool {
-    let stat = rustix::fs::statat(CWD, path, AtFlags::SYMLINK_NOFOLLOW);
-    stat.is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Directory)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,7 +156,7 @@ mod tests {
         assert_eq!(measure(&dir.path().join("itself")), Err(MeasureError::Gone));
         assert_eq!(measure(&dir.path().join("file")), Err(MeasureError::Gone));
         assert_eq!(measure(&dir.path().join("absent")), Err(MeasureError::Gone));
-        assert!(is_dir(dir.path()) && !is_dir(&dir.path().join("itself")));
+        assert_eq!(measure(&dir.path().join("itself")), Err(MeasureError::Gone));
     }
 
     #[test]

@@ -2,14 +2,14 @@
 //!
 //! Mesos' isolator `disk/du`: every 15 s, one task at a time. The root filesystem's writable layer counts as well as
 //! the sandbox, as with `disk/xfs`: otherwise a task could evade its quota. All tasks of an executor share a quota.
-//! Each persistent volume has a quota of its own.
+//! Each persistent volume has its own quota.
 
 mod free_space;
 mod measure;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use model::size::format_bytes;
 use model::{ContainerId, Resources};
@@ -20,7 +20,8 @@ use crate::config::DiskQuota;
 use crate::logic::{Event, RunId, View, disk_quota, volume_quota};
 use crate::service::paths::Paths;
 use crate::service::volume_dirs::VolumeDir;
-use measure::{MeasureError, is_dir, measure};
+use crate::sync::lock;
+use measure::{MeasureError, measure};
 
 pub(crate) use free_space::{is_short_of_space, watch_free_space};
 
@@ -31,11 +32,7 @@ pub(crate) struct DiskUsage(Arc<Mutex<BTreeMap<ContainerId, u64>>>);
 impl DiskUsage {
     /// The latest measurement of a container.
     pub(crate) fn of(&self, container: &ContainerId) -> Option<u64> {
-        self.lock().get(container).copied()
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<ContainerId, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        lock(&self.0).get(container).copied()
     }
 }
 
@@ -46,16 +43,15 @@ pub(crate) struct DiskWatch {
 }
 
 impl DiskWatch {
-    /// Runs until the agent ends.
+    /// Runs until the agent stops.
     pub(crate) async fn run(self) {
         loop {
             tokio::time::sleep(self.quota.interval).await;
             let Some(view) = self.context.reader.view().await else { return };
             let sandboxes = used_sandboxes(&view, &self.context.paths);
-            self.context
-                .disk
-                .lock()
-                .retain(|container, _| sandboxes.iter().any(|used| used.run.container == *container));
+            let is_used =
+                |container: &ContainerId| sandboxes.iter().any(|used| used.run.container == *container);
+            lock(&self.context.disk.0).retain(|container, _| is_used(container));
             for sandbox in sandboxes {
                 self.measure_sandbox(&sandbox).await;
                 self.measure_volumes(&sandbox).await;
@@ -66,10 +62,10 @@ impl DiskWatch {
     async fn measure_sandbox(&self, UsedSandbox { run, resources, directories, containers }: &UsedSandbox) {
         let mut directories = directories.clone();
         directories
-            .extend(containers.iter().filter_map(|container| self.context.containers.writable(container)));
+            .extend(containers.iter().filter_map(|container| self.context.paths.writable_layer(container)));
         let Ok(measured) = spawn_blocking(move || measure_all(&directories)).await else { return };
         if let Ok(bytes) = measured {
-            self.context.disk.lock().insert(run.container.clone(), bytes);
+            lock(&self.context.disk.0).insert(run.container.clone(), bytes);
         }
         if let Some(why) = disk_quota(resources).and_then(|quota| excess(measured, quota)) {
             self.report_excess(run, why).await;
@@ -78,11 +74,8 @@ impl DiskWatch {
 
     async fn measure_volumes(&self, UsedSandbox { run, resources, .. }: &UsedSandbox) {
         for volume in resources.volumes() {
-            let (Some(quota), Ok(directory)) =
-                (volume_quota(volume), VolumeDir::of(&self.context.paths, volume))
-            else {
-                continue;
-            };
+            let Some(quota) = volume_quota(volume) else { continue };
+            let Ok(directory) = VolumeDir::of(&self.context.paths, volume) else { continue };
             // A database may have more files than are counted. That is no reason to kill it at each start.
             let Ok(Ok(used)) = spawn_blocking(move || measure(&directory.path)).await else { continue };
             if let Some(why) = excess(Ok(used), quota) {
@@ -94,10 +87,8 @@ impl DiskWatch {
 
     async fn report_excess(&self, run: &RunId, why: String) {
         if self.quota.enforced {
-            self.context
-                .reader
-                .send(Event::DiskQuotaExceeded { container: run.container.clone(), why })
-                .await;
+            let container = run.container.clone();
+            self.context.reader.send(Event::DiskQuotaExceeded { container, why }).await;
         } else {
             tracing::warn!(task = %run.task, container = %run.container, "{why}");
         }
@@ -108,7 +99,7 @@ impl DiskWatch {
 struct UsedSandbox {
     run: Arc<RunId>,
     resources: Resources,
-    /// Its directory, and those of containers that API calls have launched within.
+    /// The sandbox, and the sandboxes of nested API containers.
     directories: Vec<PathBuf>,
     /// The containers that write there or beside: its own, and all within that.
     containers: Vec<ContainerId>,
@@ -119,7 +110,7 @@ fn used_sandboxes(view: &View, paths: &Paths) -> Vec<UsedSandbox> {
         let containers: Vec<ContainerId> =
             view.within(&run.container).into_iter().map(|container| container.id.clone()).collect();
         let names = containers.iter().filter_map(|container| view.sandbox_of(container));
-        // Those of tasks are in that of their executor.
+        // The sandboxes of tasks are inside their executor's.
         let directories =
             names.filter(|name| name.task.is_none()).map(|name| paths.sandbox_of(&name)).collect();
         UsedSandbox { run: run.clone(), resources, directories, containers }
@@ -128,7 +119,11 @@ fn used_sandboxes(view: &View, paths: &Paths) -> Vec<UsedSandbox> {
 }
 
 fn measure_all(directories: &[PathBuf]) -> Result<u64, MeasureError> {
-    directories.iter().filter(|directory| is_dir(directory)).map(|directory| measure(directory)).sum()
+    directories
+        .iter()
+        .map(|directory| measure(directory))
+        .filter(|size| *size != Err(MeasureError::Gone))
+        .sum()
 }
 
 /// The message for a task that exceeds its quota, or whose directory can't be measured because of its contents.

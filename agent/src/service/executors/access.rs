@@ -2,10 +2,10 @@
 //!
 //! With `--authenticate_http_executors` a client needs the token of its executor, wherever it is.
 //!
-//! Without that flag executors have no credentials. In Mesos any client that reaches the agent can then pose as an
-//! executor: read its tasks, and report their ends. Here an agent may listen beyond its host because all other routes
-//! need a login or a certificate, so this one must not be open there. An executor always runs on the agent's own host.
-//! So a client without a token must be
+//! Without that flag executors have no credentials. In Mesos any client that reaches the agent can then impersonate an
+//! executor: read its tasks, and report them as terminated. Here an agent may listen beyond its host because all other
+//! routes need credentials or a certificate, so this one must not be open there. An executor always runs on the agent's
+//! own host. So a client without a token must be
 //!
 //! - a process in the host's network. The kernel drops packets from outside that have an address of the host as source;
 //! - or a container with an address of its own, which only speaks for the executor in it. Containers in named networks
@@ -15,25 +15,24 @@
 //! framework and id they know; only tokens keep them apart.
 
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue};
 use model::{ContainerId, ExecutorId, FrameworkId};
+use network::NetworkManager;
 use security::AccessError;
 use security::jwt::Key;
 use serde_json::Value;
 use serving::address::is_own;
 
 use super::tokens::{ExecutorClaims, ExecutorTokens};
-use crate::containerizer::Containerizer;
-use crate::service::start::random;
+use crate::service::random::random;
 
 /// Checks clients of the executor API.
 #[derive(Clone)]
 pub(crate) struct ExecutorAccess {
     /// Verifies tokens, if clients need one.
     tokens: Option<ExecutorTokens>,
-    containers: Arc<dyn Containerizer>,
+    network: Option<NetworkManager>,
     /// Signs the header [`CONTAINER`]. Each process has another key.
     signer: Option<Key>,
 }
@@ -43,10 +42,10 @@ const CONTAINER: &str = "tepui-container";
 /// Name of the container in that header's token.
 const CLAIM: &str = "container";
 
-/// What is known of an admitted client.
+/// The identity of an admitted client.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) enum ExecutorIdentity {
-    /// It may be any executor of this host.
+    /// Any executor of this host.
     Unknown,
     /// The executor in this container.
     Container(ContainerId),
@@ -56,8 +55,8 @@ pub(crate) enum ExecutorIdentity {
 
 impl ExecutorAccess {
     /// `tokens` are given if clients need one.
-    pub(crate) fn new(tokens: Option<ExecutorTokens>, containers: Arc<dyn Containerizer>) -> ExecutorAccess {
-        ExecutorAccess { tokens, containers, signer: Key::new(&random::<32>()) }
+    pub(crate) fn new(tokens: Option<ExecutorTokens>, network: Option<NetworkManager>) -> ExecutorAccess {
+        ExecutorAccess { tokens, network, signer: Key::new(&random::<32>()) }
     }
 
     /// Names the container from which a request comes, whatever the client has named.
@@ -92,22 +91,29 @@ impl ExecutorAccess {
         if let Some(token) = headers.get(CONTAINER) {
             return self.identified(token);
         }
-        let peer = peer.to_canonical();
-        if is_own(peer) {
-            return Ok(ExecutorIdentity::Unknown);
-        }
-        let found = self.containers.container_at(peer).await;
-        found.map(ExecutorIdentity::Container).ok_or_else(|| {
-            AccessError::Forbidden(format!(
-                "{peer} is neither this agent's host nor one of its containers, so no executor can be there. Start the \
-                 agent with --authenticate_http_executors if its executors come through a proxy"
-            ))
-        })
+        identify_peer(peer, |address| async move { self.network.as_ref()?.container_at(address).await }).await
     }
 }
 
+/// Identifies a client without a token by its address.
+async fn identify_peer<F: Future<Output = Option<ContainerId>>>(
+    peer: IpAddr,
+    container_at: impl FnOnce(IpAddr) -> F,
+) -> Result<ExecutorIdentity, AccessError> {
+    let peer = peer.to_canonical();
+    if is_own(peer) {
+        return Ok(ExecutorIdentity::Unknown);
+    }
+    container_at(peer).await.map(ExecutorIdentity::Container).ok_or_else(|| {
+        AccessError::Forbidden(format!(
+            "{peer} is neither this agent's host nor one of its containers, so no executor can be there. Start the \
+             agent with --authenticate_http_executors if its executors come through a proxy"
+        ))
+    })
+}
+
 impl ExecutorIdentity {
-    /// The container to which the executor in a call must belong; any without one. An empty id is that of no container.
+    /// The container to which the executor in a call must belong, if restricted. An empty id matches no container.
     pub(crate) fn container(&self, framework: &FrameworkId, executor: &ExecutorId) -> Option<ContainerId> {
         match self {
             ExecutorIdentity::Unknown => None,
@@ -134,43 +140,20 @@ impl ExecutorIdentity {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-    use std::time::Duration;
-
     use http::HeaderName;
 
     use super::*;
-    use crate::containerizer::{EventSink, Pending};
-    use crate::logic::{ContainerState, Launch, RunId};
 
-    /// Knows one container, `c` at 203.0.113.7.
-    struct OneContainer;
-
-    impl Containerizer for OneContainer {
-        fn recover(&self) -> Pending<'_, Result<BTreeMap<ContainerId, ContainerState>, String>> {
-            Box::pin(async { Ok(BTreeMap::new()) })
-        }
-        fn launch(&self, _: Launch, _: EventSink) {}
-        fn reattach(&self, _: Arc<RunId>, _: EventSink) {}
-        fn kill(&self, _: &ContainerId, _: Duration) {}
-        fn destroy(&self, _: &ContainerId) {}
-        fn container_at(&self, address: IpAddr) -> Pending<'_, Option<ContainerId>> {
-            let is_there = address == IpAddr::from([203, 0, 113, 7]);
-            Box::pin(async move { is_there.then(|| ContainerId::new("c")) })
-        }
-        fn wait_for_removals(&self) -> Pending<'_, ()> {
-            Box::pin(async {})
-        }
-    }
-
+    /// Identifies a client on a host with one container, `c` at 203.0.113.7.
     async fn admit(address: &str) -> Result<ExecutorIdentity, AccessError> {
-        let access = ExecutorAccess::new(None, Arc::new(OneContainer));
-        access.admit(&HeaderMap::new(), address.parse().unwrap()).await
+        let container_at =
+            |address| async move { (address == IpAddr::from([203, 0, 113, 7])).then(|| "c".into()) };
+        identify_peer(address.parse().unwrap(), container_at).await
     }
 
     #[tokio::test]
     async fn the_agent_names_the_container_at_a_socket() {
-        let access = ExecutorAccess::new(None, Arc::new(OneContainer));
+        let access = ExecutorAccess::new(None, None);
         let admit = async |headers: &HeaderMap| access.admit(headers, [127, 0, 0, 1].into()).await;
         // A client can't name another one.
         let mut headers =
@@ -178,7 +161,7 @@ mod tests {
         assert!(matches!(admit(&headers).await, Err(AccessError::Forbidden(_))));
         access.identify(&mut headers, &"own".into());
         assert_eq!(admit(&headers).await, Ok(ExecutorIdentity::Container("own".into())));
-        let another_process = ExecutorAccess::new(None, Arc::new(OneContainer));
+        let another_process = ExecutorAccess::new(None, None);
         assert!(another_process.admit(&headers, [127, 0, 0, 1].into()).await.is_err());
     }
 

@@ -1,17 +1,16 @@
-//! The call of an executor on its way to the event loop, which checks and applies it in one step.
+//! An executor's call, which the event loop checks and applies in one step.
 
 use model::{ContainerId, ExecutorId, FrameworkId};
 
 use crate::logic::{Event, ExecutorCallError, State};
 
-/// A call of an executor.
 #[derive(Debug)]
 pub(crate) struct ExecutorCall {
     pub(crate) framework: FrameworkId,
     pub(crate) executor: ExecutorId,
     /// The container whose executor the client is; none if that is not known.
     pub(crate) container: Option<ContainerId>,
-    /// What the call causes, if anything.
+    /// The event that the call causes, if any.
     pub(crate) event: Option<Event>,
 }
 
@@ -25,9 +24,6 @@ pub(crate) enum CallRefusal {
 
 impl ExecutorCall {
     /// Checks whether the executor may make this call now. Mesos: whether it is subscribed is checked last.
-    ///
-    /// # Errors
-    /// The call must not be applied.
     pub(crate) fn check(&self, state: &State) -> Result<(), CallRefusal> {
         let check = |container, is_subscribe| {
             state.check_executor_call(&self.framework, &self.executor, container, is_subscribe)

@@ -1,5 +1,5 @@
-//! The way from containers with a network of their own to an agent that listens only on a loopback address. At the
-//! gateway of their network it has a second port, which serves `/api/v1/executor` alone.
+//! Lets containers in the bridge network reach an agent that listens only on a loopback address: a second listener at
+//! the network's gateway serves only `/api/v1/executor`.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -19,7 +19,7 @@ const BACKLOG: u32 = 128;
 /// Pause after a failure to listen.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
-/// Serves executors on this port of the gateway whenever there is one. Ends only with its sender.
+/// Serves executors on this port of the gateway whenever there is one. Returns when the channel closes.
 pub(crate) async fn serve_containers(
     api: Arc<Api>,
     tls: Option<ServerTls>,

@@ -1,12 +1,12 @@
-//! The way from custom executors in named networks to the agent: a socket in the network of each.
+//! Lets custom executors in overlay and CNI networks reach the agent, through a socket in each container's network.
 //!
-//! All containers in a named network have the same address for the agent. At such a socket it knows which container a
-//! request comes from, so that no task can act for another one.
+//! All containers in an overlay network have the same address for the agent. At such a socket it knows which container
+//! a request comes from, so that no task can act for another one.
 
-use std::io;
 use std::sync::Arc;
 
 use http::Request;
+use network::ExecutorSocket;
 use security::ServerTls;
 use serving::server::{self, RequestBody, ServerLimits};
 use tokio::net::TcpListener;
@@ -15,9 +15,8 @@ use tokio::task::JoinSet;
 
 use super::access::ExecutorAccess;
 use crate::api::{Api, NetworkPort};
-use crate::containerizer::ExecutorSocket;
 
-/// Serves `/api/v1/executor` at these sockets, each until its container has ended.
+/// Serves `/api/v1/executor` at these sockets, each until its container has exited.
 pub(crate) async fn serve_sockets(
     api: Arc<Api>,
     access: ExecutorAccess,
@@ -38,7 +37,7 @@ pub(crate) async fn serve_sockets(
 
 async fn serve(api: Arc<Api>, access: ExecutorAccess, tls: Option<ServerTls>, socket: ExecutorSocket) {
     let ExecutorSocket { container, listener, ended } = socket;
-    let listener = match to_async(listener) {
+    let listener = match listener.set_nonblocking(true).and_then(|()| TcpListener::from_std(listener)) {
         Ok(listener) => listener,
         Err(error) => {
             return tracing::warn!(%container, "its executor can't reach the agent: {error}");
@@ -50,14 +49,7 @@ async fn serve(api: Arc<Api>, access: ExecutorAccess, tls: Option<ServerTls>, so
         request.extensions_mut().insert(NetworkPort(container.clone(), port));
         api.handle_on_port(request, connection, Api::handle_executor)
     };
-    let ended = async {
-        // A dropped sender means the end, too.
-        let _ = ended.await;
-    };
+    // The sender is dropped when the container exits.
+    let ended = async { drop(ended.await) };
     server::serve(listener, tls, ServerLimits::default(), handler, ended).await;
-}
-
-fn to_async(listener: std::net::TcpListener) -> io::Result<TcpListener> {
-    listener.set_nonblocking(true)?;
-    TcpListener::from_std(listener)
 }

@@ -2,19 +2,23 @@
 //! doesn't read its events is disconnected.
 
 use std::collections::BTreeMap;
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use prost::Message as _;
 use serving::server::ConnectionHandle;
 use tokio::sync::mpsc;
+use tokio_stream::Stream;
 use wire::v1::executor::Event as Message;
 
 use crate::containerizer::EventSink;
 use crate::logic::{ConnectionId, Event};
+use crate::sync::lock;
 
-/// Most bytes that wait for one executor: there is room for ten thousand tasks.
+/// Maximum number of bytes that wait for one executor: there is room for ten thousand tasks.
 const MAX_QUEUED: usize = 64 << 20;
 /// Time that an executor has to read the rest of a closed stream.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -58,14 +62,9 @@ pub(crate) struct ExecutorEvents {
 }
 
 impl ExecutorStreams {
-    /// `reports` gets an event for each stream that ends.
+    /// `reports` gets an event for each stream that closes.
     pub(crate) fn new(reports: EventSink) -> ExecutorStreams {
         ExecutorStreams { table: Arc::default(), reports }
-    }
-
-    /// No code panics while the table is locked.
-    fn open_streams(&self) -> MutexGuard<'_, BTreeMap<u64, Outbox>> {
-        self.table.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Opens a stream on this connection.
@@ -74,18 +73,18 @@ impl ExecutorStreams {
         let (sender, events) = mpsc::unbounded_channel();
         let bytes = Arc::default();
         let queue = Queue { events: sender, bytes: Arc::downgrade(&bytes) };
-        self.open_streams().insert(number, Outbox { queue, connection });
+        lock(&self.table.open).insert(number, Outbox { queue, connection });
         ExecutorEvents { id: ConnectionId(number), events, bytes, streams: self.clone() }
     }
 
-    /// Whether a stream has not ended. If it ends later, that is reported later, too.
+    /// Whether a stream is open. If it closes later, that is reported later, too.
     pub(crate) fn is_open(&self, id: ConnectionId) -> bool {
-        self.open_streams().contains_key(&id.0)
+        lock(&self.table.open).contains_key(&id.0)
     }
 
-    /// Queues an event, unless the stream has ended.
+    /// Queues an event, unless the stream is closed.
     pub(crate) fn send(&self, id: ConnectionId, event: Box<Message>) {
-        let mut open = self.open_streams();
+        let mut open = lock(&self.table.open);
         let Some(outbox) = open.get(&id.0) else { return };
         if outbox.queue.push(event, MAX_QUEUED) {
             return;
@@ -96,9 +95,9 @@ impl ExecutorStreams {
         open.remove(&id.0);
     }
 
-    /// Ends a stream after the events that are queued.
+    /// Closes a stream after the queued events.
     pub(crate) fn close(&self, id: ConnectionId) {
-        let Some(Outbox { queue, connection }) = self.open_streams().remove(&id.0) else { return };
+        let Some(Outbox { queue, connection }) = lock(&self.table.open).remove(&id.0) else { return };
         let bytes = queue.bytes;
         tokio::spawn(async move {
             tokio::time::sleep(FLUSH_TIMEOUT).await;
@@ -112,31 +111,32 @@ impl ExecutorStreams {
 impl Queue {
     /// Adds an event; false if more than `most` bytes would wait. A single event may be larger.
     fn push(&self, event: Box<Message>, most: usize) -> bool {
-        // Without a receiver the stream has ended, which is reported already.
+        // Without a receiver the stream is closed, which is reported already.
         let Some(bytes) = self.bytes.upgrade() else { return true };
         let size = event.encoded_len();
         let before = bytes.fetch_add(size, Ordering::Relaxed);
         let fits = before == 0 || before + size <= most;
         if fits {
-            // Fails if the stream ends just now.
+            // Fails if the stream has just closed.
             let _ = self.events.send(event);
         }
         fits
     }
 }
 
-impl ExecutorEvents {
-    /// The next event; none at the end of the stream. Cancel safe.
-    pub(crate) async fn next(&mut self) -> Option<Box<Message>> {
-        let event = self.events.recv().await?;
+impl Stream for ExecutorEvents {
+    type Item = Box<Message>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Box<Message>>> {
+        let Some(event) = std::task::ready!(self.events.poll_recv(context)) else { return Poll::Ready(None) };
         self.bytes.fetch_sub(event.encoded_len(), Ordering::Relaxed);
-        Some(event)
+        Poll::Ready(Some(event))
     }
 }
 
 impl Drop for ExecutorEvents {
     fn drop(&mut self) {
-        self.streams.open_streams().remove(&self.id.0);
+        lock(&self.streams.table.open).remove(&self.id.0);
         self.streams.reports.send(Event::ExecutorDisconnected { connection: self.id });
     }
 }

@@ -1,4 +1,4 @@
-//! The link to the leading master: finds the master through the detector, and reconnects whenever the link ends.
+//! The link to the leading master: finds the master through the detector, and reconnects whenever the link breaks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,11 +18,11 @@ use tonic::transport::{Channel, Endpoint};
 use wire::link::agent_link_client::AgentLinkClient;
 use wire::link::{self, FromAgent, from_agent, from_master};
 
-use super::start::random;
+use super::random::random;
 use super::tunnels::{TunnelConnection, Tunnels, WINDOW_SIZES};
 use crate::logic::{Event, LinkId};
 
-/// Most messages that wait for the master. If more are queued, the agent reconnects.
+/// Maximum number of messages that wait for the master. If more are queued, the agent reconnects.
 const MAX_QUEUED: usize = 4096;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Connect timeout for a leader that another master names: that master may not know yet that the leader is gone.
@@ -33,16 +33,15 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Pause between two tries to connect; doubles up to the second value.
 const MIN_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
-/// Pause after a working link broke and the next try failed: the master has ended, and needs a moment to start again.
+/// Pause after a working link broke and the next attempt failed: the master has exited, and needs a moment to restart.
 /// Mesos' agents wait up to a second there.
 const PAUSE_AFTER_END: Duration = Duration::from_millis(700);
 /// After a link that lasted this long, the next try comes soon. The same applies if the master sent a message, unless
 /// the agent closed the link.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// Timeout for sending the last messages when the agent ends.
+/// Timeout for sending the last messages when the agent stops.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A command for the link.
 #[derive(Debug)]
 pub(crate) enum LinkCommand {
     /// Start to connect to the leading master.
@@ -65,7 +64,7 @@ pub(crate) struct ConnectOptions {
     pub(crate) tunnels: Option<Tunnels>,
 }
 
-/// Maintains the link. Ends after the last messages are sent, when the command channel is closed.
+/// Maintains the link. When the command channel closes, it sends the remaining messages and exits.
 pub(crate) struct MasterLink {
     detector: Arc<dyn LeaderDetector>,
     options: ConnectOptions,
@@ -80,6 +79,13 @@ pub(crate) struct MasterLink {
     random: SeededRng,
 }
 
+/// What the receiving half of a link has seen so far.
+#[derive(Default)]
+struct LinkProgress {
+    has_received: AtomicBool,
+    wants_heartbeats: AtomicBool,
+}
+
 enum DisconnectReason {
     /// Reconnect after a longer pause.
     Lost,
@@ -87,7 +93,7 @@ enum DisconnectReason {
     Broken,
     /// The master named the leader: connect to it after the shortest pause.
     Redirected,
-    /// The agent ends.
+    /// The agent is stopping.
     Closed,
 }
 
@@ -100,17 +106,7 @@ impl MasterLink {
         address: watch::Sender<Option<HostPort>>,
     ) -> MasterLink {
         let random = SeededRng::new(u64::from_le_bytes(random()));
-        MasterLink {
-            detector,
-            options,
-            commands,
-            events,
-            links: 0,
-            address,
-            tried: None,
-            redirect: None,
-            random,
-        }
+        Self { detector, options, commands, events, links: 0, address, tried: None, redirect: None, random }
     }
 
     pub(crate) async fn run(mut self) {
@@ -121,7 +117,9 @@ impl MasterLink {
                 None => return,
             }
         }
-        let (mut pause, mut was_broken, mut is_immediate) = (MIN_BACKOFF, false, false);
+        let mut pause = MIN_BACKOFF;
+        let mut was_broken = false;
+        let mut is_immediate = false;
         loop {
             let began = tokio::time::Instant::now();
             let reason = self.connect_and_run(is_immediate).await;
@@ -131,7 +129,7 @@ impl MasterLink {
                 DisconnectReason::Lost if began.elapsed() > STABLE_AFTER => MIN_BACKOFF,
                 DisconnectReason::Lost => (pause * 2).min(MAX_BACKOFF),
             };
-            // A try at once shows whether only the link has ended.
+            // An immediate attempt shows whether only the connection broke.
             is_immediate = matches!(reason, DisconnectReason::Broken)
                 && (!was_broken || began.elapsed() > PAUSE_AFTER_END);
             let limit = match reason {
@@ -150,7 +148,7 @@ impl MasterLink {
         }
     }
 
-    /// Waits for a future, and drops commands for closed links meanwhile; none if the agent ends.
+    /// Waits for a future, and drops commands for closed links meanwhile; none if the agent stops.
     async fn wait<T>(&mut self, what: impl Future<Output = T>) -> Option<T> {
         tokio::pin!(what);
         loop {
@@ -170,7 +168,7 @@ impl MasterLink {
         self.options.spread.mul_f64(self.random.unit())
     }
 
-    /// Finds the master, connects, and returns when the link ends.
+    /// Finds the master, connects, and returns when the link closes.
     async fn connect_and_run(&mut self, is_immediate: bool) -> DisconnectReason {
         let spread = self.random_wait(is_immediate);
         let mut leader = self.detector.leader();
@@ -231,12 +229,12 @@ impl MasterLink {
         if self.events.send(Event::LinkUp { link }).await.is_err() {
             return DisconnectReason::Closed;
         }
-        let has_received = AtomicBool::new(false);
-        let wants_heartbeats = AtomicBool::new(false);
+        let progress = LinkProgress::default();
         let mut heartbeat = tokio::time::interval(link::HEARTBEAT_INTERVAL);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let (tunnels, tls, master) =
-            (self.options.tunnels.clone(), self.options.tls.clone(), address.clone());
+        let tunnels = self.options.tunnels.clone();
+        let tls = self.options.tls.clone();
+        let master = address.clone();
         let mut connection = TunnelConnection::default();
         let answers = outbox.downgrade();
         let to_api = move |message| match (&tunnels, message) {
@@ -246,15 +244,14 @@ impl MasterLink {
             }
             (Some(tunnels), from_master::Body::Grants(grants)) => {
                 if let Some((copy, outbox)) = tunnels.set_grants(&grants).zip(answers.upgrade()) {
-                    // A full queue ends the link, and the master sends its grants again on the next one.
+                    // A full queue closes the link, and the master sends its grants again on the next one.
                     let _ = outbox.try_send(copy.into());
                 }
             }
             _ => {}
         };
-        let flags = (&has_received, &wants_heartbeats);
         let request = self.attach_request(outgoing);
-        let receiving = receive_messages(link, client, request, self.events.clone(), flags, to_api);
+        let receiving = receive_messages(link, client, request, self.events.clone(), &progress, to_api);
         tokio::pin!(receiving);
         // Without a detected leader the link is kept: the agent may only have lost its connection to ZooKeeper. A
         // master that loses its leadership closes its links itself.
@@ -268,7 +265,7 @@ impl MasterLink {
                     self.redirect = redirect.filter(|leader| *leader != address);
                     return match self.redirect {
                         Some(_) => DisconnectReason::Redirected,
-                        None if has_received.load(Ordering::Relaxed) => DisconnectReason::Broken,
+                        None if progress.has_received.load(Ordering::Relaxed) => DisconnectReason::Broken,
                         None => DisconnectReason::Lost,
                     };
                 }
@@ -278,7 +275,7 @@ impl MasterLink {
                 }
                 // The master's response arrives during this wait, so each tick checks whether it wants heartbeats.
                 _ = heartbeat.tick() => {
-                    if wants_heartbeats.load(Ordering::Relaxed) {
+                    if progress.wants_heartbeats.load(Ordering::Relaxed) {
                         // If the queue is full, its messages serve as heartbeats.
                         let _ = outbox.try_send(link::Heartbeat {}.into());
                     }
@@ -332,11 +329,10 @@ impl MasterLink {
     /// The request that opens a link, with the agent's credentials and the stream of its messages.
     fn attach_request(&self, outgoing: mpsc::Receiver<FromAgent>) -> Request<ReceiverStream<FromAgent>> {
         let mut request = Request::new(ReceiverStream::new(outgoing));
-        let login = self.options.login.as_ref().map(AuthHeader::header);
-        let login = login.and_then(|login| AsciiMetadataValue::try_from(login.as_bytes()).ok());
-        if let Some(mut login) = login {
-            login.set_sensitive(true);
-            request.metadata_mut().insert("authorization", login);
+        let header = self.options.login.as_ref().map(AuthHeader::header);
+        if let Some(Ok(mut value)) = header.map(|header| AsciiMetadataValue::try_from(header.as_bytes())) {
+            value.set_sensitive(true);
+            request.metadata_mut().insert("authorization", value);
         }
         request.metadata_mut().insert(link::HEARTBEATS, AsciiMetadataValue::from_static("1"));
         if self.options.tunnels.is_some() {
@@ -365,7 +361,8 @@ async fn connect(
         .keep_alive_while_idle(true);
     let Some(tls) = tls else { return endpoint.connect().await };
     let secure = tower::service_fn(move |_: http::Uri| {
-        let (address, tls) = (address.clone(), tls.clone());
+        let address = address.clone();
+        let tls = tls.clone();
         async move {
             let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
             stream.set_nodelay(true)?;
@@ -375,19 +372,20 @@ async fn connect(
     endpoint.connect_with_connector(secure).await
 }
 
-/// Forwards the master's messages until the link ends. Returns the reason, and the leader if this master is a standby
-/// that knows it. `has_received` is set at the first message, `wants_heartbeats` if the master expects heartbeats.
+/// Forwards the master's messages until the link closes. Returns the reason, and the leader if this master is a standby
+/// that knows it.
 async fn receive_messages(
     link: LinkId,
     mut client: AgentLinkClient<Channel>,
     outgoing: Request<ReceiverStream<FromAgent>>,
     events: mpsc::Sender<Event>,
-    (has_received, wants_heartbeats): (&AtomicBool, &AtomicBool),
+    progress: &LinkProgress,
     mut to_api: impl FnMut(from_master::Body),
 ) -> (String, Option<HostPort>) {
     let mut incoming = match client.attach(outgoing).await {
         Ok(response) => {
-            wants_heartbeats.store(response.metadata().contains_key(link::HEARTBEATS), Ordering::Relaxed);
+            let wanted = response.metadata().contains_key(link::HEARTBEATS);
+            progress.wants_heartbeats.store(wanted, Ordering::Relaxed);
             response.into_inner()
         }
         Err(status) => {
@@ -399,14 +397,14 @@ async fn receive_messages(
     loop {
         match incoming.message().await {
             Ok(Some(message)) => {
-                has_received.store(true, Ordering::Relaxed);
+                progress.has_received.store(true, Ordering::Relaxed);
                 let Some(body) = message.body else { continue };
                 if matches!(body, from_master::Body::OpenTunnel(_) | from_master::Body::Grants(_)) {
                     to_api(body);
                     continue;
                 }
                 let event = Event::MasterMessage { link, epoch: message.epoch, body: Box::new(body) };
-                // After the end of the event loop, messages are dropped. The link stays open for the agent's last ones.
+                // After the event loop has exited, messages are dropped. The link stays open for the agent's last ones.
                 let _ = events.send(event).await;
             }
             Ok(None) => return ("the master closed it".to_owned(), None),

@@ -50,7 +50,7 @@ impl Channel {
 
 fn read(descriptor: &OwnedFd, buffer: &mut [u8]) -> io::Result<usize> {
     match rustix::io::read(descriptor, buffer) {
-        // No process has the terminal open any more.
+        // No process has the terminal open anymore.
         Err(Errno::IO) => Ok(0),
         read => Ok(read?),
     }

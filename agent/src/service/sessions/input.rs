@@ -56,15 +56,12 @@ impl Sessions {
         }
         let reservation = InputReservation { table: self.table.clone(), id: id.clone() };
         if let Some(session) = self.find(id) {
-            let (channel, is_terminal) = (lock(&session.input).clone(), session.is_terminal);
-            return Ok(ContainerInput {
-                channel,
-                is_terminal,
-                owner: Owner::Session(session),
-                _reservation: reservation,
-            });
+            let channel = lock(&session.input).clone();
+            let is_terminal = session.is_terminal;
+            let owner = Owner::Session(session);
+            return Ok(ContainerInput { channel, is_terminal, owner, _reservation: reservation });
         }
-        let InputEnd { descriptor, is_terminal } = self.containers.input(id).await?;
+        let InputEnd { descriptor, is_terminal } = self.containers.open_input(id).await?;
         let channel = Channel::new(descriptor).map_err(|error| JoinError::Refused(error.to_string()))?;
         let owner = Owner::Task(self.containers.clone(), id.clone());
         Ok(ContainerInput { channel: Some(Arc::new(channel)), is_terminal, owner, _reservation: reservation })
@@ -73,7 +70,7 @@ impl Sessions {
 
 impl ContainerInput {
     fn open(&self) -> io::Result<&Channel> {
-        self.channel.as_deref().ok_or_else(|| io::Error::other("the standard input has ended"))
+        self.channel.as_deref().ok_or_else(|| io::Error::other("stdin is closed"))
     }
 
     /// Writes all bytes, and waits while the pipe is full.
@@ -89,7 +86,11 @@ impl ContainerInput {
         self.channel = None;
         match &self.owner {
             Owner::Session(session) => *lock(&session.input) = None,
-            Owner::Task(containers, id) => containers.end_input(id).await,
+            Owner::Task(containers, id) => {
+                if let Err(why) = containers.close_input(id).await {
+                    tracing::debug!(container = %id, "failed to close stdin: {why}");
+                }
+            }
         }
     }
 

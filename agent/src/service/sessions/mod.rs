@@ -7,7 +7,7 @@ mod runner;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use model::ContainerId;
@@ -18,20 +18,21 @@ use super::driver::Handle;
 use crate::containerizer::Containerizer;
 use crate::joined::{JoinError, Joined};
 use crate::logic::{Event, nested_id};
+use crate::sync::lock;
 use channel::Channel;
 use runner::{SessionRunner, pump};
 
 pub(crate) use input::{ContainerInput, InputError};
 
-/// Most messages of output that wait for a client. If the queue is full, the command blocks.
+/// Maximum number of messages of output that wait for a client. If the queue is full, the command blocks.
 const MAX_QUEUED: usize = 8;
-/// Most messages that additional clients may lag behind.
+/// Maximum number of messages that additional clients may lag behind.
 const MAX_LAG: usize = 256;
 
 /// A piece of a container's output.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Output {
-    /// Whether it is from standard error.
+    /// Whether the data is from stderr.
     pub(crate) is_error: bool,
     pub(crate) data: Bytes,
 }
@@ -53,7 +54,7 @@ struct Table {
 
 /// A running command.
 struct Session {
-    /// Its standard input, until it is closed.
+    /// The command's stdin, until it is closed.
     input: Mutex<Option<Arc<Channel>>>,
     is_terminal: bool,
     /// Output for additional clients.
@@ -71,11 +72,6 @@ impl Drop for Reservation {
     fn drop(&mut self) {
         lock(&self.table).live.remove(&self.id);
     }
-}
-
-/// Ignores poisoning: no operation panics while it holds the lock.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Sessions {

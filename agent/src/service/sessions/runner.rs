@@ -1,4 +1,4 @@
-//! Runs a session's command until its end, and forwards its output.
+//! Supervises an exec session until it exits, and forwards its output.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::logic::{ContainerExit, Event};
 use crate::service::driver::Handle;
 
 const SIGKILL: i32 = 9;
-/// Most bytes of output in one message.
+/// Maximum number of bytes of output in one message.
 const CHUNK_SIZE: usize = 16 << 10;
 
 pub(super) struct SessionRunner {
@@ -24,7 +24,7 @@ pub(super) struct SessionRunner {
     /// The client that receives the output; when it disconnects, the command is killed.
     pub(super) client: mpsc::Sender<Output>,
     pub(super) pumps: Vec<JoinHandle<()>>,
-    /// Set when the command has ended.
+    /// Set when the command has exited.
     pub(super) ended: watch::Sender<bool>,
     pub(super) events: Handle,
 }
@@ -48,13 +48,13 @@ impl SessionRunner {
         self.ended.send_replace(true);
         drop(self.client);
         for pump in self.pumps {
-            // Fails only when the agent ends.
+            // Fails only when the agent stops.
             let _ = pump.await;
         }
     }
 }
 
-/// Forwards output as fast as the client receives it. After the command's end, sends what is left in the pipe.
+/// Forwards output as fast as the client receives it. After the command's exit, sends what is left in the pipe.
 pub(super) async fn pump(
     channel: Arc<Channel>,
     is_error: bool,

@@ -1,8 +1,8 @@
 //! Stores checkpoints in the work directory, in Mesos' layout (see [`Paths`]).
 //!
 //! A file is replaced by writing another and renaming it; `task.updates` is appended to. Both are on disk before the
-//! write is reported as done. Space for a task's updates is reserved when it starts, so its end is recorded even if the
-//! disk fills up later. `runs` has the files of a run.
+//! write is reported as done. Space for a task's updates is reserved when it starts, so its terminal state is recorded
+//! even if the disk fills up later. `runs` has the files of a run.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,13 +15,13 @@ use model::{AgentId, ContainerId, Timestamp};
 use wire::v1;
 
 use super::disk::{
-    Directories, FRAMEWORK_INFO, LATEST, damaged, failed, file_names, read_file, remove_run, replace,
-    replace_bytes, replace_link, touched,
+    Directories, FRAMEWORK_INFO, LATEST, damaged, failed, file_names, read_file, remove_if_present,
+    remove_run, remove_tree, replace, replace_bytes, replace_link, touched,
 };
 use super::record::{self, UpdateRecord};
 use super::resources::ResourcesFile;
 use super::runs::{self, NewTask, TASK_UPDATES};
-use super::{CheckpointError, CheckpointStore, insert, updates};
+use super::{CheckpointError, CheckpointStore, updates};
 use crate::logic::{Recovered, RecoveredFramework, RunId, Write};
 use crate::service::paths::{Paths, run_of};
 
@@ -47,7 +47,6 @@ impl FileStore {
         FileStore { paths, strict, boot_id: boot_id.into(), is_boot_id_unsaved: false, resources }
     }
 
-    /// The id of this boot of the host.
     pub fn host_boot_id() -> Result<String, CheckpointError> {
         let path = Path::new("/proc/sys/kernel/random/boot_id");
         let text = fs::read_to_string(path).map_err(|e| failed("read", path, e))?;
@@ -98,7 +97,7 @@ impl FileStore {
         let info: v1::AgentInfo = match read_file(&file) {
             Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::NotFound => {
                 warn(format!(
-                    "{} is gone, and the agent goes on as {id}; keep programs that remove old files (tmpwatch, \
+                    "{} is gone, and the agent continues as {id}; keep programs that remove old files (tmpwatch, \
                      systemd-tmpfiles) away from --work_dir",
                     file.display()
                 ));
@@ -129,7 +128,7 @@ impl FileStore {
             // If there are no runs, a crash came between creating the directory and writing the file: nothing was launched
             // yet.
             if !file_names(&directory.join("executors"))?.is_empty() {
-                warn(format!("{} is gone: tasks of its framework that still run are ended", file.display()));
+                warn(format!("{} is gone: tasks of its framework that still run are killed", file.display()));
             }
             return Ok(None);
         }
@@ -183,7 +182,7 @@ impl FileStore {
         Ok(strays)
     }
 
-    /// Removes the checkpoints of earlier agent ids, once none of their sandboxes exists any more.
+    /// Removes the checkpoints of earlier agent ids, once none of their sandboxes exists anymore.
     fn remove_former_agents(
         &self,
         recovered: &Recovered,
@@ -199,10 +198,7 @@ impl FileStore {
                 let former = current.as_ref() != Some(&name) && !waiting.contains(&name);
                 // Directories whose name is not an encoded id don't belong to the agent.
                 if former && name != LATEST && decode(&name).is_some() && !self.is_of_mesos(&name) {
-                    let directory = root.join(&name);
-                    let removed =
-                        images::remove_tree(&directory).map_err(|e| failed("remove", &directory, e));
-                    removed.unwrap_or_else(|error| warn(error.chain()));
+                    remove_tree(&root.join(&name)).unwrap_or_else(|error| warn(error.chain()));
                 }
             }
         }
@@ -264,8 +260,10 @@ impl CheckpointStore for FileStore {
             recovered.agent = info;
             let frameworks = self.paths.meta_agent(&id).join("frameworks");
             for name in file_names(&frameworks)? {
-                if let Some(framework) = self.load_framework(&frameworks.join(name), &id, warn)? {
-                    insert(&mut recovered, framework);
+                if let Some(framework) = self.load_framework(&frameworks.join(name), &id, warn)?
+                    && let Some(id) = &framework.info.id
+                {
+                    recovered.frameworks.insert(id.into(), framework);
                 }
             }
         }
@@ -277,10 +275,7 @@ impl CheckpointStore for FileStore {
     fn save_boot_id(&mut self) -> Result<(), CheckpointError> {
         self.is_boot_id_unsaved = true;
         let meta = self.paths.meta();
-        replace_bytes(&meta.join(BOOT_ID), self.boot_id.as_bytes())?;
-        let mut directories = Directories::default();
-        directories.changed.insert(meta);
-        directories.sync()?;
+        Directories::write_in(&meta, || replace_bytes(&meta.join(BOOT_ID), self.boot_id.as_bytes()))?;
         self.is_boot_id_unsaved = false;
         Ok(())
     }
@@ -294,13 +289,8 @@ impl CheckpointStore for FileStore {
                 let Some(id) = info.id.as_ref().map(AgentId::from) else { return Ok(()) };
                 let directory = self.paths.meta_agent(&id);
                 let slaves = self.paths.meta().join("slaves");
-                let mut directories = Directories::default();
-                directories.make(&directory)?;
-                replace(&directory.join(SLAVE_INFO), &**info)?;
-                directories.changed.insert(directory);
-                replace_link(&slaves.join(LATEST), &encode(id.as_str()))?;
-                directories.changed.insert(slaves);
-                directories.sync()
+                Directories::write_in(&directory, || replace(&directory.join(SLAVE_INFO), &**info))?;
+                Directories::write_in(&slaves, || replace_link(&slaves.join(LATEST), &encode(id.as_str())))
             }
             Write::Resources { saved, volumes } => self.resources.write(saved, volumes),
             Write::Framework { agent, info } => {
@@ -317,17 +307,15 @@ impl CheckpointStore for FileStore {
                 self.append(run, &UpdateRecord { update, ..UpdateRecord::default() })
             }
             Write::LateUpdate { run, status } => {
-                let (update, acknowledged) = (Some((**status).clone()), status.uuid.clone());
+                let update = Some((**status).clone());
+                let acknowledged = status.uuid.clone();
                 self.append(run, &UpdateRecord { update, acknowledged, launch: None })
             }
             Write::Acknowledged { run, uuid } => {
                 let acknowledged = Some(uuid.clone());
                 self.append(run, &UpdateRecord { acknowledged, ..UpdateRecord::default() })
             }
-            Write::Forget { run } => {
-                let directory = self.paths.meta_task(run);
-                images::remove_tree(&directory).map_err(|e| failed("remove", &directory, e))
-            }
+            Write::Forget { run } => remove_tree(&self.paths.meta_task(run)),
             Write::Done { run } => runs::write_end(&self.paths.meta_run(run)),
         }
     }
@@ -338,10 +326,7 @@ impl CheckpointStore for FileStore {
 
     fn forget_agent(&mut self) -> Result<(), CheckpointError> {
         let link = self.paths.meta().join("slaves").join(LATEST);
-        match fs::remove_file(&link) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed("remove", &link, error)),
-            _ => Ok(()),
-        }
+        remove_if_present(&link).map_err(|error| failed("remove", &link, error))
     }
 }
 

@@ -90,7 +90,8 @@ impl ResourcesFile {
         for change in changes {
             departures.extend(self.prepare(change)?);
         }
-        let (resources, operations) = (saved.checkpointed.to_wire(), saved.operations.clone());
+        let resources = saved.checkpointed.to_wire();
+        let operations = saved.operations.clone();
         let record = ResourcesRecord { is_present: true, resources, operations, departures };
         if let Err(error) = self.store(&record) {
             // The file may have been replaced without being synced.
@@ -168,11 +169,7 @@ impl ResourcesFile {
     }
 
     fn store(&self, record: &ResourcesRecord) -> Result<(), CheckpointError> {
-        let mut directories = Directories::default();
-        directories.make(&self.directory())?;
-        replace(&self.file(), record)?;
-        directories.changed.insert(self.directory());
-        directories.sync()
+        Directories::write_in(&self.directory(), || replace(&self.file(), record))
     }
 }
 

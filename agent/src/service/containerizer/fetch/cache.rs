@@ -1,20 +1,21 @@
 //! The fetcher's cache: files that tasks request with `cache`.
 //!
 //! Mesos: keyed by user and URI; the least recently used file is evicted first, and nothing is left when the agent
-//! ends. To ensure that, and to protect them from other users, files are unlinked, and the agent keeps them open.
+//! stops. To ensure that, and to protect them from other users, files are unlinked, and the agent keeps them open.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use tokio::sync::Mutex as AsyncMutex;
 
-use super::super::image::make_private;
-use super::job::copy;
-use crate::service::start::random;
+use super::super::dirs::create_private;
+use super::local::copy;
+use crate::service::random::random;
+use crate::sync::lock;
 
 /// Each file needs a descriptor.
 const MAX_FILES: usize = 256;
@@ -38,41 +39,36 @@ impl Cache {
         Cache { dir, max_bytes, content: Mutex::default() }
     }
 
-    /// Counters are valid even if a thread panicked with the lock.
-    fn content(&self) -> MutexGuard<'_, Content> {
-        self.content.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Size limit and present size in bytes.
+    /// Size limit and current size in bytes.
     pub(crate) fn sizes(&self) -> (u64, u64) {
-        (self.max_bytes, self.content().used)
+        (self.max_bytes, lock(&self.content).used)
     }
 
     /// A lock for the download of a file, so that other tasks with the same file wait for it.
     pub(super) fn download_lock(&self, key: &Key) -> Arc<AsyncMutex<()>> {
-        let mut content = self.content();
+        let mut content = lock(&self.content);
         content.download_locks.retain(|_, lock| lock.strong_count() > 0);
-        if let Some(lock) = content.download_locks.get(key).and_then(Weak::upgrade) {
-            return lock;
+        if let Some(held) = content.download_locks.get(key).and_then(Weak::upgrade) {
+            return held;
         }
-        let lock = Arc::default();
-        content.download_locks.insert(key.clone(), Arc::downgrade(&lock));
-        lock
+        let new = Arc::default();
+        content.download_locks.insert(key.clone(), Arc::downgrade(&new));
+        new
     }
 
     /// A cached file. It is not evicted as long as this is held.
     pub(super) fn get(&self, key: &Key) -> Option<Arc<File>> {
-        self.content().get(key)
+        lock(&self.content).get(key)
     }
 
     /// Adds a copy of a file if there is space. Blocks.
     pub(super) fn add(&self, key: Key, file: &File, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
         let bytes = file.metadata()?.len();
-        if !self.content().reserve(bytes, self.max_bytes) {
+        if !lock(&self.content).reserve(bytes, self.max_bytes) {
             return Ok(());
         }
         let kept = self.create_unlinked().and_then(|own| copy(file, &own, is_cancelled).map(|()| own));
-        let mut content = self.content();
+        let mut content = lock(&self.content);
         match kept {
             Ok(own) => {
                 content.add(key, own, bytes);
@@ -86,7 +82,7 @@ impl Cache {
     }
 
     fn create_unlinked(&self) -> io::Result<File> {
-        make_private(&self.dir)?;
+        create_private(&self.dir)?;
         let path = self.dir.join(format!("cached-{:016x}", u64::from_le_bytes(random())));
         let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
         fs::remove_file(&path).map(|()| file)

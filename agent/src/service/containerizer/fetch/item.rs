@@ -19,7 +19,7 @@ pub(super) struct Item {
     pub(super) action: FileAction,
     /// Cache it for other tasks.
     pub(super) cache: bool,
-    /// The URI for logs: without a login and query.
+    /// The URI for logs: without credentials and query.
     pub(super) shown: String,
 }
 
@@ -39,7 +39,7 @@ pub(super) enum FileAction {
     Unpack,
     /// Decompress a single file.
     Gunzip,
-    /// It should be unpacked, but its name is not that of an archive.
+    /// Extraction was requested, but the name has no archive suffix.
     NoArchive,
 }
 
@@ -51,12 +51,9 @@ impl Item {
         let shown = shown(value);
         let refuse = |why: &str| Err(format!("'{shown}': {why}"));
         if value.contains(|c: char| c.is_control() || c == '\\') {
-            return refuse("it has characters that no URI has");
+            return refuse("it contains characters that are not valid in a URI");
         }
-        let source = match source(value, frameworks_home) {
-            Ok(source) => source,
-            Err(why) => return refuse(&why),
-        };
+        let source = source(value, frameworks_home).map_err(|why| format!("'{shown}': {why}"))?;
         // Mesos: the last part of the URI, including a query.
         let name = value.rsplit('/').next().unwrap_or_default();
         let given = uri.output_file.as_deref().filter(|name| !name.is_empty());
@@ -72,7 +69,7 @@ impl Item {
             return refuse("its name is too long for a file; set output_file");
         }
         let extract = uri.extract() && !uri.executable();
-        // Mesos checks the name in the URI for cached files, and else that of the output file.
+        // Mesos checks the name in the URI for cached files, and otherwise the output file's name.
         let ends = |ends: &[&str]| {
             let names = [last.to_str().unwrap_or_default(), if uri.cache() { name } else { "" }];
             names.iter().any(|name| ends.iter().any(|end| name.ends_with(end)))
@@ -127,7 +124,7 @@ fn source(value: &str, frameworks_home: Option<&Path>) -> Result<Source, String>
     }
 }
 
-/// The URI without possible secrets: a login, and the signature that a query may contain.
+/// The URI without possible secrets: credentials, and the signature that a query may contain.
 fn shown(value: &str) -> String {
     let (address, more) = match value.split_once(['?', '#']) {
         Some((address, _)) => (address, "?…"),

@@ -2,7 +2,7 @@
 
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions, Permissions};
-use std::io::{self, Read, Seek};
+use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use images::{
-    DownloadError, DownloadEvent, Fence, UnpackError, UnpackLimits, host_files, open_dir_below, unpack_files,
-    unpack_gzip,
+    DownloadError, DownloadEvent, Downloader, Fence, UnpackError, UnpackLimits, host_files, open_dir_below,
+    unpack_files, unpack_gzip,
 };
 use runtime::HostUser;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, openat, renameat, statvfs, unlinkat};
@@ -20,41 +20,41 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use wire::v1::command_info::Uri;
 
-use super::super::image::make_private;
-use super::super::steps::Start;
-use super::super::{Shared, failed, invalid, process};
-use super::FileFetcher;
-use super::cache::Key;
+use super::cache::{Cache, Key};
 use super::item::{FileAction, Item, Source};
-use super::local;
+use super::local::{self, copy};
 use super::log::{Log, megabytes};
-use crate::logic::{LaunchFailure, disk_quota};
+use crate::config::Fetcher;
 
-/// Bytes that are copied between two checks for cancellation.
-const COPY_CHUNK: u64 = 64 << 20;
 const DEFAULT_MODE: u32 = 0o644;
 /// Mesos: executable by all users.
 const EXECUTABLE_MODE: u32 = 0o755;
+
+/// State shared by all fetches of an agent.
+pub(super) struct Sources {
+    pub(super) settings: Fetcher,
+    pub(super) downloader: Downloader,
+    pub(super) cache: Cache,
+}
+
+/// The destination of a fetch, and the restrictions of its task.
+pub(super) struct Target {
+    pub(super) sandbox: PathBuf,
+    /// Directory of incomplete files.
+    pub(super) staging: PathBuf,
+    /// The task's user; none for the agent's own user.
+    pub(super) user: Option<String>,
+    /// Limits the addresses of downloads.
+    pub(super) fence: Option<Fence>,
+}
 
 /// A fetch in progress. Dropping it cancels blocking work that still runs.
 pub(super) struct Job(Arc<Work>);
 
 impl Job {
-    /// Creates the staging directory and the log.
-    pub(super) async fn prepare(start: &Start) -> Result<Job, LaunchFailure> {
-        let shared = start.containerizer.0.clone();
-        let image = start.image.as_ref().map(|(config, _)| config);
-        let user = process::first_user(&shared.config, &start.launch, image).map_err(invalid)?;
-        let quota = disk_quota(&start.launch.resources).filter(|_| shared.fetcher.enforces_quota);
-        let (staging, sandbox) = (shared.paths.fetch(start.container()), start.sandbox.clone());
-        let (directory, output) = (staging.clone(), sandbox.clone());
-        let log =
-            start.containerizer.blocking(move |_| make_private(&directory).and_then(|()| Log::open(&output)));
-        let log = log.await?.map_err(|error| failed(format!("Can't prepare the fetch of files: {error}")))?;
-        let (is_cancelled, busy) = (AtomicBool::new(false), Arc::default());
+    pub(super) fn new(sources: Arc<Sources>, target: Target, log: Log, quota: Option<u64>) -> Job {
         let quota = AtomicU64::new(quota.unwrap_or(u64::MAX));
-        let fence = super::super::fence::of(start).await?;
-        Ok(Job(Arc::new(Work { fence, shared, sandbox, staging, user, log, quota, is_cancelled, busy })))
+        Job(Arc::new(Work { sources, target, log, quota, is_cancelled: false.into(), busy: Arc::default() }))
     }
 
     /// Fetches all files, one after the other. Mesos: duplicates are fetched once.
@@ -63,14 +63,14 @@ impl Job {
         let done = self.fetch_each(uris).await;
         // Same messages as in Mesos, since users search for them.
         work.log.write(&match &done {
-            Ok(()) => format!("Successfully fetched all URIs into '{}'", work.sandbox.display()),
+            Ok(()) => format!("Successfully fetched all URIs into '{}'", work.target.sandbox.display()),
             Err(why) => format!("Failed to fetch {why}"),
         });
         done
     }
 
     async fn fetch_each(&self, uris: &[Uri]) -> Result<(), String> {
-        let settings = &self.0.fetcher().settings;
+        let settings = &self.0.sources.settings;
         let mut items = Vec::new();
         for uri in uris {
             let mut item = Item::read(uri, settings.frameworks_home.as_deref())?;
@@ -80,11 +80,12 @@ impl Job {
             }
         }
         for (number, item) in items.into_iter().enumerate() {
-            let (staged, shown) = (self.0.staging.join(number.to_string()), item.shown.clone());
+            let staged = self.0.target.staging.join(number.to_string());
+            let shown = item.shown.clone();
             self.0.log.write(&format!("Fetching {shown}"));
             self.fetch_one(item, staged).await.map_err(|why| format!("'{shown}': {why}"))?;
         }
-        let staging = self.0.staging.clone();
+        let staging = self.0.target.staging.clone();
         self.blocking(move |_| images::remove_tree(&staging).map_err(|error| error.to_string())).await
     }
 
@@ -99,22 +100,22 @@ impl Job {
 
     /// Takes a file from the agent's cache, or downloads it and adds it there.
     async fn fetch_cached(&self, url: String, staged: &Path) -> Result<File, String> {
-        let cache = &self.0.fetcher().cache;
+        let cache = &self.0.sources.cache;
         let key = Key {
-            user: self.0.user.clone().unwrap_or_default(),
-            fence: self.0.fence.as_ref().map(|fence| fence.name().to_owned()),
+            user: self.0.target.user.clone().unwrap_or_default(),
+            fence: self.0.target.fence.as_ref().map(|fence| fence.name().to_owned()),
             url: url.clone(),
         };
         let lock = cache.download_lock(&key);
         let _guard = lock.lock().await;
         if let Some(cached) = cache.get(&key) {
             self.0.log.write("It is in the agent's cache");
-            // Reopened for a file position of its own: other tasks read the same file.
+            // Reopened for an independent file offset: other tasks read the same file.
             return self.blocking(move |_| reopen(&cached)).await;
         }
         let file = self.download(&url, staged).await?;
         self.blocking(move |work| {
-            if let Err(error) = work.fetcher().cache.add(key, &file, &|| work.is_cancelled()) {
+            if let Err(error) = work.sources.cache.add(key, &file, &|| work.is_cancelled()) {
                 tracing::warn!("can't keep a fetched file for other tasks: {error}");
             }
             Ok(file)
@@ -126,14 +127,14 @@ impl Job {
         let path = staged.to_owned();
         let prepared = self.blocking(move |work| {
             let file = OpenOptions::new().read(true).write(true).create_new(true).open(&path);
-            let file = file.map_err(|error| format!("can't make a file for it: {error}"))?;
+            let file = file.map_err(|error| format!("can't create a file for it: {error}"))?;
             let into = file.try_clone().map_err(|error| error.to_string())?;
             Ok((file, into, work.free_bytes()?))
         });
         let (file, into, free_bytes) = prepared.await?;
         let on_event = |event: DownloadEvent<'_>| self.0.log.download_event(&event);
-        let shared = &self.0.fetcher().downloader;
-        let fenced = self.0.fence.clone().map(|fence| shared.within(fence));
+        let shared = &self.0.sources.downloader;
+        let fenced = self.0.target.fence.clone().map(|fence| shared.within(fence));
         let size = fenced.as_ref().unwrap_or(shared).download(url, into, free_bytes, &on_event).await;
         let size = size.map_err(|error| match error {
             DownloadError::TooLarge { limit } => self.0.too_large(limit),
@@ -143,20 +144,21 @@ impl Job {
         Ok(file)
     }
 
-    /// Runs blocking work. If the caller is dropped, it goes on until it checks for cancellation.
+    /// Runs blocking work. If the caller is dropped, the work continues until it checks for cancellation.
     async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Work) -> Result<T, String> + Send + 'static,
     ) -> Result<T, String> {
-        let (own, busy) = (self.0.clone(), self.0.busy.clone().lock_owned().await);
+        let own = self.0.clone();
+        let busy = self.0.busy.clone().lock_owned().await;
         let done = spawn_blocking(move || {
             let _busy = busy;
             work(&own)
         });
-        done.await.unwrap_or_else(|error| Err(format!("the agent is ending: {error}")))
+        done.await.unwrap_or_else(|error| Err(format!("the agent is shutting down: {error}")))
     }
 
-    /// Cancels blocking work, and waits for its end.
+    /// Cancels blocking work, and waits for it to stop.
     pub(super) async fn stop(&self) {
         self.0.is_cancelled.store(true, Ordering::Relaxed);
         drop(self.0.busy.lock().await);
@@ -171,14 +173,8 @@ impl Drop for Job {
 
 /// State of a fetch.
 struct Work {
-    shared: Arc<Shared>,
-    sandbox: PathBuf,
-    /// Directory of incomplete files.
-    staging: PathBuf,
-    /// The task's user; none for the agent's own user.
-    user: Option<String>,
-    /// Limits the addresses of downloads.
-    fence: Option<Fence>,
+    sources: Arc<Sources>,
+    target: Target,
     log: Log,
     /// Bytes left in the task's disk quota.
     quota: AtomicU64,
@@ -188,17 +184,14 @@ struct Work {
 }
 
 impl Work {
-    fn fetcher(&self) -> &FileFetcher {
-        &self.shared.fetcher
-    }
-
     fn is_cancelled(&self) -> bool {
         self.is_cancelled.load(Ordering::Relaxed)
     }
 
     /// Bytes that may still be written: limited by the disk and by the task's quota.
     fn free_bytes(&self) -> Result<u64, String> {
-        let disk = statvfs(&self.staging).map_err(|error| format!("can't look at the disk: {error}"))?;
+        let disk = statvfs(&self.target.staging)
+            .map_err(|error| format!("can't read the free disk space: {error}"))?;
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize).min(self.quota.load(Ordering::Relaxed)))
     }
 
@@ -211,11 +204,12 @@ impl Work {
 
     /// Opens a file of this host.
     fn open(&self, path: &Path) -> Result<File, String> {
-        let settings = &self.fetcher().settings;
+        let settings = &self.sources.settings;
         let dirs: Vec<PathBuf> =
             settings.local_dirs.iter().chain(&settings.frameworks_home).cloned().collect();
         // A user that exists only in the image has the rights of `nobody` here.
-        let user = self.user.as_deref().map(|user| HostUser::find(user).unwrap_or_else(HostUser::nobody));
+        let user =
+            self.target.user.as_deref().map(|user| HostUser::find(user).unwrap_or_else(HostUser::nobody));
         local::open(path, &dirs, user.as_ref())
     }
 
@@ -252,14 +246,11 @@ impl Work {
     }
 
     fn unpack(&self, file: &File, size: u64) -> Result<(), String> {
-        let done = unpack_files(file, &self.sandbox, self.limits(size)?, &|| self.is_cancelled());
+        let done = unpack_files(file, &self.target.sandbox, self.limits(size)?, &|| self.is_cancelled());
         let done = done.map_err(|error| describe_error(&error))?;
         self.use_quota(done.bytes);
-        self.log.write(&format!(
-            "Unpacked {} files and directories, {}",
-            done.entries,
-            megabytes(done.bytes)
-        ));
+        let size = megabytes(done.bytes);
+        self.log.write(&format!("Unpacked {} files and directories, {size}", done.entries));
         Ok(())
     }
 
@@ -295,7 +286,8 @@ impl Work {
     /// Moves a complete file into the sandbox.
     fn move_to_sandbox(&self, staged: &Path, output: &Path, mode: u32) -> Result<(), String> {
         let directory = output.parent().unwrap_or(Path::new(""));
-        let directory = open_dir_below(&self.sandbox, directory).map_err(|error| describe_error(&error))?;
+        let directory =
+            open_dir_below(&self.target.sandbox, directory).map_err(|error| describe_error(&error))?;
         let name = output.file_name().unwrap_or_default();
         let placed = || -> io::Result<()> {
             fs::set_permissions(staged, Permissions::from_mode(mode))?;
@@ -314,7 +306,7 @@ impl Work {
 }
 
 /// Creates a file, and replaces an existing one. That may be a pipe or a link from an archive: to open it could block
-/// for ever or lead outside of the sandbox.
+/// forever or lead outside of the sandbox.
 fn create(directory: &OwnedFd, name: &OsStr) -> io::Result<File> {
     match unlinkat(directory, name, AtFlags::empty()) {
         Ok(()) | Err(Errno::NOENT) => {}
@@ -324,18 +316,7 @@ fn create(directory: &OwnedFd, name: &OsStr) -> io::Result<File> {
     Ok(openat(directory, name, flags, Mode::RUSR | Mode::WUSR)?.into())
 }
 
-/// Copies a whole file.
-pub(super) fn copy(mut from: &File, mut into: &File, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
-    from.rewind()?;
-    while io::copy(&mut from.take(COPY_CHUNK), &mut into)? > 0 {
-        if is_cancelled() {
-            return Err(io::Error::other("it was cancelled"));
-        }
-    }
-    Ok(())
-}
-
-/// Opens the same file with a file position of its own.
+/// Opens the same file with an independent offset.
 fn reopen(file: &File) -> Result<File, String> {
     let opened = host_files::open_regular(file).map_err(|error| error.to_string())?;
     opened.map(|(file, _)| file).ok_or_else(|| "it is no longer a regular file".to_owned())

@@ -1,7 +1,8 @@
-//! Opens files of this host for the fetcher: only in directories that the operator allows, and only if the task's user may
-//! read them.
+//! Opens and copies local files for the fetcher. A file must be in a directory that the operator allows, and readable by
+//! the task's user.
 
 use std::fs::File;
+use std::io::{self, Read, Seek};
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
@@ -12,10 +13,12 @@ use super::super::host_paths::{HostPathError, find};
 
 const READ: u32 = 4;
 const SEARCH: u32 = 1;
+/// Bytes that are copied between two checks for cancellation.
+const COPY_CHUNK: u64 = 64 << 20;
 
 /// Opens a file that a task names.
 pub(super) fn open(path: &Path, dirs: &[PathBuf], user: Option<&HostUser>) -> Result<File, String> {
-    let failed = |error: std::io::Error| format!("can't read {}: {error}", path.display());
+    let failed = |error: io::Error| format!("can't read {}: {error}", path.display());
     let found = find(path, dirs).map_err(|error| match error {
         HostPathError::Failed(error) => failed(error),
         HostPathError::Forbidden => format!(
@@ -32,8 +35,18 @@ pub(super) fn open(path: &Path, dirs: &[PathBuf], user: Option<&HostUser>) -> Re
     file.map(|(file, _)| file).ok_or_else(|| format!("{} is not a regular file", path.display()))
 }
 
+pub(super) fn copy(mut from: &File, mut into: &File, is_cancelled: &dyn Fn() -> bool) -> io::Result<()> {
+    from.rewind()?;
+    while io::copy(&mut from.take(COPY_CHUNK), &mut into)? > 0 {
+        if is_cancelled() {
+            return Err(io::Error::other("it was cancelled"));
+        }
+    }
+    Ok(())
+}
+
 /// Whether the user could open the file by its path.
-fn may_read(user: &HostUser, found: &OwnedFd) -> std::io::Result<bool> {
+fn may_read(user: &HostUser, found: &OwnedFd) -> io::Result<bool> {
     if !user.may(READ, &rustix::fs::fstat(found)?) {
         return Ok(false);
     }

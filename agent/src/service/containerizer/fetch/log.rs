@@ -4,12 +4,14 @@ use std::fs::{File, OpenOptions, Permissions};
 use std::io::{self, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use images::DownloadEvent;
 
-/// Time between two lines about the progress of a download.
+use crate::sync::lock;
+
+/// Interval between lines about the progress of a download.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The log of one fetch.
@@ -33,7 +35,7 @@ impl Log {
     /// Adds a line. Errors are ignored: on a full disk the fetch itself fails with a message.
     pub(super) fn write(&self, line: &str) {
         let _ = (&self.stderr).write_all(format!("{line}\n").as_bytes());
-        *self.last_line.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+        *lock(&self.last_line) = Instant::now();
     }
 
     /// Logs the progress of a download at intervals, and each retry.
@@ -44,8 +46,7 @@ impl Log {
                 self.write(&format!("Trying again in {:.1} s: {why}", pause.as_secs_f64()));
             }
             DownloadEvent::Progress { got, total } => {
-                let last_line = *self.last_line.lock().unwrap_or_else(PoisonError::into_inner);
-                if last_line.elapsed() >= PROGRESS_INTERVAL {
+                if lock(&self.last_line).elapsed() >= PROGRESS_INTERVAL {
                     let of = total.map(|total| format!(" of {}", megabytes(total))).unwrap_or_default();
                     self.write(&format!("Downloaded {}{of}", megabytes(*got)));
                 }

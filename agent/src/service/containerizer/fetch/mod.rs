@@ -9,33 +9,35 @@ mod job;
 mod local;
 mod log;
 
-use images::{Downloader, Limits};
-use model::ContainerId;
+use std::path::Path;
+use std::sync::Arc;
 
-use super::image::containers_in;
-use super::steps::{Start, Step};
-use super::{Shared, failed, killed};
-use crate::config::{Config, Fetcher};
-use crate::containerizer::Pending;
-use crate::logic::{Launch, LaunchFailure, Program};
+use images::{Downloader, Fence, Limits};
+
+use super::dirs::create_private;
+use super::outcome::{SharedMetrics, blocking, failed};
+use super::start::Start;
+use crate::config::Config;
+use crate::logic::{Launch, LaunchFailure, Program, disk_quota};
 use crate::service::paths::Paths;
+use crate::sync::lock;
 use cache::Cache;
-use job::Job;
+use job::{Job, Sources, Target};
+use log::Log;
 
 /// Retries of a download without progress.
 const RETRIES: u32 = 5;
 
-/// State shared by all fetches of an agent.
-pub(crate) struct FileFetcher {
-    settings: Fetcher,
+pub(super) struct FileFetcher {
+    sources: Arc<Sources>,
+    paths: Paths,
     /// Fetched files count against the task's disk quota.
     enforces_quota: bool,
-    downloader: Downloader,
-    pub(super) cache: Cache,
+    metrics: SharedMetrics,
 }
 
 impl FileFetcher {
-    pub(crate) fn new(config: &Config, paths: &Paths) -> FileFetcher {
+    pub(super) fn new(config: &Config, paths: Paths, metrics: SharedMetrics) -> FileFetcher {
         let settings = config.fetcher.clone();
         for (flag, dir) in settings.missing_dirs() {
             tracing::warn!(
@@ -45,12 +47,45 @@ impl FileFetcher {
         }
         let limits = Limits { idle_timeout: settings.stall_timeout, retries: RETRIES, ..Limits::default() };
         let dir = settings.cache_dir.clone().unwrap_or_else(|| paths.fetcher());
-        FileFetcher {
-            enforces_quota: config.disk_quota.enforced,
-            downloader: Downloader::new(limits),
-            cache: Cache::new(dir, settings.cache_size),
-            settings,
+        let cache = Cache::new(dir, settings.cache_size);
+        let sources = Arc::new(Sources { settings, downloader: Downloader::new(limits), cache });
+        FileFetcher { sources, paths, enforces_quota: config.disk_quota.enforced, metrics }
+    }
+
+    /// Size limit and current size of the cache, in bytes.
+    pub(super) fn cache_sizes(&self) -> (u64, u64) {
+        self.sources.cache.sizes()
+    }
+
+    /// Fetches a container's files into its sandbox, with the permissions of `user`.
+    pub(super) async fn fetch(
+        &self,
+        start: &Start,
+        sandbox: &Path,
+        user: Option<String>,
+        fence: Option<Fence>,
+    ) -> Result<(), LaunchFailure> {
+        let staging = self.paths.fetch(start.container());
+        let target = Target { sandbox: sandbox.to_owned(), staging, user, fence };
+        let prepared = blocking(move || {
+            create_private(&target.staging).and_then(|()| Log::open(&target.sandbox)).map(|log| (target, log))
+        });
+        let (target, log) =
+            prepared.await?.map_err(|error| failed(format!("Failed to prepare the fetch: {error}")))?;
+        let quota = disk_quota(&start.launch.resources).filter(|_| self.enforces_quota);
+        let job = Job::new(self.sources.clone(), target, log, quota);
+        let outcome = tokio::select! {
+            outcome = Box::pin(job.fetch(start.uris())) => outcome,
+            killed = start.killed() => {
+                job.stop().await;
+                return Err(killed);
+            }
+        };
+        match outcome {
+            Ok(()) => lock(&self.metrics).fetches_succeeded += 1,
+            Err(_) => lock(&self.metrics).fetches_failed += 1,
         }
+        outcome.map_err(|why| failed(failure_message(&start.launch, &why)))
     }
 }
 
@@ -73,58 +108,8 @@ fn failure_message(launch: &Launch, why: &str) -> String {
     format!("Failed to fetch all URIs for container '{container}': {end}")
 }
 
-pub(super) struct FetchStep;
-
-impl Step for FetchStep {
-    fn name(&self) -> &'static str {
-        "fetch"
-    }
-
-    fn run<'a>(&'a self, start: &'a mut Start) -> Pending<'a, Result<(), LaunchFailure>> {
-        Box::pin(async move {
-            let task = start.task.clone();
-            let uris = task.command.as_ref().map(|command| command.uris.as_slice()).unwrap_or_default();
-            if uris.is_empty() {
-                return Ok(());
-            }
-            let job = Job::prepare(start).await?;
-            let outcome = tokio::select! {
-                outcome = Box::pin(job.fetch(uris)) => Some(outcome),
-                _ = start.kill.wait_for(Option::is_some) => None,
-            };
-            let Some(outcome) = outcome else {
-                job.stop().await;
-                return Err(killed());
-            };
-            let mut tally = start.containerizer.0.lock_tally();
-            match outcome {
-                Ok(()) => {
-                    tally.fetches_succeeded += 1;
-                    Ok(())
-                }
-                Err(why) => {
-                    tally.fetches_failed += 1;
-                    Err(failed(failure_message(&start.launch, &why)))
-                }
-            }
-        })
-    }
-
-    /// Removes incomplete files. Files that are in the sandbox already stay.
-    fn undo(&self, shared: &Shared, container: &ContainerId) -> Result<(), String> {
-        let directory = shared.paths.fetch(container);
-        images::remove_tree(&directory)
-            .map_err(|error| format!("can't remove {}: {error}", directory.display()))
-    }
-
-    fn leftovers(&self, shared: &Shared) -> Vec<ContainerId> {
-        containers_in(&shared.paths.fetches())
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use model::Resources;
 

@@ -11,7 +11,16 @@ use crate::logic::RunId;
 fn prepared(network: Network) -> Prepared<'static> {
     let sandbox = Path::new("/srv/containers/alone");
     let (address, agent_port, token) = (None, None, None);
-    Prepared { sandbox, image: None, network, address, agent_port, token, sandboxes: "/srv/slaves".into() }
+    Prepared {
+        sandbox,
+        image: None,
+        network,
+        address,
+        gateway: None,
+        agent_port,
+        token,
+        sandboxes: "/srv/slaves".into(),
+    }
 }
 
 /// The spec of a standalone container, or of one within `top`.

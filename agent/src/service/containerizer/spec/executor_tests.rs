@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use expect_test::expect;
 use model::{Milli, Resources, Role};
-use runtime::VethNetwork;
+use runtime::AttachedNetwork;
 
 use super::tests::{defaults, launch_of, overlay, run, task, with_linux};
 use super::*;
@@ -23,6 +23,7 @@ fn prepared(network: Network) -> Prepared<'static> {
         image: None,
         network,
         address: None,
+        gateway: None,
         agent_port: None,
         token: None,
         sandboxes: "/srv".into(),
@@ -153,19 +154,14 @@ fn the_variables_of_mesos() {
 
 #[test]
 fn executors_in_a_network_of_their_own_reach_an_agent_on_the_loopback_interface() {
-    let network = Network::Veth(VethNetwork {
-        address: [10, 215, 0, 2].into(),
-        gateway: [10, 215, 0, 1].into(),
-        ipv6: false,
-        mtu: 1500,
-        table: "t".to_owned(),
-        ports: Vec::new(),
-        resolv_conf: String::new(),
-    });
+    let in_bridge = Prepared {
+        gateway: Some([10, 215, 0, 1].into()),
+        ..prepared(Network::Attached(AttachedNetwork::default()))
+    };
     let of = |ip: [u8; 4]| {
         let config = Config { ip: ip.into(), ..defaults() };
         let custom = Program::Executor(Arc::default());
-        let all = variables(&config, custom, &prepared(network.clone()), false);
+        let all = variables(&config, custom, &in_bridge, false);
         let wanted = ["LIBPROCESS_IP", "MESOS_AGENT_ENDPOINT"];
         all.lines()
             .filter(|line| wanted.iter().any(|name| line.starts_with(name)))
@@ -178,12 +174,7 @@ fn executors_in_a_network_of_their_own_reach_an_agent_on_the_loopback_interface(
 
 #[test]
 fn executors_in_a_named_network_have_a_socket_of_their_own() {
-    let network = Network::Prepared(runtime::PreparedNetwork {
-        namespace: "/proc/1/fd/7".into(),
-        addresses: vec![[10, 0, 0, 4].into()],
-        resolv_conf: String::new(),
-        published: None,
-    });
+    let network = Network::Attached(AttachedNetwork::default());
     let with_socket = Prepared { agent_port: Some(40_000), ..prepared(network) };
     let all = variables(&defaults(), Program::Executor(Arc::default()), &with_socket, false);
     for expected in ["LIBPROCESS_IP=0.0.0.0", "MESOS_AGENT_ENDPOINT=127.0.0.1:40000"] {

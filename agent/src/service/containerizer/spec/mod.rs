@@ -1,7 +1,6 @@
 //! Converts a launch to the runtime's container spec: the environment, user, capabilities, limits and namespaces of all
 //! processes in the container. Does no I/O.
 
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,32 +12,18 @@ use wire::v1;
 use wire::v1::linux_info::IpcMode;
 
 use super::limits::{limits, rlimits};
+use super::start::Prepared;
 use super::{checks, command, environment, parameters, privileges, process};
 use crate::config::{Config, Logger, Overhead};
 use crate::logic::{Launch, Program, SandboxName};
 use crate::rotation;
 
-/// What the earlier steps of a start have prepared.
-pub(super) struct Prepared<'a> {
-    /// The sandbox on the host.
-    pub(super) sandbox: &'a Path,
-    pub(super) image: Option<&'a (ImageConfig, Rootfs)>,
-    pub(super) network: Network,
-    /// The container's address, unless it is the host's.
-    pub(super) address: Option<IpAddr>,
-    /// Port on the container's loopback interface at which a custom executor reaches the agent, if it needs one.
-    pub(super) agent_port: Option<u16>,
-    /// The token of a custom executor.
-    pub(super) token: Option<String>,
-    /// The directory of all sandboxes.
-    pub(super) sandboxes: PathBuf,
-}
-
 /// Refuses options that this agent doesn't support and would otherwise ignore, and invalid ones.
 pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String> {
     let container = task.container.as_ref();
-    let linux = container.and_then(|c| c.linux_info.as_ref());
-    let (is_nested, is_of_client) = (program.is_nested(), matches!(program, Program::Client { .. }));
+    let linux = linux_info(task);
+    let is_nested = program.is_nested();
+    let is_of_client = matches!(program, Program::Client { .. });
     let options = [
         (linux.is_some_and(|l| l.seccomp.is_some()), "linux_info.seccomp"),
         (
@@ -66,7 +51,6 @@ pub(super) fn unsupported(what: &str) -> String {
     format!("The task asks for {what}, which this agent does not support yet")
 }
 
-/// Creates the container spec.
 pub(super) fn spec(
     config: &Config,
     launch: &Launch,
@@ -120,14 +104,16 @@ fn add_process(
     prepared: &Prepared<'_>,
     spec: &mut ContainerSpec,
 ) -> Result<(), String> {
-    let (of_image, no_settings) = (prepared.image.map(|(own, _)| own), ImageConfig::default());
+    let of_image = prepared.image.map(|(own, _)| own);
+    let no_settings = ImageConfig::default();
     let image = of_image.map(|own| if config.images.ignore_runtime { &no_settings } else { own });
     let inside = if image.is_some() { config.sandbox_directory.as_path() } else { prepared.sandbox };
     let own = environment::variables(config, launch, prepared, inside);
     let operator: Vec<(String, String)> = config.environment.clone().into_iter().collect();
     spec.user = process::first_user(config, launch, of_image)?;
     if let Program::Shared(_) = launch.program {
-        // It sees no sandbox, not even its own: a link there could mislead the agent, which makes those of tasks in it.
+        // The container sees no sandbox, not even its own: a symlink there could mislead the agent, which creates the
+        // tasks' sandboxes inside it.
         (spec.kind, spec.hidden) = (ContainerKind::Shared, Some(prepared.sandboxes.clone()));
         spec.env = command::overlay([own.as_slice(), &operator]);
         return Ok(());
@@ -153,7 +139,7 @@ fn add_process(
         // Docker creates the directory that --workdir names.
         spec.directories = own.volumes.iter().map(PathBuf::from).chain(workdir).collect();
     } else if let Program::GroupTask { .. } = launch.program {
-        // Users may not enter the directories around it, which belong to its executor.
+        // Users may not enter the parent directories, which belong to the executor.
         spec.hidden = Some(prepared.sandboxes.clone());
     }
     Ok(())
@@ -220,7 +206,7 @@ fn may_share(config: &Config, allowed: bool, what: &str, flag: &str) -> Result<(
     }
 }
 
-/// The container whose IPC a nested one uses: that around it, unless it asks for its own.
+/// The container whose IPC namespace a nested one shares: its parent, unless it asks for its own.
 fn shared_ipc(task: &v1::TaskInfo, parent: &ContainerId) -> Result<Option<runtime::ContainerId>, String> {
     if linux_info(task).is_some_and(|linux| linux.ipc_mode() == IpcMode::Private) {
         return Ok(None);
@@ -232,7 +218,7 @@ fn runtime_id(container: &ContainerId) -> Result<runtime::ContainerId, String> {
     runtime::ContainerId::new(container.as_str()).map_err(|error| error.to_string())
 }
 
-/// Sets whose limits hold for the container of an API call. Mesos: those of the container around it, unless it has
+/// Decides whose limits apply to an API container. Mesos: its parent's, unless it has
 /// `share_cgroups=false`.
 fn share_limits(
     launch: &Launch,
@@ -266,7 +252,7 @@ fn add_user_namespace(config: &Config, spec: &mut ContainerSpec) -> Result<(), S
                 .to_owned(),
         );
     }
-    // It only holds the namespaces that a group shares. Sessions in it must not see the host's files.
+    // The container only holds the namespaces that a group shares. Sessions in it must not see the host's files.
     spec.rootfs = Rootfs::Empty;
     spec.hidden = None;
     spec.user = None;

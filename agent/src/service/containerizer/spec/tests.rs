@@ -83,7 +83,11 @@ pub(in crate::service::containerizer) fn spec(
 ) -> Result<ContainerSpec, String> {
     let sandboxes = PathBuf::from("/srv");
     let (address, agent_port, token) = (None, None, None);
-    super::spec(config, launch, &Prepared { sandbox, image, network, address, agent_port, token, sandboxes })
+    super::spec(
+        config,
+        launch,
+        &Prepared { sandbox, image, network, address, gateway: None, agent_port, token, sandboxes },
+    )
 }
 
 /// Checks a command task.

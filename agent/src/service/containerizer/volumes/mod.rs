@@ -12,92 +12,70 @@ use std::path::{Component, Path, PathBuf};
 
 use images::host_files::real_path;
 use images::open_dir_below;
-use runtime::{Volume, VolumeSource};
+use runtime::VolumeSource;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 use rustix::io::Errno;
 
 use super::host_paths::{HostPathError, find};
+use super::outcome::{failed, invalid};
+use super::policy;
 use super::process::is_docker;
 use super::spec::unsupported;
-use super::steps::{Start, Step};
-use super::{failed, invalid, policy};
-use crate::config::HostVolumes;
-use crate::containerizer::Pending;
+use super::start::Start;
+use crate::config::{Config, HostVolumes};
 use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
 use parse::WantedVolume;
+pub(super) use persistent::Mounts;
 use persistent::PersistentVolumes;
 
 /// Mode of a directory that tasks share: they may have different users.
 const SHARED_MODE: u32 = 0o777;
 
-pub(super) struct VolumesStep;
-
-/// Has no undo: mounts are removed with the container's processes.
-impl Step for VolumesStep {
-    fn name(&self) -> &'static str {
-        "volumes"
-    }
-
-    fn check(&self, start: &Start) -> Result<(), String> {
-        let volumes = parse::volumes(&start.task)?;
-        match start.launch.program {
-            _ if start.launch.program.is_nested() => Ok(()),
-            Program::Shared(_) if !volumes.is_empty() => {
-                Err(unsupported("volumes in the container of a default executor"))
-            }
-            // Same message as in Mesos.
-            _ if volumes.iter().any(|wanted| wanted.is_in_parent) => {
-                Err("SANDBOX_PATH volume PARENT type only works for nested container".to_owned())
-            }
-            _ => Ok(()),
+pub(super) fn check(start: &Start) -> Result<(), String> {
+    let volumes = parse::volumes(&start.task)?;
+    match start.launch.program {
+        _ if start.launch.program.is_nested() => Ok(()),
+        Program::Shared(_) if !volumes.is_empty() => {
+            Err(unsupported("volumes in the container of a default executor"))
         }
-    }
-
-    fn run<'a>(&'a self, start: &'a mut Start) -> Pending<'a, Result<(), LaunchFailure>> {
-        Box::pin(async move {
-            let volumes = parse::volumes(&start.task).map_err(invalid)?;
-            if !volumes.is_empty() || persistent::has_any(&start.launch) {
-                let (launch, has_image) = (start.launch.clone(), start.image.is_some());
-                let confinement = start.confinement.clone();
-                let found = start.containerizer.blocking(move |shared| {
-                    let mut persistent = PersistentVolumes::find(shared, &launch, has_image)?;
-                    let allowed = &policy::config_for(&shared.config, &confinement).host_volumes;
-                    let mut mounts = resolve(volumes, allowed, &shared.paths, &mut persistent, &launch)?;
-                    persistent.add_mounts(&mut mounts);
-                    Ok::<_, LaunchFailure>((mounts, persistent))
-                });
-                let (mounts, persistent) = found.await??;
-                start.volumes = mounts;
-                start.owned_volumes = persistent.owned;
-                start.data_volumes = persistent.managed;
-            }
-            Ok(())
-        })
+        // Same message as in Mesos.
+        _ if volumes.iter().any(|wanted| wanted.is_in_parent) => {
+            Err("SANDBOX_PATH volume PARENT type only works for nested container".to_owned())
+        }
+        _ => Ok(()),
     }
 }
 
-/// Finds the real paths of sources on the host, without links.
-fn resolve(
-    volumes: Vec<WantedVolume>,
-    allowed: &HostVolumes,
+pub(super) fn has_any(start: &Start) -> bool {
+    let has_persistent = start.launch.resources.volumes().next().is_some();
+    has_persistent || parse::volumes(&start.task).is_ok_and(|volumes| !volumes.is_empty())
+}
+
+/// Resolves the sources of all volumes to real paths on the host. Blocks.
+pub(super) fn resolve(
+    config: &Config,
     paths: &Paths,
-    persistent: &mut PersistentVolumes,
-    launch: &Launch,
-) -> Result<Vec<Volume>, LaunchFailure> {
+    start: &Start,
+    has_image: bool,
+) -> Result<Mounts, LaunchFailure> {
+    let launch = &start.launch;
+    let persistent = PersistentVolumes::find(config, paths, launch, has_image)?;
+    let allowed = &policy::config_for(config, &start.confinement).host_volumes;
     // `docker run -v` creates missing directories.
     let created_in =
-        if is_docker(launch.task().container.as_ref()) { &allowed.dirs } else { &allowed.created_in };
+        if is_docker(start.task.container.as_ref()) { &allowed.dirs } else { &allowed.created_in };
     let parent = launch.parent();
-    let resolve = |wanted: WantedVolume| -> Result<Volume, LaunchFailure> {
-        if let Some(redirected) = persistent.redirect(&wanted)? {
-            return Ok(redirected);
+    let mut mounts = Mounts::default();
+    for wanted in parse::volumes(&start.task).map_err(invalid)? {
+        if persistent.redirect(&wanted, &mut mounts)? {
+            continue;
         }
         let WantedVolume { mut volume, is_in_parent } = wanted;
         match (&mut volume.source, &parent) {
             (VolumeSource::Sandbox(path), Some(parent)) if is_in_parent => {
                 let directory = shared_dir(&paths.sandbox_of(parent), path).map_err(failed)?;
-                persistent.managed.push(directory.clone());
+                mounts.managed.push(directory.clone());
                 volume.source = VolumeSource::Host(directory);
             }
             (VolumeSource::Host(path), _) => {
@@ -105,13 +83,14 @@ fn resolve(
             }
             _ => {}
         }
-        Ok(volume)
-    };
-    volumes.into_iter().map(resolve).collect()
+        mounts.volumes.push(volume);
+    }
+    persistent.add_own(&mut mounts);
+    Ok(mounts)
 }
 
-/// Opens a directory in the sandbox of a container for those within it, and creates it if it is missing. Tasks may have
-/// made links there, which must not lead to the sandbox itself or to that of another task.
+/// Opens a directory in a container's sandbox for its nested containers, and creates it if it is missing. Tasks may
+/// have planted symlinks there, which must not lead to the sandbox itself or to another task's.
 fn shared_dir(sandbox: &Path, path: &Path) -> Result<PathBuf, String> {
     let is_plain = path.components().all(|part| matches!(part, Component::Normal(_)));
     let is_own = [CONTAINERS, TASKS].into_iter().any(|own| path.starts_with(own));
@@ -182,7 +161,8 @@ fn refusal(path: &Path, error: HostPathError, launch: &Launch) -> LaunchFailure 
     let path = path.display();
     match error {
         HostPathError::Forbidden => {
-            let (run, framework) = (&launch.run, &launch.framework);
+            let run = &launch.run;
+            let framework = &launch.framework;
             tracing::warn!(
                 task = %run.task,
                 framework = %run.framework,

@@ -9,7 +9,7 @@ use wire::v1::volume::source::{Type, sandbox_path};
 use super::super::parameters;
 use super::super::spec::unsupported;
 
-/// Most bytes of a task's secrets in total, since they are sent to the keeper at each start.
+/// Maximum number of bytes of a task's secrets in total, since they are sent to the keeper at each start.
 const MAX_SECRET_BYTES: usize = 512 << 10;
 
 /// A volume as a task asks for it.
@@ -20,7 +20,6 @@ pub(super) struct WantedVolume {
     pub(super) is_in_parent: bool,
 }
 
-/// All volumes of a task.
 pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> {
     let options = parameters::options(task)?;
     let named: Vec<&v1::Volume> =
@@ -30,10 +29,8 @@ pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> 
         Some(secret.value.as_ref()?.data.len())
     };
     if named.iter().filter_map(secret).sum::<usize>() > MAX_SECRET_BYTES {
-        return Err(format!(
-            "The secrets of the task's volumes have more than {} kB",
-            MAX_SECRET_BYTES >> 10
-        ));
+        let limit = MAX_SECRET_BYTES >> 10;
+        return Err(format!("The secrets of the task's volumes have more than {limit} kB"));
     }
     let mut volumes = named.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
     volumes.extend(options.tmpfs.iter().map(|tmpfs| {
@@ -112,7 +109,7 @@ fn of_source(source: &v1::volume::Source) -> Result<VolumeSource, String> {
             ))
         }
         Type::CsiVolume => Err(unsupported("a CSI volume")),
-        Type::Unknown => Err("A volume has a source of no type".to_owned()),
+        Type::Unknown => Err("A volume has a source without a type".to_owned()),
     }
 }
 

@@ -1,0 +1,72 @@
+//! Translates between a container's start and the `network` crate.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use model::{ContainerId, error_chain};
+use network::{Error, NetworkManager, Request};
+use runtime::Runtime;
+use wire::v1;
+
+use super::outcome::{failed, invalid, killed};
+use super::start::Start;
+use crate::AgentError;
+use crate::config::Config;
+use crate::containerizer::EventSink;
+use crate::logic::{Event, LaunchFailure, Program};
+use crate::service::grants::AgentPolicy;
+use crate::service::paths::Paths;
+
+pub(super) fn manager(
+    runtime: Arc<Runtime>,
+    config: &Config,
+    paths: &Paths,
+    policy: &AgentPolicy,
+) -> Result<NetworkManager, AgentError> {
+    let config = network::Config {
+        settings: config.networks.clone(),
+        runtime_dir: config.runtime_dir.clone(),
+        work_dir: config.work_dir.clone(),
+        address: match config.endpoint().ip() {
+            IpAddr::V4(address) => Some(address),
+            IpAddr::V6(_) => None,
+        },
+        isolation: config.isolation.clone(),
+        sandboxes: paths.sandboxes(),
+    };
+    NetworkManager::new(config, runtime, policy.subscribe())
+        .map_err(|error| AgentError::Cni(error_chain(&error)))
+}
+
+pub(super) fn request<'a>(config: &Config, start: &'a Start) -> Request<'a> {
+    let restrictions = start.confinement.restrictions();
+    let has_executor = matches!(start.launch.program, Program::Executor(_));
+    // All containers of an overlay network reach the agent from one address, so without tokens it could not tell their
+    // executors apart. And a workload policy may block the agent's port, now or later.
+    let needs_socket = !config.executors.needs_token || config.ip.is_loopback() || restrictions.is_some();
+    Request {
+        container: start.container(),
+        parent: start.launch.parent().map(|parent| parent.container().clone()),
+        info: start.task.container.as_ref(),
+        resources: &start.launch.resources,
+        path: &start.confinement.path,
+        restrictions,
+        has_executor,
+        needs_socket: has_executor && needs_socket,
+    }
+}
+
+pub(super) fn failure(error: Error) -> LaunchFailure {
+    match error {
+        Error::Invalid(why) => invalid(why),
+        Error::Cancelled => killed(),
+        other => failed(error_chain(&other)),
+    }
+}
+
+/// Reports a container's addresses for its task's status, unless it uses the host's network.
+pub(super) fn report_addresses(container: &ContainerId, networks: Vec<v1::NetworkInfo>, reports: &EventSink) {
+    if !networks.is_empty() {
+        reports.send(Event::ContainerConnected { container: container.clone(), networks });
+    }
+}
