@@ -23,10 +23,10 @@ use crate::{CaError, files};
 
 /// Lifetime of the authority's own certificate in seconds.
 const AUTHORITY_LIFETIME: u64 = 20 * 365 * 86_400;
-/// Certificates begin this many seconds before they are issued at most, for hosts whose clocks are behind.
+/// Maximum backdating of a certificate in seconds, to tolerate clock skew.
 const MAX_BACKDATING: u64 = 3600;
 const MAX_NAMES: usize = 32;
-/// The first name of a member is also the name of a file.
+/// A member's first name is also used as a file name.
 const MAX_NAME_LENGTH: usize = 200;
 
 /// The addresses and host names of a member, at least one. The first one identifies it.
@@ -37,7 +37,7 @@ pub struct Names(Vec<String>);
 impl TryFrom<Vec<String>> for Names {
     type Error = String;
 
-    /// Each word may have several names, separated by commas.
+    /// Each argument may be a comma-separated list of names.
     fn try_from(words: Vec<String>) -> Result<Names, String> {
         let mut names = Vec::new();
         for word in words.iter().flat_map(|word| word.split(',')).filter(|word| !word.trim().is_empty()) {
@@ -69,7 +69,7 @@ impl fmt::Display for Names {
     }
 }
 
-/// The one spelling of an address or host name.
+/// Normalizes an IP address or host name.
 pub(crate) fn canonical_name(word: &str) -> Result<String, String> {
     let word = word.trim();
     if let Ok(address) = word.trim_start_matches('[').trim_end_matches(']').parse::<IpAddr>() {
@@ -85,7 +85,7 @@ pub(crate) fn canonical_name(word: &str) -> Result<String, String> {
     Ok(name)
 }
 
-/// SHA-256 as text that is safe in file names.
+/// SHA-256 in URL-safe Base64, which can be used in file names.
 pub(crate) fn hash(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }
@@ -106,7 +106,7 @@ pub(crate) fn validity(pem: &str) -> Option<Validity> {
     Validity::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
 }
 
-/// The time from which a certificate is renewed: when a third of its lifetime has passed.
+/// Returns when a certificate is due for renewal: after a third of its lifetime.
 pub(crate) fn renewal_time(validity: Validity) -> u64 {
     validity.from + (validity.until - validity.from) / 3
 }
@@ -121,7 +121,7 @@ pub(crate) fn read_key(path: &Path) -> Result<KeyPair, CaError> {
         .ok_or_else(|| files::invalid(path, "this is not a key that `tepui ca` has created"))
 }
 
-/// Reads a key. If there is none, a new one is written first.
+/// Reads a key, generating it first if the file doesn't exist.
 pub(crate) fn read_or_create_key(path: &Path) -> Result<KeyPair, CaError> {
     if files::read_optional(path)?.is_none() {
         files::replace(path, &new_key()?.serialize_pem(), files::PRIVATE)?;
@@ -143,7 +143,7 @@ impl PublicKey {
         security::tls::key_hash(&RawKey(self.bytes()).subject_public_key_info())
     }
 
-    /// Empty, and so invalid, if the text is no Base64.
+    /// Returns an empty, and therefore invalid, key if the text is not valid Base64.
     fn bytes(&self) -> Vec<u8> {
         URL_SAFE_NO_PAD.decode(&self.0).unwrap_or_default()
     }
@@ -183,7 +183,7 @@ fn describe(params: &mut CertificateParams, name: &str, period: Validity) -> Res
     Ok(())
 }
 
-/// The authority's name follows from its key, so that clusters have different ones.
+/// The CA's name is derived from its key, so that it differs between clusters.
 fn authority_params(key: &KeyPair, now: u64) -> Result<CertificateParams, CaError> {
     let mut params = CertificateParams::default();
     let period = Validity { from: now.saturating_sub(MAX_BACKDATING), until: now + AUTHORITY_LIFETIME };

@@ -1,4 +1,4 @@
-//! Reads and replaces the files of authority and members. Only their owner can read them.
+//! File I/O for the CA and its members. Keys and records are readable only by their owner.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -40,7 +40,7 @@ pub(crate) fn read(path: &Path) -> Result<String, CaError> {
     fs::read_to_string(path).map_err(failed("read", path))
 }
 
-/// Reads a file; none if it doesn't exist.
+/// Reads a file, or returns `None` if it doesn't exist.
 pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, CaError> {
     match fs::read_to_string(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -66,7 +66,7 @@ pub(crate) fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<Vec<(PathBuf, 
     Ok(all)
 }
 
-/// Replaces a file in one step, durably. The caller holds the directory's [`lock`].
+/// Replaces a file atomically and durably. The caller holds the directory's [`lock`].
 pub(crate) fn replace(path: &Path, content: &str, mode: u32) -> Result<(), CaError> {
     let file = AtomicFile::new(path).via(path.with_added_extension("part")).mode(mode);
     file.write(content.as_bytes()).map_err(failed("write", path))

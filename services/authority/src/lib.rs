@@ -1,16 +1,16 @@
-//! The certificate authority (CA) of a cluster, `tepui ca`, and the part of each host that joins it and renews its
+//! A cluster's certificate authority (CA), `tepui ca`, and the client with which a host joins it and renews its
 //! certificate.
 //!
-//! 1. An operator creates a token for the names of a host ([`Authority::create_token`]). The token has the authority's
+//! 1. An operator creates a token for a host's names ([`Authority::create_token`]). The token contains the CA's
 //!    address, the hash of its certificate, and a secret.
-//! 2. The host creates a key, fetches the authority's certificate, and compares it with the hash. Only then it sends the
-//!    secret and its public key, over a verified connection ([`join`]). The token now belongs to this key.
-//! 3. When a third of the certificate's lifetime has passed, a process of the host requests a new one, and signs the
-//!    request with the key ([`keep_renewed`]). The key stays, so a renewal replaces one file, and also works when the
-//!    certificate has expired.
-//! 4. Removing a host revokes its key. Servers fetch the list of such keys ([`follow_removals`]).
+//! 2. The host generates a key, fetches the CA certificate and checks it against the hash. Only then does it send
+//!    the secret and its public key, over a verified connection ([`join`]). This binds the token to the key.
+//! 3. After a third of the certificate's lifetime, a process on the host requests a new one and signs the request
+//!    with the key ([`keep_renewed`]). The key doesn't change, so a renewal replaces a single file and works even
+//!    after the certificate has expired.
+//! 4. Removing a host revokes its key. Servers poll the list of revoked keys ([`follow_removals`]).
 //!
-//! The names in a certificate are always those that the operator gave. A host can't choose them.
+//! A certificate always has the names that the operator put in the token. A host can't choose its own.
 
 #![forbid(unsafe_code)]
 
@@ -43,14 +43,14 @@ pub enum CaError {
     File { action: &'static str, path: PathBuf, source: io::Error },
     #[error("{}: {why}", .path.display())]
     Content { path: PathBuf, why: String },
-    /// A request that is not allowed, with the reason and what to do.
+    /// The request was rejected. The message gives the reason and what to do next.
     #[error("{0}")]
     Refused(String),
-    #[error("the certificate authority doesn't answer; check that `tepui ca` runs")]
+    #[error("the certificate authority is unreachable; check that `tepui ca` is running")]
     Unreachable(#[from] sdk::http::HttpError),
-    #[error("can't create a key or certificate")]
+    #[error("failed to create a key or certificate")]
     Certificate(#[from] rcgen::Error),
-    #[error("can't get random bytes from the operating system")]
+    #[error("failed to get random bytes from the operating system")]
     Random,
     #[error(transparent)]
     Tls(#[from] security::TlsError),
@@ -60,7 +60,7 @@ pub enum CaError {
     Server(#[from] serving::ServerError),
 }
 
-/// Seconds since 1970.
+/// The current Unix time in seconds.
 fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
 }

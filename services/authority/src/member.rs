@@ -1,4 +1,4 @@
-//! A host's directory of certificates (`--ssl_dir`): joins the authority, and renews the certificate.
+//! The client side of the CA: joins it and renews the certificate in a host's `--ssl_dir`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,11 +21,11 @@ use crate::{CaError, Token, files, now, revocations};
 
 /// File with a [`Membership`].
 const MEMBERSHIP_FILE: &str = "member.json";
-/// The key of a join that hasn't finished. A repeated join uses it again, so that the token still works.
+/// Holds the key of an unfinished join. A retry reuses it, because the token may already be bound to it.
 const NEW_KEY_FILE: &str = "key.pem.new";
-/// File with the time of the last attempt to renew, which all processes of the host share.
+/// Records the time of the last renewal attempt, shared by all processes on the host.
 const ATTEMPT_FILE: &str = "last-attempt";
-/// Longest interval of checks and attempts, in seconds.
+/// Maximum interval between renewal checks, in seconds.
 const MAX_CHECK_INTERVAL: u64 = 300;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER: usize = 64 << 10;
@@ -41,27 +41,27 @@ struct Membership {
 #[derive(Debug)]
 pub struct HostCertificate {
     pub names: Names,
-    /// Its end, in seconds since 1970.
+    /// Expiry as Unix time in seconds.
     pub until: u64,
 }
 
-/// Whether the directory has the authority's certificate; false if it has none at all.
+/// Checks whether the directory has this CA's certificate. Returns false if it has no CA certificate at all.
 ///
 /// # Errors
-/// It has only those of other authorities, which servers of this host may need.
+/// Fails if it only has certificates of other CAs, which servers on this host may still need.
 pub(crate) fn has_authority(dir: &Path, fingerprint: &str) -> Result<bool, CaError> {
     let path = dir.join(CA_FILE);
     match files::read_optional(&path)? {
         Some(pem) if !fingerprints(&pem).iter().any(|known| known == fingerprint) => Err(files::invalid(
             &path,
-            "this is the certificate of another authority; give another --ssl_dir, remove the directory, or append \
+            "this is the certificate of another authority; use a different --ssl_dir, remove the directory, or append \
              the ca.pem of `tepui ca` to this file to trust both",
         )),
         pem => Ok(pem.is_some()),
     }
 }
 
-/// Gets the first certificate of this host, with a new key.
+/// Generates a key and obtains this host's first certificate.
 pub async fn join(dir: &Path, token: &Token) -> Result<HostCertificate, CaError> {
     files::create_dir(dir)?;
     let _lock = files::lock(dir)?;
@@ -78,12 +78,12 @@ pub async fn join(dir: &Path, token: &Token) -> Result<HostCertificate, CaError>
     Ok(stored)
 }
 
-/// Fetches the authority's certificate from a server that can't be verified yet, and compares it with the token.
+/// Fetches the CA certificate over an unverified connection and checks it against the token's fingerprint.
 async fn fetch_authority(token: &Token) -> Result<String, CaError> {
     let response =
         send(ClientTls::unverified()?, &token.address, limited(HttpRequest::get(CERTIFICATE_PATH))).await?;
     let pem = String::from_utf8_lossy(&response.body).into_owned();
-    // Other readers of PEM may accept a part that is invalid for ours.
+    // Other PEM parsers may accept a section that ours skips as invalid.
     if pem.matches("-----BEGIN").count() != 1 || fingerprints(&pem) != [token.fingerprint.as_str()] {
         return Err(CaError::Refused(format!(
             "the server at {} is not the authority that made this token, so the token wasn't sent to it",
@@ -101,7 +101,7 @@ pub(crate) fn verifying_tls(dir: &Path) -> Result<ClientTls, CaError> {
     Ok(ClientTls::load(TlsSettings { ca_file: Some(dir.join(CA_FILE)), ..TlsSettings::default() })?)
 }
 
-/// The address of this host's authority; none if the host is no member.
+/// Returns the address of this host's CA, or `None` if the host has not joined one.
 pub(crate) fn authority_of(dir: &Path) -> Result<Option<HostPort>, CaError> {
     let membership = files::read_json::<Membership>(&dir.join(MEMBERSHIP_FILE))?;
     Ok(membership.and_then(|membership| membership.authority.parse().ok()))
@@ -112,7 +112,7 @@ pub(crate) async fn send(
     to: &HostPort,
     request: HttpRequest,
 ) -> Result<HttpResponse, CaError> {
-    // This follows no redirects.
+    // `forward` doesn't follow redirects.
     Ok(HttpClient::secured(Some(tls), None).forward(to, &request).await?)
 }
 
@@ -122,7 +122,7 @@ async fn request_certificate(
     path: &str,
     request: &impl Serialize,
 ) -> Result<Issued, CaError> {
-    let body = serde_json::to_vec(request).expect("requests have only texts");
+    let body = serde_json::to_vec(request).expect("requests contain only strings");
     let response = send(
         verifying_tls(dir)?,
         authority,
@@ -132,7 +132,7 @@ async fn request_certificate(
     serde_json::from_slice(&response.body).map_err(|_| {
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let why = answer["message"].as_str().map_or_else(|| response.status.to_string(), str::to_owned);
-        CaError::Refused(format!("the authority at {authority} gives no certificate: {why}"))
+        CaError::Refused(format!("the authority at {authority} did not issue a certificate: {why}"))
     })
 }
 
@@ -151,11 +151,11 @@ pub(crate) fn store(dir: &Path, authority: &HostPort, issued: &Issued) -> Result
     Ok(HostCertificate { names: membership.names, until: validity.until })
 }
 
-/// Replaces the certificate by a new one for the same key.
+/// Replaces the certificate with a new one for the same key.
 pub async fn renew(dir: &Path) -> Result<HostCertificate, CaError> {
     let path = dir.join(MEMBERSHIP_FILE);
     let Some(membership) = files::read_json::<Membership>(&path)? else {
-        return Err(files::invalid(dir, "this host is not a member; `tepui ca join` makes it one"));
+        return Err(files::invalid(dir, "this host is not a member; run `tepui ca join` first"));
     };
     let authority = membership.authority.parse();
     let authority: HostPort =
@@ -163,7 +163,7 @@ pub async fn renew(dir: &Path) -> Result<HostCertificate, CaError> {
     let key = certificates::read_key(&dir.join(KEY_FILE))?;
     let name = membership.names.first().to_owned();
     let request = RenewRequest { signature: sign(&key, &renew_message(&name))?, name };
-    // Without the lock: on the authority's own host its server may wait for it.
+    // Don't hold the lock during the request: on the CA's own host, the server may need it too.
     let issued = request_certificate(dir, &authority, RENEW_PATH, &request).await?;
     let _lock = files::lock(dir)?;
     if PublicKey::of(&certificates::read_key(&dir.join(KEY_FILE))?) != PublicKey::of(&key) {
@@ -181,7 +181,7 @@ pub(crate) fn is_due(dir: &Path) -> bool {
     current_validity(dir).is_none_or(|validity| now() >= renewal_time(validity))
 }
 
-/// Interval of checks and attempts for certificates with a lifetime in seconds.
+/// Returns the interval between renewal checks for a certificate lifetime in seconds.
 pub(crate) fn check_interval(lifetime: u64) -> Duration {
     Duration::from_secs((lifetime / 100).clamp(1, MAX_CHECK_INTERVAL))
 }
@@ -190,7 +190,7 @@ fn current_interval(dir: &Path) -> Duration {
     check_interval(current_validity(dir).map_or(u64::MAX, |validity| validity.until - validity.from))
 }
 
-/// Records an attempt to renew. False if a process of this host has just made one.
+/// Records a renewal attempt. Returns false if another process on this host has just made one.
 fn begin_attempt(dir: &Path) -> Result<bool, CaError> {
     let path = dir.join(ATTEMPT_FILE);
     let _lock = files::lock(dir)?;
@@ -218,7 +218,7 @@ pub fn renew_if_due(dir: &Path) {
         Ok(None) => {}
         Ok(Some(new)) => tracing::info!(names = %new.names, "renewed the certificate of this host"),
         Err(error) => tracing::warn!(
-            "can't renew the certificate in {}, and will try again: {}",
+            "failed to renew the certificate in {}, will retry: {}",
             dir.display(),
             error_chain(&error)
         ),
@@ -235,17 +235,17 @@ pub fn keep_renewed(dir: &Path) -> Result<(), CaError> {
     let mut is_first = true;
     repeat("certificate", dir.to_owned(), move |dir| {
         renew_if_due(dir);
-        // Not at the start, so that short commands don't ask.
+        // Skip the first round, so that short-lived commands make no request.
         if !std::mem::take(&mut is_first)
             && let Err(error) = block_on(dir, revocations::refresh(dir))
         {
-            tracing::debug!("can't fetch the revoked keys: {}", error_chain(&error));
+            tracing::debug!("failed to fetch the revoked keys: {}", error_chain(&error));
         }
         current_interval(dir)
     })
 }
 
-/// Starts a thread that repeats `work`, which returns the pause before its next run.
+/// Starts a thread that calls `work` in a loop. `work` returns the delay before its next run.
 pub(crate) fn repeat(
     name: &str,
     dir: PathBuf,
@@ -254,7 +254,7 @@ pub(crate) fn repeat(
     let failed = files::failed("start a thread for", &dir);
     let run = move || {
         loop {
-            // Allowed here: this is a timer, on a thread of its own.
+            // Sleeping is fine here: this is a timer on a dedicated thread.
             #[allow(clippy::disallowed_methods)]
             thread::sleep(work(&dir));
         }

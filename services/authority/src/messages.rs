@@ -1,4 +1,4 @@
-//! The requests of members to the authority, and its answer. Each request is signed with the member's key.
+//! The CA's request and response types. Each request is signed with the member's key.
 
 use serde::{Deserialize, Serialize};
 
@@ -24,7 +24,7 @@ pub(crate) fn join_message(secret: &str) -> String {
     format!("tepui ca join {secret}")
 }
 
-/// A repeated request is harmless: it gets a certificate that is useless without the key.
+/// Replaying this request is harmless: the resulting certificate is useless without the key.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RenewRequest {
     /// The member's first name.

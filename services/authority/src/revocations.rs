@@ -10,12 +10,14 @@ use security::tls::REVOKED_FILE;
 use crate::messages::REVOKED_PATH;
 use crate::{CaError, files, member};
 
-/// How often masters ask. Other servers ask when they check their certificate: a cluster has too many agents for more.
+/// Poll interval of masters. Other servers poll only when they check their certificate, because a cluster has
+/// too many agents for frequent polling.
 const MASTER_INTERVAL: Duration = Duration::from_secs(2);
 /// Room for 90,000 keys.
 const MAX_ANSWER: usize = 4 << 20;
 
-/// Fetches the list. Does nothing on a host that is no member, or whose authority is of an earlier version.
+/// Fetches the revocation list. Does nothing if the host has not joined a CA, or if the CA is too old to
+/// serve one.
 pub(crate) async fn refresh(dir: &Path) -> Result<(), CaError> {
     let Some(authority) = member::authority_of(dir)? else { return Ok(()) };
     let request = HttpRequest { limit: MAX_ANSWER, ..member::limited(HttpRequest::get(REVOKED_PATH)) };
@@ -30,14 +32,14 @@ pub(crate) async fn refresh(dir: &Path) -> Result<(), CaError> {
     files::replace(&path, &text, files::PUBLIC)
 }
 
-/// Starts a thread that follows the removals of hosts within seconds, as long as this process runs.
+/// Starts a thread that polls the revocation list, so that removing a host takes effect within seconds.
 pub fn follow_removals(dir: PathBuf) -> Result<(), CaError> {
     let mut has_failed = false;
     member::repeat("removals", dir, move |dir| {
         let outcome = member::block_on(dir, refresh(dir));
         if let Some(error) = outcome.as_ref().err().filter(|_| !has_failed) {
             tracing::warn!(
-                "can't learn of removed hosts; the last list stays in force: {}",
+                "failed to fetch the list of removed hosts; the last list stays in force: {}",
                 error_chain(error)
             );
         }

@@ -1,4 +1,4 @@
-//! The authority's server. It also keeps the certificate of its own host, with which it serves.
+//! The CA's HTTPS server, which also issues and renews its own host's certificate.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -57,7 +57,8 @@ impl Server {
     /// Creates the authority if there is none, writes the certificate of this host, and listens.
     pub fn start(config: Config) -> Result<Server, CaError> {
         let address = HostPort { host: config.names.first().to_owned(), port: config.port };
-        // A server that can't listen must not change the address in tokens, or this host's certificate.
+        // Check the port first: a server that can't listen must not change the address in tokens or this
+        // host's certificate.
         let refused =
             |source| serving::ServerError::Listen { address: (config.ip, config.port).into(), source };
         drop(serving::server::listen(config.ip, config.port).map_err(refused)?);
@@ -118,7 +119,7 @@ impl Service {
     }
 }
 
-/// Renews this host's certificate without a connection, which an expired one would prevent; never returns.
+/// Renews this host's certificate in-process, since an expired one would prevent a connection. Never returns.
 async fn keep_own_renewed(service: Arc<Service>) {
     loop {
         tokio::time::sleep(member::check_interval(service.lifetime())).await;
@@ -128,7 +129,7 @@ async fn keep_own_renewed(service: Arc<Service>) {
             false => Ok(()),
         };
         if let Ok(Err(error)) = spawn_blocking(renew).await {
-            tracing::error!("can't renew the certificate of this host: {}", error_chain(&error));
+            tracing::error!("failed to renew the certificate of this host: {}", error_chain(&error));
         }
     }
 }
@@ -159,7 +160,7 @@ async fn renew(
     answer("renew", &client, move || service.authority.renew(&request, now(), service.lifetime())).await
 }
 
-/// Decides a request on a thread that may wait for the disk, and logs the result.
+/// Handles a request on a blocking thread and logs the result.
 async fn answer(
     request: &'static str,
     client: &ConnectionHandle,
@@ -178,6 +179,6 @@ async fn answer(
         Ok(Err(error)) => error_chain(&error),
         Err(error) => error.to_string(),
     };
-    tracing::error!(request, %peer, "can't issue a certificate: {why}");
+    tracing::error!(request, %peer, "failed to issue a certificate: {why}");
     Err(ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &why))
 }

@@ -1,4 +1,4 @@
-//! The authority's directory, and its decisions. The server and the operator's commands share it under a lock.
+//! The CA's on-disk state and issuing rules. The server and the CLI share the directory under a lock.
 //!
 //! | file | content |
 //! |---|---|
@@ -28,9 +28,9 @@ const ADDRESS: &str = "address";
 const TOKENS: &str = "tokens";
 const MEMBERS: &str = "members";
 const REVOKED: &str = "revoked";
-/// Seconds for which an expired token is kept, so that its use gets the exact reason.
+/// How long an expired token is kept, in seconds, so that using it gets a precise error.
 const EXPIRED_TOKEN_AGE: u64 = 7 * 86_400;
-/// Seconds for which a key stays revoked after the end of its certificate, for hosts whose clocks are behind.
+/// How long a key stays revoked after its certificate has expired, in seconds, to tolerate clock skew.
 const REVOCATION_MARGIN: u64 = 86_400;
 const NEW_TOKEN: &str = "create a new one with `tepui ca token`";
 
@@ -38,7 +38,7 @@ const NEW_TOKEN: &str = "create a new one with `tepui ca token`";
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Member {
     pub names: Names,
-    /// End of its last certificate to expire, in seconds since 1970.
+    /// The latest expiry of its certificates, as Unix time in seconds.
     pub until: u64,
     key: PublicKey,
 }
@@ -47,9 +47,9 @@ pub struct Member {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct OpenToken {
     pub names: Names,
-    /// In seconds since 1970.
+    /// Expiry as Unix time in seconds.
     pub until: u64,
-    /// The key that has joined with it.
+    /// The key that used the token.
     used_by: Option<PublicKey>,
 }
 
@@ -73,7 +73,7 @@ fn refused(why: impl Into<String>) -> CaError {
 }
 
 impl Authority {
-    /// Opens the directory of an authority that has run before.
+    /// Opens an existing CA directory.
     pub fn open(dir: &Path) -> Result<Authority, CaError> {
         let Some(certificate) = files::read_optional(&dir.join(CERTIFICATE))? else {
             let why = "there is no certificate authority here; run this on the host of `tepui ca`, with its --work_dir";
@@ -90,7 +90,7 @@ impl Authority {
         })
     }
 
-    /// Opens the directory for a server at this address. The first start creates key and certificate.
+    /// Opens the directory for a server at `address`, creating the key and certificate on first start.
     pub(crate) fn open_or_create(dir: &Path, address: &HostPort) -> Result<Authority, CaError> {
         files::create_dir(&dir.join(TOKENS))?;
         files::create_dir(&dir.join(MEMBERS))?;
@@ -127,7 +127,7 @@ impl Authority {
         self.dir.join(MEMBERS).join(format!("{name}.json"))
     }
 
-    /// Creates a token with which one host gets a certificate for these names.
+    /// Creates a single-use token for a certificate with these names.
     pub fn create_token(&self, names: Names, valid: Duration) -> Result<Token, CaError> {
         if names.contains(&self.address.host) {
             return Err(refused(format!(
@@ -157,8 +157,8 @@ impl Authority {
         Ok(all.filter(|token| token.used_by.is_none() && now() < token.until).collect())
     }
 
-    /// Removes the members and tokens that have this name. Returns the latest end of the members' certificates; none if
-    /// there were only tokens.
+    /// Removes the members and tokens with this name. Returns the latest expiry of the members' certificates,
+    /// or `None` if only tokens matched.
     pub fn remove(&self, name: &str) -> Result<Option<u64>, CaError> {
         let name = canonical_name(name).map_err(refused)?;
         let _lock = files::lock(&self.dir)?;
@@ -199,7 +199,7 @@ impl Authority {
             .collect())
     }
 
-    /// Issues the first certificate of a key. The same key may repeat the request, in case the answer was lost.
+    /// Issues a key's first certificate. The same key may retry the request, in case the response was lost.
     pub(crate) fn join(&self, request: &JoinRequest, now: u64, lifetime: u64) -> Result<Issued, CaError> {
         if !request.key.has_signed(&join_message(&request.secret), &request.signature) {
             return Err(refused("the request is not signed with its key"));
@@ -239,7 +239,8 @@ impl Authority {
         self.record_and_issue(names, key, now(), lifetime)
     }
 
-    /// A member with the same first name is replaced, and its key revoked.
+    /// Records the member and issues its certificate. An existing member with the same first name is
+    /// replaced, and its key revoked.
     fn record_and_issue(
         &self,
         names: Names,
@@ -251,7 +252,7 @@ impl Authority {
         let path = self.member_path(names.first());
         let mut member = Member { names, until: now + lifetime, key };
         match files::read_json::<Member>(&path)? {
-            // After `--lifetime` was shortened, an earlier certificate ends later.
+            // If `--lifetime` was shortened, an earlier certificate may expire later.
             Some(before) if before.key == member.key => member.until = member.until.max(before.until),
             // Otherwise a later removal would miss the certificate of the replaced key.
             Some(before) => self.revoke(&before)?,

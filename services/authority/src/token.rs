@@ -34,7 +34,7 @@ impl fmt::Debug for Token {
 impl FromStr for Token {
     type Err = &'static str;
 
-    /// Ignores what copying adds: line breaks, blanks, quotes and a byte order mark.
+    /// Ignores copy-and-paste artifacts: whitespace, quotes and a byte order mark.
     fn from_str(text: &str) -> Result<Token, &'static str> {
         let text: String =
             text.chars().filter(|c| !c.is_whitespace() && !"\"'\u{feff}".contains(*c)).collect();
@@ -48,6 +48,6 @@ impl FromStr for Token {
                 secret: secret.to_owned(),
             })
         };
-        parse().ok_or("the token is invalid or incomplete; give the line that `tepui ca token` has printed")
+        parse().ok_or("the token is invalid or incomplete; pass the line that `tepui ca token` printed")
     }
 }

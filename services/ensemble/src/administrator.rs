@@ -1,7 +1,8 @@
-//! The login with which `tepui ensemble replace` may change the list of members.
+//! The credentials that let `tepui ensemble replace` reconfigure the ensemble.
 //!
-//! ZooKeeper allows that only to its user `super`. Each server has a random password of its own for it, in its data
-//! directory. ZooKeeper gets only a hash, since other users of the host can see the arguments of a process.
+//! ZooKeeper allows reconfiguration only for the user `super`. Each server keeps its own random password for
+//! that user in its data directory. ZooKeeper is given only a hash, because process arguments are visible to
+//! other users of the host.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write as _};
@@ -15,31 +16,31 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 /// Name of the file in the data directory.
 const FILE: &str = "administrator";
 
-/// Reads the login, `super:password`.
+/// Reads the credentials, `super:password`.
 pub(crate) fn read(data_dir: &Path) -> io::Result<String> {
-    fs::read_to_string(data_dir.join(FILE)).map(|login| login.trim().to_owned())
+    fs::read_to_string(data_dir.join(FILE)).map(|text| text.trim().to_owned())
 }
 
-/// Reads the login, or makes one.
+/// Reads the credentials, generating them on first use.
 pub(crate) fn read_or_create(data_dir: &Path) -> io::Result<String> {
     match read(data_dir) {
-        Ok(login) if !login.is_empty() => return Ok(login),
+        Ok(credentials) if !credentials.is_empty() => return Ok(credentials),
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
     let mut random = [0; 24];
     getrandom::fill(&mut random).map_err(io::Error::other)?;
-    let login = format!("super:{}", STANDARD.encode(random));
+    let credentials = format!("super:{}", STANDARD.encode(random));
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create(true).truncate(true).mode(0o600).open(data_dir.join(FILE))?;
-    writeln!(file, "{login}")?;
-    Ok(login)
+    writeln!(file, "{credentials}")?;
+    Ok(credentials)
 }
 
-/// The hash of a login, as ZooKeeper's property `superDigest` has it.
-pub(crate) fn hash(login: &str) -> String {
-    let user = login.split(':').next().unwrap_or_default();
-    format!("{user}:{}", STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, login.as_bytes())))
+/// Hashes credentials in the format of ZooKeeper's `superDigest` property.
+pub(crate) fn hash(credentials: &str) -> String {
+    let user = credentials.split(':').next().unwrap_or_default();
+    format!("{user}:{}", STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, credentials.as_bytes())))
 }
 
 #[cfg(test)]

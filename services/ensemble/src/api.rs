@@ -1,4 +1,4 @@
-//! HTTP API: the routes of Exhibitor that show states, health and metrics.
+//! The HTTP API: health, metrics, and Exhibitor's read-only status routes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::config::Config;
 use crate::logic::{Answer, Mode, Server, answers};
 use crate::service::{MemberState, probe};
 
-/// Age up to which the servers' answers are used again.
+/// How long the servers' responses are cached.
 const MAX_AGE: Duration = Duration::from_secs(1);
 const JSON: &str = "application/json";
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -30,12 +30,12 @@ const DESCRIPTIONS: &Descriptions = &[
     ("ensemble/leading", "Whether this server leads the ensemble."),
     ("ensemble/servers", "Servers of the ensemble."),
     ("ensemble/servers_serving", "Servers of the ensemble that accept clients."),
-    ("ensemble/restarts", "How often this server was started again."),
-    ("ensemble/connections", "Connections of clients to this server."),
-    ("ensemble/outstanding_requests", "Requests that wait in this server."),
-    ("ensemble/nodes", "Nodes in the data."),
+    ("ensemble/restarts", "Number of times this server was restarted."),
+    ("ensemble/connections", "Client connections to this server."),
+    ("ensemble/outstanding_requests", "Requests queued in this server."),
+    ("ensemble/nodes", "Number of znodes."),
     ("ensemble/data_bytes", "Size of the data."),
-    ("ensemble/latency_*", "Time between a request and its answer since the start of this server."),
+    ("ensemble/latency_*", "Request latency since this server started."),
 ];
 
 pub(crate) struct Api {
@@ -97,7 +97,7 @@ impl Api {
         self.state.borrow().clone()
     }
 
-    /// Queries all servers, unless their last answers are fresh. Requests that arrive meanwhile wait for the same answers.
+    /// Queries all servers unless the cache is fresh. Concurrent requests share one round of queries.
     async fn answers(&self) -> Vec<ServerAnswer> {
         let mut last = self.answers.lock().await;
         if let Some((_, answers)) = last.as_ref().filter(|(time, _)| time.elapsed() < MAX_AGE) {
@@ -113,7 +113,7 @@ impl Api {
         answers
     }
 
-    /// Exhibitor: the state of a server with the functions that are switched on.
+    /// Exhibitor: a server's state, including its feature switches.
     fn state_of(&self, one: &ServerAnswer) -> Value {
         let (code, description) = one.state();
         let leads = one.mode().is_some_and(Mode::leads);
@@ -158,7 +158,7 @@ async fn health(State(api): Shared) -> Result<(), ErrorResponse> {
     if member.mode.is_some() {
         return Ok(());
     }
-    let why = member.problem.unwrap_or_else(|| "this server doesn't serve".to_owned());
+    let why = member.problem.unwrap_or_else(|| "this server is not serving".to_owned());
     Err(ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why))
 }
 

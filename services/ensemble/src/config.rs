@@ -19,14 +19,14 @@ use crate::logic::{Membership, Ports, Server, Settings};
 
 /// Realm of HTTP basic authentication.
 const REALM: &str = "Ensemble";
-/// A server with less memory ends again and again.
+/// A server with a smaller heap goes into a crash loop.
 const MIN_HEAP: u64 = 32 << 20;
 
 #[derive(Clone, Debug)]
 pub struct Config {
     /// The servers in `--servers`.
     pub members: Membership,
-    /// Number of this server in that list.
+    /// This server's id in that list.
     pub id: u8,
     pub ports: Ports,
     /// Address on which to listen for clients.
@@ -34,11 +34,11 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// Settings in ZooKeeper's configuration file.
     pub settings: Settings,
-    /// Options of Java, without those that depend on the ensemble.
+    /// JVM options, except those that depend on the ensemble.
     pub java_options: Vec<String>,
-    /// Java's program; none for that of this host.
+    /// Path of the `java` executable; `None` to search for it.
     pub java: Option<PathBuf>,
-    /// Directory of a ZooKeeper release; none for the one that is installed.
+    /// Directory of a ZooKeeper release; `None` to use the installed one.
     pub zookeeper: Option<PathBuf>,
     pub log_level: Severity,
     /// Directory for daily backups, and how many are kept.
@@ -48,7 +48,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Reads the flags. Looks up the names of servers if that is necessary to find this host among them.
+    /// Parses the flags. Resolves the servers' names if that is needed to identify this host.
     pub fn from_flags(flags: &Flags) -> Result<Config, BadFlag> {
         let ports = Ports {
             client: port(&flags.client_port)?,
@@ -76,7 +76,7 @@ impl Config {
     }
 }
 
-/// Reads a port of the servers that are listed without it.
+/// Reads the default for one of the servers' ports, which must not be 0.
 pub(crate) fn port(flag: &Setting<u16>) -> Result<u16, BadFlag> {
     match flag.get()? {
         0 => {
@@ -86,7 +86,7 @@ pub(crate) fn port(flag: &Setting<u16>) -> Result<u16, BadFlag> {
     }
 }
 
-/// The server in `--servers` that this host is.
+/// Finds this host's entry in `--servers`.
 fn own_server<'m>(flags: &Flags, members: &'m Membership) -> Result<&'m Server, BadFlag> {
     if let Some(id) = flags.id.get()? {
         let why = "--servers has no server with this number";
@@ -98,7 +98,7 @@ fn own_server<'m>(flags: &Flags, members: &'m Membership) -> Result<&'m Server, 
     find_this_host(members).map_err(|why| flags.servers.invalid(why))
 }
 
-/// Finds the server that this host is. Blocks while names are looked up.
+/// Finds this host among the members. Blocks on DNS lookups.
 pub(crate) fn find_this_host(members: &Membership) -> Result<&Server, String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default().trim().to_owned();
     let short = name.split('.').next().unwrap_or_default().to_owned();
@@ -110,8 +110,8 @@ fn addresses(host: &str) -> Vec<IpAddr> {
     (host, 0).to_socket_addrs().map(|found| found.map(|address| address.ip()).collect()).unwrap_or_default()
 }
 
-/// The address for clients, by default the one at which the other servers reach this one, and whether the ports for
-/// other servers are open on all addresses.
+/// Returns the client address, which defaults to the one that peers use, and whether the peer ports listen on
+/// all addresses.
 fn listen_addresses(flags: &Flags, members: &Membership, own: &Server) -> Result<(IpAddr, bool), BadFlag> {
     let mut listens_everywhere = flags.quorum_listen_on_all_ips.get()?;
     let listed = addresses(&own.host).first().copied();
@@ -133,13 +133,13 @@ fn listen_addresses(flags: &Flags, members: &Membership, own: &Server) -> Result
     }
     let ip = match flags.client_address.non_empty() {
         Some(given) if own.client_host.is_some() => {
-            let why = "--servers has a port for the clients of this server, and so their address; leave one of them out";
+            let why = "--servers has a client port for this server, which also sets the address; use only one of them";
             return Err(flags.client_address.invalid_value(given, why));
         }
         Some(text) => IpAddr::parse(text).map_err(|why| flags.client_address.invalid(why))?,
         None if listens_everywhere => Ipv4Addr::UNSPECIFIED.into(),
         None => {
-            let why = "this name can't be looked up; correct it, or add it to /etc/hosts";
+            let why = "this name can't be resolved; correct it, or add it to /etc/hosts";
             listed.ok_or_else(|| flags.servers.invalid_value(&own.host, why))?
         }
     };
@@ -182,7 +182,7 @@ fn log_level(flags: &Flags) -> Result<Severity, BadFlag> {
 fn backups(flags: &Flags) -> Result<Option<(PathBuf, usize)>, BadFlag> {
     let count = flags.backups.get()?;
     if count == 0 {
-        return Err(flags.backups.invalid_value("0", "leave --backup_dir out to make no backups"));
+        return Err(flags.backups.invalid_value("0", "omit --backup_dir to disable backups"));
     }
     Ok(flags.backup_dir.non_empty().map(|directory| (PathBuf::from(directory), count)))
 }
@@ -235,7 +235,7 @@ mod tests {
         assert_eq!(config.members.servers[0].ports.client, 2180);
         assert_eq!(config.java_options, ["-Xmx512m", "-Xss1m", "-da"]);
         let refused = with(&[list, second, ("client_address", "127.0.0.7")]).unwrap_err();
-        assert!(refused.contains("leave one of them out"), "{refused}");
+        assert!(refused.contains("use only one of them"), "{refused}");
         let first = ("id", "1");
         let config = with(&[list, first, ("quorum_listen_on_all_ips", "true")]).unwrap();
         assert_eq!((config.id, config.client.to_string().as_str()), (1, "0.0.0.0:2181"));

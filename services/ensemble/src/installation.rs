@@ -3,9 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// ZooKeeper's program in packages of Debian and Ubuntu, and the library that writes its log.
+/// The ZooKeeper and logger jars of the Debian and Ubuntu packages.
 const DEBIAN: [&str; 2] = ["/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar"];
-/// Where other packages and unpacked releases are.
+/// Locations of other packages and unpacked releases.
 const DIRECTORIES: [&str; 5] =
     ["/usr/share/zookeeper", "/usr/lib/zookeeper", "/opt/zookeeper", "/usr/local/zookeeper", "/zookeeper"];
 /// The oldest version whose servers don't vote after they have lost their data.
@@ -18,7 +18,7 @@ pub struct Installation {
     pub(crate) class_path: String,
 }
 
-/// Error: a program is missing, or too old. The message has the command that installs it.
+/// Java or ZooKeeper is missing or too old. The message says how to install it.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum NotInstalled {
     #[error("Java is not installed; install it with `{0}`, or give --java=PATH")]
@@ -35,7 +35,7 @@ pub enum NotInstalled {
     Version(PathBuf),
 }
 
-/// Whether Java and ZooKeeper are where packages install them.
+/// Whether Java and ZooKeeper are installed in a standard location.
 pub fn is_installed() -> bool {
     Installation::find(None, None).is_ok()
 }
@@ -83,7 +83,7 @@ fn find_java() -> Option<PathBuf> {
     directories.map(|directory| directory.join("java")).find(|java| java.is_file())
 }
 
-/// The program and class path in one of the usual places.
+/// Finds the ZooKeeper jar and class path in a standard location.
 fn usual() -> Option<(PathBuf, String)> {
     let [program, logger] = DEBIAN.map(Path::new);
     if program.is_file() {
@@ -92,7 +92,7 @@ fn usual() -> Option<(PathBuf, String)> {
     DIRECTORIES.iter().find_map(|directory| in_dir(Path::new(directory)))
 }
 
-/// The program and class path in the directory of a release, whose configuration has the format of the log.
+/// Finds the jar and class path of a release. The class path includes `conf`, which sets the log format.
 fn in_dir(directory: &Path) -> Option<(PathBuf, String)> {
     let program = [directory.join("lib"), directory.to_owned()].iter().find_map(|libraries| {
         let files = fs::read_dir(libraries).ok()?.flatten().map(|entry| entry.path());
@@ -112,7 +112,7 @@ fn is_program(file: &Path) -> bool {
     rest.is_some_and(|rest| rest.is_empty() || is_version(rest))
 }
 
-/// Major and minor version, from the name of the file or of the one to which it links.
+/// Parses the major and minor version from the jar's name, following symlinks.
 fn version(program: &Path) -> Option<(u32, u32)> {
     let file = fs::canonicalize(program).ok()?;
     let name = file.file_name()?.to_str()?.strip_prefix("zookeeper-")?;

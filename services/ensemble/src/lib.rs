@@ -1,4 +1,4 @@
-//! Runs and watches a real ZooKeeper server as a member of an ensemble, as Exhibitor did.
+//! Supervises a ZooKeeper server as a member of an ensemble, like Exhibitor.
 //!
 //! ```text
 //!   Config ──▶ service/supervisor ──starts, watches──▶ service/java (ZooKeeper) ◀── clients

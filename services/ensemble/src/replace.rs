@@ -1,9 +1,8 @@
-//! `tepui ensemble replace OLD NEW`: puts a new server into the place of a failed one.
+//! `tepui ensemble replace OLD NEW`: replaces a failed server with a new one.
 //!
-//! This uses ZooKeeper's dynamic reconfiguration: the members agree on the new list as on any other change, at one moment
-//! and without a restart. Were the list changed on one server after another, those with the old and those with the new
-//! list could each have a majority, once the failed server returns in between. For the same reason the new server gets a
-//! new number.
+//! This uses ZooKeeper's dynamic reconfiguration, which commits the new member list atomically and without a
+//! restart. With a rolling change, the servers with the old list and those with the new one could each form a
+//! quorum if the failed server came back in between. For the same reason, the new server gets a new id.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -21,7 +20,7 @@ use crate::service::data_dir::LocalMember;
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the change. The members must accept it, and a new leader may have to be elected.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// ZooKeeper's error if no majority of the new list serves.
+/// ZooKeeper's error code if the new configuration has no quorum.
 const NO_QUORUM: i32 = -13;
 
 /// A server that was replaced.
@@ -31,16 +30,16 @@ pub struct Replacement {
     pub old: String,
     /// Host of the new one.
     pub new: String,
-    /// All members now, as `--servers` lists them.
+    /// The new member list, in the format of `--servers`.
     pub servers: String,
 }
 
-/// Error: a server can't be replaced.
+/// Why a server could not be replaced.
 #[derive(Debug, thiserror::Error)]
 pub enum ReplaceError {
     #[error(transparent)]
     Usage(#[from] BadFlag),
-    #[error("{} is not the data directory of a member; run this on the host of a server that works", .0.display())]
+    #[error("{} is not the data directory of a member; run this on the host of a healthy server", .0.display())]
     NoMember(PathBuf),
     #[error(
         "an ensemble of one server has none to replace; to make it larger, restore its backup on three new servers"
@@ -52,17 +51,19 @@ pub enum ReplaceError {
     Member(String),
     #[error("all numbers up to 255 are used up; restore a backup into new servers")]
     NoNumber,
-    #[error("the server on this host can't be reached at {address}; run this on the host of one that serves")]
+    #[error(
+        "the server on this host can't be reached at {address}; run this on the host of a healthy server"
+    )]
     Connect { address: String, source: Error },
     #[error("without {old}, no majority of the servers would serve; start the other ones first")]
     NoQuorum { old: String },
-    #[error("the leading server doesn't allow this; run all servers with `tepui ensemble`")]
+    #[error("the leader doesn't allow this; run all servers with `tepui ensemble`")]
     Disabled,
     #[error(
         "the members didn't agree on the change; check that a majority serves (tepui ensemble status), and try again"
     )]
     Refused { source: Error },
-    #[error("no answer within {} s; look at the members with tepui ensemble status", .0.as_secs())]
+    #[error("no response within {} s; check the members with tepui ensemble status", .0.as_secs())]
     Slow(Duration),
 }
 
@@ -72,10 +73,10 @@ pub async fn replace(flags: &ReplaceFlags, old: &str, new: &str) -> Result<Repla
     let data_dir = flags.data_dir.get()?;
     let no_member = || ReplaceError::NoMember(data_dir.clone());
     let local = LocalMember::read(&data_dir, Ports::default()).ok_or_else(no_member)?;
-    let login = administrator::read(&data_dir).map_err(|_| no_member())?;
+    let credentials = administrator::read(&data_dir).map_err(|_| no_member())?;
     let address = local.client.to_string();
     let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT).with_fail_eagerly();
-    let connected = Box::pin(connector.with_auth("digest", login.as_bytes()).connect(&address)).await;
+    let connected = Box::pin(connector.with_auth("digest", credentials.as_bytes()).connect(&address)).await;
     let client = connected.map_err(|source| ReplaceError::Connect { address, source })?;
     let change = change(&client, flags, old, new);
     timeout(CHANGE_TIMEOUT, change).await.unwrap_or(Err(ReplaceError::Slow(CHANGE_TIMEOUT)))
@@ -105,7 +106,7 @@ async fn change(
     Ok(Replacement { old: leaving.host.clone(), new: joining.host, servers: members.list() })
 }
 
-/// The member that leaves, and the new server with the same ports.
+/// Returns the member to remove and its replacement, which inherits its ports.
 fn plan<'m>(
     members: &'m Membership,
     flags: &ReplaceFlags,

@@ -15,7 +15,7 @@ pub struct EnsembleStatus {
     pub servers: Vec<ServerStatus>,
     /// Whether a majority serves.
     pub has_quorum: bool,
-    /// The reason why not, and what to do.
+    /// Why there is no quorum, and what to do about it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
@@ -24,17 +24,17 @@ pub struct EnsembleStatus {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ServerStatus {
     pub id: u8,
-    /// Where clients reach it, as `host:port`.
+    /// The client address, as `host:port`.
     pub address: String,
     /// `leader`, `follower`, `observer`, `standalone`, `read-only`, `no majority`, `waits`, `unknown` or `down`.
     pub state: &'static str,
-    /// Average time between a request and its answer in milliseconds.
+    /// Average request latency in milliseconds.
     pub latency_ms: Option<f64>,
     pub connections: Option<u64>,
     /// Size of the data in bytes.
     pub data_bytes: Option<u64>,
     pub version: Option<String>,
-    /// Why it waits for its start.
+    /// Why it is waiting to start.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }

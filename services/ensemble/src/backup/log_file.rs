@@ -1,16 +1,16 @@
-//! Reads ZooKeeper's transaction logs: a header, then records with a checksum. A file is longer than its records, because
-//! ZooKeeper allocates 64 MB at a time.
+//! Reads ZooKeeper's transaction logs: a header followed by checksummed records. The file is longer than its
+//! records, because ZooKeeper preallocates 64 MB at a time.
 
 use std::io::{self, Read};
 
 /// Length of the header: magic number, version and database id.
 const HEADER: u64 = 16;
 const MAGIC: &[u8; 4] = b"ZKLG";
-/// Longest record that is read. ZooKeeper's default limit for a request is 1 MB.
+/// Maximum record size. ZooKeeper's default request limit is 1 MB.
 const MAX_RECORD: usize = 64 << 20;
-/// Ends a record that was written as a whole.
+/// Terminates a completely written record.
 const END_OF_RECORD: u8 = b'B';
-/// Position of the transaction's id in a record, behind session and request number.
+/// Position of the transaction id in a record, after the session id and request number.
 const ZXID: std::ops::Range<usize> = 12..20;
 
 /// The part of a log that contains whole records.
@@ -22,10 +22,11 @@ pub(super) struct Records {
     pub last: Option<u64>,
 }
 
-/// Reads a log up to its last whole record.
+/// Reads a log up to its last complete record.
 ///
 /// # Errors
-/// It is no log, or a record is damaged. A record that is just being written can seem damaged for a moment.
+/// Fails if the file is not a transaction log or a record is corrupt. A record that is still being written
+/// can briefly look corrupt.
 pub(super) fn measure(log: &mut impl Read) -> io::Result<Records> {
     let mut header = [0; HEADER as usize];
     log.read_exact(&mut header)?;
@@ -68,7 +69,7 @@ fn record(log: &mut impl Read) -> io::Result<Option<(u64, u64)>> {
     }
 }
 
-/// Fills the buffer; false if the file ends before.
+/// Fills the buffer. Returns false at end of file.
 fn fill(log: &mut impl Read, buffer: &mut [u8]) -> io::Result<bool> {
     match log.read_exact(buffer) {
         Ok(()) => Ok(true),

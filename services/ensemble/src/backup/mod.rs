@@ -1,7 +1,8 @@
-//! Backups: the newest snapshot of a server and the transactions behind it, as ZooKeeper itself loads them after a crash.
-//! So a backup has everything, also nodes that only other logins may read.
+//! Backups: a server's newest snapshot plus the later transactions, which is what ZooKeeper loads after a
+//! crash. A backup therefore contains all znodes, including those protected by other users' ACLs.
 //!
-//! The file is a compressed tar archive of the directory `version-2`. The server may run meanwhile.
+//! The file is a compressed tar archive of the `version-2` directory, and can be taken while the server is
+//! running.
 
 mod log_file;
 mod restore;
@@ -23,12 +24,13 @@ use log_file::Records;
 
 pub use restore::{RestoreError, restore};
 
-/// How often a backup is tried. The server may remove files or write a record meanwhile.
+/// Maximum attempts per backup. A running server may remove a file or be in the middle of writing a record.
 const ATTEMPTS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// Age of the last daily backup at which the next one is made.
+/// Interval between daily backups.
 const DAY: Duration = Duration::from_secs(24 * 3600);
-/// Interval at which the age is looked at. The host may have been suspended or off.
+/// How often the age of the last backup is checked. Polling copes with a host that was suspended or powered
+/// off.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
 /// Names of daily backups: `zookeeper-2026-02-28T235959Z.tar.gz`.
 const PREFIX: &str = "zookeeper-";
@@ -43,11 +45,11 @@ pub struct BackupSummary {
     pub file: PathBuf,
     /// Its size in bytes.
     pub bytes: u64,
-    /// Its last transaction, as ZooKeeper writes it.
+    /// The id of its last transaction, in ZooKeeper's notation.
     pub zxid: String,
 }
 
-/// Error: no backup could be made.
+/// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error("{} has no data of a ZooKeeper server; run this on the host of one, with its --data_dir", .0.display())]
@@ -98,8 +100,8 @@ fn try_save(data_dir: &Path, target: &Path) -> Result<BackupSummary, BackupError
     Ok(BackupSummary { file: target.to_owned(), bytes, zxid: format!("{zxid:#x}") })
 }
 
-/// Opens the newest complete snapshot and all logs with later transactions. Returns the last transaction, too. None if
-/// there is no snapshot.
+/// Opens the newest complete snapshot and all logs with later transactions, and returns them with the last
+/// transaction id. Returns `None` if there is no snapshot.
 fn select(data: &Path) -> io::Result<Option<(Vec<Part>, u64)>> {
     let snapshots = numbered(data, "snapshot.")?;
     let Some((start, name, mut file)) = newest_complete(data, snapshots)? else { return Ok(None) };
@@ -119,7 +121,7 @@ fn select(data: &Path) -> io::Result<Option<(Vec<Part>, u64)>> {
     Ok(Some((parts, last)))
 }
 
-/// Files whose names are `prefix` and a transaction in hexadecimal digits, in the order of these.
+/// Lists the files named `prefix` plus a hexadecimal transaction id, sorted by id.
 fn numbered(data: &Path, prefix: &str) -> io::Result<Vec<(u64, String)>> {
     let entries = match fs::read_dir(data) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -134,7 +136,7 @@ fn numbered(data: &Path, prefix: &str) -> io::Result<Vec<(u64, String)>> {
     Ok(found)
 }
 
-/// The transaction in a file's name. Compressed snapshots have an extension.
+/// Parses the transaction id in a file name. Compressed snapshots have an extension.
 fn zxid_of(name: &str, prefix: &str) -> Option<u64> {
     let number = name.strip_prefix(prefix)?;
     let number = number.strip_suffix(".gz").or_else(|| number.strip_suffix(".snappy")).unwrap_or(number);
@@ -190,7 +192,7 @@ pub(crate) async fn make_daily(data_dir: PathBuf, directory: PathBuf, count: usi
                 }
                 // A new server has no data yet.
                 Err(BackupError::NoData(_)) => {}
-                Err(error) => tracing::error!("no daily backup: {}", model::error_chain(&error)),
+                Err(error) => tracing::error!("the daily backup failed: {}", model::error_chain(&error)),
             }
         }
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -201,7 +203,7 @@ async fn save_daily(data_dir: &Path, directory: &Path, count: usize) -> Result<B
     let failed = |source| BackupError::Write { file: directory.to_owned(), source };
     fs::create_dir_all(directory).map_err(failed)?;
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    // tar takes a name with colons for one on another host.
+    // tar treats a name with a colon as a remote file.
     let now = (Timestamp::ZERO + now).to_string().replace(':', "");
     let saved = save(data_dir, &directory.join(format!("{PREFIX}{now}{SUFFIX}"))).await?;
     let all = daily_backups(directory);

@@ -1,4 +1,4 @@
-//! Puts a backup into the data directory of a server that is stopped.
+//! Restores a backup into the data directory of a stopped server.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, BufReader};
@@ -13,23 +13,23 @@ use crate::RestoreFlags;
 use crate::service::EnsembleError;
 use crate::service::data_dir::{DATA, DataDir, has_data};
 
-/// The data that a restored backup has replaced.
+/// Directory that keeps the data replaced by a restore.
 const REPLACED: &str = "replaced";
-/// File with the highest number of a leader's term that a server has accepted.
+/// File with the highest leader epoch that the server has accepted.
 const EPOCH: &str = "acceptedEpoch";
-/// The ensemble continues with a term that is higher by this, so that its transactions have higher numbers than all that
-/// clients have received since the backup. ZooKeeper refuses clients that know later transactions than itself.
+/// A restore advances the epoch by this much, so that new transaction ids exceed any that clients have seen
+/// since the backup. ZooKeeper rejects clients that have seen a later transaction than its own.
 const SKIPPED_TERMS: u64 = 1000;
 
-/// Error: a backup can't be restored.
+/// Why a restore failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
     #[error(transparent)]
     Usage(#[from] BadFlag),
-    /// The server runs, or its directory can't be used.
+    /// The server is running, or its directory is unusable.
     #[error(transparent)]
     Directory(#[from] EnsembleError),
-    #[error("{} has data already; give --force to replace it", .0.display())]
+    #[error("{} has data already; pass --force to replace it", .0.display())]
     HasData(PathBuf),
     #[error("{} can't be read", .file.display())]
     Open { file: PathBuf, source: io::Error },
@@ -73,7 +73,7 @@ pub(super) fn restore_into(data_dir: &Path, file: &Path, force: bool) -> Result<
     Ok(BackupSummary { file: file.to_owned(), bytes, zxid: format!("{zxid:#x}") })
 }
 
-/// Removes a directory if it is there.
+/// Removes a directory if it exists.
 fn remove(directory: &Path) -> io::Result<()> {
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -81,7 +81,7 @@ fn remove(directory: &Path) -> io::Result<()> {
     }
 }
 
-/// Unpacks the files of a backup. Accepts only names that ZooKeeper gives.
+/// Unpacks a backup, accepting only the names of ZooKeeper snapshots and logs.
 fn unpack(backup: &File, target: &Path) -> io::Result<()> {
     let mut archive = tar::Archive::new(GzDecoder::new(BufReader::new(backup)));
     for entry in archive.entries()? {
@@ -113,7 +113,7 @@ fn last_transaction(data: &Path) -> io::Result<u64> {
     Ok(last)
 }
 
-/// Replaces the data of a directory. The old data stays in it under another name.
+/// Moves the restored data into place, keeping the old data under another name.
 fn put_in_place(directory: &Path, restored: &Path) -> io::Result<()> {
     let (data, replaced) = (directory.join(DATA), directory.join(REPLACED));
     if data.exists() {

@@ -1,14 +1,14 @@
 //! Decides when a server without data may start.
 //!
-//! A server that has lost its disk must not vote like one that never had data: together with another empty one, or with
-//! one that lags behind, it could elect a leader that lacks accepted changes. So it only copies the data of a majority
-//! that serves. ZooKeeper itself keeps it from voting until then (`zookeeper.db.autocreate=false`).
+//! A server that has lost its disk must not vote like a new one: together with another empty or lagging
+//! server, it could elect a leader that lacks committed writes. It may therefore only sync from a serving
+//! quorum. ZooKeeper keeps it from voting until then (`zookeeper.db.autocreate=false`).
 //!
-//! A new ensemble has no such majority. It begins once all of its servers know that none of them has data. That
-//! takes two steps, because a server can't answer the others any more after it has started: each becomes `Ready` when it
-//! knows that all are new, and starts when all are `Ready`, or one of them has started already.
+//! A new ensemble has no quorum yet. It bootstraps once every server knows that none of them has data. That
+//! takes two steps, because a server can't report its start state once ZooKeeper is running: each becomes
+//! `Ready` when it knows that all are new, and starts when all are `Ready` or one has already started.
 
-/// A server without data that can be used.
+/// The state of a server that has no usable data.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum StartState {
     /// Its directory has no trace of an ensemble.
@@ -35,22 +35,22 @@ impl StartState {
     }
 }
 
-/// What another server of the list does.
+/// The observed state of another server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Peer {
     /// It doesn't answer.
     Silent,
-    /// It leads or follows, so a majority serves.
+    /// It is a leader or follower, so there is a quorum.
     Serving,
-    /// ZooKeeper runs there, but finds no majority.
+    /// ZooKeeper is running, but has no quorum.
     Alone,
-    /// It waits for its start, too.
+    /// It is also waiting to start.
     Waiting(StartState),
-    /// It waits with another list of servers.
+    /// It is waiting with a different server list.
     Disagreeing,
 }
 
-/// What a server without data does next.
+/// The next step for a server without data.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Admission {
     /// Start, and copy the data from the others.
@@ -63,7 +63,7 @@ pub enum Admission {
     Wait(String),
 }
 
-/// Decides from the answers of all other servers, each with its name.
+/// Decides the next step from the names and states of all other servers.
 pub fn decide(own: StartState, others: &[(&str, Peer)]) -> Admission {
     let is = |expected: Peer| others.iter().any(|(_, peer)| *peer == expected);
     let all = |fits: fn(StartState) -> bool| {

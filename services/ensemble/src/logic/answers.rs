@@ -1,8 +1,9 @@
-//! Parses the answers of ZooKeeper's four-letter commands, and of members that wait for their start.
+//! Parses responses to ZooKeeper's four-letter commands, including those of members that are waiting to
+//! start.
 
 use super::admission::StartState;
 
-/// Begins the answer of a member that waits (`service/waiting.rs`).
+/// Prefix of a waiting member's response (`service/waiting.rs`).
 const WAITING: &str = "tepui ensemble waits";
 
 /// The role of a server that accepts clients.
@@ -13,7 +14,7 @@ pub enum Mode {
     Observer,
     /// The only server.
     Standalone,
-    /// Cut off from the majority; answers only requests that read.
+    /// Partitioned from the quorum; serves only reads.
     ReadOnly,
 }
 
@@ -33,7 +34,7 @@ impl Mode {
         all.into_iter().find(|mode| mode.name() == name)
     }
 
-    /// Whether the server decides about changes.
+    /// Whether the server commits writes.
     pub fn leads(self) -> bool {
         matches!(self, Mode::Leader | Mode::Standalone)
     }
@@ -45,30 +46,30 @@ pub struct Statistics {
     /// Such as `3.8.0`.
     pub version: String,
     pub mode: Mode,
-    /// Average and maximum time in milliseconds between a request and its answer.
+    /// Average and maximum request latency in milliseconds.
     pub latency_ms: (f64, f64),
     pub connections: u64,
-    /// Requests that wait.
+    /// Number of queued requests.
     pub outstanding: u64,
-    /// Number of nodes in its data.
+    /// Number of znodes.
     pub nodes: u64,
     /// The last transaction.
     pub zxid: u64,
 }
 
-/// What a server answers to `srvr`.
+/// A server's response to `srvr`.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Answer {
     Serving(Statistics),
-    /// ZooKeeper runs, but finds no majority.
+    /// ZooKeeper is running, but has no quorum.
     NotServing,
-    /// ZooKeeper doesn't run there yet: the member has no data.
+    /// ZooKeeper has not been started, because the member has no data.
     Waiting(Waiting),
     /// Something else listens there, or the command is not allowed.
     Unknown,
 }
 
-/// What a member reports while it waits for its start.
+/// The status of a member that is waiting to start.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Waiting {
     pub start_state: StartState,
@@ -95,7 +96,7 @@ impl Answer {
     }
 }
 
-/// The value behind `name` at the beginning of a line.
+/// Returns the rest of the first line that starts with `name`.
 fn value<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)).map(str::trim)
 }

@@ -1,4 +1,4 @@
-//! The text of ZooKeeper's configuration file `zoo.cfg`.
+//! Generates ZooKeeper's configuration file, `zoo.cfg`.
 
 use core::net::SocketAddr;
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::time::Duration;
 const COMMANDS: [&str; 4] = ["conf", "mntr", "ruok", "srvr"];
 const WHITELIST: &str = "4lw.commands.whitelist";
 
-/// Settings that have flags of their own, or that keep a member safe.
+/// Settings that can't be overridden, because they have their own flags or are needed for safety.
 const OWN: [&str; 13] = [
     "tickTime",
     "dataDir",
@@ -35,11 +35,11 @@ pub struct Settings {
     pub snapshots: u32,
     /// Whether the ports for other servers are open on all addresses of this host.
     pub listens_everywhere: bool,
-    /// Further settings by name.
+    /// Additional settings by name.
     pub others: BTreeMap<String, String>,
 }
 
-/// What a server's configuration has besides its settings.
+/// The parts of `zoo.cfg` that depend on the member.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberSettings<'a> {
     pub data_dir: &'a str,
@@ -49,7 +49,7 @@ pub struct MemberSettings<'a> {
     pub members: Option<&'a str>,
 }
 
-/// Parses further settings: `name=value`, separated by semicolons or on lines of their own.
+/// Parses additional `name=value` settings, separated by semicolons or newlines.
 pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
     let mut found = BTreeMap::new();
     for setting in text.split([';', '\n']).map(str::trim).filter(|setting| !setting.is_empty()) {
@@ -76,7 +76,7 @@ pub fn parse_others(text: &str) -> Result<BTreeMap<String, String>, String> {
 }
 
 impl Settings {
-    /// The whole file.
+    /// Renders `zoo.cfg`.
     pub fn text(&self, member: MemberSettings<'_>) -> String {
         let mut all: BTreeMap<&str, String> = BTreeMap::new();
         all.insert("initLimit", "10".to_owned());
@@ -124,7 +124,7 @@ fn escaped(value: &str) -> String {
             ' '..='~' => text.push(c),
             _ => {
                 for unit in c.encode_utf16(&mut [0; 2]) {
-                    // Writing to a text doesn't fail.
+                    // Writing to a `String` can't fail.
                     let _ = write!(text, "\\u{unit:04x}");
                 }
             }
@@ -133,7 +133,7 @@ fn escaped(value: &str) -> String {
     text
 }
 
-/// The value of a setting in a configuration that ZooKeeper may have written again.
+/// Looks up a setting in a configuration file, which ZooKeeper may have rewritten.
 pub fn value_of<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).map(str::trim)
 }

@@ -1,41 +1,41 @@
-//! Decides from the state of a running server whether it must be restarted, and when.
+//! Health checks for a running server, and the backoff between restarts.
 
 use std::time::Duration;
 
 use super::answers::Mode;
 
-/// Time for loading the data, during which a server answers nothing.
+/// Time allowed for loading the data, during which a server doesn't respond.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(600);
-/// A server that has answered once is restarted after a silence of this length.
+/// A server that has responded before is restarted after this long without a response.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A leader is restarted if writes hang for this long although a majority follows it. A leader without a majority steps
 /// down by itself within `syncLimit` ticks, 10 seconds.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Usual time from the start of a process until it serves.
+/// Typical time from process start until the server accepts clients.
 const START_TIME: Duration = Duration::from_secs(15);
-/// Below this free space on its disk a server can't go on for long: it allocates 64 MB at a time.
+/// Free disk space below which a problem is reported. ZooKeeper preallocates 64 MB at a time.
 const MIN_FREE_BYTES: u64 = 256 << 20;
 
 /// The problem of a server that was just started.
 pub const STARTING: &str = "it is being started";
 
-/// A server that ran for this long didn't fail at its start.
+/// Uptime after which the restart backoff is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 const MIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30);
 
-/// What is known of a running server at one moment.
+/// The result of probing a running server.
 #[derive(Clone, Copy, PartialEq, Debug, Default)]
 pub struct Observation {
     /// Time since the start of its process.
     pub uptime: Duration,
-    /// Whether it answers, even if only that it doesn't serve.
+    /// Whether it responds at all, even if only to say that it is not serving.
     pub answers: bool,
     /// Its role while it serves.
     pub mode: Option<Mode>,
-    /// Whether a majority reports that it follows a leader or leads; only known on a leader.
+    /// Whether a majority reports being leader or follower. Only checked on the leader.
     pub has_majority: bool,
-    /// Result of the last test whether the ensemble accepts changes; none if there was no clear one.
+    /// Result of the last write probe; `None` if it was inconclusive.
     pub accepts_writes: Option<bool>,
     pub free_bytes: Option<u64>,
 }
@@ -45,11 +45,11 @@ pub struct Observation {
 pub struct Verdict {
     /// Why the server must be restarted.
     pub restart: Option<String>,
-    /// What an operator should know.
+    /// A problem to report to the operator.
     pub problem: Option<String>,
 }
 
-/// Follows one process of a server.
+/// Tracks the health of one ZooKeeper process.
 #[derive(Clone, Debug, Default)]
 pub struct HealthMonitor {
     /// Uptime at the last answer.
@@ -110,14 +110,14 @@ fn problem(now: &Observation) -> Option<String> {
     }
 }
 
-/// Delay before a server that has ended is started again: it doubles with each failure.
+/// Exponential backoff for restarting a server that has exited.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RestartDelay {
     last: Option<Duration>,
 }
 
 impl RestartDelay {
-    /// The delay after a run of this length.
+    /// Returns the next delay, given how long the server ran.
     pub fn after(&mut self, uptime: Duration) -> Duration {
         let delay = match self.last {
             Some(last) if uptime < STABLE_AFTER => (last * 2).min(MAX_DELAY),

@@ -16,7 +16,7 @@ const NAMES: [(&str, Severity); 5] = [
     ("WARN", Severity::Warn),
     ("ERROR", Severity::Error),
 ];
-/// Number of words in front of the severity at most: date, time, server, thread.
+/// Maximum number of words before the severity: date, time, server, thread.
 const MAX_WORDS: usize = 6;
 
 impl Severity {
@@ -42,7 +42,7 @@ pub fn parse(line: &str) -> Option<(Severity, &str)> {
     None
 }
 
-/// Whether a line only reports one of the requests by which a member is watched.
+/// Whether a line merely logs one of our own health probes.
 pub fn is_own_request(message: &str) -> bool {
     message.contains("Processing ") && message.contains(" command from ")
 }

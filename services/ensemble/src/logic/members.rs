@@ -5,17 +5,16 @@ use core::net::IpAddr;
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Most servers of a list. ZooKeeper allows numbers up to 255.
+/// Maximum number of servers in a list. ZooKeeper allows ids up to 255.
 const MAX_SERVERS: usize = 99;
 
 /// Ports of a server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Ports {
-    /// For clients.
     pub client: u16,
-    /// On which the leader listens for followers.
+    /// The port on which the leader listens for followers.
     pub quorum: u16,
-    /// For the election of the leader.
+    /// The port for leader election.
     pub election: u16,
 }
 
@@ -28,16 +27,16 @@ impl Default for Ports {
 /// A member of an ensemble.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Server {
-    /// Its number, which no other server ever gets.
+    /// The server id, which is never reused.
     pub id: u8,
     /// Name or address at which the other servers reach it.
     pub host: String,
     pub ports: Ports,
-    /// Whether it counts for a majority. Observers don't.
+    /// Whether it counts toward the quorum. Observers don't.
     pub votes: bool,
     /// Address for clients, if ZooKeeper's configuration has one.
     pub client_host: Option<String>,
-    /// The text behind `server.N=`, kept as it was read.
+    /// The text after `server.N=`, verbatim.
     definition: String,
 }
 
@@ -62,7 +61,7 @@ impl Server {
         self.client_host.as_deref().filter(|host| !is_any(host)).unwrap_or(&self.host)
     }
 
-    /// Parses the text behind `server.N=`. `usual` has the client port of servers whose definition lacks it.
+    /// Parses the text after `server.N=`. `usual` supplies the client port if the definition has none.
     fn parse_definition(id: u8, text: &str, usual: Ports) -> Option<Server> {
         let (peers, client) =
             text.split_once(';').map_or((text, None), |(peers, client)| (peers, Some(client)));
@@ -73,7 +72,7 @@ impl Server {
         let (client_host, client) = match client.map(|client| client.rsplit_once(':').ok_or(client)) {
             None => (None, usual.client),
             Some(Ok((host, port))) => (Some(host.trim_matches(['[', ']']).to_owned()), port.parse().ok()?),
-            // Only a port stands for all addresses.
+            // A bare port means all addresses.
             Some(Err(port)) => (Some("0.0.0.0".to_owned()), port.parse().ok()?),
         };
         Some(Server {
@@ -110,7 +109,7 @@ fn split_host(text: &str) -> Option<(&str, &str)> {
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Membership {
     pub servers: Vec<Server>,
-    /// The transaction that made this configuration. Zero until the members have agreed on one.
+    /// The id of the transaction that committed this configuration; zero until one is committed.
     pub version: u64,
 }
 
@@ -192,7 +191,7 @@ impl Membership {
         self.servers.iter().filter(|server| server.votes).count() / 2 + 1
     }
 
-    /// A number that no member has or had. Each new server gets the highest one.
+    /// Returns an id that no member has ever had. New servers always get the highest id.
     pub fn next_id(&self) -> Option<u8> {
         self.servers.iter().map(|server| server.id).max().unwrap_or(0).checked_add(1)
     }
@@ -225,7 +224,7 @@ fn parse_entry(position: u8, entry: &str, usual: Ports) -> Option<Server> {
     })
 }
 
-/// What is known about this host.
+/// The identity of this host.
 pub struct ThisHost<'a> {
     /// Its names, such as `m1` and `m1.example`.
     pub names: &'a [String],
@@ -234,7 +233,7 @@ pub struct ThisHost<'a> {
 }
 
 impl ThisHost<'_> {
-    /// Finds the server that is this host: by its name, otherwise by its addresses.
+    /// Finds this host among the members, by name or else by address.
     pub fn find_in<'m>(&self, members: &'m Membership) -> Result<&'m Server, String> {
         let is_named = |server: &&Server| {
             let host = server.host.to_ascii_lowercase();

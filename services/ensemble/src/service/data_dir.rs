@@ -1,4 +1,4 @@
-//! The data directory of a member: ZooKeeper's data and configuration, from which the member's past can be read.
+//! A member's data directory: ZooKeeper's data and configuration, which also reveal the member's history.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -13,17 +13,17 @@ use crate::logic::{Membership, Ports, Settings};
 
 /// ZooKeeper's directory for snapshots and transaction logs.
 pub(crate) const DATA: &str = "version-2";
-/// Number of this server.
+/// File with this server's id.
 const ID: &str = "myid";
-/// Lets ZooKeeper begin without data.
+/// Marker file that lets ZooKeeper start without data.
 const INITIALIZE: &str = "initialize";
 /// ZooKeeper's configuration.
 const CONFIGURATION: &str = "zoo.cfg";
-/// The list of members. ZooKeeper writes later ones itself, with their version as a further extension.
+/// The member list. ZooKeeper writes later ones itself, with the version as an additional extension.
 const MEMBERS: &str = "zoo.cfg.dynamic";
 /// Data that ZooKeeper couldn't load.
 const DAMAGED: &str = "damaged";
-/// Timeout for the lock. A process that was killed keeps it for a moment.
+/// Timeout for acquiring the lock, which a killed process holds for a moment longer.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The data directory, locked until this is dropped.
@@ -33,15 +33,15 @@ pub(crate) struct DataDir {
     _lock: File,
 }
 
-/// What a data directory contains.
+/// A summary of the files in a data directory.
 #[derive(Debug)]
 pub(crate) struct Contents {
     pub has_data: bool,
     /// Number of the server to which the data belongs.
     pub id: Option<u8>,
-    /// The members on which the ensemble had agreed last.
+    /// The last committed member list.
     pub members: Option<Membership>,
-    /// Whether a new ensemble may begin with this server.
+    /// Whether this server may bootstrap a new ensemble.
     pub is_ready: bool,
     /// Whether the server was a member before.
     pub was_member: bool,
@@ -71,7 +71,7 @@ impl DataDir {
         &self.path
     }
 
-    /// Reads the files. `ports` are the usual ones.
+    /// Reads the files. `ports` are the default ports.
     pub(crate) fn contents(&self, ports: Ports) -> Contents {
         let members = newest_members(&self.path, ports);
         Contents {
@@ -122,8 +122,8 @@ impl DataDir {
         Ok(path)
     }
 
-    /// Sets or removes the mark that a new ensemble may begin with this server. ZooKeeper removes it itself when it has
-    /// begun.
+    /// Creates or removes the marker that lets this server bootstrap a new ensemble. ZooKeeper removes it
+    /// once it has started.
     pub(crate) fn mark_ready(&self, is_ready: bool) -> io::Result<()> {
         let path = self.path.join(INITIALIZE);
         if is_ready {
@@ -152,7 +152,7 @@ impl DataDir {
     }
 }
 
-/// Java's configuration files can't have other paths.
+/// Converts a path for a Java properties file, which can't hold non-UTF-8 paths.
 fn text(path: &Path) -> io::Result<&str> {
     path.to_str().ok_or_else(|| io::Error::other("the path is not valid UTF-8"))
 }
@@ -170,7 +170,7 @@ fn read_id(path: &Path) -> Option<u8> {
     fs::read_to_string(path.join(ID)).ok()?.trim().parse().ok()
 }
 
-/// The lists of members on which the ensemble had agreed, with their versions.
+/// Lists the files of committed member lists, with their versions.
 fn member_files(path: &Path) -> Vec<(u64, PathBuf)> {
     let entries = fs::read_dir(path).into_iter().flatten().flatten();
     let versioned = |entry: fs::DirEntry| {
@@ -187,7 +187,7 @@ fn newest_members(path: &Path, ports: Ports) -> Option<Membership> {
     (!members.servers.is_empty()).then_some(Membership { version, ..members })
 }
 
-/// What other commands on a member's host need to know of it.
+/// The member on this host, as the subcommands see it.
 #[derive(Debug)]
 pub(crate) struct LocalMember {
     pub members: Membership,
@@ -196,7 +196,8 @@ pub(crate) struct LocalMember {
 }
 
 impl LocalMember {
-    /// Reads the files of a member, whether it runs or not. None if the directory is not that of a member.
+    /// Reads a member's files, whether or not it is running. Returns `None` if this is not a member's
+    /// directory.
     pub(crate) fn read(path: &Path, ports: Ports) -> Option<LocalMember> {
         let configuration = fs::read_to_string(path.join(CONFIGURATION)).ok()?;
         let listed = || {

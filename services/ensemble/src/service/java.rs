@@ -1,4 +1,4 @@
-//! Runs ZooKeeper's server as a child process, and passes its log on.
+//! Runs ZooKeeper as a child process and forwards its log.
 
 use std::io::{self, BufRead, BufReader, PipeReader, Read as _};
 use std::os::unix::process::CommandExt as _;
@@ -12,11 +12,11 @@ use tokio::sync::oneshot;
 
 use crate::logic::log_line::{self, Severity};
 
-/// Time for a server to end after SIGTERM.
+/// Grace period after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longer lines of the log are cut into several.
 const MAX_LINE: u64 = 16 << 10;
-/// Part of util-linux. It makes the server end with this process, even if that is killed.
+/// From util-linux. Makes the server die with this process, even if this one is killed.
 const SETPRIV: &str = "/usr/bin/setpriv";
 const MAIN_CLASS: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
 
@@ -25,22 +25,22 @@ const MAIN_CLASS: &str = "org.apache.zookeeper.server.quorum.QuorumPeerMain";
 pub(crate) struct JavaProcess {
     pid: Pid,
     start: Instant,
-    /// None once the process has ended.
+    /// `None` once the process has exited.
     end: Option<oneshot::Receiver<Exit>>,
 }
 
-/// How a server ended.
+/// How a server exited.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct Exit {
-    /// Exit code or signal, and the error behind it.
+    /// The exit code or signal, and the error that caused it.
     pub description: String,
     /// Whether it couldn't load its data.
     pub is_data_damaged: bool,
 }
 
-/// The command that starts a server. `options` are those of Java.
+/// Builds the command that starts a server. `options` are JVM options.
 pub(crate) fn command(java: &Path, class_path: &str, options: &[String], configuration: &Path) -> Command {
-    // In small containers this is another program, which lacks the option.
+    // In minimal containers, `setpriv` links to another program that lacks the option.
     let has_setpriv = std::fs::canonicalize(SETPRIV).is_ok_and(|path| path.ends_with("setpriv"));
     let mut command = if has_setpriv {
         let mut command = Command::new(SETPRIV);
@@ -50,7 +50,7 @@ pub(crate) fn command(java: &Path, class_path: &str, options: &[String], configu
         Command::new(java)
     };
     command.args(["-cp", class_path]).args(options).arg(MAIN_CLASS).arg(configuration);
-    // Ctrl-C reaches only this process, which ends the server in order.
+    // Ctrl-C must reach only this process, which then stops the server gracefully.
     command.stdin(Stdio::null()).process_group(0);
     command
 }
@@ -60,7 +60,7 @@ impl JavaProcess {
     pub(crate) async fn start(command: Command, lowest: Severity) -> io::Result<JavaProcess> {
         let (started, start) = oneshot::channel();
         let (ended, end) = oneshot::channel();
-        // The kernel ends the server with the thread that started it, so that thread waits for it.
+        // The parent-death signal fires when the spawning thread exits, so that thread waits for the child.
         thread::Builder::new().name("zookeeper".to_owned()).spawn(move || {
             let (mut child, log) = match spawn(command) {
                 Ok(running) => running,
@@ -71,7 +71,7 @@ impl JavaProcess {
                 }
             };
             if started.send(Ok(Pid::from_child(&child))).is_err() {
-                // It has just ended if this fails.
+                // This fails only if the child has just exited.
                 let _ = child.kill();
             }
             let report = LogReport::forward(log, lowest);
@@ -86,16 +86,16 @@ impl JavaProcess {
         self.start.elapsed()
     }
 
-    /// Waits until the server ends. Never completes a second time.
+    /// Waits until the server exits. Never completes a second time.
     pub(crate) async fn ended(&mut self) -> Exit {
         let Some(end) = &mut self.end else { return std::future::pending().await };
-        let unknown = |_| Exit { description: "it ended".to_owned(), is_data_damaged: false };
+        let unknown = |_| Exit { description: "it exited".to_owned(), is_data_damaged: false };
         let exit = end.await.unwrap_or_else(unknown);
         self.end = None;
         exit
     }
 
-    /// Ends the server in order, or kills it if that takes too long.
+    /// Stops the server gracefully, and kills it after the grace period.
     pub(crate) async fn stop(mut self) {
         if self.end.is_none() {
             return;
@@ -109,7 +109,7 @@ impl JavaProcess {
     }
 
     fn signal(&self, signal: Signal) {
-        // It may just have ended.
+        // The process may have just exited.
         let _ = kill_process(self.pid, signal);
     }
 }
@@ -133,12 +133,12 @@ fn spawn(mut command: Command) -> io::Result<(Child, PipeReader)> {
 #[derive(Debug, Default)]
 struct LogReport {
     is_data_damaged: bool,
-    /// The last error, or the exception behind it.
+    /// The last error, or the exception that caused it.
     last_error: Option<String>,
 }
 
 impl LogReport {
-    /// Passes lines on until the server ends.
+    /// Forwards log lines until the server exits.
     fn forward(log: impl io::Read, lowest: Severity) -> LogReport {
         let (mut report, mut severity) = (LogReport::default(), Severity::Info);
         let (mut log, mut line) = (BufReader::new(log), Vec::new());
@@ -165,7 +165,7 @@ impl LogReport {
 
     fn read(&mut self, line: &str, message: &str, severity: Severity) {
         self.is_data_damaged |= log_line::reports_damage(message);
-        // Lines without a severity are exceptions, or messages of Java itself. Those of a stack trace are indented.
+        // Lines without a severity are exceptions or JVM messages. Stack frames are indented.
         let is_exception = line == message && !line.starts_with(char::is_whitespace) && !line.is_empty();
         let is_end = message.contains("Exiting JVM");
         if is_exception || (severity == Severity::Error && line != message && !is_end) {

@@ -24,7 +24,7 @@ use crate::logic::{Membership, Mode};
 use data_dir::DataDir;
 use supervisor::Supervisor;
 
-/// Why a member can't start or has ended.
+/// Why a member failed to start or has stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum EnsembleError {
     /// Java or ZooKeeper is missing.
@@ -37,22 +37,22 @@ pub enum EnsembleError {
     /// The HTTP API can't be started.
     #[error(transparent)]
     Server(#[from] ServerError),
-    /// A background task ended that never should.
+    /// A background task exited unexpectedly.
     #[error("a part of the ensemble's member stopped unexpectedly; restart this process")]
     Ended,
 }
 
-/// What a member knows of itself.
+/// A member's current state, published by the supervisor.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberState {
-    /// Number of this server.
+    /// This server's id.
     pub id: u8,
     pub members: Membership,
-    /// Its role; none while it doesn't serve.
+    /// Its role; `None` while it is not serving.
     pub mode: Option<Mode>,
-    /// What an operator should know.
+    /// A problem to report to the operator.
     pub problem: Option<String>,
-    /// How often the server was started again.
+    /// Number of restarts of the server.
     pub restarts: u64,
 }
 
@@ -67,8 +67,8 @@ pub struct Ensemble {
 }
 
 impl Ensemble {
-    /// Starts a member within a tokio runtime. When this returns, the server is only being started; it may have to wait
-    /// for the others.
+    /// Starts a member within a tokio runtime. Returns before the server is up, since it may have to wait for
+    /// its peers.
     pub fn start(config: Config) -> Result<Ensemble, EnsembleError> {
         let installation = Installation::find(config.java.as_deref(), config.zookeeper.as_deref())?;
         let directory = Arc::new(DataDir::open(&config.data_dir)?);
@@ -87,7 +87,7 @@ impl Ensemble {
                 tracing::info!(address = %http.address(), "listening");
                 Some(http)
             }
-            // Clients of ZooKeeper need the member, with or without this API.
+            // ZooKeeper's clients need the member even if this API is unavailable.
             Some(Err(error @ ServerError::Listen { .. })) => {
                 tracing::error!("there is no HTTP API: {}", model::error_chain(&error));
                 None
@@ -120,9 +120,9 @@ impl Ensemble {
         EnsembleError::Ended
     }
 
-    /// Ends the server in order.
+    /// Stops the server gracefully.
     pub async fn stop(mut self) {
-        // This fails only if the task has ended already.
+        // This fails only if the task has already exited.
         let _ = self.stop.send(());
         while self.supervisor.join_next().await.is_some() {}
         if let Some(http) = self.http {

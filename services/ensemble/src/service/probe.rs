@@ -1,4 +1,4 @@
-//! Sends ZooKeeper's four-letter commands to servers, and tests whether the ensemble accepts changes.
+//! Probes servers with ZooKeeper's four-letter commands, and tests whether the ensemble accepts writes.
 
 use std::time::{Duration, Instant};
 
@@ -11,14 +11,14 @@ use crate::logic::{Answer, Server};
 
 /// Timeout for the answer to a command.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest answer that is read.
+/// Maximum response size in bytes.
 const MAX_ANSWER: u64 = 1 << 20;
 /// Session timeout of the write test. A server that is silent for a fifth of it has failed the test.
 const WRITE_TEST_SESSION: Duration = Duration::from_secs(15);
 /// A write test that fails sooner was refused, for example because the host has too many connections.
 const MIN_HANG: Duration = Duration::from_secs(2);
 
-/// Where clients reach a server.
+/// Returns a server's client address.
 pub(crate) fn address_of(server: &Server) -> HostPort {
     HostPort { host: server.reachable_host().to_owned(), port: server.ports.client }
 }
@@ -32,17 +32,17 @@ pub(crate) async fn command(server: &HostPort, word: &str) -> Option<String> {
         stream.take(MAX_ANSWER).read_to_end(&mut answer).await?;
         Ok::<_, std::io::Error>(answer)
     };
-    // A server that is just ending closes the connection.
+    // A server that is shutting down closes the connection without a response.
     let answer = timeout(ANSWER_TIMEOUT, ask).await.ok()?.ok().filter(|answer| !answer.is_empty())?;
     Some(String::from_utf8_lossy(&answer).into_owned())
 }
 
-/// What a server does; none if it doesn't answer.
+/// Queries a server's status. Returns `None` if it doesn't respond.
 pub(crate) async fn status(server: &HostPort) -> Option<Answer> {
     command(server, "srvr").await.map(|answer| Answer::parse(&answer))
 }
 
-/// The answers of several servers, in their order.
+/// Queries several servers in parallel, preserving their order.
 pub(crate) async fn statuses(servers: Vec<&Server>) -> Vec<(&Server, Option<Answer>)> {
     let requests = servers.into_iter().map(|server| {
         let address = address_of(server);
@@ -56,8 +56,8 @@ pub(crate) async fn statuses(servers: Vec<&Server>) -> Vec<(&Server, Option<Answ
     answers
 }
 
-/// Opens and closes a session with a server, which is a change that a majority must accept. None if the result is
-/// unclear.
+/// Opens and closes a session, which is a write that a quorum must commit. Returns `None` if the result is
+/// inconclusive.
 pub(crate) async fn accepts_writes(server: &HostPort) -> Option<bool> {
     // The path is not used.
     let url: ZooKeeperUrl = format!("zk://{server}/test").parse().ok()?;

@@ -1,4 +1,5 @@
-//! Keeps a ZooKeeper server running: decides when it may start, writes its configuration, watches it and starts it again.
+//! Keeps a ZooKeeper server running: decides when it may start, writes its configuration, monitors it and
+//! restarts it.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -21,15 +22,15 @@ use crate::logic::answers::Waiting;
 use crate::logic::health::STARTING;
 use crate::logic::{Answer, HealthMonitor, Membership, Mode, Observation, Peer, RestartDelay, Server};
 
-/// Interval at which a server is watched.
+/// Probe interval for a serving server.
 const WATCH_INTERVAL: Duration = Duration::from_secs(5);
-/// The same while it doesn't serve, and the interval of queries to the other servers before its start.
+/// Probe interval while the server is not serving, and for its peers before it starts.
 const START_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval of the tests whether the ensemble accepts changes. Only its leader makes them.
+/// Interval between write probes, which only the leader runs.
 const WRITE_TEST_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Options of Java for all servers. Votes are repeated after two seconds at most, instead of a minute, so that servers
-/// find each other soon after a long interruption.
+/// JVM options for all servers. Vote retries back off to two seconds instead of a minute, so that servers
+/// find each other quickly after a long outage.
 const OPTIONS: [&str; 4] = [
     "-XX:+ExitOnOutOfMemoryError",
     "-Dorg.slf4j.simpleLogger.showShortLogName=true",
@@ -42,11 +43,11 @@ pub(super) struct Supervisor {
     installation: Installation,
     directory: Arc<DataDir>,
     state: watch::Sender<MemberState>,
-    /// Time of the last test whether the ensemble accepts changes.
+    /// Time of the last write probe.
     last_write_test: Option<Instant>,
 }
 
-/// Why a server doesn't run any more.
+/// Why monitoring of a server stopped.
 enum End {
     Exited(Exit),
     /// It must be restarted, for this reason.
@@ -103,7 +104,7 @@ impl Supervisor {
         let (directory, settings, client) =
             (self.directory.clone(), self.config.settings.clone(), self.config.client);
         let is_single = members.servers.len() == 1;
-        let (configuration, login) = blocking(move || {
+        let (configuration, credentials) = blocking(move || {
             let configuration = directory.write_configuration(id, &members, &settings, client)?;
             Ok((configuration, administrator::read_or_create(directory.path())?))
         })
@@ -112,7 +113,7 @@ impl Supervisor {
         if !is_single {
             // A server without data doesn't vote, see `logic/admission.rs`.
             options.push("-Dzookeeper.db.autocreate=false".to_owned());
-            let hash = administrator::hash(&login);
+            let hash = administrator::hash(&credentials);
             options.push(format!("-Dzookeeper.DigestAuthenticationProvider.superDigest={hash}"));
         }
         options.extend(self.config.java_options.iter().cloned());
@@ -174,7 +175,7 @@ impl Supervisor {
             reason: reason.to_owned(),
         };
         let listener =
-            WaitingListener::open(self.config.client, state(start_state, "it queries the other servers"))
+            WaitingListener::open(self.config.client, state(start_state, "it is querying the other servers"))
                 .await?;
         let start = loop {
             let reason = match admission::decide(start_state, &waiting::query_peers(own, listed).await) {
@@ -206,7 +207,7 @@ impl Supervisor {
     /// Finds this server among the members of an ensemble that serves.
     async fn find_membership(&self) -> Result<(u8, Membership), String> {
         let (own, listed) = (self.config.id, &self.config.members);
-        // It has nothing to begin with any more.
+        // A server that joins must no longer be able to bootstrap.
         self.mark_ready(false).await.map_err(|error| error.to_string())?;
         let Some(members) = waiting::agreed_members(own, listed).await else {
             return Ok((own, listed.clone()));
@@ -231,7 +232,7 @@ impl Supervisor {
         }
     }
 
-    /// Watches a server until it ends or must be restarted.
+    /// Monitors a server until it exits or must be restarted.
     async fn watch(&mut self, process: &mut JavaProcess) -> End {
         let (mut monitor, start) = (HealthMonitor::default(), Instant::now());
         let mut serves = false;
@@ -282,7 +283,7 @@ impl Supervisor {
         Observation { uptime: start.elapsed(), ..now }
     }
 
-    /// Where this host reaches its own server. Servers that replaced others have their address in the list of members.
+    /// Returns the address of the local server. A replacement server has its address in the member list.
     fn own_address(&self) -> HostPort {
         let state = self.state.borrow();
         match state.members.server(state.id).filter(|server| server.client_host.is_some()) {
@@ -314,7 +315,7 @@ impl Supervisor {
             .then(|| format!("this server was replaced: the members are {}; stop it", state.members.list()))
     }
 
-    /// Logs the end of a server. Moves damaged data away if the others have it.
+    /// Logs why a server stopped. Moves corrupt data aside if the peers can supply a copy.
     async fn handle_end(&self, end: End) {
         let exit = match end {
             End::Unhealthy(reason) => {
@@ -345,7 +346,7 @@ impl Supervisor {
         let directory = self.directory.clone();
         match blocking(move || directory.move_data_aside()).await {
             Ok(aside) => tracing::warn!(
-                "the data was damaged and is now in {}; copying that of the other servers",
+                "the data was damaged and is now in {}; syncing from the other servers",
                 aside.display()
             ),
             Err(error) => {
@@ -371,12 +372,12 @@ impl Supervisor {
     }
 }
 
-/// Does work with files on a thread for blocking work.
+/// Runs file I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
-/// An address at which this host reaches what listens there.
+/// Turns a listen address into one to connect to: a wildcard becomes loopback.
 fn local(client: SocketAddr) -> HostPort {
     let ip: IpAddr = match client.ip() {
         ip if !ip.is_unspecified() => ip,

@@ -1,5 +1,5 @@
-//! The time before a server without data starts. Its member answers `srvr` on the port for clients meanwhile, so that the
-//! others know its state, and queries theirs.
+//! The phase before a server without data starts. The member answers `srvr` on the client port so that its
+//! peers can see its state, and polls theirs.
 
 use std::io;
 use std::net::SocketAddr;
@@ -17,12 +17,12 @@ use crate::logic::{Membership, Mode, Peer, Server};
 
 /// Timeout for a client's command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(1);
-/// Most clients at a time. Schedulers and masters try to connect, too, and are disconnected at once.
+/// Maximum concurrent clients. Schedulers and masters also try to connect, and are disconnected immediately.
 const MAX_CLIENTS: usize = 100;
 /// Pause after a failed `accept`.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Answers for a server until it is dropped.
+/// Answers `srvr` in ZooKeeper's place until dropped.
 #[derive(Debug)]
 pub(super) struct WaitingListener {
     answer: watch::Sender<Waiting>,
@@ -76,13 +76,13 @@ async fn reply(mut stream: TcpStream, text: String) -> io::Result<()> {
     Ok(())
 }
 
-/// The list of servers, as members compare it.
+/// Formats the server list for comparison between members.
 pub(crate) fn describe(members: &Membership) -> String {
     let server = |server: &Server| format!("{}={}", server.id, server.host);
     members.servers.iter().map(server).collect::<Vec<_>>().join(",")
 }
 
-/// What the other servers do, each with its name.
+/// Returns the name and state of each other server.
 pub(crate) async fn query_peers(own: u8, members: &Membership) -> Vec<(&str, Peer)> {
     let others = members.servers.iter().filter(|server| server.id != own).collect();
     let list = describe(members);
@@ -105,7 +105,7 @@ fn peer(answer: Option<Answer>, list: &str) -> Peer {
     }
 }
 
-/// The members on which the servers that serve have agreed; none if they don't report them.
+/// Fetches the committed member list from the peers. Returns `None` if none of them reports it.
 pub(crate) async fn agreed_members(own: u8, members: &Membership) -> Option<Membership> {
     for server in members.servers.iter().filter(|server| server.id != own) {
         let answer = probe::command(&probe::address_of(server), "conf").await.unwrap_or_default();
