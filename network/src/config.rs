@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
 use model::networks::Subnet;
+use tokio::sync::watch;
 
 /// What the networks need to know of their agent.
 #[derive(Clone, Debug)]
@@ -22,7 +23,7 @@ pub struct Config {
 }
 
 /// Settings of the containers' networks.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Debug)]
 pub struct NetworkSettings {
     /// Address ranges of the bridge network; each agent on a host uses a part of them.
     pub ranges: Vec<Subnet>,
@@ -30,7 +31,7 @@ pub struct NetworkSettings {
     pub mtu: Option<u32>,
     /// DNS servers to which the agent forwards queries that containers send to their gateway. If empty, containers
     /// don't use the gateway.
-    pub dns: Vec<SocketAddr>,
+    pub dns: DnsServers,
     /// DNS settings of containers of type MESOS.
     pub dns_of_mesos: Option<Dns>,
     /// DNS settings of containers of type DOCKER.
@@ -51,6 +52,29 @@ impl NetworkSettings {
             self.dns_of_named.iter().find(|one| one.is_docker == docker && one.network.as_deref() == name)
         };
         find(Some(network)).or_else(|| find(None)).map(|found| &found.dns)
+    }
+}
+
+/// DNS servers in order of preference, which may change while the agent runs. Clones share the same list.
+#[derive(Clone, Debug, Default)]
+pub struct DnsServers(watch::Sender<Vec<SocketAddr>>);
+
+impl DnsServers {
+    pub fn new(servers: Vec<SocketAddr>) -> DnsServers {
+        DnsServers(watch::Sender::new(servers))
+    }
+
+    pub fn get(&self) -> Vec<SocketAddr> {
+        self.0.borrow().clone()
+    }
+
+    /// Running containers use the new servers after the next maintenance of the network.
+    pub fn set(&self, servers: Vec<SocketAddr>) {
+        self.0.send_replace(servers);
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
     }
 }
 

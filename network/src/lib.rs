@@ -55,7 +55,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 pub use attach::{Attachment, ExecutorSocket, NamespaceGuard};
 pub use bridge::HostAddresses;
-pub use config::{CniSettings, Config, Dns, NetworkDns, NetworkSettings};
+pub use config::{CniSettings, Config, Dns, DnsServers, NetworkDns, NetworkSettings};
 pub use diagnostics::{Server, Target};
 pub use error::Error;
 pub use isolation::EgressFilter;

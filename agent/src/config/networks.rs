@@ -38,7 +38,7 @@ pub(super) fn networks(flags: &Flags) -> Result<NetworkSettings, BadFlag> {
     Ok(NetworkSettings {
         ranges,
         mtu,
-        dns,
+        dns: network::DnsServers::new(dns),
         dns_of_mesos,
         dns_of_docker,
         dns_of_named: defaults.of_named()?,
@@ -173,10 +173,10 @@ mod tests {
         );
         assert_eq!(with("container_network_mtu", "1400").unwrap().mtu, Some(1400));
         assert_eq!(with("vxlan_port", "8472").unwrap().vxlan_port, 8472);
-        let dns = with("dns", "127.0.0.1:8053, 10.0.0.1,fd00::1,").unwrap().dns;
+        let dns = with("dns", "127.0.0.1:8053, 10.0.0.1,fd00::1,").unwrap().dns.get();
         let dns: Vec<String> = dns.iter().map(ToString::to_string).collect();
         assert_eq!(dns, ["127.0.0.1:8053", "10.0.0.1:53", "[fd00::1]:53"]);
-        let local = with("dns", "localhost:8053").unwrap().dns;
+        let local = with("dns", "localhost:8053").unwrap().dns.get();
         assert!(!local.is_empty() && local.iter().all(|server| server.ip().is_loopback()));
         for (flag, value, word) in [
             ("container_network_ranges", "", "such as"),

@@ -18,7 +18,7 @@ model::flags! {
     /// Flags of `tepui agent`.
     pub struct Flags {
         /// Master as host:port, or the ZooKeeper URL that the masters use: zk://[user:password@]host1:2181,…/path.
-        /// Required.
+        /// Required without --join.
         master: Option<String>,
         /// ZooKeeper session timeout.
         zk_session_timeout: Duration = "10secs",
@@ -35,7 +35,7 @@ model::flags! {
         /// Allow --ip without authentication: anyone who can connect can then read the files of all tasks, kill the
         /// tasks, and run commands in them.
         insecure: bool,
-        /// Directory for sandboxes, checkpoints and images. Required.
+        /// Directory for sandboxes, checkpoints and images. Required without --join, else /var/lib/tepui/agent by default.
         work_dir: Option<PathBuf>,
         /// Directory for the sockets and exit records of containers, best on a tmpfs. Each agent on a host needs its
         /// own.

@@ -1,13 +1,18 @@
 //! `tepui agent`: starts an agent.
 
 use std::process::ExitCode;
+use std::sync::Arc;
 
 use agent::{Agent, Config, Recover};
 use anyhow::anyhow;
 use clap::{ArgMatches, Command};
+use cluster::{AGENT_DIR, ClusterError, Follower, Layout, Membership};
+use coordination::LeaderDetector;
+use model::flags::FlagValues;
 use security::tls::flags as tls;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::join::{self, JoinFlag};
 use super::service::{
     LOGGING, ShutdownSignal, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments,
 };
@@ -15,7 +20,14 @@ use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, 
 use crate::flags::FlagSet;
 use crate::logging::Level;
 
-const TABLE: FlagSet = FlagSet::of::<agent::Flags>().ignoring(&[agent::IGNORED, LOGGING, tls::IGNORED]);
+model::flags! {
+    pub struct AgentFlags {
+        agent: agent::Flags,
+        join: JoinFlag,
+    }
+}
+
+const TABLE: FlagSet = FlagSet::of::<AgentFlags>().ignoring(&[agent::IGNORED, LOGGING, tls::IGNORED]);
 
 pub fn describe(command: Command) -> Command {
     TABLE
@@ -27,25 +39,63 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let mut flags = invocation.flags(&TABLE, matches, Level::Service)?;
     warn_of_extra_arguments(matches);
-    let agent::Flags { ip_discovery_command, ip, .. } = flags.typed();
+    let token = join::token(&mut flags);
+    let agent::Flags { ip_discovery_command, ip, master, work_dir, .. } = flags.typed();
     discover_ip(&ip_discovery_command, &ip, &mut flags.values)?;
-    let config = Config::from_flags(&flags.values)?;
     provide_tls();
     raise_open_files();
     super::forbid_core_files();
-    block_on(serve(config))?;
+    let layout = Layout::new(work_dir.path().unwrap_or_else(|| AGENT_DIR.into()));
+    let has_joined =
+        || master.text().is_none() && Membership::read(&layout).is_ok_and(|member| member.is_some());
+    if token.is_some() || has_joined() {
+        block_on(serve_joined(flags.values, &layout, token.as_deref()))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let config = Config::from_flags(&flags.values)?;
+    let Some(master) = config.master.clone() else {
+        let what = "--master is required: host:port, or zk://host1:2181,…/path as for the masters; or give --join=TOKEN";
+        return Err(usage(what));
+    };
+    block_on(async {
+        let detector = master.detector(config.zk_session_timeout);
+        serve(config, detector, std::future::pending()).await
+    })?;
     Ok(ExitCode::SUCCESS)
 }
 
-async fn serve(config: Config) -> Result<(), CommandError> {
-    let Some(master) = config.master.clone() else {
-        let what = "--master is required: host:port, or zk://host1:2181,…/path as for the masters";
-        return Err(usage(what));
-    };
+/// Runs an agent that gets its certificate, the masters and the DNS servers from the cluster service.
+async fn serve_joined(
+    mut values: FlagValues,
+    layout: &Layout,
+    token: Option<&str>,
+) -> Result<(), CommandError> {
+    let flags = agent::Flags::from(&values);
+    let why = "can't be combined with --join, which provides the masters, the address and the certificate";
+    if flags.master.is_given() {
+        return Err(flags.master.invalid_value("…", why).into());
+    }
+    flags.advertise_ip.refuse(why)?;
+    flags.tls.server.client.ssl_dir.refuse(why)?;
+    let ip = flags.ip.is_given().then(|| flags.ip.get()).transpose()?;
+    values.set(flags.work_dir.name(), layout.root().display().to_string());
+    let membership = Box::pin(cluster::open_agent(layout, ip, token)).await.map_err(failed)?;
+    authority::keep_renewed(&layout.tls()).map_err(failed)?;
+    let mut follower = Follower::start(&membership).map_err(failed)?;
+    let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
+    serve(config, follower.detector(), follower.ended()).await
+}
+
+/// `removal` is ready when the host is no longer a member of the cluster.
+async fn serve(
+    config: Config,
+    detector: Arc<dyn LeaderDetector>,
+    removal: impl Future<Output = ClusterError>,
+) -> Result<(), CommandError> {
+    let mut removal = std::pin::pin!(removal);
     let mut stop = ShutdownSignal::listen().map_err(failed)?;
     // Mesos: on SIGUSR1 an agent kills its tasks and unregisters.
     let mut leave = signal(SignalKind::user_defined1()).map_err(failed)?;
-    let detector = master.detector(config.zk_session_timeout);
     // A supervisor such as systemd restarts an agent that the master has removed, but not one that has finished on
     // request.
     let mut is_done = config.recover == Recover::Cleanup;
@@ -59,6 +109,10 @@ async fn serve(config: Config) -> Result<(), CommandError> {
             () = stop.received() => {
                 tracing::info!("shutting down; tasks of checkpointing frameworks keep running");
                 return agent.stop().await.map_err(failed);
+            }
+            error = &mut removal, if !is_done => {
+                agent.stop().await.map_err(failed)?;
+                return Err(failed(error));
             }
             _ = leave.recv() => {
                 tracing::info!("killing all tasks, then unregistering");

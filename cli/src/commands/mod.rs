@@ -7,6 +7,7 @@ mod app;
 mod ca;
 mod chronos;
 mod claim;
+mod cluster_api;
 mod completion;
 mod dev;
 mod dns;
@@ -18,6 +19,7 @@ mod group;
 mod hold_tasks;
 mod image;
 mod job;
+mod join;
 mod list;
 mod login;
 mod logs;
@@ -32,10 +34,12 @@ mod role;
 mod run;
 mod scheduler;
 mod secret;
+mod servers;
 mod service;
 mod supervise;
 mod task;
 mod team;
+mod token;
 mod volume;
 
 use std::ffi::OsString;
@@ -67,6 +71,8 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "job", describe: job::describe, run: job::run },
     Entry { name: "task", describe: task::describe, run: task::run },
     Entry { name: "agents", describe: agents::describe, run: agents::run },
+    Entry { name: "servers", describe: servers::describe, run: servers::run },
+    Entry { name: "token", describe: token::describe, run: token::run },
     Entry { name: "secret", describe: secret::describe, run: secret::run },
     Entry { name: "network", describe: network::describe, run: network::run },
     Entry { name: "access", describe: access::describe, run: access::run },

@@ -47,8 +47,8 @@ const ADDRESSES: [(&str, &str); 3] = [
 const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
 
 /// Flags whose value is or may contain a secret. ZooKeeper URLs are recognised by their login.
-const SECRETS: [&str; 4] =
-    ["docker_config", "http_credentials", "http_notification_credentials", "mesos_authentication_secret"];
+const SECRETS: [&str; 5] =
+    ["docker_config", "http_credentials", "http_notification_credentials", "join", "mesos_authentication_secret"];
 
 /// The flags that a command takes.
 #[derive(Clone, Copy, Debug)]
@@ -385,6 +385,8 @@ fn content(flag: &Flag, text: &str) -> Result<(String, Option<PathBuf>), BadUsag
     };
     let path = match text.strip_prefix("file://") {
         Some(path) if flag.form == FlagType::Path => return Ok((path.to_owned(), None)),
+        // A host that has joined no longer needs its token, so the file is read later, and may be gone.
+        Some(path) if flag.name == "join" => return Ok((text.to_owned(), Some(path.into()))),
         Some(path) => path,
         None if flag.form == FlagType::Json && text.starts_with('/') => text,
         None => return Ok((text.to_owned(), None)),

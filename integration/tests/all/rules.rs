@@ -52,6 +52,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
         "agent",
         &["wire", "model", "coordination", "serving", "security", "libmesos", "images", "runtime", "network"],
     ),
+    ("cluster", &["wire", "model", "coordination", "sdk", "serving", "security", "authority"]),
     ("authority", &["model", "coordination", "sdk", "serving", "security"]),
     (
         "tepui",
@@ -78,6 +79,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "ensemble",
             "sso",
             "authority",
+            "cluster",
         ],
     ),
     (

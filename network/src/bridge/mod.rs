@@ -233,12 +233,11 @@ impl Bridge {
 
     /// Starts the DNS forwarder at the gateway, unless it runs there or there are no servers to forward to.
     fn start_forwarder(&self, state: &mut State, gateway: Ipv4Addr) -> Result<(), Error> {
-        let servers = &self.config.settings.dns;
+        let servers = &self.config.settings.dns.get();
         let Some(host) = state.host.as_ref().filter(|_| !servers.is_empty()) else { return Ok(()) };
-        if state.forwarder.as_mut().is_some_and(|forwarder| forwarder.is_serving(gateway)) {
+        if state.forwarder.as_mut().is_some_and(|forwarder| forwarder.is_serving(gateway, servers)) {
             return Ok(());
         }
-        state.forwarder.take().into_iter().for_each(DnsForwarder::stop);
         let started =
             DnsForwarder::start(&self.runtime, &self.config.runtime_dir, gateway, host.range(), servers);
         if started.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse) {
@@ -249,7 +248,8 @@ impl Bridge {
         }
         let what =
             format!("containers can't resolve names: can't start the DNS forwarder on port 53 of {gateway}");
-        state.forwarder = Some(started.context(what)?);
+        // The former one serves until now, so that a change of the servers leaves no gap.
+        state.forwarder.replace(started.context(what)?).into_iter().for_each(DnsForwarder::kill);
         Ok(())
     }
 
@@ -403,7 +403,7 @@ mod tests {
         let settings = NetworkSettings {
             ranges: Vec::new(),
             mtu: None,
-            dns: Vec::new(),
+            dns: crate::DnsServers::default(),
             dns_of_mesos: None,
             dns_of_docker: None,
             dns_of_named: Vec::new(),

@@ -53,6 +53,7 @@ struct Settings {
 #[derive(Debug)]
 pub(crate) struct DnsForwarder {
     gateway: Ipv4Addr,
+    servers: Vec<SocketAddr>,
     process: Child,
     log: PathBuf,
 }
@@ -85,20 +86,25 @@ impl DnsForwarder {
         let process = command.stdin(udp).stdout(tcp).stderr(File::create(&new_log)?).spawn()?;
         // If this fails, the earlier forwarder serves beside the new one.
         let _ = fs::rename(&new_log, &log);
-        Ok(DnsForwarder { gateway, process, log })
+        Ok(DnsForwarder { gateway, servers: servers.to_vec(), process, log })
     }
 
-    /// Whether it is still running, and listens at this address.
-    pub(crate) fn is_serving(&mut self, gateway: Ipv4Addr) -> bool {
-        matches!(self.process.try_wait(), Ok(None)) && self.gateway == gateway
+    /// Whether it is still running, listens at this address, and forwards to these servers.
+    pub(crate) fn is_serving(&mut self, gateway: Ipv4Addr, servers: &[SocketAddr]) -> bool {
+        matches!(self.process.try_wait(), Ok(None)) && self.gateway == gateway && self.servers == servers
     }
 
     /// Kills it, and waits for its exit.
-    pub(crate) fn stop(mut self) {
+    pub(crate) fn kill(mut self) {
         // It may have exited by itself.
         let _ = self.process.kill();
         let _ = self.process.wait();
+    }
+
+    /// Kills the last forwarder, and removes its log.
+    pub(crate) fn stop(self) {
         let _ = fs::remove_file(&self.log);
+        self.kill();
     }
 }
 

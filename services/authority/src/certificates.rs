@@ -8,8 +8,8 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer,
-    KeyPair, KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SerialNumber, SignatureAlgorithm,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SerialNumber, SignatureAlgorithm,
     SigningKey as _,
 };
 use ring::digest::{SHA256, digest};
@@ -25,6 +25,8 @@ use crate::{CaError, files};
 const AUTHORITY_LIFETIME: u64 = 20 * 365 * 86_400;
 /// Maximum backdating of a certificate in seconds, to tolerate clock skew.
 const MAX_BACKDATING: u64 = 3600;
+/// Length of a public key in bytes.
+const POINT_LENGTH: usize = 65;
 const MAX_NAMES: usize = 32;
 /// A member's first name is also used as a file name.
 const MAX_NAME_LENGTH: usize = 200;
@@ -50,6 +52,12 @@ impl TryFrom<Vec<String>> for Names {
             return Err(format!("a certificate has 1 to {MAX_NAMES} addresses and host names"));
         }
         Ok(Names(names))
+    }
+}
+
+impl From<IpAddr> for Names {
+    fn from(address: IpAddr) -> Names {
+        Names(vec![address.to_canonical().to_string()])
     }
 }
 
@@ -90,10 +98,21 @@ pub(crate) fn hash(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, bytes))
 }
 
-pub(crate) fn random<const N: usize>() -> Result<[u8; N], CaError> {
+pub fn random<const N: usize>() -> Result<[u8; N], CaError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|_| CaError::Random)?;
     Ok(bytes)
+}
+
+/// The secret of a token: 256 random bits in URL-safe Base64.
+pub fn random_secret() -> Result<String, CaError> {
+    Ok(URL_SAFE_NO_PAD.encode(random::<32>()?))
+}
+
+/// The hash of a CA's certificate; none unless the PEM text has exactly one section.
+pub fn fingerprint(pem: &str) -> Option<String> {
+    // Other PEM parsers may accept a section that ours skips as invalid.
+    fingerprints(pem).pop().filter(|_| pem.matches("-----BEGIN").count() == 1)
 }
 
 /// The hashes of the certificates in a PEM text.
@@ -106,9 +125,10 @@ pub(crate) fn validity(pem: &str) -> Option<Validity> {
     Validity::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
 }
 
-/// Returns when a certificate is due for renewal: after a third of its lifetime.
-pub(crate) fn renewal_time(validity: Validity) -> u64 {
-    validity.from + (validity.until - validity.from) / 3
+/// Whether a certificate should be renewed: after a third of its lifetime, or if it isn't valid yet, because it was
+/// issued while the clock was ahead.
+pub(crate) fn is_due_at(validity: Validity, now: u64) -> bool {
+    !(validity.from..validity.from + (validity.until - validity.from) / 3).contains(&now)
 }
 
 pub(crate) fn new_key() -> Result<KeyPair, CaError> {
@@ -131,16 +151,25 @@ pub(crate) fn read_or_create_key(path: &Path) -> Result<KeyPair, CaError> {
 
 /// A public key, in Base64.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PublicKey(String);
+pub struct PublicKey(String);
 
 impl PublicKey {
     pub(crate) fn of(key: &KeyPair) -> PublicKey {
         PublicKey(URL_SAFE_NO_PAD.encode(key.der_bytes()))
     }
 
+    /// The key in a `SubjectPublicKeyInfo`, which ends with the point of the curve.
+    pub(crate) fn of_public_key_info(info: &[u8]) -> Option<PublicKey> {
+        info.last_chunk::<POINT_LENGTH>().map(|point| PublicKey(URL_SAFE_NO_PAD.encode(point)))
+    }
+
+    pub(crate) fn raw(&self) -> impl PublicKeyData {
+        RawKey(self.bytes())
+    }
+
     /// The key's entry in lists of revoked keys.
-    pub(crate) fn hash(&self) -> String {
-        security::tls::key_hash(&RawKey(self.bytes()).subject_public_key_info())
+    pub fn hash(&self) -> String {
+        security::tls::key_hash(&self.raw().subject_public_key_info())
     }
 
     /// Returns an empty, and therefore invalid, key if the text is not valid Base64.
@@ -148,8 +177,8 @@ impl PublicKey {
         URL_SAFE_NO_PAD.decode(&self.0).unwrap_or_default()
     }
 
-    /// Whether `signature` is the result of [`sign`] with the private key.
-    pub(crate) fn has_signed(&self, message: &str, signature: &str) -> bool {
+    /// Whether the holder of the private key has signed the message.
+    pub fn has_signed(&self, message: &str, signature: &str) -> bool {
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, self.bytes());
         URL_SAFE_NO_PAD.decode(signature).is_ok_and(|bytes| key.verify(message.as_bytes(), &bytes).is_ok())
     }
@@ -184,7 +213,7 @@ fn describe(params: &mut CertificateParams, name: &str, period: Validity) -> Res
 }
 
 /// The CA's name is derived from its key, so that it differs between clusters.
-fn authority_params(key: &KeyPair, now: u64) -> Result<CertificateParams, CaError> {
+pub(crate) fn authority_params(key: &KeyPair, now: u64) -> Result<CertificateParams, CaError> {
     let mut params = CertificateParams::default();
     let period = Validity { from: now.saturating_sub(MAX_BACKDATING), until: now + AUTHORITY_LIFETIME };
     describe(&mut params, &format!("tepui ca {}", &hash(key.der_bytes())[..12]), period)?;
@@ -198,21 +227,14 @@ pub(crate) fn self_signed(key: &KeyPair, now: u64) -> Result<String, CaError> {
     Ok(authority_params(key, now)?.self_signed(key)?.pem())
 }
 
-/// Creates a member's certificate for servers and clients, in PEM. `lifetime` is in seconds.
-pub(crate) fn issue(
-    authority: &KeyPair,
-    (names, key): (&Names, &PublicKey),
-    now: u64,
-    lifetime: u64,
-) -> Result<String, CaError> {
+/// The content of a certificate for TLS servers. `lifetime` is in seconds.
+pub(crate) fn leaf_params(names: &Names, now: u64, lifetime: u64) -> Result<CertificateParams, CaError> {
     let mut params = CertificateParams::new(names.0.clone())?;
     let from = now.saturating_sub((lifetime / 10).min(MAX_BACKDATING));
     describe(&mut params, names.first(), Validity { from, until: now + lifetime })?;
     params.is_ca = IsCa::ExplicitNoCa;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages =
-        vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     params.use_authority_key_identifier_extension = true;
-    let issuer = Issuer::new(authority_params(authority, now)?, authority);
-    Ok(params.signed_by(&RawKey(key.bytes()), &issuer)?.pem())
+    Ok(params)
 }

@@ -12,31 +12,31 @@ use serde::de::DeserializeOwned;
 use crate::CaError;
 
 /// Mode of files with keys and records.
-pub(crate) const PRIVATE: u32 = 0o600;
+pub const PRIVATE: u32 = 0o600;
 /// Mode of certificates.
-pub(crate) const PUBLIC: u32 = 0o644;
+pub const PUBLIC: u32 = 0o644;
 
-pub(crate) fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CaError + use<> {
+pub fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> CaError + use<> {
     let path = path.to_owned();
     move |source| CaError::File { action, path, source }
 }
 
-pub(crate) fn invalid(path: &Path, why: impl ToString) -> CaError {
+pub fn invalid(path: &Path, why: impl ToString) -> CaError {
     CaError::Content { path: path.to_owned(), why: why.to_string() }
 }
 
-pub(crate) fn create_dir(path: &Path) -> Result<(), CaError> {
+pub fn create_dir(path: &Path) -> Result<(), CaError> {
     DirBuilder::new().recursive(true).mode(0o755).create(path).map_err(failed("create", path))
 }
 
 /// Locks a directory against other processes and threads, until the result is dropped.
-pub(crate) fn lock(dir: &Path) -> Result<File, CaError> {
+pub fn lock(dir: &Path) -> Result<File, CaError> {
     let file = File::open(dir).map_err(failed("open", dir))?;
     file.lock().map_err(failed("lock", dir))?;
     Ok(file)
 }
 
-pub(crate) fn read(path: &Path) -> Result<String, CaError> {
+pub fn read(path: &Path) -> Result<String, CaError> {
     fs::read_to_string(path).map_err(failed("read", path))
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn read_optional(path: &Path) -> Result<Option<String>, CaError> {
     }
 }
 
-pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CaError> {
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<Option<T>, CaError> {
     let parse = |text: String| serde_json::from_str(&text).map_err(|why| invalid(path, why));
     read_optional(path)?.map(parse).transpose()
 }
@@ -67,16 +67,16 @@ pub(crate) fn read_all<T: DeserializeOwned>(dir: &Path) -> Result<Vec<(PathBuf, 
 }
 
 /// Replaces a file atomically and durably. The caller holds the directory's [`lock`].
-pub(crate) fn replace(path: &Path, content: &str, mode: u32) -> Result<(), CaError> {
+pub fn replace(path: &Path, content: &str, mode: u32) -> Result<(), CaError> {
     let file = AtomicFile::new(path).via(path.with_added_extension("part")).mode(mode);
     file.write(content.as_bytes()).map_err(failed("write", path))
 }
 
-pub(crate) fn replace_json(path: &Path, value: &impl Serialize) -> Result<(), CaError> {
+pub fn replace_json(path: &Path, value: &impl Serialize) -> Result<(), CaError> {
     let text = serde_json::to_string_pretty(value).map_err(|why| invalid(path, why))?;
     replace(path, &format!("{text}\n"), PRIVATE)
 }
 
-pub(crate) fn remove(path: &Path) -> Result<(), CaError> {
+pub fn remove(path: &Path) -> Result<(), CaError> {
     fs::remove_file(path).map_err(failed("remove", path))
 }

@@ -11,15 +11,18 @@
 //! 4. Removing a host revokes its key. Servers poll the list of revoked keys ([`follow_removals`]).
 //!
 //! A certificate always has the names that the operator put in the token. A host can't choose its own.
+//!
+//! The `cluster` crate builds the replicated CA of `tepui server` from the same keys, messages and files.
 
 #![forbid(unsafe_code)]
 
 mod certificates;
-mod files;
+pub mod files;
 mod member;
 mod messages;
 mod revocations;
 mod server;
+mod signer;
 mod store;
 #[cfg(test)]
 mod tests;
@@ -29,10 +32,14 @@ use std::io;
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-pub use certificates::Names;
-pub use member::{HostCertificate, join, keep_renewed, renew, renew_if_due};
-pub use revocations::follow_removals;
+pub use certificates::{Names, PublicKey, fingerprint, random, random_secret};
+pub use member::{
+    HostCertificate, current_validity, is_due, join, keep_renewed, renew, renew_if_due, set_servers,
+};
+pub use messages::{Issued, RENEW_PATH, REVOKED_PATH, RenewRequest, renew_message};
+pub use revocations::{follow_removals, store_revoked};
 pub use server::{Config, Server};
+pub use signer::{HostKey, KeyAndCertificate, Signer, Subject, certified_key};
 pub use store::{Authority, Member, OpenToken};
 pub use token::Token;
 
@@ -46,7 +53,7 @@ pub enum CaError {
     /// The request was rejected. The message gives the reason and what to do next.
     #[error("{0}")]
     Refused(String),
-    #[error("the certificate authority is unreachable; check that `tepui ca` is running")]
+    #[error("the certificate authority is unreachable; check that `tepui ca` or `tepui server` is running")]
     Unreachable(#[from] sdk::http::HttpError),
     #[error("failed to create a key or certificate")]
     Certificate(#[from] rcgen::Error),
@@ -61,6 +68,6 @@ pub enum CaError {
 }
 
 /// The current Unix time in seconds.
-fn now() -> u64 {
+pub fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
 }

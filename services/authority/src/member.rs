@@ -13,11 +13,11 @@ use security::{ClientTls, TlsSettings};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::certificates::{self, Names, PublicKey, fingerprints, renewal_time, sign};
+use crate::certificates::{self, Names, PublicKey, fingerprint, fingerprints, is_due_at, sign};
 use crate::messages::{
-    CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, RenewRequest, join_message, renew_message,
+    CERTIFICATE_PATH, Issued, JOIN_PATH, JoinRequest, RENEW_PATH, RenewRequest, join_message,
 };
-use crate::{CaError, Token, files, now, revocations};
+use crate::{CaError, HostKey, Token, files, now, revocations};
 
 /// File with a [`Membership`].
 const MEMBERSHIP_FILE: &str = "member.json";
@@ -31,10 +31,55 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER: usize = 64 << 10;
 
 #[derive(Serialize, Deserialize)]
-struct Membership {
+pub(crate) struct Membership {
     /// `host:port` of the authority.
     authority: String,
     names: Names,
+    /// `host:port` of each server, if the authority is a cluster of `tepui server`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    servers: Vec<String>,
+}
+
+impl Membership {
+    pub(crate) fn of_authority(authority: &HostPort, names: &Names) -> Membership {
+        Membership { authority: authority.to_string(), names: names.clone(), servers: Vec::new() }
+    }
+
+    /// Returns `None` if the host has not joined a CA.
+    pub(crate) fn read(dir: &Path) -> Result<Option<Membership>, CaError> {
+        files::read_json(&dir.join(MEMBERSHIP_FILE))
+    }
+
+    /// The caller holds the directory's lock.
+    pub(crate) fn write(&self, dir: &Path) -> Result<(), CaError> {
+        files::replace_json(&dir.join(MEMBERSHIP_FILE), self)
+    }
+
+    /// Sends a request to the authority, or to each of the cluster's servers until one can handle it.
+    pub(crate) async fn send(&self, dir: &Path, request: &HttpRequest) -> Result<HttpResponse, CaError> {
+        let invalid = || files::invalid(&dir.join(MEMBERSHIP_FILE), "expected host:port as authority");
+        let tls = verifying_tls(dir)?;
+        if self.servers.is_empty() {
+            return send(tls, &self.authority.parse().map_err(|_| invalid())?, request).await;
+        }
+        let mut outcome = Err(invalid());
+        for server in self.servers.iter().filter_map(|server| server.parse().ok()) {
+            // Agents have certificates of the same CA, and one may have the address of a former server.
+            outcome = send(tls.clone().servers_only(), &server, request).await;
+            if outcome.as_ref().is_ok_and(|response| !response.status.is_server_error()) {
+                break;
+            }
+        }
+        outcome
+    }
+}
+
+/// Makes the servers of a cluster the authority of the host with this `--ssl_dir`.
+pub fn set_servers(dir: &Path, names: &Names, servers: &[HostPort]) -> Result<(), CaError> {
+    let servers: Vec<String> = servers.iter().map(HostPort::to_string).collect();
+    let _lock = files::lock(dir)?;
+    Membership { authority: servers.first().cloned().unwrap_or_default(), names: names.clone(), servers }
+        .write(dir)
 }
 
 /// A certificate that was written.
@@ -72,8 +117,9 @@ pub async fn join(dir: &Path, token: &Token) -> Result<HostCertificate, CaError>
     let key = certificates::read_or_create_key(&new_key)?;
     let signature = sign(&key, &join_message(&token.secret))?;
     let request = JoinRequest { secret: token.secret.clone(), key: PublicKey::of(&key), signature };
-    let issued = request_certificate(dir, &token.address, JOIN_PATH, &request).await?;
+    let issued = parse_issued(&send(verifying_tls(dir)?, &token.address, &post(JOIN_PATH, &request)).await?)?;
     let stored = store(dir, &token.address, &issued)?;
+    Membership::of_authority(&token.address, &issued.names).write(dir)?;
     fs::rename(&new_key, dir.join(KEY_FILE)).map_err(files::failed("rename", &new_key))?;
     Ok(stored)
 }
@@ -81,10 +127,9 @@ pub async fn join(dir: &Path, token: &Token) -> Result<HostCertificate, CaError>
 /// Fetches the CA certificate over an unverified connection and checks it against the token's fingerprint.
 async fn fetch_authority(token: &Token) -> Result<String, CaError> {
     let response =
-        send(ClientTls::unverified()?, &token.address, limited(HttpRequest::get(CERTIFICATE_PATH))).await?;
+        send(ClientTls::unverified()?, &token.address, &limited(HttpRequest::get(CERTIFICATE_PATH))).await?;
     let pem = String::from_utf8_lossy(&response.body).into_owned();
-    // Other PEM parsers may accept a section that ours skips as invalid.
-    if pem.matches("-----BEGIN").count() != 1 || fingerprints(&pem) != [token.fingerprint.as_str()] {
+    if fingerprint(&pem).as_ref() != Some(&token.fingerprint) {
         return Err(CaError::Refused(format!(
             "the server at {} is not the authority that made this token, so the token wasn't sent to it",
             token.address
@@ -97,42 +142,25 @@ pub(crate) fn limited(request: HttpRequest) -> HttpRequest {
     HttpRequest { limit: MAX_ANSWER, timeout: REQUEST_TIMEOUT, ..request }
 }
 
-pub(crate) fn verifying_tls(dir: &Path) -> Result<ClientTls, CaError> {
+fn verifying_tls(dir: &Path) -> Result<ClientTls, CaError> {
     Ok(ClientTls::load(TlsSettings { ca_file: Some(dir.join(CA_FILE)), ..TlsSettings::default() })?)
 }
 
-/// Returns the address of this host's CA, or `None` if the host has not joined one.
-pub(crate) fn authority_of(dir: &Path) -> Result<Option<HostPort>, CaError> {
-    let membership = files::read_json::<Membership>(&dir.join(MEMBERSHIP_FILE))?;
-    Ok(membership.and_then(|membership| membership.authority.parse().ok()))
-}
-
-pub(crate) async fn send(
-    tls: ClientTls,
-    to: &HostPort,
-    request: HttpRequest,
-) -> Result<HttpResponse, CaError> {
+async fn send(tls: ClientTls, to: &HostPort, request: &HttpRequest) -> Result<HttpResponse, CaError> {
     // `forward` doesn't follow redirects.
-    Ok(HttpClient::secured(Some(tls), None).forward(to, &request).await?)
+    Ok(HttpClient::secured(Some(tls), None).forward(to, request).await?)
 }
 
-async fn request_certificate(
-    dir: &Path,
-    authority: &HostPort,
-    path: &str,
-    request: &impl Serialize,
-) -> Result<Issued, CaError> {
+fn post(path: &str, request: &impl Serialize) -> HttpRequest {
     let body = serde_json::to_vec(request).expect("requests contain only strings");
-    let response = send(
-        verifying_tls(dir)?,
-        authority,
-        limited(HttpRequest::post(path, "application/json", body.into())),
-    )
-    .await?;
+    limited(HttpRequest::post(path, "application/json", body.into()))
+}
+
+fn parse_issued(response: &HttpResponse) -> Result<Issued, CaError> {
     serde_json::from_slice(&response.body).map_err(|_| {
         let answer: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         let why = answer["message"].as_str().map_or_else(|| response.status.to_string(), str::to_owned);
-        CaError::Refused(format!("the authority at {authority} did not issue a certificate: {why}"))
+        CaError::Refused(format!("the authority at {} did not issue a certificate: {why}", response.from))
     })
 }
 
@@ -145,40 +173,35 @@ pub(crate) fn store(dir: &Path, authority: &HostPort, issued: &Issued) -> Result
             authority.host
         )));
     };
-    let membership = Membership { authority: authority.to_string(), names: issued.names.clone() };
-    files::replace_json(&dir.join(MEMBERSHIP_FILE), &membership)?;
     files::replace(&dir.join(CERT_FILE), &issued.certificate, files::PUBLIC)?;
-    Ok(HostCertificate { names: membership.names, until: validity.until })
+    Ok(HostCertificate { names: issued.names.clone(), until: validity.until })
 }
 
 /// Replaces the certificate with a new one for the same key.
 pub async fn renew(dir: &Path) -> Result<HostCertificate, CaError> {
-    let path = dir.join(MEMBERSHIP_FILE);
-    let Some(membership) = files::read_json::<Membership>(&path)? else {
+    let Some(membership) = Membership::read(dir)? else {
         return Err(files::invalid(dir, "this host is not a member; run `tepui ca join` first"));
     };
-    let authority = membership.authority.parse();
-    let authority: HostPort =
-        authority.map_err(|_| files::invalid(&path, "expected host:port as authority"))?;
-    let key = certificates::read_key(&dir.join(KEY_FILE))?;
-    let name = membership.names.first().to_owned();
-    let request = RenewRequest { signature: sign(&key, &renew_message(&name))?, name };
+    let key = HostKey::read(dir)?.public();
+    let request = post(RENEW_PATH, &RenewRequest::signed(dir, membership.names.first())?);
     // Don't hold the lock during the request: on the CA's own host, the server may need it too.
-    let issued = request_certificate(dir, &authority, RENEW_PATH, &request).await?;
+    let response = membership.send(dir, &request).await?;
+    let issued = parse_issued(&response)?;
     let _lock = files::lock(dir)?;
-    if PublicKey::of(&certificates::read_key(&dir.join(KEY_FILE))?) != PublicKey::of(&key) {
+    if HostKey::read(dir)?.public() != key {
         return Err(files::invalid(dir, "this host has joined again during the renewal"));
     }
-    store(dir, &authority, &issued)
+    store(dir, &response.from, &issued)
 }
 
-fn current_validity(dir: &Path) -> Option<Validity> {
+/// The validity of the certificate in an `--ssl_dir`; none if it can't be read.
+pub fn current_validity(dir: &Path) -> Option<Validity> {
     certificates::validity(&files::read(&dir.join(CERT_FILE)).ok()?)
 }
 
 /// Whether the certificate should be renewed, or can't be read.
-pub(crate) fn is_due(dir: &Path) -> bool {
-    current_validity(dir).is_none_or(|validity| now() >= renewal_time(validity))
+pub fn is_due(dir: &Path) -> bool {
+    current_validity(dir).is_none_or(|validity| is_due_at(validity, now()))
 }
 
 /// Returns the interval between renewal checks for a certificate lifetime in seconds.

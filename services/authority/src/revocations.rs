@@ -19,10 +19,15 @@ const MAX_ANSWER: usize = 4 << 20;
 /// Fetches the revocation list. Does nothing if the host has not joined a CA, or if the CA is too old to
 /// serve one.
 pub(crate) async fn refresh(dir: &Path) -> Result<(), CaError> {
-    let Some(authority) = member::authority_of(dir)? else { return Ok(()) };
+    let Some(membership) = member::Membership::read(dir)? else { return Ok(()) };
     let request = HttpRequest { limit: MAX_ANSWER, ..member::limited(HttpRequest::get(REVOKED_PATH)) };
-    let response = member::send(member::verifying_tls(dir)?, &authority, request).await?;
+    let response = membership.send(dir, &request).await?;
     let Ok(keys) = serde_json::from_slice::<Vec<String>>(&response.body) else { return Ok(()) };
+    store_revoked(dir, &keys)
+}
+
+/// Writes the list of revoked keys into an `--ssl_dir`, unless it is unchanged.
+pub fn store_revoked(dir: &Path, keys: &[String]) -> Result<(), CaError> {
     let text: String = keys.iter().flat_map(|key| [key.as_str(), "\n"]).collect();
     let path = dir.join(REVOKED_FILE);
     if files::read_optional(&path)?.unwrap_or_default() == text {

@@ -115,6 +115,7 @@ impl Service {
         let key = certificates::read_or_create_key(&dir.join(KEY_FILE))?;
         let issued =
             self.authority.issue_own(self.config.names.clone(), PublicKey::of(&key), self.lifetime())?;
+        member::Membership::of_authority(self.authority.address(), &issued.names).write(dir)?;
         member::store(dir, self.authority.address(), &issued).map(drop)
     }
 }

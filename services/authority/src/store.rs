@@ -12,15 +12,12 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use coordination::HostPort;
-use rcgen::KeyPair;
 use serde::{Deserialize, Serialize};
 
 use crate::certificates::{self, Names, PublicKey, canonical_name, hash};
 use crate::messages::{Issued, JoinRequest, RenewRequest, join_message, renew_message};
-use crate::{CaError, Token, files, now};
+use crate::{CaError, Signer, Subject, Token, files, now};
 
 const KEY: &str = "ca.key";
 const CERTIFICATE: &str = "ca.pem";
@@ -55,7 +52,7 @@ pub struct OpenToken {
 
 pub struct Authority {
     dir: PathBuf,
-    key: KeyPair,
+    signer: Signer,
     /// In PEM.
     certificate: String,
     address: HostPort,
@@ -84,7 +81,7 @@ impl Authority {
         let address = address.map_err(|_| files::invalid(&path, "expected host:port"))?;
         Ok(Authority {
             dir: dir.to_owned(),
-            key: certificates::read_key(&dir.join(KEY))?,
+            signer: Signer(certificates::read_key(&dir.join(KEY))?),
             certificate,
             address,
         })
@@ -141,7 +138,7 @@ impl Authority {
                 files::remove(&path)?;
             }
         }
-        let secret = URL_SAFE_NO_PAD.encode(certificates::random::<32>()?);
+        let secret = certificates::random_secret()?;
         let token = OpenToken { names, until: now().saturating_add(valid.as_secs()), used_by: None };
         files::replace_json(&self.token_path(&secret), &token)?;
         Ok(Token { address: self.address.clone(), fingerprint: self.fingerprint()?, secret })
@@ -248,7 +245,8 @@ impl Authority {
         now: u64,
         lifetime: u64,
     ) -> Result<Issued, CaError> {
-        let certificate = certificates::issue(&self.key, (&names, &key), now, lifetime)?;
+        let subject = Subject { names: &names, key: &key, is_server: false };
+        let certificate = self.signer.issue(&subject, now, lifetime)?;
         let path = self.member_path(names.first());
         let mut member = Member { names, until: now + lifetime, key };
         match files::read_json::<Member>(&path)? {

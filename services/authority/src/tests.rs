@@ -5,9 +5,9 @@ use std::time::Duration;
 use rcgen::KeyPair;
 use tempfile::TempDir;
 
-use crate::certificates::{PublicKey, new_key, renewal_time, sign, validity};
+use crate::certificates::{PublicKey, is_due_at, new_key, sign, validity};
 use crate::messages::{Issued, JoinRequest, RenewRequest, join_message, renew_message};
-use crate::{Authority, CaError, Names, Token, now};
+use crate::{Authority, CaError, HostKey, Names, Signer, Subject, Token, certified_key, now};
 
 const DAY: u64 = 86_400;
 const LIFETIME: u64 = 90 * DAY;
@@ -37,7 +37,7 @@ fn join(authority: &Authority, token: &Token, key: &KeyPair, at: u64) -> Result<
 
 fn renew(authority: &Authority, name: &str, key: &KeyPair, at: u64) -> Result<Issued, CaError> {
     let signature = sign(key, &renew_message(name)).unwrap();
-    authority.renew(&RenewRequest { name: name.to_owned(), signature }, at, LIFETIME)
+    authority.renew(&RenewRequest { name: name.to_owned(), signature, certificate: None }, at, LIFETIME)
 }
 
 #[track_caller]
@@ -72,7 +72,8 @@ fn only_the_current_key_of_a_member_is_renewed() {
     let late = now() + 2 * LIFETIME;
     let period = validity(&renew(&authority, "a1", &first, late).unwrap().certificate).unwrap();
     assert_eq!((period.from, period.until), (late - 3600, late + LIFETIME));
-    assert_eq!((renewal_time(period) - period.from) / DAY, 30);
+    assert!(!is_due_at(period, late + 29 * DAY) && is_due_at(period, late + 30 * DAY));
+    assert!(is_due_at(period, now()), "it was issued while the clock was ahead");
     assert_refused(renew(&authority, "a1", &second, now()), "not a member");
     assert_refused(renew(&authority, "../tokens/x", &first, now()), "nor a host name");
     let used = token(&authority, "a1");
@@ -110,4 +111,20 @@ fn names_and_tokens_are_read_as_people_copy_them() {
     assert_eq!(format!("\u{feff}\"{}\r\n {}\"\r\n", &text[..50], &text[50..]).parse(), Ok(token.clone()));
     assert!(text[..text.len() - 1].parse::<Token>().is_err());
     assert!(!format!("{token:?}").contains(&token.secret));
+}
+
+#[test]
+fn a_key_is_certified_only_for_its_address_by_its_ca_while_valid() {
+    let ca = Signer::generate(now()).unwrap();
+    let signer = Signer::from_pem(&ca.key).unwrap();
+    let key = HostKey::generate().unwrap().public();
+    let names = names("10.0.0.2").unwrap();
+    let address = [10, 0, 0, 2].into();
+    let pem = signer.issue(&Subject { names: &names, key: &key, is_server: false }, now(), DAY).unwrap();
+    assert_eq!(certified_key(&ca.certificate, &pem, address, now()), Some(key));
+    assert_eq!(certified_key(&ca.certificate, &pem, [10, 0, 0, 3].into(), now()), None);
+    assert_eq!(certified_key(&ca.certificate, &pem, address, now() + 2 * DAY), None);
+    assert_eq!(certified_key(&Signer::generate(now()).unwrap().certificate, &pem, address, now()), None);
+    let ingress = signer.issue_for_ingress(&names, now(), DAY).unwrap();
+    assert_eq!(certified_key(&ca.certificate, &ingress.certificate, address, now()), None);
 }

@@ -1,0 +1,86 @@
+//! The client for `/cluster/…`. It uses the current context, or on a server without one that server's certificate.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, anyhow, bail};
+use cluster::{CLUSTER_PORT, HostKind, Layout, Membership, SERVER_DIR};
+use coordination::HostPort;
+use http::Method;
+use sdk::http::{HttpClient, HttpRequest, HttpResponse};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+
+use crate::context::{CommandError, failed};
+use crate::flags::{Flags, JsonFlag};
+use crate::print::visible;
+
+model::flags! {
+    pub struct ClusterApiFlags {
+        /// On a server: its work directory, whose certificate then authenticates the command. Default without a
+        /// context: /var/lib/tepui/server.
+        work_dir: Option<PathBuf>,
+        json: JsonFlag,
+    }
+}
+
+pub struct ClusterApi {
+    http: HttpClient,
+    address: HostPort,
+}
+
+impl ClusterApi {
+    pub fn connect(flags: &Flags) -> Result<ClusterApi, CommandError> {
+        let ClusterApiFlags { work_dir, .. } = flags.typed();
+        // CONTEXT
+        let layout = Layout::new(work_dir.path().unwrap_or_else(|| SERVER_DIR.into()));
+        let remedy = "log in with `tepui login --join=TOKEN`, or run this as root on a server";
+        let member = Membership::read(&layout).context(remedy).map_err(failed)?;
+        let member = member.filter(|member| member.kind == HostKind::Server).ok_or_else(|| {
+            failed(anyhow!(
+                "no cluster is configured, and {} has no server; {remedy}",
+                layout.root().display()
+            ))
+        })?;
+        let address = HostPort { host: member.address.to_string(), port: CLUSTER_PORT };
+        Ok(ClusterApi { http: member.client().map_err(failed)?, address })
+    }
+
+    /// Sends a request. If the cluster refuses it, the error is the cluster's message.
+    pub async fn send(&self, request: HttpRequest) -> anyhow::Result<HttpResponse> {
+        let response = self.http.send_request(&self.address, &request).await;
+        let response = response.context("the server doesn't answer; check that `tepui server` is running")?;
+        if response.status.is_success() {
+            return Ok(response);
+        }
+        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        match body["message"].as_str() {
+            Some(message) => bail!("{}", visible(message)),
+            None => bail!(
+                "{} at {}: {} {}",
+                request.path,
+                response.from,
+                response.status,
+                visible(&response.message())
+            ),
+        }
+    }
+
+    async fn json<T: DeserializeOwned>(&self, request: HttpRequest) -> anyhow::Result<T> {
+        let response = self.send(request).await?;
+        serde_json::from_slice(&response.body)
+            .with_context(|| format!("invalid response from {}", response.from))
+    }
+
+    pub async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        self.json(HttpRequest::get(path)).await
+    }
+
+    pub async fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> anyhow::Result<T> {
+        self.json(HttpRequest::post(path, wire::media::JSON, serde_json::to_vec(body)?.into())).await
+    }
+
+    pub async fn delete<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+        self.json(HttpRequest { method: Method::DELETE, ..HttpRequest::get(path) }).await
+    }
+}

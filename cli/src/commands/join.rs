@@ -1,0 +1,74 @@
+//! `--join` of `tepui agent`, `tepui server` and `tepui login`, and the settings of an agent that has joined a cluster.
+
+use std::net::{IpAddr, SocketAddr};
+
+use cluster::{ClusterView, DNS_PORT, Membership};
+use coordination::{Leader, LeaderDetector};
+use model::flags::FlagValues;
+use tokio::sync::watch;
+
+use crate::context::CommandError;
+use crate::flags::Flags;
+
+model::flags! {
+    pub struct JoinFlag {
+        /// Join a cluster with this token from `tepui server` or `tepui token create`. Other users of this host can see
+        /// arguments, so prefer file:///PATH or the variable TEPUI_JOIN.
+        join: Option<String>,
+    }
+}
+
+/// Returns the text of `--join`, and blanks it in the flags, which `/flags` shows.
+pub fn token(flags: &mut Flags) -> Option<String> {
+    let JoinFlag { join } = flags.typed();
+    let text = join.non_empty()?.to_owned();
+    flags.values.set(join.name(), "");
+    Some(text)
+}
+
+/// Completes the flags of an agent from its membership. Unless `--dns` is given, its DNS servers follow the view for
+/// as long as the current tokio runtime runs.
+pub fn agent_config(
+    values: &mut FlagValues,
+    membership: &Membership,
+    view: watch::Receiver<ClusterView>,
+    master: &dyn LeaderDetector,
+) -> Result<agent::Config, CommandError> {
+    let flags = agent::Flags::from(&*values);
+    if !flags.ip.get()?.is_unspecified() {
+        values.set(flags.ip.name(), membership.address.to_string());
+    }
+    values.set(flags.advertise_ip.name(), membership.address.to_string());
+    values.set(flags.tls.server.client.ssl_dir.name(), membership.layout.tls().display().to_string());
+    // IDENTITY
+    let config = agent::Config::from_flags(values)?;
+    if flags.dns.text().is_none() {
+        let master = master.leader();
+        config.networks.dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));
+        tokio::spawn(follow_dns(config.networks.dns.clone(), view, master));
+    }
+    Ok(config)
+}
+
+async fn follow_dns(
+    dns: network::DnsServers,
+    mut view: watch::Receiver<ClusterView>,
+    mut master: watch::Receiver<Option<Leader>>,
+) {
+    loop {
+        tokio::select! {
+            Ok(()) = view.changed() => {}
+            Ok(()) = master.changed() => {}
+            else => return,
+        }
+        dns.set(dns_servers(&view.borrow(), master.borrow().as_ref()));
+    }
+}
+
+/// The server with the leading master comes first: it is known to be alive, and each dead one delays every query.
+fn dns_servers(view: &ClusterView, master: Option<&Leader>) -> Vec<SocketAddr> {
+    let leader: Option<IpAddr> = master.and_then(|master| master.address.host.parse().ok());
+    let mut servers = view.addresses();
+    servers.sort_by_key(|server| Some(*server) != leader);
+    servers.into_iter().map(|server| SocketAddr::new(server, DNS_PORT)).collect()
+}

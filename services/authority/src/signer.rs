@@ -1,0 +1,132 @@
+//! The two kinds of private keys: the CA's, which signs certificates, and a host's, which signs its requests.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rcgen::{CertificateParams, ExtendedKeyUsagePurpose, KeyPair, SanType};
+use rustls::RootCertStore;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use security::tls::{KEY_FILE, SERVER_URI};
+
+use crate::certificates::{self, Names, PublicKey};
+use crate::{CaError, files};
+
+/// A key and its certificate, in PEM.
+pub struct KeyAndCertificate {
+    pub key: String,
+    pub certificate: String,
+}
+
+/// The holder of a host certificate.
+#[derive(Debug)]
+pub struct Subject<'a> {
+    pub names: &'a Names,
+    pub key: &'a PublicKey,
+    /// Whether the certificate gets the marker of a cluster's servers.
+    pub is_server: bool,
+}
+
+/// The key of a CA.
+pub struct Signer(pub(crate) KeyPair);
+
+impl fmt::Debug for Signer {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Signer(…)")
+    }
+}
+
+impl Signer {
+    /// Creates a new CA.
+    pub fn generate(now: u64) -> Result<KeyAndCertificate, CaError> {
+        let key = certificates::new_key()?;
+        Ok(KeyAndCertificate { certificate: certificates::self_signed(&key, now)?, key: key.serialize_pem() })
+    }
+
+    pub fn from_pem(key: &str) -> Result<Signer, CaError> {
+        Ok(Signer(KeyPair::from_pem(key)?))
+    }
+
+    /// Issues a host's certificate for TLS servers and clients, in PEM. `lifetime` is in seconds.
+    pub fn issue(&self, subject: &Subject<'_>, now: u64, lifetime: u64) -> Result<String, CaError> {
+        let mut params = certificates::leaf_params(subject.names, now, lifetime)?;
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        if subject.is_server {
+            params.subject_alt_names.push(SanType::URI(SERVER_URI.try_into()?));
+        }
+        self.sign(&params, subject.key, now)
+    }
+
+    /// Creates a key with a certificate that is valid only for TLS servers, so it authenticates no host.
+    pub fn issue_for_ingress(
+        &self,
+        names: &Names,
+        now: u64,
+        lifetime: u64,
+    ) -> Result<KeyAndCertificate, CaError> {
+        let key = certificates::new_key()?;
+        let certificate =
+            self.sign(&certificates::leaf_params(names, now, lifetime)?, &PublicKey::of(&key), now)?;
+        Ok(KeyAndCertificate { key: key.serialize_pem(), certificate })
+    }
+
+    fn sign(&self, params: &CertificateParams, key: &PublicKey, now: u64) -> Result<String, CaError> {
+        let issuer = rcgen::Issuer::new(certificates::authority_params(&self.0, now)?, &self.0);
+        Ok(params.signed_by(&key.raw(), &issuer)?.pem())
+    }
+}
+
+/// The key in a host's `--ssl_dir`.
+pub struct HostKey(KeyPair);
+
+impl fmt::Debug for HostKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("HostKey(…)")
+    }
+}
+
+impl HostKey {
+    pub fn generate() -> Result<HostKey, CaError> {
+        certificates::new_key().map(HostKey)
+    }
+
+    /// Generates a key, which replaces the one in the directory.
+    pub fn create(dir: &Path) -> Result<HostKey, CaError> {
+        let key = HostKey::generate()?;
+        files::replace(&dir.join(KEY_FILE), &key.0.serialize_pem(), files::PRIVATE)?;
+        Ok(key)
+    }
+
+    pub fn read(dir: &Path) -> Result<HostKey, CaError> {
+        certificates::read_key(&dir.join(KEY_FILE)).map(HostKey)
+    }
+
+    pub fn read_or_create(dir: &Path) -> Result<HostKey, CaError> {
+        certificates::read_or_create_key(&dir.join(KEY_FILE)).map(HostKey)
+    }
+
+    pub fn public(&self) -> PublicKey {
+        PublicKey::of(&self.0)
+    }
+
+    pub fn sign(&self, message: &str) -> Result<String, CaError> {
+        certificates::sign(&self.0, message)
+    }
+}
+
+/// The key of a host certificate, if this CA has issued it for this address and it is valid at `now`.
+pub fn certified_key(ca: &str, certificate: &str, address: IpAddr, now: u64) -> Option<PublicKey> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(ca.as_bytes()).ok()?).ok()?;
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build().ok()?;
+    let der = CertificateDer::from_pem_slice(certificate.as_bytes()).ok()?;
+    verifier.verify_client_cert(&der, &[], UnixTime::since_unix_epoch(Duration::from_secs(now))).ok()?;
+    let parsed = ParsedCertificate::try_from(&der).ok()?;
+    rustls::client::verify_server_name(&parsed, &address.into()).ok()?;
+    PublicKey::of_public_key_info(&parsed.subject_public_key_info())
+}

@@ -1,0 +1,148 @@
+//! Errors of hosts and refusals of the cluster. Each message has the cause and the remedy, and never a secret.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use coordination::{FencedStoreError, HostPort};
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use serving::ErrorResponse;
+
+use crate::TokenKind;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterError {
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    #[error(
+        "the join token is invalid or incomplete; copy the whole line that `tepui server` or `tepui token create` printed"
+    )]
+    InvalidToken,
+    #[error("failed to read the join token from {}", .path.display())]
+    TokenFile { path: PathBuf, source: std::io::Error },
+    #[error(
+        "this is a token for `{} --join`; create one for `{} --join` with `tepui token create {wanted}`",
+        .given.command(), .wanted.command()
+    )]
+    WrongKind { given: TokenKind, wanted: TokenKind },
+    #[error(
+        "no server is reachable ({causes}); check that `tepui server` is running, and that no firewall blocks TCP port {port}"
+    )]
+    Unreachable { causes: String, port: u16 },
+    #[error(
+        "the server at {0} has a different CA, so it belongs to another cluster and was sent no credentials; create a \
+         token in the right cluster with `tepui token create`"
+    )]
+    WrongCa(HostPort),
+    #[error(
+        "the clock of this host is {} s {} that of the server {server}; synchronize both clocks, for example with NTP",
+        .own.abs_diff(*.theirs), if .own > .theirs { "ahead of" } else { "behind" }
+    )]
+    Clock { server: IpAddr, own: u64, theirs: u64 },
+    #[error("{} belongs to another cluster than the join token; use another --work_dir, or leave --join out", .0.display())]
+    OtherCluster(PathBuf),
+    #[error("{} is the work directory of `tepui {role}`; use another --work_dir", .dir.display())]
+    OtherRole { dir: PathBuf, role: &'static str },
+    #[error("this host has not joined a cluster with --work_dir={}; give --join=TOKEN", .0.display())]
+    NotJoined(PathBuf),
+    #[error(
+        "{} already has the data of a server; move the directory away, or use another --work_dir. If a restore was \
+         interrupted, repeat it",
+        .0.display()
+    )]
+    NotEmpty(PathBuf),
+    #[error(
+        "failed to choose the address of this host; give --ip with the one at which the other hosts reach it"
+    )]
+    NoAddress,
+    #[error("{0} is not an address of this host; give --ip with the one at which the other hosts reach it")]
+    ForeignAddress(IpAddr),
+    #[error(
+        "this host has joined as {joined}, and its address can't change; keep that address, or remove the host and join \
+         again with an empty --work_dir"
+    )]
+    AddressChanged { joined: IpAddr },
+    #[error("invalid name for the certificate of this server: {0}")]
+    InvalidName(String),
+    #[error(
+        "this server was removed from the cluster or replaced; to add it again, move {} away and join with a new server token",
+        .0.display()
+    )]
+    ServerRemoved(PathBuf),
+    #[error("the cluster's record '{0}' is missing or damaged; restore a backup with `tepui restore`")]
+    Damaged(String),
+    #[error("a task of the cluster service exited unexpectedly; restart this process")]
+    Ended,
+    #[error(transparent)]
+    Store(#[from] FencedStoreError),
+    #[error(transparent)]
+    Authority(#[from] authority::CaError),
+    #[error(transparent)]
+    Tls(#[from] security::TlsError),
+    #[error(transparent)]
+    Key(#[from] security::BadFile),
+    #[error(transparent)]
+    Flag(#[from] model::flags::BadFlag),
+    #[error(transparent)]
+    Server(#[from] serving::ServerError),
+}
+
+impl ClusterError {
+    pub(crate) fn reason(&self) -> Option<Reason> {
+        match self {
+            ClusterError::Refused(refusal) => Some(refusal.reason),
+            _ => None,
+        }
+    }
+}
+
+/// A request that the cluster has refused. It is also the JSON body of the response.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
+pub struct Refusal {
+    pub reason: Reason,
+    pub message: String,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    Invalid,
+    /// The token or the signature is not accepted.
+    Denied,
+    NotFound,
+    Conflict,
+    /// The host's key was removed, or is unknown.
+    NotMember,
+    /// There is no leader. Another server or a later attempt may succeed.
+    Unavailable,
+}
+
+impl Reason {
+    pub(crate) fn because(self, message: impl Into<String>) -> Refusal {
+        Refusal { reason: self, message: message.into() }
+    }
+}
+
+impl From<Refusal> for ErrorResponse {
+    fn from(refusal: Refusal) -> ErrorResponse {
+        let status = match refusal.reason {
+            Reason::Invalid => StatusCode::BAD_REQUEST,
+            Reason::Denied | Reason::NotMember => StatusCode::FORBIDDEN,
+            Reason::NotFound => StatusCode::NOT_FOUND,
+            Reason::Conflict => StatusCode::CONFLICT,
+            Reason::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        ErrorResponse::json(status, &json!(refusal))
+    }
+}
+
+impl From<ClusterError> for ErrorResponse {
+    fn from(error: ClusterError) -> ErrorResponse {
+        match error {
+            ClusterError::Refused(refusal) => refusal.into(),
+            other => ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &model::error_chain(&other)),
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Prepares the work directory of an agent: joins a cluster, or reopens it.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use authority::files;
+use model::error_chain;
+use security::tls::CERT_FILE;
+
+use super::{check_in, choose_address, join};
+use crate::messages::Admission;
+use crate::{ClusterError, HostKind, JoinToken, Layout, Membership, Reason};
+
+/// How long an agent waits for the servers before it starts from its cached view.
+const CHECK_IN_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// Reopens the work directory, or joins with the token in `token_text`. An agent that has joined needs no server to
+/// start. It uses a token only for the addresses in it, or to join again after its removal.
+pub async fn open_agent(
+    layout: &Layout,
+    ip: Option<IpAddr>,
+    token_text: Option<&str>,
+) -> Result<Membership, ClusterError> {
+    files::create_dir(layout.root())?;
+    let _lock = files::lock(layout.root())?;
+    let known = Membership::reopen(layout, HostKind::Agent, ip)?;
+    let Some(mut member) = known.filter(|_| layout.tls().join(CERT_FILE).exists()) else {
+        let text = token_text.ok_or_else(|| ClusterError::NotJoined(layout.root().to_owned()))?;
+        let token = JoinToken::read(text)?;
+        return join_as_agent(layout, &token, choose_address(ip, &token.servers)?).await;
+    };
+    let token = member.spare_token(token_text)?;
+    let mut servers = member.view.addresses();
+    let hints =
+        token.iter().flat_map(|token| &token.servers).filter(|hint| member.view.server(**hint).is_none());
+    servers.extend(hints);
+    let Ok(outcome) = tokio::time::timeout(CHECK_IN_TIMEOUT, check_in(&member, servers)).await else {
+        return Ok(member);
+    };
+    match (outcome, token) {
+        (Ok(admission), _) => {
+            store_certificate(layout, &admission)?;
+            if admission.view.is_newer_than(&member.view) {
+                member.view = admission.view;
+                member.write()?;
+            }
+        }
+        (Err(error), Some(token)) if error.reason() == Some(Reason::NotMember) => {
+            return join_as_agent(layout, &token, member.address).await;
+        }
+        (Err(error), None) if error.reason() == Some(Reason::NotMember) => return Err(error),
+        // The follower reports the cause if it persists.
+        (Err(error), _) => tracing::debug!("starting from the cached view: {}", error_chain(&error)),
+    }
+    Ok(member)
+}
+
+async fn join_as_agent(
+    layout: &Layout,
+    token: &JoinToken,
+    address: IpAddr,
+) -> Result<Membership, ClusterError> {
+    let admission = join(layout, token, address, HostKind::Agent).await?;
+    store_certificate(layout, &admission)?;
+    let member = Membership {
+        layout: layout.clone(),
+        address,
+        kind: HostKind::Agent,
+        view: admission.view,
+        is_new: true,
+    };
+    member.write()?;
+    tracing::info!(%address, cluster = member.view.id, "joined the cluster");
+    Ok(member)
+}
+
+pub(super) fn store_certificate(layout: &Layout, admission: &Admission) -> Result<(), ClusterError> {
+    let dir = layout.tls();
+    let _lock = files::lock(&dir)?;
+    Ok(files::replace(&dir.join(CERT_FILE), &admission.issued.certificate, files::PUBLIC)?)
+}

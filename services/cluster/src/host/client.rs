@@ -1,0 +1,188 @@
+//! Requests that a host or user makes without a client certificate, to whichever server answers first.
+
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use authority::{RENEW_PATH, RenewRequest, now};
+use coordination::HostPort;
+use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
+use security::tls::CA_FILE;
+use security::{ClientTls, TlsSettings};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::task::JoinSet;
+
+use crate::messages::{Admission, CA_PATH, TIME_HEADER};
+use crate::{CLUSTER_PORT, ClusterError, Membership, Reason, Refusal, host_port};
+
+/// Largest accepted difference between the clocks of a host and a server, in seconds.
+const MAX_CLOCK_SKEW: u64 = 300;
+/// How long one server has the request for itself before the next one is asked as well.
+const HEAD_START: Duration = Duration::from_secs(1);
+const CA_TIMEOUT: Duration = Duration::from_secs(6);
+/// Maximum size of the CA certificate in bytes.
+const MAX_CA_SIZE: usize = 64 << 10;
+
+pub(crate) fn json_request(path: &str, body: &impl Serialize) -> HttpRequest {
+    let body = serde_json::to_vec(body).expect("requests have no maps or floats");
+    HttpRequest::post(path, wire::media::JSON, body.into())
+}
+
+fn unreachable(server: &HostPort, cause: impl std::fmt::Display) -> ClusterError {
+    ClusterError::Unreachable { causes: format!("{server}: {cause}"), port: server.port }
+}
+
+/// Sends a request. Any status but success is an error.
+async fn send(
+    client: &HttpClient,
+    to: &HostPort,
+    request: &HttpRequest,
+) -> Result<HttpResponse, ClusterError> {
+    let response = client.send_request(to, request).await.map_err(|error| match &error {
+        _ if error.is_timeout() => unreachable(to, "timed out"),
+        HttpError::Connect { source, .. } | HttpError::Broken { source, .. } => unreachable(to, source),
+        _ => unreachable(to, &error),
+    })?;
+    if response.status.is_success() {
+        return Ok(response);
+    }
+    Err(match serde_json::from_slice::<Refusal>(&response.body) {
+        Ok(refusal) => refusal.into(),
+        Err(_) => unreachable(to, format!("HTTP {} {}", response.status, response.message().escape_debug())),
+    })
+}
+
+/// Sends a request and parses its JSON response.
+pub(crate) async fn exchange<T: DeserializeOwned>(
+    client: &HttpClient,
+    to: &HostPort,
+    request: &HttpRequest,
+) -> Result<T, ClusterError> {
+    let response = send(client, to, request).await?;
+    // The parser's error could quote a key.
+    serde_json::from_slice(&response.body).map_err(|_| unreachable(to, "invalid response"))
+}
+
+/// The servers to ask, in order of preference.
+#[derive(Debug)]
+pub(super) struct Servers {
+    pub(super) addresses: Vec<IpAddr>,
+    pub(super) port: u16,
+}
+
+impl Servers {
+    /// Fetches the CA certificate over an unverified connection, and checks its fingerprint and the server's clock.
+    /// The server that has answered is preferred from then on.
+    pub(super) async fn fetch_ca(&mut self, fingerprint: &str) -> Result<String, ClusterError> {
+        let client = HttpClient::secured(Some(ClientTls::unverified()?), None);
+        let port = self.port;
+        let fetch = |server: IpAddr| {
+            let client = client.clone();
+            let fingerprint = fingerprint.to_owned();
+            async move {
+                let to = host_port(server, port);
+                let request =
+                    HttpRequest { limit: MAX_CA_SIZE, timeout: CA_TIMEOUT, ..HttpRequest::get(CA_PATH) };
+                let response = send(&client, &to, &request).await?;
+                let pem = String::from_utf8_lossy(&response.body).into_owned();
+                if authority::fingerprint(&pem) != Some(fingerprint) {
+                    return Err(ClusterError::WrongCa(to));
+                }
+                let time =
+                    response.headers.get(TIME_HEADER).and_then(|time| time.to_str().ok()?.parse().ok());
+                check_clock(server, now(), time)?;
+                Ok((server, pem))
+            }
+        };
+        let (server, pem) = self.race(fetch).await?;
+        self.addresses.sort_by_key(|address| *address != server);
+        Ok(pem)
+    }
+
+    /// Posts a request that may be repeated. It is sent only to holders of a server certificate of the CA in `ca_file`.
+    pub(super) async fn post<T: DeserializeOwned + Send + 'static>(
+        &self,
+        ca_file: &Path,
+        path: &str,
+        body: &(impl Serialize + Sync),
+    ) -> Result<T, ClusterError> {
+        let tls =
+            ClientTls::load(TlsSettings { ca_file: Some(ca_file.to_owned()), ..TlsSettings::default() })?;
+        let client = HttpClient::secured(Some(tls.servers_only()), None);
+        let request = json_request(path, body);
+        self.race(|server| {
+            let client = client.clone();
+            let request = request.clone();
+            let to = host_port(server, self.port);
+            async move { exchange(&client, &to, &request).await }
+        })
+        .await
+    }
+
+    /// Returns the first success or final refusal, or else the most telling of the errors.
+    async fn race<T, F>(&self, attempt: impl Fn(IpAddr) -> F) -> Result<T, ClusterError>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T, ClusterError>> + Send + 'static,
+    {
+        let mut attempts = JoinSet::new();
+        for (position, server) in (0..).zip(&self.addresses) {
+            let attempt = attempt(*server);
+            attempts.spawn(async move {
+                tokio::time::sleep(HEAD_START * position).await;
+                attempt.await
+            });
+        }
+        let mut causes = Vec::new();
+        let mut telling = None;
+        while let Some(outcome) = attempts.join_next().await {
+            match outcome.unwrap_or(Err(ClusterError::Ended)) {
+                Ok(value) => return Ok(value),
+                Err(ClusterError::Unreachable { causes: cause, .. }) => causes.push(cause),
+                Err(ClusterError::Refused(refusal)) if refusal.reason != Reason::Unavailable => {
+                    return Err(refusal.into());
+                }
+                Err(error) => telling = telling.or(Some(error)),
+            }
+        }
+        Err(telling.unwrap_or(ClusterError::Unreachable { causes: causes.join("; "), port: self.port }))
+    }
+}
+
+fn check_clock(server: IpAddr, own: u64, theirs: Option<u64>) -> Result<(), ClusterError> {
+    match theirs {
+        Some(theirs) if own.abs_diff(theirs) > MAX_CLOCK_SKEW => {
+            Err(ClusterError::Clock { server, own, theirs })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Proves this host's key to one of these servers, and gets a certificate and the view. This needs no valid
+/// certificate, so its error is the true cause when other requests fail in the TLS handshake.
+pub(crate) async fn check_in(member: &Membership, addresses: Vec<IpAddr>) -> Result<Admission, ClusterError> {
+    let dir = member.layout.tls();
+    let mut servers = Servers { addresses, port: CLUSTER_PORT };
+    servers.fetch_ca(&member.fingerprint()?).await?;
+    let mut request = RenewRequest::signed(&dir, &member.address.to_string())?;
+    // A server that the cluster doesn't know must not be adopted as an agent.
+    if member.is_server() {
+        request.certificate = None;
+    }
+    servers.post(&dir.join(CA_FILE), RENEW_PATH, &request).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_skewed_clock_is_reported_with_its_direction() {
+        let check =
+            |own| check_clock([10, 0, 0, 1].into(), own, Some(5000)).map_err(|error| error.to_string());
+        assert_eq!(check(5300), Ok(()));
+        assert!(check(5301).unwrap_err().contains("is 301 s ahead of that of the server 10.0.0.1"));
+        assert!(check(1400).unwrap_err().contains("is 3600 s behind"));
+    }
+}

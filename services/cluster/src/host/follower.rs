@@ -1,0 +1,145 @@
+//! Keeps an agent's view and its leading master up to date, by long polling one server at a time.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use authority::HostKey;
+use coordination::LeaderDetector;
+use model::error_chain;
+use sdk::http::{HttpClient, HttpRequest};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use super::agent::store_certificate;
+use super::{CachedView, check_in, exchange};
+use crate::master_watch::MasterWatch;
+use crate::messages::{Announcement, LONG_POLL, VIEW_PATH};
+use crate::{CLUSTER_PORT, ClusterError, ClusterView, Membership, Reason, host_port};
+
+/// Time for a response, beyond the time for which the server waits for a change.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Pause before the next server is asked.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// Pause after no server has answered.
+const OUTAGE_PAUSE: Duration = Duration::from_secs(2);
+
+/// Follows the cluster until it is dropped.
+#[derive(Debug)]
+pub struct Follower {
+    view: watch::Receiver<ClusterView>,
+    master: MasterWatch,
+    tasks: JoinSet<ClusterError>,
+}
+
+impl Follower {
+    /// Must be called within a tokio runtime.
+    pub fn start(member: &Membership) -> Result<Follower, ClusterError> {
+        // Until a server answers, any master will do: a standby redirects the agent to the leader.
+        let guess = member.view.storage.embedded_server().or(member.view.addresses().first().copied());
+        let poller = Poller {
+            member: member.clone(),
+            client: member.client()?,
+            key: HostKey::read(&member.layout.tls())?.public().hash(),
+            view: CachedView::new(member.clone()),
+            master: MasterWatch::new(guess),
+        };
+        let mut follower =
+            Follower { view: poller.view.subscribe(), master: poller.master.clone(), tasks: JoinSet::new() };
+        let files = poller.client.follow_files();
+        follower.tasks.spawn(async {
+            files.await;
+            std::future::pending().await
+        });
+        follower.tasks.spawn(poller.run());
+        Ok(follower)
+    }
+
+    pub fn view(&self) -> watch::Receiver<ClusterView> {
+        self.view.clone()
+    }
+
+    pub fn detector(&self) -> Arc<dyn LeaderDetector> {
+        Arc::new(self.master.clone())
+    }
+
+    /// Waits until this host is no longer a member. Cancel-safe.
+    pub async fn ended(&mut self) -> ClusterError {
+        self.tasks.join_next().await.and_then(Result::ok).unwrap_or(ClusterError::Ended)
+    }
+}
+
+struct Poller {
+    member: Membership,
+    client: HttpClient,
+    /// Hash of this host's key.
+    key: String,
+    view: CachedView,
+    master: MasterWatch,
+}
+
+impl Poller {
+    async fn run(self) -> ClusterError {
+        let mut generation = self.member.view.generation;
+        let mut last_problem = None;
+        loop {
+            let mut servers = self.view.current().addresses();
+            // Spreads the agents over the servers.
+            let offset = self.key.bytes().map(usize::from).sum::<usize>() % servers.len().max(1);
+            servers.rotate_left(offset);
+            let mut has_answered = false;
+            for server in servers {
+                has_answered |= self.follow(server, generation).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            // A restored cluster may not know this agent, and adopts it when it checks in.
+            if has_answered && self.view.current().generation == generation {
+                last_problem = None;
+                continue;
+            }
+            match self.check_in().await {
+                Ok(()) => generation = self.view.current().generation,
+                Err(error) if error.reason() == Some(Reason::NotMember) => return error,
+                Err(error) => {
+                    let problem = Some(std::mem::discriminant(&error));
+                    if std::mem::replace(&mut last_problem, problem) != problem {
+                        tracing::warn!("failed to follow the cluster, will retry: {}", error_chain(&error));
+                    }
+                }
+            }
+            tokio::time::sleep(OUTAGE_PAUSE).await;
+        }
+    }
+
+    /// Polls a server for as long as it knows a leading master. Returns whether it has answered at all.
+    async fn follow(&self, server: IpAddr, generation: u64) -> bool {
+        let mut tag: Option<String> = None;
+        loop {
+            let path = format!("{VIEW_PATH}?key={}&after={}", self.key, tag.as_deref().unwrap_or_default());
+            let timeout = RESPONSE_TIMEOUT + if tag.is_some() { LONG_POLL } else { Duration::ZERO };
+            let request = HttpRequest { timeout, ..HttpRequest::get(path) };
+            let polled =
+                exchange::<Announcement>(&self.client, &host_port(server, CLUSTER_PORT), &request).await;
+            let Ok(announcement) = polled else { return tag.is_some() };
+            tag = Some(announcement.tag());
+            // A server that is cut off, or was removed, may still name a former leader.
+            if self.view.current().is_newer_than(&announcement.view) {
+                return true;
+            }
+            let is_restored = announcement.view.generation != generation;
+            if self.view.accept(announcement.view).await.is_err() || announcement.master.is_none() {
+                return true;
+            }
+            self.master.set(announcement.master);
+            if is_restored {
+                return true;
+            }
+        }
+    }
+
+    async fn check_in(&self) -> Result<(), ClusterError> {
+        let admission = check_in(&self.member, self.view.current().addresses()).await?;
+        store_certificate(&self.member.layout, &admission)?;
+        self.view.accept(admission.view).await
+    }
+}

@@ -1,0 +1,156 @@
+//! `cluster.json`: this host's address and its copy of the view. Writing the file completes a join.
+
+use std::net::IpAddr;
+
+use authority::{Names, files};
+use model::error_chain;
+use sdk::http::HttpClient;
+use security::tls::{CA_FILE, CERT_FILE, KEY_FILE};
+use security::{ClientTls, TlsSettings};
+use serde::{Deserialize, Serialize};
+use tokio::sync::{Mutex, watch};
+
+use crate::{CLUSTER_PORT, ClusterError, ClusterView, HostKind, JoinToken, Layout, host_port};
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    address: IpAddr,
+    kind: HostKind,
+    view: ClusterView,
+}
+
+/// A host that has joined a cluster.
+#[derive(Clone, Debug)]
+pub struct Membership {
+    pub layout: Layout,
+    pub address: IpAddr,
+    pub kind: HostKind,
+    /// The cached view, which may be outdated.
+    pub view: ClusterView,
+    /// Whether the call that returned it has created, joined or restored the cluster.
+    pub is_new: bool,
+}
+
+impl Membership {
+    /// Reads the work directory without contacting a server; none if the host has not joined.
+    pub fn read(layout: &Layout) -> Result<Option<Membership>, ClusterError> {
+        let stored = files::read_json(&layout.membership())?;
+        Ok(stored.map(|Stored { address, kind, view }| Membership {
+            layout: layout.clone(),
+            address,
+            kind,
+            view,
+            is_new: false,
+        }))
+    }
+
+    /// Reads the work directory, and checks it against the command and `--ip`.
+    pub(super) fn reopen(
+        layout: &Layout,
+        kind: HostKind,
+        ip: Option<IpAddr>,
+    ) -> Result<Option<Membership>, ClusterError> {
+        let Some(member) = Membership::read(layout)? else { return Ok(None) };
+        if member.kind != kind {
+            let role = if member.is_server() { "server" } else { "agent" };
+            return Err(ClusterError::OtherRole { dir: layout.root().to_owned(), role });
+        }
+        if ip.is_some_and(|ip| !ip.is_unspecified() && ip.to_canonical() != member.address) {
+            return Err(ClusterError::AddressChanged { joined: member.address });
+        }
+        Ok(Some(member))
+    }
+
+    /// Parses the `--join` of a host that has joined. The token is no longer needed, so its file may be gone.
+    pub(super) fn spare_token(&self, join: Option<&str>) -> Result<Option<JoinToken>, ClusterError> {
+        match join.and_then(|text| JoinToken::read(text).ok()) {
+            Some(token) if token.fingerprint != self.fingerprint()? => {
+                Err(ClusterError::OtherCluster(self.layout.root().to_owned()))
+            }
+            token => Ok(token),
+        }
+    }
+
+    pub(super) fn write(&self) -> Result<(), ClusterError> {
+        if !self.is_server() {
+            let servers = self.view.addresses().into_iter().map(|server| host_port(server, CLUSTER_PORT));
+            authority::set_servers(
+                &self.layout.tls(),
+                &Names::from(self.address),
+                &servers.collect::<Vec<_>>(),
+            )?;
+        }
+        let stored = Stored { address: self.address, kind: self.kind, view: self.view.clone() };
+        Ok(files::replace_json(&self.layout.membership(), &stored)?)
+    }
+
+    pub(crate) fn is_server(&self) -> bool {
+        self.kind == HostKind::Server
+    }
+
+    pub(crate) fn fingerprint(&self) -> Result<String, ClusterError> {
+        let path = self.layout.tls().join(CA_FILE);
+        let fingerprint = authority::fingerprint(&files::read(&path)?);
+        Ok(fingerprint.ok_or_else(|| files::invalid(&path, "expected exactly one certificate"))?)
+    }
+
+    /// A client that presents this host's certificate and accepts only servers.
+    pub fn client(&self) -> Result<HttpClient, ClusterError> {
+        let file = |name| Some(self.layout.tls().join(name));
+        let settings = TlsSettings {
+            cert: file(CERT_FILE),
+            key: file(KEY_FILE),
+            ca_file: file(CA_FILE),
+            ..TlsSettings::default()
+        };
+        Ok(HttpClient::secured(Some(ClientTls::load(settings)?.servers_only()), None))
+    }
+}
+
+/// The newest view that this host knows. It is written to disk before it is published.
+#[derive(Debug)]
+pub(crate) struct CachedView {
+    member: Mutex<Membership>,
+    published: watch::Sender<ClusterView>,
+}
+
+impl CachedView {
+    pub(crate) fn new(member: Membership) -> CachedView {
+        CachedView { published: watch::Sender::new(member.view.clone()), member: Mutex::new(member) }
+    }
+
+    pub(crate) fn subscribe(&self) -> watch::Receiver<ClusterView> {
+        self.published.subscribe()
+    }
+
+    pub(crate) fn current(&self) -> ClusterView {
+        self.published.borrow().clone()
+    }
+
+    /// Adopts a view if it is newer.
+    ///
+    /// # Errors
+    /// This host is a server, and the view doesn't have it, or has another storage and can't be written. A server that
+    /// restarted with an outdated storage phase would use the wrong records.
+    pub(crate) async fn accept(&self, view: ClusterView) -> Result<(), ClusterError> {
+        let mut member = self.member.lock().await;
+        if !view.is_newer_than(&member.view) {
+            return Ok(());
+        }
+        let number = |view: &ClusterView| view.server(member.address).map(|server| server.number);
+        if member.is_server() && number(&view) != number(&member.view) {
+            return Err(ClusterError::ServerRemoved(member.layout.root().to_owned()));
+        }
+        let must_persist = member.is_server() && view.storage != member.view.storage;
+        let next = Membership { view, ..member.clone() };
+        let copy = next.clone();
+        match tokio::task::spawn_blocking(move || copy.write()).await.unwrap_or(Err(ClusterError::Ended)) {
+            Err(error) if must_persist => return Err(error),
+            Err(error) => tracing::warn!("failed to cache the list of servers: {}", error_chain(&error)),
+            Ok(()) => {}
+        }
+        self.published.send_replace(next.view.clone());
+        *member = next;
+        Ok(())
+    }
+}

@@ -1,0 +1,79 @@
+//! The client side of the cluster service: how a host joins, and how it follows the cluster from then on.
+
+mod agent;
+mod client;
+mod follower;
+mod login;
+mod membership;
+mod server;
+
+use std::net::{IpAddr, Ipv4Addr};
+
+use authority::{HostKey, files};
+use security::tls::{CA_FILE, CERT_FILE};
+use serving::address::{is_own, own_addresses, source_for};
+
+use crate::messages::{Admission, Applicant, JOIN_PATH, JoinRequest, join_message};
+use crate::{CLUSTER_PORT, ClusterError, HostKind, JoinToken, Layout, Reason};
+use client::Servers;
+
+pub use agent::open_agent;
+pub(crate) use client::{check_in, exchange, json_request};
+pub use follower::Follower;
+pub use login::{Login, login};
+pub(crate) use membership::CachedView;
+pub use membership::Membership;
+pub(crate) use server::write_server_certificate;
+pub use server::{HostOptions, open_server, restore};
+
+/// A documentation address, which only the default route covers. No packet is sent to it.
+const ANYWHERE: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 1));
+
+/// Chooses the address of this host: `--ip`, else that of the route to a server, that of the default route, or the
+/// only one.
+fn choose_address(given: Option<IpAddr>, servers: &[IpAddr]) -> Result<IpAddr, ClusterError> {
+    if let Some(address) = given.map(|ip| ip.to_canonical()).filter(|ip| !ip.is_unspecified()) {
+        return if is_own(address) { Ok(address) } else { Err(ClusterError::ForeignAddress(address)) };
+    }
+    let only = || {
+        let all = own_addresses();
+        all.first().filter(|_| all.len() == 1).map(|address| IpAddr::V4(*address))
+    };
+    let routed = servers.iter().chain([&ANYWHERE]).find_map(|target| source_for(*target));
+    routed.or_else(only).ok_or(ClusterError::NoAddress)
+}
+
+fn applicant(address: IpAddr, kind: HostKind, key: &HostKey) -> Applicant {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_else(|_| address.to_string());
+    Applicant { address, name: name.trim().to_owned(), kind, key: key.public() }
+}
+
+/// Redeems a token. The key is on disk before the cluster learns of it, so an interrupted join can be repeated. The
+/// caller holds the lock of the work directory.
+async fn join(
+    layout: &Layout,
+    token: &JoinToken,
+    address: IpAddr,
+    kind: HostKind,
+) -> Result<Admission, ClusterError> {
+    token.require_kind(kind.into())?;
+    let dir = layout.tls();
+    let mut servers = Servers { addresses: token.servers.clone(), port: CLUSTER_PORT };
+    let ca = servers.fetch_ca(&token.fingerprint).await?;
+    files::create_dir(&dir)?;
+    files::replace(&dir.join(CA_FILE), &ca, files::PUBLIC)?;
+    let request = |key: HostKey| {
+        let signature = key.sign(&join_message(&token.secret, address))?;
+        let host = applicant(address, kind, &key);
+        Ok::<_, ClusterError>(JoinRequest { secret: token.secret.clone(), host, signature })
+    };
+    match servers.post(&dir.join(CA_FILE), JOIN_PATH, &request(HostKey::read_or_create(&dir)?)?).await {
+        Err(error) if error.reason() == Some(Reason::NotMember) => {
+            if dir.join(CERT_FILE).exists() {
+                files::remove(&dir.join(CERT_FILE))?;
+            }
+            servers.post(&dir.join(CA_FILE), JOIN_PATH, &request(HostKey::create(&dir)?)?).await
+        }
+        outcome => outcome,
+    }
+}

@@ -1,0 +1,167 @@
+//! The work directory of a host, and the keys that all servers share.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+
+use authority::{Signer, files};
+use serde::{Deserialize, Serialize};
+
+use crate::ClusterError;
+
+/// Paths below the work directory of a server. An agent has only [`Layout::tls`] and `cluster.json`.
+#[derive(Clone, Debug)]
+pub struct Layout(PathBuf);
+
+impl Layout {
+    pub fn new(work_dir: impl Into<PathBuf>) -> Layout {
+        Layout(work_dir.into())
+    }
+
+    pub fn root(&self) -> &Path {
+        &self.0
+    }
+
+    /// The `--ssl_dir` with this host's certificate.
+    pub fn tls(&self) -> PathBuf {
+        self.0.join("tls")
+    }
+
+    pub fn key(&self, file: KeyFile) -> PathBuf {
+        self.keys().join(file.name())
+    }
+
+    /// The directory of a component's embedded store.
+    pub fn store(&self, component: &str) -> PathBuf {
+        self.0.join("stores").join(component)
+    }
+
+    /// The file of the cluster service's embedded store.
+    pub fn cluster_store(&self) -> PathBuf {
+        self.store("cluster").join("cluster.redb")
+    }
+
+    pub fn ensemble(&self) -> PathBuf {
+        self.0.join("ensemble")
+    }
+
+    pub fn gateway(&self) -> PathBuf {
+        self.0.join("gateway")
+    }
+
+    pub fn agent(&self) -> PathBuf {
+        self.0.join("agent")
+    }
+
+    fn keys(&self) -> PathBuf {
+        self.0.join("keys")
+    }
+
+    pub(crate) fn membership(&self) -> PathBuf {
+        self.0.join("cluster.json")
+    }
+}
+
+/// A file in `keys/`. Those of the CA are in PEM, the others have 64 hexadecimal digits.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum KeyFile {
+    CaKey,
+    CaCertificate,
+    /// Encrypts stored secrets.
+    Secrets,
+    /// Signs the JWTs of people and programs.
+    Jwt,
+    /// Signs the gateway's session tokens.
+    Gateway,
+    /// The password for the cluster's nodes in ZooKeeper.
+    ZooKeeper,
+    /// Encrypts backups.
+    Backup,
+}
+
+impl KeyFile {
+    const ALL: [KeyFile; 7] = [
+        KeyFile::CaKey,
+        KeyFile::CaCertificate,
+        KeyFile::Secrets,
+        KeyFile::Jwt,
+        KeyFile::Gateway,
+        KeyFile::ZooKeeper,
+        KeyFile::Backup,
+    ];
+
+    fn name(self) -> &'static str {
+        match self {
+            KeyFile::CaKey => "ca.key",
+            KeyFile::CaCertificate => "ca.pem",
+            KeyFile::Secrets => "secrets.key",
+            KeyFile::Jwt => "jwt.key",
+            KeyFile::Gateway => "gateway.key",
+            KeyFile::ZooKeeper => "zookeeper.password",
+            KeyFile::Backup => "backup.key",
+        }
+    }
+}
+
+/// The content of each [`KeyFile`], by its name.
+#[derive(Clone, Serialize, Deserialize)]
+#[serde(try_from = "BTreeMap<String, String>")]
+pub struct Keys(BTreeMap<String, String>);
+
+impl fmt::Debug for Keys {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Keys(…)")
+    }
+}
+
+impl TryFrom<BTreeMap<String, String>> for Keys {
+    type Error = String;
+
+    fn try_from(keys: BTreeMap<String, String>) -> Result<Keys, String> {
+        match KeyFile::ALL.iter().find(|file| !keys.contains_key(file.name())) {
+            Some(missing) => Err(format!("{} is missing", missing.name())),
+            None => Ok(Keys(keys)),
+        }
+    }
+}
+
+impl Keys {
+    fn collect(content: impl Fn(KeyFile) -> Result<String, ClusterError>) -> Result<Keys, ClusterError> {
+        let entries = KeyFile::ALL.into_iter().map(|file| Ok((file.name().to_owned(), content(file)?)));
+        entries.collect::<Result<_, _>>().map(Keys)
+    }
+
+    pub(crate) fn generate(now: u64) -> Result<Keys, ClusterError> {
+        let ca = Signer::generate(now)?;
+        Keys::collect(|file| match file {
+            KeyFile::CaKey => Ok(ca.key.clone()),
+            KeyFile::CaCertificate => Ok(ca.certificate.clone()),
+            _ => Ok(hex::encode(authority::random::<32>()?)),
+        })
+    }
+
+    pub fn read(layout: &Layout) -> Result<Keys, ClusterError> {
+        Keys::collect(|file| Ok(files::read(&layout.key(file))?))
+    }
+
+    /// The caller holds the lock of the work directory.
+    pub(crate) fn write(&self, layout: &Layout) -> Result<(), ClusterError> {
+        let dir = layout.keys();
+        files::create_dir(&dir)?;
+        fs::set_permissions(&dir, Permissions::from_mode(0o700)).map_err(files::failed("protect", &dir))?;
+        for file in KeyFile::ALL {
+            files::replace(&layout.key(file), self.get(file), files::PRIVATE)?;
+        }
+        Ok(())
+    }
+
+    pub fn get(&self, file: KeyFile) -> &str {
+        &self.0[file.name()]
+    }
+
+    pub fn signer(&self) -> Result<Signer, ClusterError> {
+        Ok(Signer::from_pem(self.get(KeyFile::CaKey))?)
+    }
+}

@@ -1,0 +1,254 @@
+//! Admits, renews and removes hosts. An address belongs to one key until the host is removed, so a stolen agent token
+//! yields no certificate for the address of another host, not even of one that is switched off.
+
+use core::net::IpAddr;
+
+use authority::{PublicKey, renew_message};
+use serde::{Deserialize, Serialize};
+
+use super::tokens::MAX_VALIDITY;
+use super::{Accepted, State};
+use crate::messages::Applicant;
+use crate::{CERTIFICATE_LIFETIME, DAY, HostInfo, HostKind, Reason, Refusal, Server};
+
+const MAX_HOSTS: usize = 100_000;
+const MAX_SERVERS: usize = 9;
+/// Maximum length of a host name; longer ones are cut.
+const MAX_NAME_LENGTH: usize = 64;
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Host {
+    info: HostInfo,
+    key: PublicKey,
+    /// Hash of the token with which it joined.
+    token: Option<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct RemovedHost {
+    address: IpAddr,
+    /// The version of the view after the removal.
+    version: u64,
+    /// When its certificates, and the tokens that it may have, have all expired. None for a server, which can sign
+    /// new certificates for its key.
+    keep_until: Option<u64>,
+}
+
+fn remove_command(host: &HostInfo) -> String {
+    match host.kind {
+        HostKind::Agent => format!("`tepui agents remove {}`", host.address),
+        HostKind::Server => format!("`tepui servers remove {}`", host.address),
+    }
+}
+
+fn address_taken(holder: &HostInfo, by: HostKind) -> Refusal {
+    let HostInfo { address, name, .. } = holder;
+    Reason::Conflict.because(match (holder.kind, by) {
+        (HostKind::Server, HostKind::Agent) => format!(
+            "{address} is the address of the server {name}; to run tasks there, start it with `tepui server --agent`"
+        ),
+        (HostKind::Server, HostKind::Server) => {
+            format!("{address} is the address of the running server {name}; stop that one first, or give another --ip")
+        }
+        (HostKind::Agent, _) => format!(
+            "{address} is the address of the agent {name}; if this host replaces it, run {} and join with a new token",
+            remove_command(holder)
+        ),
+    })
+}
+
+impl State {
+    fn host(&self, address: IpAddr) -> Option<&Host> {
+        self.hosts.rows().get(&address.to_string())
+    }
+
+    pub(super) fn join(
+        &mut self,
+        token: &str,
+        new: Applicant,
+        dead_server: Option<u64>,
+        now: u64,
+    ) -> Result<Accepted, Refusal> {
+        let address = new.address;
+        let known = self.host(address).filter(|host| host.key == new.key && host.info.kind == new.kind);
+        let is_repeated = known.is_some_and(|host| host.token.as_deref() == Some(token));
+        let token_version = self.valid_token(token, new.kind.into(), is_repeated, now)?.version;
+        let key = new.key.clone();
+        if known.is_some() {
+            self.hosts.update(&address.to_string(), |host| host.token = Some(token.to_owned()));
+            self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
+        } else {
+            self.check_applicant(&new, token_version)?;
+            self.check_room(&new, dead_server)?;
+            self.revoke_host(address, now);
+            self.add_host(new, Some(token), now);
+        }
+        if !is_repeated {
+            self.count_use(token);
+        }
+        Ok(Accepted { key, view: self.view.clone() })
+    }
+
+    fn check_applicant(&self, new: &Applicant, token_version: u64) -> Result<(), Refusal> {
+        let address = new.address;
+        let is_local_cluster = self.view.servers.iter().all(|server| server.address.is_loopback());
+        let is_special =
+            address.is_unspecified() || address.is_multicast() || address != address.to_canonical();
+        if is_special || address.is_loopback() != is_local_cluster {
+            let why =
+                format!("{address} and the servers can't reach each other; give --ip with another address");
+            return Err(Reason::Invalid.because(why));
+        }
+        // Otherwise a removed host would return at its next start, with the token in its configuration.
+        if self.removed.rows().values().any(|host| host.address == address && host.version > token_version) {
+            return Err(Reason::Denied.because(format!(
+                "{address} was removed from the cluster after the join token was created; create a new one with `tepui \
+                 token create {}`",
+                crate::TokenKind::from(new.kind)
+            )));
+        }
+        if self.removed.rows().contains_key(&new.key.hash()) {
+            return Err(Reason::NotMember.because("the key of this host was revoked; join with a new key"));
+        }
+        match self.hosts.rows().values().find(|host| host.key == new.key) {
+            Some(Host { info, .. }) => Err(Reason::Conflict.because(format!(
+                "this host has already joined as {}; give that as --ip, or run {} first",
+                info.address,
+                remove_command(info)
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// A server token gives all keys of the cluster, so it may as well take over the address of a dead server.
+    fn check_room(&self, new: &Applicant, dead_server: Option<u64>) -> Result<(), Refusal> {
+        let is_server = new.kind == HostKind::Server;
+        if let Some(holder) = self.host(new.address) {
+            let is_dead =
+                self.view.server(new.address).is_some_and(|server| Some(server.number) == dead_server);
+            let has_records = self.view.storage.embedded_server() == Some(new.address);
+            let is_replaced = is_server && is_dead && !has_records;
+            return if is_replaced { Ok(()) } else { Err(address_taken(&holder.info, new.kind)) };
+        }
+        if self.hosts.rows().len() >= MAX_HOSTS || is_server && self.view.servers.len() >= MAX_SERVERS {
+            let why = format!(
+                "a cluster has at most {MAX_SERVERS} servers and {MAX_HOSTS} hosts; remove one first"
+            );
+            return Err(Reason::Conflict.because(why));
+        }
+        Ok(())
+    }
+
+    pub(super) fn add_host(&mut self, new: Applicant, token: Option<&str>, now: u64) {
+        let Applicant { address, name, kind, key } = new;
+        let name: String = name.chars().filter(char::is_ascii_graphic).take(MAX_NAME_LENGTH).collect();
+        if kind == HostKind::Server {
+            let view = self.change_view();
+            view.servers.push(Server {
+                address,
+                name: name.clone(),
+                number: view.version,
+                has_started: false,
+            });
+        }
+        let info =
+            HostInfo { address, name, kind, joined: now, certificate_until: now + CERTIFICATE_LIFETIME };
+        self.hosts.insert(address.to_string(), Host { info, key, token: token.map(str::to_owned) });
+    }
+
+    fn extend_certificate(&mut self, address: IpAddr, until: u64) {
+        if self.host(address).is_some_and(|host| host.info.certificate_until < until) {
+            self.hosts.update(&address.to_string(), |host| host.info.certificate_until = until);
+        }
+    }
+
+    /// The signature proves the key, so this also works after the certificate has expired.
+    pub(super) fn renew(
+        &mut self,
+        address: IpAddr,
+        signature: &str,
+        certified: Option<PublicKey>,
+        now: u64,
+    ) -> Result<Accepted, Refusal> {
+        let has_signed = |key: &PublicKey| key.has_signed(&renew_message(&address.to_string()), signature);
+        // An agent that has joined after the backup from which the cluster was restored.
+        if self.host(address).is_none()
+            && let Some(key) =
+                certified.filter(|key| has_signed(key) && !self.removed.rows().contains_key(&key.hash()))
+        {
+            self.add_host(
+                Applicant { address, name: address.to_string(), kind: HostKind::Agent, key },
+                None,
+                now,
+            );
+        }
+        let Some(key) = self.host(address).map(|host| host.key.clone()).filter(has_signed) else {
+            return Err(Reason::NotMember.because(format!(
+                "{address} was removed from the cluster; to add it again, give --join with a new token from `tepui token \
+                 create agent`"
+            )));
+        };
+        self.extend_certificate(address, now + CERTIFICATE_LIFETIME);
+        Ok(Accepted { key, view: self.view.clone() })
+    }
+
+    /// Returns whether the server is still a member.
+    pub(super) fn record_start(&mut self, number: u64, certificate_until: u64) -> bool {
+        let Some(index) = self.view.servers.iter().position(|server| server.number == number) else {
+            return false;
+        };
+        self.extend_certificate(self.view.servers[index].address, certificate_until);
+        if !self.view.servers[index].has_started {
+            self.change_view().servers[index].has_started = true;
+        }
+        true
+    }
+
+    pub(super) fn host_infos(&self) -> Vec<&HostInfo> {
+        let mut infos: Vec<_> = self.hosts.rows().values().map(|host| &host.info).collect();
+        infos.sort_by_key(|info| info.address);
+        infos
+    }
+
+    pub(super) fn remove_host(
+        &mut self,
+        address: IpAddr,
+        kind: Option<HostKind>,
+        now: u64,
+    ) -> Result<HostInfo, Refusal> {
+        let Some(info) = self.host(address).map(|host| host.info.clone()) else {
+            return Err(Reason::NotFound.because(format!("no host has joined as {address}")));
+        };
+        if kind.is_some_and(|kind| kind != info.kind) {
+            let why = format!("{address} is another kind of host; use {}", remove_command(&info));
+            return Err(Reason::Conflict.because(why));
+        }
+        if self.view.storage.embedded_server() == Some(address) || self.view.addresses() == [address] {
+            let why = format!(
+                "{address} has the only copy of the cluster's state; add servers until there are three"
+            );
+            return Err(Reason::Conflict.because(why));
+        }
+        self.revoke_host(address, now);
+        Ok(info)
+    }
+
+    /// Removes the host with this address, if there is one, and revokes its key.
+    pub(super) fn revoke_host(&mut self, address: IpAddr, now: u64) {
+        let Some(Host { info, key, .. }) = self.hosts.remove(&address.to_string()) else { return };
+        self.change_view().servers.retain(|server| server.address != address);
+        let keep_until =
+            (info.kind == HostKind::Agent).then(|| info.certificate_until.max(now + MAX_VALIDITY) + DAY);
+        // Drop one old entry at most, so that the change stays small enough to be written atomically.
+        let old =
+            self.removed.rows().iter().find(|(_, host)| host.keep_until.is_some_and(|until| until < now));
+        if let Some(hash) = old.map(|(hash, _)| hash.clone()) {
+            self.removed.remove(&hash);
+        }
+        self.removed.insert(key.hash(), RemovedHost { address, version: self.view.version, keep_until });
+    }
+
+    pub(super) fn revoked_keys(&self) -> Vec<&String> {
+        self.removed.rows().keys().collect()
+    }
+}

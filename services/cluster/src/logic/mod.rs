@@ -1,0 +1,218 @@
+//! The cluster's state and all decisions about it. There is no I/O, and the time is an argument.
+//!
+//! | record | content |
+//! |---|---|
+//! | `cluster` | the [`ClusterView`] |
+//! | `host/ADDRESS` | an agent or server |
+//! | `token/HASH` | a token, by the hash of its secret |
+//! | `removed/HASH` | a removed host, by the hash of its key |
+
+mod hosts;
+mod table;
+#[cfg(test)]
+mod tests;
+mod tokens;
+
+use core::net::IpAddr;
+use std::collections::BTreeMap;
+
+use authority::PublicKey;
+use coordination::RecordChange;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::messages::Applicant;
+use crate::{Backup, ClusterError, ClusterView, HostKind, NewToken, Reason, Refusal, Storage};
+use hosts::{Host, RemovedHost};
+use table::{Table, put};
+use tokens::Token;
+
+const VIEW_KEY: &str = "cluster";
+
+/// A request to the leader. Only servers make calls, after they have authenticated their client.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Call {
+    /// `dead_server` is the number of the server at the host's address, if that doesn't answer.
+    Join {
+        token: String,
+        host: Applicant,
+        dead_server: Option<u64>,
+    },
+    /// `certified` is the key of a valid certificate for the address, if the host has sent one.
+    Renew {
+        address: IpAddr,
+        signature: String,
+        certified: Option<PublicKey>,
+    },
+    /// A server has started, or has signed a new certificate for itself.
+    ServerStarted {
+        number: u64,
+        certificate_until: u64,
+    },
+    Hosts,
+    RemoveHost {
+        address: IpAddr,
+        kind: Option<HostKind>,
+    },
+    RevokedKeys,
+    CreateToken {
+        hash: String,
+        token: NewToken,
+    },
+    Tokens,
+    RevokeToken {
+        id: String,
+    },
+    /// Returns the user of a token without using it up.
+    CheckLogin {
+        token: String,
+        attempt: String,
+    },
+    Login {
+        token: String,
+        attempt: String,
+    },
+    SetStorage {
+        from: Storage,
+        to: Storage,
+    },
+    RecordBackup(Backup),
+}
+
+/// The result of a join or a renewal.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Accepted {
+    pub(crate) key: PublicKey,
+    pub(crate) view: ClusterView,
+}
+
+#[derive(Debug)]
+pub(crate) struct State {
+    view: ClusterView,
+    is_view_changed: bool,
+    hosts: Table<Host>,
+    tokens: Table<Token>,
+    removed: Table<RemovedHost>,
+}
+
+impl State {
+    /// The state of a new cluster.
+    pub(crate) fn create(id: String, first: Applicant, now: u64) -> State {
+        let storage = Storage::Embedded { server: first.address };
+        let view =
+            ClusterView { id, generation: now, version: 0, servers: Vec::new(), storage, last_backup: None };
+        let mut state = State::empty(view);
+        state.add_host(first, None, now);
+        state
+    }
+
+    fn empty(view: ClusterView) -> State {
+        State {
+            view,
+            is_view_changed: false,
+            hosts: Table::new("host/"),
+            tokens: Table::new("token/"),
+            removed: Table::new("removed/"),
+        }
+    }
+
+    pub(crate) fn load(records: &BTreeMap<String, Vec<u8>>) -> Result<State, ClusterError> {
+        let view = records.get(VIEW_KEY).and_then(|json| serde_json::from_slice(json).ok());
+        let mut state = State::empty(view.ok_or_else(|| ClusterError::Damaged(VIEW_KEY.to_owned()))?);
+        state.hosts.load(records)?;
+        state.tokens.load(records)?;
+        state.removed.load(records)?;
+        Ok(state)
+    }
+
+    /// Makes `server` the only server of a restored state. Tokens are dropped, as they may have been revoked since.
+    pub(crate) fn restore(&mut self, server: Applicant, now: u64) {
+        for address in self.view.addresses().into_iter().chain([server.address]) {
+            self.revoke_host(address, now);
+        }
+        self.tokens.retain(|_| false);
+        // The time orders two restores of the same backup.
+        self.view.generation = now.max(self.view.generation + 1);
+        self.view.storage = Storage::Embedded { server: server.address };
+        self.add_host(server, None, now);
+    }
+
+    /// Prepares the state for a leader whose cached view is `cached`.
+    pub(crate) fn begin_term(&mut self, cached: &ClusterView, is_in_zookeeper: bool) {
+        // The store was reset to an earlier state. Hosts would ignore its views until their versions catch up.
+        if cached.is_newer_than(&self.view) {
+            self.view.generation = cached.generation + 1;
+            self.change_view();
+        }
+        // The move must be recorded before any other change, which a repeated copy would overwrite.
+        if is_in_zookeeper && let Storage::Moving { to, .. } = self.view.storage.clone() {
+            self.change_view().storage = Storage::ZooKeeper { ensemble: to };
+        }
+    }
+
+    pub(crate) fn view(&self) -> &ClusterView {
+        &self.view
+    }
+
+    fn change_view(&mut self) -> &mut ClusterView {
+        self.is_view_changed = true;
+        self.view.version += 1;
+        &mut self.view
+    }
+
+    /// The changes since the last call. They must be stored before any result or view is sent.
+    pub(crate) fn take_changes(&mut self) -> Vec<RecordChange> {
+        let view = std::mem::take(&mut self.is_view_changed).then(|| put(VIEW_KEY.to_owned(), &self.view));
+        let rows = [self.removed.take_changes(), self.hosts.take_changes(), self.tokens.take_changes()];
+        rows.into_iter().flatten().chain(view).collect()
+    }
+
+    pub(crate) fn apply(&mut self, call: Call, now: u64) -> Result<Value, Refusal> {
+        Ok(match call {
+            Call::Join { token, host, dead_server } => json!(self.join(&token, host, dead_server, now)?),
+            Call::Renew { address, signature, certified } => {
+                json!(self.renew(address, &signature, certified, now)?)
+            }
+            Call::ServerStarted { number, certificate_until } => {
+                json!(self.record_start(number, certificate_until))
+            }
+            Call::Hosts => json!(self.host_infos()),
+            Call::RemoveHost { address, kind } => json!(self.remove_host(address, kind, now)?),
+            Call::RevokedKeys => json!(self.revoked_keys()),
+            Call::CreateToken { hash, token } => {
+                self.create_token(hash, token, now)?;
+                json!(self.view)
+            }
+            Call::Tokens => json!(self.token_infos(now)),
+            Call::RevokeToken { id } => json!(self.revoke_token(&id)?),
+            Call::CheckLogin { token, attempt } => json!(self.check_login(&token, &attempt, now)?),
+            Call::Login { token, attempt } => json!(self.login(&token, attempt, now)?),
+            Call::SetStorage { from, to } => json!(self.set_storage(&from, to)?),
+            Call::RecordBackup(backup) => {
+                self.change_view().last_backup = Some(backup);
+                json!(self.view)
+            }
+        })
+    }
+
+    fn set_storage(&mut self, from: &Storage, to: Storage) -> Result<&ClusterView, Refusal> {
+        if self.view.storage == to {
+            return Ok(&self.view);
+        }
+        if self.view.storage != *from {
+            return Err(Reason::Conflict.because("the cluster's storage has changed meanwhile; try again"));
+        }
+        let keeps_records = match (from, &to) {
+            (Storage::Moving { to: planned, .. }, Storage::ZooKeeper { ensemble }) => planned == ensemble,
+            _ => from.embedded_server() == to.embedded_server(),
+        };
+        if !keeps_records {
+            return Err(
+                Reason::Invalid.because("this change of the storage would lose the cluster's records")
+            );
+        }
+        self.change_view().storage = to;
+        Ok(&self.view)
+    }
+}

@@ -1,0 +1,234 @@
+//! Tests the leader's decisions. After each call the state is reloaded from the records that it has written.
+
+use authority::{HostKey, renew_message};
+use security::access::SERVER_PRINCIPAL;
+
+use super::*;
+use crate::{DAY, Ensemble, User};
+
+const START: u64 = 1_000_000;
+
+struct Cluster {
+    records: BTreeMap<String, Vec<u8>>,
+    now: u64,
+}
+
+fn ip(last: u8) -> IpAddr {
+    [10, 0, 0, last].into()
+}
+
+fn key() -> HostKey {
+    HostKey::generate().unwrap()
+}
+
+fn host(last: u8, kind: HostKind, key: &HostKey) -> Applicant {
+    Applicant { address: ip(last), name: format!("h{last}\n"), kind, key: key.public() }
+}
+
+#[track_caller]
+fn assert_refused(result: Result<Value, Refusal>, part: &str) {
+    let why = result.expect_err("a refusal").message;
+    assert!(why.contains(part), "{why}");
+}
+
+impl Cluster {
+    /// A cluster with the server 10.0.0.1, and the tokens `agent` and `server`.
+    fn new() -> Cluster {
+        let mut cluster = Cluster { records: BTreeMap::new(), now: START };
+        cluster.store(State::create("id".to_owned(), host(1, HostKind::Server, &key()), START));
+        cluster.token("agent", NewToken::agent()).unwrap();
+        cluster.token("server", NewToken::server(2)).unwrap();
+        cluster
+    }
+
+    fn state(&self) -> State {
+        State::load(&self.records).unwrap()
+    }
+
+    fn store(&mut self, mut state: State) {
+        for change in state.take_changes() {
+            match change {
+                RecordChange::Put { key, value } => self.records.insert(key, value),
+                RecordChange::Remove { key } => self.records.remove(&key),
+            };
+        }
+    }
+
+    fn call(&mut self, call: Call) -> Result<Value, Refusal> {
+        let mut state = self.state();
+        let result = state.apply(call, self.now);
+        self.store(state);
+        result
+    }
+
+    fn token(&mut self, hash: &str, token: NewToken) -> Result<Value, Refusal> {
+        self.call(Call::CreateToken { hash: hash.to_owned(), token })
+    }
+
+    fn join(&mut self, token: &str, last: u8, kind: HostKind, key: &HostKey) -> Result<Value, Refusal> {
+        self.call(Call::Join { token: token.to_owned(), host: host(last, kind, key), dead_server: None })
+    }
+
+    fn renew(&mut self, last: u8, key: &HostKey, is_certified: bool) -> Result<Value, Refusal> {
+        let signature = key.sign(&renew_message(&ip(last).to_string())).unwrap();
+        self.call(Call::Renew { address: ip(last), signature, certified: is_certified.then(|| key.public()) })
+    }
+
+    fn remove(&mut self, last: u8) -> Result<Value, Refusal> {
+        self.call(Call::RemoveHost { address: ip(last), kind: None })
+    }
+
+    fn is_revoked(&self, key: &HostKey) -> bool {
+        self.state().revoked_keys().contains(&&key.public().hash())
+    }
+}
+
+#[test]
+fn an_agent_token_yields_no_address_of_another_host() {
+    let mut cluster = Cluster::new();
+    cluster.join("agent", 4, HostKind::Agent, &key()).unwrap();
+    assert_refused(cluster.join("agent", 1, HostKind::Agent, &key()), "address of the server h1;");
+    assert_refused(cluster.join("agent", 4, HostKind::Agent, &key()), "`tepui agents remove 10.0.0.4`");
+    assert_refused(cluster.join("agent", 2, HostKind::Server, &key()), "is unknown");
+    assert_refused(cluster.renew(4, &key(), true), "was removed");
+    for address in ["::ffff:10.0.0.1", "127.0.0.1", "0.0.0.0"] {
+        let host = Applicant { address: address.parse().unwrap(), ..host(5, HostKind::Agent, &key()) };
+        assert_refused(
+            cluster.call(Call::Join { token: "agent".into(), host, dead_server: None }),
+            "give --ip",
+        );
+    }
+}
+
+#[test]
+fn a_join_can_be_repeated_without_using_the_token_again() {
+    let mut cluster = Cluster::new();
+    let second = key();
+    cluster.join("server", 2, HostKind::Server, &second).unwrap();
+    cluster.join("server", 2, HostKind::Server, &second).unwrap();
+    assert_refused(cluster.join("server", 9, HostKind::Server, &second), "already joined as 10.0.0.2");
+    cluster.join("server", 3, HostKind::Server, &key()).unwrap();
+    assert_refused(cluster.join("server", 4, HostKind::Server, &key()), "is used up");
+    cluster.now += DAY;
+    assert_refused(cluster.join("agent", 4, HostKind::Agent, &key()), "has expired");
+    cluster.join("server", 2, HostKind::Server, &second).unwrap();
+    cluster.call(Call::RevokeToken { id: "server".into() }).unwrap();
+    assert_refused(cluster.join("server", 2, HostKind::Server, &second), "was revoked");
+    assert_eq!(cluster.call(Call::Tokens).unwrap(), json!([]));
+    let view = cluster.state().view;
+    assert_eq!(view.addresses(), [ip(1), ip(2), ip(3)]);
+    assert!(!view.servers[1].has_started);
+    cluster.call(Call::ServerStarted { number: view.servers[1].number, certificate_until: 0 }).unwrap();
+    assert!(cluster.state().view.servers[1].has_started);
+}
+
+#[test]
+fn a_removed_agent_needs_a_new_token_and_a_new_key() {
+    let mut cluster = Cluster::new();
+    let old = key();
+    cluster.join("agent", 4, HostKind::Agent, &old).unwrap();
+    assert_refused(
+        cluster.call(Call::RemoveHost { address: ip(4), kind: Some(HostKind::Server) }),
+        "agents remove",
+    );
+    cluster.remove(4).unwrap();
+    assert!(cluster.is_revoked(&old));
+    assert_refused(cluster.renew(4, &old, true), "was removed");
+    assert_refused(cluster.join("agent", 4, HostKind::Agent, &key()), "after the join token was created");
+    cluster.token("new", NewToken::agent()).unwrap();
+    assert_refused(cluster.join("new", 4, HostKind::Agent, &old), "key of this host was revoked");
+    cluster.join("new", 4, HostKind::Agent, &key()).unwrap();
+}
+
+#[test]
+fn a_host_renews_after_its_certificate_has_expired() {
+    let mut cluster = Cluster::new();
+    let agent = key();
+    cluster.join("agent", 4, HostKind::Agent, &agent).unwrap();
+    cluster.now += 500 * DAY;
+    cluster.renew(4, &agent, false).unwrap();
+    assert_eq!(cluster.state().host_infos()[1].certificate_until, START + 590 * DAY);
+}
+
+#[test]
+fn a_dead_server_is_replaced_and_its_key_stays_revoked() {
+    let mut cluster = Cluster::new();
+    let old = key();
+    cluster.join("server", 2, HostKind::Server, &old).unwrap();
+    assert_refused(cluster.join("server", 2, HostKind::Server, &key()), "running server");
+    let mut replace = |last: u8| {
+        let dead_server = cluster.state().view.server(ip(last)).map(|server| server.number);
+        cluster.call(Call::Join {
+            token: "server".into(),
+            host: host(last, HostKind::Server, &key()),
+            dead_server,
+        })
+    };
+    assert_refused(replace(1), "running server");
+    replace(2).unwrap();
+    assert_refused(cluster.remove(1), "only copy");
+    cluster.now += 5000 * DAY;
+    cluster.remove(2).unwrap();
+    assert!(cluster.is_revoked(&old));
+    assert_eq!(cluster.state().view.addresses(), [ip(1)]);
+}
+
+#[test]
+fn a_user_token_is_for_one_login() {
+    let mut cluster = Cluster::new();
+    cluster.token("user", NewToken::user(User::first_admin())).unwrap();
+    let mut login = |token: &str, attempt: &str| {
+        cluster.call(Call::Login { token: token.into(), attempt: attempt.into() })
+    };
+    assert_refused(login("agent", "a"), "is unknown");
+    assert_eq!(login("user", "a").unwrap()["name"], "admin");
+    login("user", "a").unwrap();
+    assert_refused(login("user", "b"), "is used up");
+    for name in [SERVER_PRINCIPAL, "everyone", "team:shop", ""] {
+        assert!(
+            cluster.token("x", NewToken::user(User { name: name.into(), ..User::first_admin() })).is_err()
+        );
+    }
+    assert_refused(cluster.token("x", NewToken { valid_seconds: u64::MAX, ..NewToken::agent() }), "365 days");
+}
+
+#[test]
+fn the_storage_only_moves_with_its_records() {
+    let mut cluster = Cluster::new();
+    let ensemble = Ensemble::External { url: "zk://z/tepui".to_owned() };
+    let embedded = Storage::Embedded { server: ip(1) };
+    let moving = Storage::Moving { from: ip(1), to: ensemble.clone() };
+    let moved = Storage::ZooKeeper { ensemble };
+    let set = |from: &Storage, to: &Storage| Call::SetStorage { from: from.clone(), to: to.clone() };
+    assert_refused(cluster.call(set(&embedded, &moved)), "would lose");
+    assert_refused(cluster.call(set(&moving, &moved)), "has changed");
+    cluster.call(set(&embedded, &moving)).unwrap();
+    let mut state = cluster.state();
+    state.begin_term(&cluster.state().view, true);
+    cluster.store(state);
+    assert_eq!(cluster.state().view.storage, moved);
+    cluster.call(set(&moving, &moved)).unwrap();
+    assert_refused(cluster.call(set(&moved, &embedded)), "would lose");
+}
+
+#[test]
+fn a_restore_keeps_agents_and_adopts_those_that_joined_later() {
+    let mut cluster = Cluster::new();
+    let [server, early, late] = [key(), key(), key()];
+    cluster.join("server", 2, HostKind::Server, &server).unwrap();
+    cluster.join("agent", 4, HostKind::Agent, &early).unwrap();
+    let mut restored = cluster.state();
+    cluster.join("agent", 5, HostKind::Agent, &late).unwrap();
+    cluster.join("server", 3, HostKind::Server, &key()).unwrap();
+    let lost = cluster.state().view;
+    cluster.records.retain(|key, _| !["host/10.0.0.5", "host/10.0.0.3"].contains(&key.as_str()));
+    restored.restore(host(9, HostKind::Server, &key()), START);
+    cluster.store(restored);
+    let view = cluster.state().view;
+    assert!(view.is_newer_than(&lost) && cluster.is_revoked(&server));
+    assert_eq!((view.addresses(), view.storage), (vec![ip(9)], Storage::Embedded { server: ip(9) }));
+    assert_refused(cluster.join("agent", 6, HostKind::Agent, &key()), "is unknown");
+    cluster.renew(4, &early, false).unwrap();
+    assert_refused(cluster.renew(5, &late, false), "was removed");
+    cluster.renew(5, &late, true).unwrap();
+}

@@ -1,0 +1,35 @@
+//! The server that runs the leading master, as a [`LeaderDetector`] that outlives changes of the storage.
+
+use std::net::IpAddr;
+
+use coordination::{Leader, LeaderDetector};
+use tokio::sync::watch;
+
+use crate::{MASTER_PORT, host_port};
+
+/// Clones share the same value.
+#[derive(Clone, Debug)]
+pub(crate) struct MasterWatch(watch::Sender<Option<Leader>>);
+
+impl MasterWatch {
+    pub(crate) fn new(server: Option<IpAddr>) -> MasterWatch {
+        let master = MasterWatch(watch::Sender::new(None));
+        master.set(server);
+        master
+    }
+
+    pub(crate) fn get(&self) -> Option<IpAddr> {
+        self.0.borrow().as_ref().and_then(|leader| leader.address.host.parse().ok())
+    }
+
+    pub(crate) fn set(&self, server: Option<IpAddr>) {
+        let leader = server.map(|server| Leader::from(host_port(server, MASTER_PORT)));
+        self.0.send_if_modified(|known| std::mem::replace(known, leader.clone()) != leader);
+    }
+}
+
+impl LeaderDetector for MasterWatch {
+    fn leader(&self) -> watch::Receiver<Option<Leader>> {
+        self.0.subscribe()
+    }
+}

@@ -1,0 +1,175 @@
+//! Paths and JSON bodies of the cluster service. Times are Unix times in seconds.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use authority::{Issued, PublicKey};
+use http::HeaderName;
+use security::access::{Path, Role};
+use serde::{Deserialize, Serialize};
+
+use crate::{ClusterView, DAY, Keys, TokenKind};
+
+pub(crate) const CA_PATH: &str = "/cluster/ca.pem";
+pub(crate) const LOGIN_PATH: &str = "/cluster/login";
+pub(crate) const JOIN_PATH: &str = "/join";
+pub(crate) const VIEW_PATH: &str = "/view";
+pub(crate) const CALL_PATH: &str = "/internal/call";
+/// Time after which a request for [`VIEW_PATH`] that waits for a change gets the unchanged view. It bounds how long an
+/// agent stays with a server whose host has vanished.
+pub(crate) const LONG_POLL: Duration = Duration::from_secs(8);
+/// Response header of [`CA_PATH`] with the server's time.
+pub(crate) const TIME_HEADER: HeaderName = HeaderName::from_static("tepui-time");
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NewToken {
+    pub kind: TokenKind,
+    pub valid_seconds: u64,
+    /// Number of hosts or logins; none for any number.
+    pub uses: Option<u32>,
+    /// Only for user tokens.
+    pub user: Option<User>,
+}
+
+impl NewToken {
+    pub fn agent() -> NewToken {
+        NewToken { kind: TokenKind::Agent, valid_seconds: DAY, uses: None, user: None }
+    }
+
+    pub fn server(uses: u32) -> NewToken {
+        NewToken { kind: TokenKind::Server, uses: Some(uses), ..NewToken::agent() }
+    }
+
+    pub fn user(user: User) -> NewToken {
+        NewToken { kind: TokenKind::User, uses: Some(1), user: Some(user), ..NewToken::agent() }
+    }
+}
+
+/// The user that a token logs in, and the grant that the login makes.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct User {
+    pub name: String,
+    /// None for a user who has grants already.
+    pub role: Option<Role>,
+    #[serde(default = "Path::root")]
+    pub path: Path,
+}
+
+impl User {
+    pub fn first_admin() -> User {
+        User { name: "admin".to_owned(), role: Some(Role::Admin), path: Path::root() }
+    }
+}
+
+/// Response of `POST /cluster/tokens`.
+#[derive(Serialize, Deserialize)]
+pub struct CreatedToken {
+    pub id: String,
+    pub token: String,
+}
+
+/// A token without its secret.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct TokenInfo {
+    pub id: String,
+    pub kind: TokenKind,
+    pub until: u64,
+    pub uses: Option<u32>,
+    pub used: u32,
+    pub user: Option<User>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum HostKind {
+    Agent,
+    Server,
+}
+
+impl From<HostKind> for TokenKind {
+    fn from(kind: HostKind) -> TokenKind {
+        match kind {
+            HostKind::Agent => TokenKind::Agent,
+            HostKind::Server => TokenKind::Server,
+        }
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct HostInfo {
+    pub address: IpAddr,
+    /// The host name that it has reported. It is not verified, and not in its certificate.
+    pub name: String,
+    pub kind: HostKind,
+    pub joined: u64,
+    /// The latest expiry of its certificates.
+    pub certificate_until: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct ServerInfo {
+    pub address: IpAddr,
+    pub name: String,
+    pub is_reachable: bool,
+    /// Whether it runs the leading master.
+    pub is_leader: bool,
+    /// `embedded`, `waiting`, `zookeeper` or `none`.
+    pub storage: String,
+}
+
+/// A host that wants to join.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Applicant {
+    pub(crate) address: IpAddr,
+    pub(crate) name: String,
+    pub(crate) kind: HostKind,
+    pub(crate) key: PublicKey,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct JoinRequest {
+    pub(crate) secret: String,
+    pub(crate) host: Applicant,
+    /// Signature of [`join_message`].
+    pub(crate) signature: String,
+}
+
+pub(crate) fn join_message(secret: &str, address: IpAddr) -> String {
+    format!("tepui join {address} {secret}")
+}
+
+/// Response to a join or a renewal. Clients of `tepui ca` read it as [`Issued`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Admission {
+    #[serde(flatten)]
+    pub(crate) issued: Issued,
+    pub(crate) view: ClusterView,
+    /// Only for a server that joins.
+    pub(crate) keys: Option<Keys>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LoginRequest {
+    pub(crate) secret: String,
+    /// A random id, with which the client can repeat the request although the token is used up.
+    pub(crate) attempt: String,
+}
+
+/// Response of [`VIEW_PATH`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Announcement {
+    pub(crate) view: ClusterView,
+    /// The server with the leading master.
+    pub(crate) master: Option<IpAddr>,
+    /// Whether the responding server leads the cluster service.
+    pub(crate) is_leader: bool,
+}
+
+impl Announcement {
+    /// The value of `after` with which a request waits for a change.
+    pub(crate) fn tag(&self) -> String {
+        let master = self.master.map(|master| master.to_string()).unwrap_or_default();
+        format!("{}-{}-{master}", self.view.generation, self.view.version)
+    }
+}

@@ -1,0 +1,270 @@
+//! The operations of the cluster service, on any server. Decisions go to the leader, in this process or by HTTPS.
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordination::{LeaderDetector, Lease};
+use http::StatusCode;
+use sdk::grants::GrantsCopy;
+use sdk::http::{HttpClient, HttpRequest};
+use security::Caller;
+use security::access::{Action, Object, SERVER_PRINCIPAL};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use serving::ErrorResponse;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+
+use crate::host::{CachedView, exchange, json_request};
+use crate::logic::Call;
+use crate::master_watch::MasterWatch;
+use crate::messages::{Announcement, CALL_PATH, VIEW_PATH};
+use crate::{
+    Backup, CLUSTER_PORT, ClusterError, ClusterView, HostInfo, HostKind, JoinToken, Layout, Membership,
+    NewToken, Reason, Refusal, ServerInfo, Storage, host_port, token,
+};
+
+/// How long a call waits for a leader and its response.
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// Time in which a server must answer to count as reachable.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(super) struct PendingCall {
+    pub(super) call: Call,
+    pub(super) reply: oneshot::Sender<Result<Value, Refusal>>,
+}
+
+/// The term of this server.
+#[derive(Clone, Debug)]
+pub(super) struct Leading {
+    pub(super) calls: mpsc::Sender<PendingCall>,
+    pub(super) lease: Lease,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    /// Its view is that of the start.
+    pub(super) member: Membership,
+    pub(super) view: CachedView,
+    pub(super) master: MasterWatch,
+    pub(super) grants: GrantsCopy,
+    pub(super) leading: watch::Sender<Option<Leading>>,
+    /// Another server that has announced that it leads.
+    pub(super) other_leader: watch::Sender<Option<IpAddr>>,
+    /// The revoked keys; none until the leader has sent them.
+    pub(super) revoked: watch::Sender<Option<Arc<Vec<String>>>>,
+    client: HttpClient,
+}
+
+impl Shared {
+    pub(super) fn new(member: Membership) -> Result<Shared, ClusterError> {
+        let embedded = member.view.storage.embedded_server();
+        Ok(Shared {
+            view: CachedView::new(member.clone()),
+            master: MasterWatch::new(embedded),
+            grants: GrantsCopy::default(),
+            leading: watch::Sender::new(None),
+            other_leader: watch::Sender::new(embedded.filter(|server| *server != member.address)),
+            revoked: watch::Sender::new(None),
+            client: member.client()?,
+            member,
+        })
+    }
+}
+
+/// Access to a running [`Service`](crate::Service). Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Handle(pub(super) Arc<Shared>);
+
+impl Handle {
+    pub fn address(&self) -> IpAddr {
+        self.0.member.address
+    }
+
+    pub fn layout(&self) -> &Layout {
+        &self.0.member.layout
+    }
+
+    /// The view and each change of it. A view is on disk before it is published, and is never older than the last.
+    pub fn view(&self) -> watch::Receiver<ClusterView> {
+        self.0.view.subscribe()
+    }
+
+    /// The server that leads the cluster service.
+    pub fn leader(&self) -> Option<IpAddr> {
+        self.own_term().map(|_| self.address()).or(*self.0.other_leader.borrow())
+    }
+
+    /// Detects the leading master, in all phases of the storage.
+    pub fn detector(&self) -> Arc<dyn LeaderDetector> {
+        Arc::new(self.0.master.clone())
+    }
+
+    /// A client that authenticates as this server.
+    pub fn client(&self) -> &HttpClient {
+        &self.0.client
+    }
+
+    /// Requires that the grants allow the caller an action for the whole cluster.
+    pub async fn require(&self, caller: &Caller, action: Action) -> Result<(), ErrorResponse> {
+        // Servers need no grants, so that they can repair a cluster without a master.
+        if caller.principal.as_deref() == Some(SERVER_PRINCIPAL) {
+            return Ok(());
+        }
+        let policy = self.0.grants.access_policy().await;
+        let policy =
+            policy.map_err(|why| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &why.to_string()))?;
+        let allowed = policy.require(&caller.subject(), action, &Object::cluster());
+        allowed.map_err(|denied| ErrorResponse::new(StatusCode::FORBIDDEN, &denied.to_string()))
+    }
+
+    pub async fn create_token(&self, new: NewToken) -> Result<JoinToken, ClusterError> {
+        let kind = new.kind;
+        let secret = authority::random_secret()?;
+        let view: ClusterView =
+            self.call(Call::CreateToken { hash: token::hash(&secret), token: new }).await?;
+        Ok(JoinToken { kind, servers: view.addresses(), fingerprint: self.0.member.fingerprint()?, secret })
+    }
+
+    /// Changes the storage if it is still `from`. Succeeds as well if it is `to` already.
+    pub async fn set_storage(&self, from: &Storage, to: Storage) -> Result<(), ClusterError> {
+        let view = self.call(Call::SetStorage { from: from.clone(), to }).await?;
+        self.0.view.accept(view).await
+    }
+
+    pub async fn record_backup(&self, backup: Backup) -> Result<(), ClusterError> {
+        let view = self.call(Call::RecordBackup(backup)).await?;
+        self.0.view.accept(view).await
+    }
+
+    pub async fn hosts(&self) -> Result<Vec<HostInfo>, ClusterError> {
+        self.call(Call::Hosts).await
+    }
+
+    /// Probes all servers in parallel. This needs no leader.
+    pub async fn servers(&self) -> Vec<ServerInfo> {
+        let answered = self.poll_peers().await;
+        let view = self.0.view.current();
+        let is_reachable =
+            |address| address == self.address() || answered.iter().any(|(peer, _)| *peer == address);
+        let infos = view.servers.iter().map(|server| ServerInfo {
+            address: server.address,
+            name: server.name.clone(),
+            is_reachable: is_reachable(server.address),
+            is_leader: self.0.master.get() == Some(server.address) && is_reachable(server.address),
+            storage: view.storage.role_of(server).to_owned(),
+        });
+        infos.collect()
+    }
+
+    pub async fn is_reachable(&self, server: IpAddr) -> bool {
+        server == self.address() || self.poll(server).await.is_some()
+    }
+
+    /// Removes a host and revokes its key. A running server is refused, since it may be needed for the quorum.
+    pub async fn remove_host(&self, address: IpAddr) -> Result<HostInfo, ClusterError> {
+        self.remove_host_of_kind(address, None).await
+    }
+
+    pub(super) async fn remove_host_of_kind(
+        &self,
+        address: IpAddr,
+        kind: Option<HostKind>,
+    ) -> Result<HostInfo, ClusterError> {
+        let view = self.0.view.current();
+        // The leader has a better reason to refuse the server with the embedded stores.
+        let is_removable_server =
+            view.server(address).is_some() && view.storage.embedded_server() != Some(address);
+        if is_removable_server && kind != Some(HostKind::Agent) && self.is_reachable(address).await {
+            let why = format!("the server {address} is running; stop `tepui server` there first");
+            return Err(Reason::Conflict.because(why).into());
+        }
+        self.call(Call::RemoveHost { address, kind }).await
+    }
+
+    pub(super) fn announcement(&self) -> Announcement {
+        Announcement {
+            view: self.0.view.current(),
+            master: self.0.master.get(),
+            is_leader: self.own_term().is_some(),
+        }
+    }
+
+    async fn poll(&self, server: IpAddr) -> Option<Announcement> {
+        let request = HttpRequest { timeout: PROBE_TIMEOUT, ..HttpRequest::get(VIEW_PATH) };
+        exchange(self.client(), &host_port(server, CLUSTER_PORT), &request).await.ok()
+    }
+
+    pub(super) fn peers(&self) -> Vec<IpAddr> {
+        let mut servers = self.0.view.current().addresses();
+        servers.retain(|server| *server != self.address());
+        servers
+    }
+
+    /// The announcements of the other servers that answer.
+    pub(super) async fn poll_peers(&self) -> Vec<(IpAddr, Announcement)> {
+        let mut polls = JoinSet::new();
+        for peer in self.peers() {
+            let handle = self.clone();
+            polls.spawn(async move { Some((peer, handle.poll(peer).await?)) });
+        }
+        polls.join_all().await.into_iter().flatten().collect()
+    }
+
+    fn own_term(&self) -> Option<Leading> {
+        self.0.leading.borrow().clone().filter(|term| term.lease.holds())
+    }
+
+    /// Applies a call in this server's term; none if it doesn't lead.
+    pub(super) async fn call_locally(&self, call: Call) -> Option<Result<Value, Refusal>> {
+        let (reply, result) = oneshot::channel();
+        self.own_term()?.calls.send(PendingCall { call, reply }).await.ok()?;
+        result.await.ok()
+    }
+
+    /// Sends a call to the leader. It is repeated if the response is lost, which every call tolerates.
+    pub(super) async fn call<T: DeserializeOwned>(&self, call: Call) -> Result<T, ClusterError> {
+        let attempts = async {
+            loop {
+                if let Some(result) = self.try_call(&call).await {
+                    return result;
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+        };
+        let value =
+            tokio::time::timeout(CALL_TIMEOUT, attempts).await.unwrap_or_else(|_| Err(self.no_leader()))?;
+        let why = "the leader's response is invalid; run the same version of tepui on all servers";
+        serde_json::from_value(value).map_err(|_| Reason::Unavailable.because(why).into())
+    }
+
+    async fn try_call(&self, call: &Call) -> Option<Result<Value, Refusal>> {
+        if let Some(result) = self.call_locally(call.clone()).await {
+            return Some(result);
+        }
+        let mut leader = self.0.other_leader.subscribe();
+        let address = (*leader.borrow_and_update())?;
+        let to = host_port(address, CLUSTER_PORT);
+        let request = json_request(CALL_PATH, call);
+        tokio::select! {
+            result = exchange(self.client(), &to, &request) => result.ok(),
+            _ = leader.changed() => None,
+        }
+    }
+
+    fn no_leader(&self) -> Refusal {
+        Reason::Unavailable.because(match self.0.view.current().storage {
+            Storage::Embedded { server } => format!(
+                "the server {server}, which has the cluster's state, doesn't answer; start it, or run `tepui restore` if \
+                 it is lost"
+            ),
+            Storage::Moving { .. } => "the cluster is moving its state into ZooKeeper; try again in a minute".to_owned(),
+            Storage::ZooKeeper { .. } => {
+                "the cluster has no leader; check with `tepui status` that a majority of its servers is running".to_owned()
+            }
+        })
+    }
+}

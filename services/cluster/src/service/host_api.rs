@@ -1,0 +1,213 @@
+//! Routes for hosts and logins. They take no JWT: each checks a token, a signature or a client certificate itself.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use authority::{Issued, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, Subject, files, now};
+use axum::Router;
+use axum::extract::State;
+use axum::response::IntoResponse;
+use axum::routing::{get, post};
+use coordination::LeaderDetector as _;
+use http::{StatusCode, Uri};
+use model::error_chain;
+use security::access::TokenScope;
+use security::{TlsPeer, jwt};
+use serde_json::{Value, json};
+use serving::server::ConnectionHandle;
+use serving::{ErrorResponse, Json, audit};
+use wire::query::Query;
+
+use super::Handle;
+use crate::host::json_request;
+use crate::logic::{Accepted, Call};
+use crate::messages::{
+    Admission, Announcement, CA_PATH, CALL_PATH, JOIN_PATH, JoinRequest, LOGIN_PATH, LONG_POLL, LoginRequest,
+    TIME_HEADER, VIEW_PATH, join_message,
+};
+use crate::{
+    CERTIFICATE_LIFETIME, ClusterError, DAY, HostKind, KeyFile, Keys, Login, MASTER_PORT, Reason, Refusal,
+    User, host_port, token,
+};
+
+pub(super) const PATHS: &[&str] =
+    &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH, CALL_PATH];
+/// Lifetime of a user's JWT in seconds. Revoking the user's grants ends the rights earlier.
+const LOGIN_LIFETIME: u64 = 365 * DAY;
+/// How long a login waits for a master, which may be starting.
+const GRANT_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+pub(super) fn routes() -> Router<Handle> {
+    Router::new()
+        .route(CA_PATH, get(ca_certificate))
+        .route(LOGIN_PATH, post(login))
+        .route(JOIN_PATH, post(join))
+        .route(RENEW_PATH, post(renew))
+        .route(REVOKED_PATH, get(revoked))
+        .route(VIEW_PATH, get(view))
+        .route(CALL_PATH, post(call))
+}
+
+async fn ca_certificate(State(handle): State<Handle>) -> Result<impl IntoResponse, ErrorResponse> {
+    let pem = files::read(&handle.layout().key(KeyFile::CaCertificate)).map_err(ClusterError::from)?;
+    Ok(([(TIME_HEADER, now().to_string())], pem))
+}
+
+async fn revoked(State(handle): State<Handle>) -> Result<Json<Vec<String>>, ErrorResponse> {
+    let keys = handle.0.revoked.borrow().clone();
+    let keys =
+        keys.ok_or_else(|| Reason::Unavailable.because("this server has not reached the leader yet"))?;
+    Ok(Json(keys.to_vec()))
+}
+
+async fn join(
+    State(handle): State<Handle>,
+    client: ConnectionHandle,
+    Json(request): Json<JoinRequest>,
+) -> Result<Json<Admission>, ErrorResponse> {
+    let JoinRequest { secret, host, signature } = request;
+    let address = host.address;
+    let kind = host.kind;
+    let hash = token::hash(&secret);
+    let id = token::id_of(&hash).to_owned();
+    audit::set_target([format!("{address} with token {id}")]);
+    if !host.key.has_signed(&join_message(&secret, address), &signature) {
+        return Err(Reason::Denied.because("the request is not signed with its key").into());
+    }
+    let mut dead_server = handle.0.view.current().server(address).map(|server| server.number);
+    if dead_server.is_some() && (kind != HostKind::Server || handle.is_reachable(address).await) {
+        dead_server = None;
+    }
+    let peer = client.peer();
+    let accepted = handle.call(Call::Join { token: hash, host, dead_server }).await;
+    let accepted =
+        accepted.inspect_err(|error| tracing::warn!(%address, %peer, id, "refused a host: {error}"))?;
+    tracing::info!(%address, ?kind, %peer, id, "a host has joined");
+    let keys = Keys::read(handle.layout())?;
+    let admission = admit(&handle, &keys, address, accepted).await?;
+    Ok(Json(Admission { keys: (kind == HostKind::Server).then_some(keys), ..admission }))
+}
+
+async fn renew(
+    State(handle): State<Handle>,
+    Json(request): Json<RenewRequest>,
+) -> Result<Json<Admission>, ErrorResponse> {
+    let address =
+        request.name.parse().map_err(|_| Reason::Invalid.because("the name is not an IP address"))?;
+    audit::set_target([address]);
+    let keys = Keys::read(handle.layout())?;
+    let ca = keys.get(KeyFile::CaCertificate);
+    let certified = request.certificate.and_then(|pem| authority::certified_key(ca, &pem, address, now()));
+    let accepted = handle.call(Call::Renew { address, signature: request.signature, certified }).await?;
+    Ok(Json(admit(&handle, &keys, address, accepted).await?))
+}
+
+/// Signs a certificate for the address alone. It never has the server marker: servers sign their own.
+async fn admit(
+    handle: &Handle,
+    keys: &Keys,
+    address: IpAddr,
+    accepted: Accepted,
+) -> Result<Admission, ClusterError> {
+    let Accepted { key, view } = accepted;
+    handle.0.view.accept(view.clone()).await?;
+    let names = Names::from(address);
+    let subject = Subject { names: &names, key: &key, is_server: false };
+    let certificate = keys.signer()?.issue(&subject, now(), CERTIFICATE_LIFETIME)?;
+    Ok(Admission { issued: Issued { names, certificate }, view, keys: None })
+}
+
+/// The token is used up last, so that a failure of the master leaves it valid.
+async fn login(
+    State(handle): State<Handle>,
+    Json(request): Json<LoginRequest>,
+) -> Result<Json<Login>, ErrorResponse> {
+    let token = token::hash(&request.secret);
+    let attempt = token::hash(&request.attempt);
+    audit::set_sign_in(None, false);
+    let user: User = handle.call(Call::CheckLogin { token: token.clone(), attempt: attempt.clone() }).await?;
+    let key =
+        jwt::Key::read("jwt_secret_key", &handle.layout().key(KeyFile::Jwt)).map_err(ClusterError::from)?;
+    if user.role.is_some() {
+        grant(&handle, &user).await?;
+    }
+    let User { name, .. } = handle.call(Call::Login { token, attempt }).await?;
+    audit::set_sign_in(Some(&name), true);
+    tracing::info!(user = name, "a user has logged in with a join token");
+    let until = now() + LOGIN_LIFETIME;
+    let jwt = key.issue(&name, &TokenScope::default(), until);
+    Ok(Json(Login { name, jwt, until, view: handle.0.view.current() }))
+}
+
+async fn grant(handle: &Handle, user: &User) -> Result<(), Refusal> {
+    let request = json_request(
+        "/access",
+        &json!({ "grant": { "who": user.name, "role": user.role, "path": user.path } }),
+    );
+    let mut cause = "no master leads".to_owned();
+    let attempts = async {
+        loop {
+            if let Some(master) = handle.0.master.get() {
+                match handle.client().send_request(&host_port(master, MASTER_PORT), &request).await {
+                    Ok(response) if !response.status.is_server_error() => return response,
+                    Ok(response) => cause = response.message(),
+                    Err(error) => cause = error_chain(&error),
+                }
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+    };
+    match tokio::time::timeout(GRANT_TIMEOUT, attempts).await {
+        Ok(response) if response.status.is_success() => Ok(()),
+        Ok(response) => {
+            Err(Reason::Conflict.because(format!("failed to grant the role: {}", response.message())))
+        }
+        Err(_) => {
+            Err(Reason::Unavailable
+                .because(format!("failed to grant the role: {cause}; try the token again")))
+        }
+    }
+}
+
+/// `after` waits for a change. `key` lets an agent learn of its removal on a connection that was opened before it.
+async fn view(
+    State(handle): State<Handle>,
+    client: ConnectionHandle,
+    uri: Uri,
+) -> Result<Json<Announcement>, ErrorResponse> {
+    if !matches!(client.tls_peer(), TlsPeer::Certified(_)) {
+        return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "A host certificate is required"));
+    }
+    let query = Query::parse(uri.query().unwrap_or_default());
+    let mut view = handle.view();
+    let mut master = handle.0.master.leader();
+    if query.get("after") == Some(&handle.announcement().tag()) {
+        tokio::select! {
+            _ = view.changed() => {}
+            _ = master.changed() => {}
+            () = client.server_ends() => {}
+            () = tokio::time::sleep(LONG_POLL) => {}
+        }
+    }
+    let revoked = handle.0.revoked.borrow().clone().unwrap_or_default();
+    if query.get("key").is_some_and(|key| revoked.binary_search(&key.to_owned()).is_ok()) {
+        return Err(Reason::NotMember.because("this host was removed").into());
+    }
+    Ok(Json(handle.announcement()))
+}
+
+/// A call of another server. It is not passed on, so calls can't loop.
+async fn call(
+    State(handle): State<Handle>,
+    client: ConnectionHandle,
+    Json(call): Json<Call>,
+) -> Result<Json<Result<Value, Refusal>>, ErrorResponse> {
+    if !matches!(client.tls_peer(), TlsPeer::Certified(certificate) if certificate.is_server()) {
+        return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "A server certificate is required"));
+    }
+    // The server that has received the request audits it.
+    audit::set_is_change(false);
+    let result = handle.call_locally(call).await;
+    Ok(Json(result.ok_or_else(|| Reason::Unavailable.because("this server is not the leader"))?))
+}

@@ -1,0 +1,109 @@
+//! The cluster service of a server. It keeps listening while its [`Backend`] changes.
+
+mod admin_api;
+mod backend;
+mod handle;
+mod host_api;
+mod upkeep;
+
+use std::sync::Arc;
+
+use axum::{Extension, Router};
+use coordination::LeaderDetector as _;
+use serving::audit::AuditSettings;
+use serving::{HttpFlags, HttpServer, HttpSettings};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::{CLUSTER_PORT, ClusterError, KeyFile, Membership};
+
+pub use backend::Backend;
+pub use handle::Handle;
+
+/// Largest request body in bytes.
+const MAX_BODY: usize = 64 << 10;
+
+#[derive(Debug)]
+pub struct ServiceConfig {
+    pub membership: Membership,
+    /// Further names in this server's certificate.
+    pub names: Vec<String>,
+    /// Further routes. They run after authentication, and find the [`Handle`] in the request's extensions.
+    pub routes: Router,
+    pub audit: AuditSettings,
+}
+
+/// A running cluster service. Dropping it stops it at once, [`Service::stop`] cleanly.
+#[derive(Debug)]
+pub struct Service {
+    handle: Handle,
+    http: HttpServer,
+    /// Tasks that end only with an error.
+    upkeep: JoinSet<ClusterError>,
+    backend: JoinSet<Result<(), ClusterError>>,
+    stop_backend: watch::Sender<bool>,
+}
+
+impl Service {
+    /// Starts with [`Backend::Forward`]. Must be called within a tokio runtime.
+    pub fn start(config: ServiceConfig) -> Result<Service, ClusterError> {
+        let settings = http_settings(&config)?;
+        let handle = Handle(Arc::new(handle::Shared::new(config.membership)?));
+        let router = host_api::routes().merge(admin_api::routes()).with_state(handle.clone());
+        let http = HttpServer::start(settings, router.merge(config.routes).layer(Extension(handle.clone())))?;
+        let mut upkeep = JoinSet::new();
+        upkeep.spawn(upkeep::follow_peers(handle.clone()));
+        upkeep.spawn(upkeep::follow_revocations(handle.clone()));
+        upkeep.spawn(upkeep::keep_certificate(handle.clone(), config.names));
+        let files = handle.client().follow_files();
+        let grants = handle.0.grants.clone().follow(handle.client().clone(), handle.0.master.leader());
+        upkeep.spawn(async { match tokio::join!(files, grants).1 {} });
+        Ok(Service { handle, http, upkeep, backend: JoinSet::new(), stop_backend: watch::Sender::new(false) })
+    }
+
+    pub fn handle(&self) -> Handle {
+        self.handle.clone()
+    }
+
+    /// Replaces the backend. The former one has then made its last write, left the election and dropped its store.
+    pub async fn set_backend(&mut self, backend: Backend) {
+        self.stop_backend.send_replace(true);
+        if let Some(Ok(Err(error))) = self.backend.join_next().await {
+            self.upkeep.spawn(std::future::ready(error));
+        }
+        self.stop_backend = watch::Sender::new(false);
+        self.backend.spawn(backend.run(self.handle.clone(), self.stop_backend.subscribe()));
+    }
+
+    /// Waits until this server was removed, or its store has failed. Cancel-safe.
+    pub async fn ended(&mut self) -> ClusterError {
+        tokio::select! {
+            Some(ended) = self.backend.join_next() => ended.ok().and_then(Result::err),
+            Some(ended) = self.upkeep.join_next() => ended.ok(),
+            else => None,
+        }
+        .unwrap_or(ClusterError::Ended)
+    }
+
+    pub async fn stop(mut self) {
+        self.upkeep.shutdown().await;
+        self.stop_backend.send_replace(true);
+        self.backend.join_next().await;
+        self.http.stop().await;
+    }
+}
+
+fn http_settings(config: &ServiceConfig) -> Result<HttpSettings, ClusterError> {
+    let Membership { layout, address, .. } = &config.membership;
+    let mut flags = HttpFlags::default();
+    flags.address.http_address.set(address);
+    flags.host.hostname.set(address);
+    flags.host.jwt_secret_key.set(layout.key(KeyFile::Jwt).display());
+    flags.tls.client.ssl_dir.set(layout.tls().display());
+    Ok(HttpSettings {
+        public_paths: host_api::PATHS,
+        largest_body: MAX_BODY,
+        audit: config.audit.clone(),
+        ..HttpSettings::from_flags(&flags, CLUSTER_PORT, "tepui")?
+    })
+}

@@ -1,0 +1,94 @@
+//! Background tasks of a server: following its peers, the revoked keys, and its own certificate. Each returns only
+//! when the server can't continue.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::error_chain;
+use tokio::task::spawn_blocking;
+
+use super::Handle;
+use crate::host::{check_in, write_server_certificate};
+use crate::logic::Call;
+use crate::{ClusterError, Reason};
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Number of polls without any answer between two checks of this server's membership.
+const POLLS_PER_CHECK: u32 = 10;
+const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Adopts the newest view of any other server, and learns which one leads. This doesn't depend on ZooKeeper, whose
+/// members are in the view.
+pub(super) async fn follow_peers(handle: Handle) -> ClusterError {
+    let mut silent_polls = 0;
+    loop {
+        let answers = handle.poll_peers().await;
+        let leader = answers.iter().find(|(_, announcement)| announcement.is_leader).map(|(peer, _)| *peer);
+        handle.0.other_leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
+        silent_polls = if answers.is_empty() && !handle.peers().is_empty() { silent_polls + 1 } else { 0 };
+        for (_, announcement) in answers {
+            if let Err(error) = handle.0.view.accept(announcement.view).await {
+                return error;
+            }
+        }
+        // The others refuse the certificate of a removed server, so it can't learn of its removal from a view.
+        if silent_polls % POLLS_PER_CHECK == 1
+            && let Err(error) = check_in(&handle.0.member, handle.peers()).await
+        {
+            if error.reason() == Some(Reason::NotMember) {
+                return ClusterError::ServerRemoved(handle.layout().root().to_owned());
+            }
+            if silent_polls == 1 + POLLS_PER_CHECK {
+                tracing::warn!("lost contact with the other servers: {}", error_chain(&error));
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Writes the list of revoked keys after each change of the view. All components of this server reload it.
+pub(super) async fn follow_revocations(handle: Handle) -> ClusterError {
+    let mut view = handle.view();
+    loop {
+        view.mark_unchanged();
+        let Ok(keys) = handle.call::<Vec<String>>(Call::RevokedKeys).await else {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            continue;
+        };
+        let keys = Arc::new(keys);
+        handle.0.revoked.send_replace(Some(keys.clone()));
+        let dir = handle.layout().tls();
+        if let Ok(Err(error)) = spawn_blocking(move || authority::store_revoked(&dir, &keys)).await {
+            tracing::error!("failed to store the list of removed hosts, will retry: {}", error_chain(&error));
+            tokio::time::sleep(CERTIFICATE_CHECK_INTERVAL).await;
+        } else if view.changed().await.is_err() {
+            return ClusterError::Ended;
+        }
+    }
+}
+
+/// Renews this server's certificate, and reports its expiry to the leader. The first report marks the server as started.
+pub(super) async fn keep_certificate(handle: Handle, names: Vec<String>) -> ClusterError {
+    let dir = handle.layout().tls();
+    let removed = || ClusterError::ServerRemoved(handle.layout().root().to_owned());
+    let Some(number) = handle.0.member.view.server(handle.address()).map(|server| server.number) else {
+        return removed();
+    };
+    let mut reported = None;
+    loop {
+        if authority::is_due(&dir)
+            && let Err(error) = write_server_certificate(handle.layout(), handle.address(), &names)
+        {
+            tracing::error!("failed to renew the certificate of this server: {}", error_chain(&error));
+        }
+        let until = authority::current_validity(&dir).map(|validity| validity.until);
+        if let Some(certificate_until) = until.filter(|_| until != reported) {
+            match handle.call(Call::ServerStarted { number, certificate_until }).await {
+                Ok(true) => reported = until,
+                Ok(false) => return removed(),
+                Err(_) => {}
+            }
+        }
+        tokio::time::sleep(if reported.is_some() { CERTIFICATE_CHECK_INTERVAL } else { POLL_INTERVAL }).await;
+    }
+}

@@ -1,0 +1,172 @@
+//! Runs the service with hosts that join it over HTTPS. Each test has its own loopback addresses, since ports are fixed.
+
+use std::net::IpAddr;
+
+use coordination::{FencedStore as _, FileStore};
+use http::StatusCode;
+use sdk::http::HttpRequest;
+use tempfile::TempDir;
+use tokio::time::timeout;
+
+use super::*;
+use crate::host::json_request;
+use crate::logic::Call;
+
+struct Hosts {
+    dir: TempDir,
+    /// Distinguishes the tests of one process.
+    test: u8,
+}
+
+impl Hosts {
+    fn new(test: u8) -> Hosts {
+        Hosts { dir: tempfile::tempdir().unwrap(), test }
+    }
+
+    fn ip(&self, host: u8) -> IpAddr {
+        let [_, _, high, low] = std::process::id().to_be_bytes();
+        [127, high | 128, low, self.test * 16 + host].into()
+    }
+
+    fn layout(&self, name: &str) -> Layout {
+        Layout::new(self.dir.path().join(name))
+    }
+
+    fn options(&self, host: u8) -> HostOptions {
+        HostOptions { ip: Some(self.ip(host)), names: Vec::new() }
+    }
+
+    async fn server(&self, host: u8, token: Option<&JoinToken>) -> Service {
+        let layout = self.layout(&format!("server{host}"));
+        let token = token.map(JoinToken::reveal);
+        start(open_server(&layout, &self.options(host), token.as_deref()).await.unwrap()).await
+    }
+
+    async fn agent(&self, name: &str, host: u8, token: &JoinToken) -> Result<Membership, ClusterError> {
+        open_agent(&self.layout(name), Some(self.ip(host)), Some(&token.reveal())).await
+    }
+}
+
+async fn start(membership: Membership) -> Service {
+    let has_store = membership.view.storage.embedded_server() == Some(membership.address);
+    let store = has_store.then(|| FileStore::open(&membership.layout.cluster_store()).unwrap());
+    let config = ServiceConfig {
+        membership,
+        names: Vec::new(),
+        routes: axum::Router::new(),
+        audit: Default::default(),
+    };
+    let mut service = Service::start(config).unwrap();
+    service.set_backend(store.map_or(Backend::Forward, Backend::Embedded)).await;
+    service
+}
+
+async fn soon<T>(work: impl Future<Output = T>) -> T {
+    timeout(testkit::timeout_secs(60), work).await.expect("it happens in time")
+}
+
+#[track_caller]
+fn assert_fails<T: std::fmt::Debug>(result: Result<T, ClusterError>, part: &str) {
+    let why = result.unwrap_err().to_string();
+    assert!(why.contains(part), "{why}");
+}
+
+#[tokio::test]
+async fn hosts_join_through_any_server_and_follow_the_view() {
+    let hosts = Hosts::new(1);
+    let first = hosts.server(1, None).await;
+    let token = first.handle().create_token(NewToken::agent()).await.unwrap();
+    let agent = hosts.agent("a", 4, &token).await.unwrap();
+    let mut follower = Follower::start(&agent).unwrap();
+
+    let server_token = first.handle().create_token(NewToken::server(1)).await.unwrap();
+    let mut second = hosts.server(2, Some(&server_token)).await;
+    let has_both = |view: &ClusterView| view.servers.iter().filter(|server| server.has_started).count() == 2;
+    soon(follower.view().wait_for(has_both)).await.unwrap();
+    assert!(has_both(&Membership::read(&agent.layout).unwrap().unwrap().view));
+    let secrets_key = |name| Keys::read(&hosts.layout(name)).unwrap().get(KeyFile::Secrets).to_owned();
+    assert_eq!(secrets_key("server1"), secrets_key("server2"));
+
+    // Two hosts claim one address at once, each at another server.
+    let at_second = JoinToken { servers: vec![hosts.ip(2)], ..token.clone() };
+    let (b, c) = tokio::join!(hosts.agent("b", 5, &token), hosts.agent("c", 5, &at_second));
+    assert_ne!(b.is_ok(), c.is_ok());
+    assert!(!hosts.agent("a", 4, &token).await.unwrap().is_new);
+    authority::renew(&agent.layout.tls()).await.unwrap();
+
+    assert_fails(first.handle().remove_host(hosts.ip(2)).await, "is running");
+    second.handle().remove_host(hosts.ip(4)).await.unwrap();
+    assert!(soon(follower.ended()).await.to_string().contains("was removed"));
+    assert_fails(hosts.agent("a", 4, &token).await, "after the join token was created");
+    let token = second.handle().create_token(NewToken::agent()).await.unwrap();
+    assert!(hosts.agent("a", 4, &token).await.unwrap().is_new);
+
+    second.stop().await;
+    first.handle().remove_host(hosts.ip(2)).await.unwrap();
+    second = hosts.server(2, Some(&server_token)).await;
+    assert!(matches!(soon(second.ended()).await, ClusterError::ServerRemoved(_)));
+}
+
+#[tokio::test]
+async fn each_failure_of_a_join_names_its_cause() {
+    let hosts = Hosts::new(2);
+    let server = hosts.server(1, None).await;
+    let other = hosts.server(2, None).await;
+    let token = server.handle().create_token(NewToken::agent()).await.unwrap();
+    let join = async |token: JoinToken| hosts.agent("a", 4, &token).await;
+    assert_fails(join(JoinToken { secret: "x".repeat(43), ..token.clone() }).await, "is unknown");
+    assert_fails(join(JoinToken { servers: vec![hosts.ip(2)], ..token.clone() }).await, "different CA");
+    assert_fails(join(JoinToken { servers: vec![hosts.ip(3)], ..token.clone() }).await, "TCP port 5055");
+    assert_fails(
+        join(JoinToken { kind: TokenKind::User, ..token.clone() }).await,
+        "for `tepui login --join`",
+    );
+    join(token.clone()).await.unwrap();
+    assert_fails(
+        join(other.handle().create_token(NewToken::agent()).await.unwrap()).await,
+        "another cluster",
+    );
+    assert_fails(hosts.agent("a", 5, &token).await, "address can't change");
+    assert_fails(hosts.agent("server1", 1, &token).await, "`tepui server`");
+}
+
+#[tokio::test]
+async fn an_agent_certificate_gives_no_access_to_the_admin_api() {
+    let hosts = Hosts::new(3);
+    let server = hosts.server(1, None).await;
+    let token = server.handle().create_token(NewToken::agent()).await.unwrap();
+    let client = hosts.agent("a", 4, &token).await.unwrap().client().unwrap();
+    let to = host_port(hosts.ip(1), CLUSTER_PORT);
+    for request in [HttpRequest::get("/cluster/tokens"), json_request(messages::CALL_PATH, &Call::Tokens)] {
+        assert_eq!(client.send_request(&to, &request).await.unwrap().status, StatusCode::UNAUTHORIZED);
+        assert_eq!(
+            server.handle().client().send_request(&to, &request).await.unwrap().status,
+            StatusCode::OK
+        );
+    }
+    let user = NewToken::user(User { role: None, ..User::first_admin() });
+    let token = server.handle().create_token(user).await.unwrap();
+    let ca_file = hosts.dir.path().join("ca.pem");
+    assert_eq!(login(&token, CLUSTER_PORT, &ca_file).await.unwrap().name, "admin");
+    assert_fails(login(&token, CLUSTER_PORT, &ca_file).await, "is used up");
+}
+
+#[tokio::test]
+async fn an_agent_finds_a_cluster_that_was_restored_at_another_address() {
+    let hosts = Hosts::new(4);
+    let layout = hosts.layout("server1");
+    open_server(&layout, &hosts.options(1), None).await.unwrap();
+    let backup = FileStore::open(&layout.cluster_store()).unwrap().read().await.unwrap().unwrap();
+    let lost = hosts.server(1, None).await;
+    hosts.agent("a", 4, &lost.handle().create_token(NewToken::agent()).await.unwrap()).await.unwrap();
+    lost.stop().await;
+
+    let keys = Keys::read(&layout).unwrap();
+    assert_fails(restore(&layout, &hosts.options(1), &keys, &backup.records).await, "already has the data");
+    let server =
+        start(restore(&hosts.layout("new"), &hosts.options(2), &keys, &backup.records).await.unwrap()).await;
+    let agent =
+        hosts.agent("a", 4, &server.handle().create_token(NewToken::agent()).await.unwrap()).await.unwrap();
+    assert_eq!((agent.is_new, agent.view.addresses()), (false, vec![hosts.ip(2)]));
+    assert_eq!(server.handle().hosts().await.unwrap().len(), 2);
+}

@@ -1,0 +1,163 @@
+//! Join tokens: `tepui-KIND@SERVER,SERVER/FINGERPRINT.SECRET`. No character needs quoting in a shell.
+
+use std::fmt;
+use std::fs::File;
+use std::io::Read as _;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use ring::digest::{SHA256, digest};
+use serde::{Deserialize, Serialize};
+
+use crate::ClusterError;
+
+/// Maximum length of a token in bytes.
+const MAX_LENGTH: u64 = 4096;
+/// Length of the fingerprint and of the secret: 32 bytes in Base64.
+const PART_LENGTH: usize = 43;
+/// Number of hexadecimal digits of a token's id.
+const ID_LENGTH: usize = 10;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TokenKind {
+    Agent,
+    Server,
+    User,
+}
+
+impl TokenKind {
+    /// The command that takes such a token.
+    pub fn command(self) -> &'static str {
+        match self {
+            TokenKind::Agent => "tepui agent",
+            TokenKind::Server => "tepui server",
+            TokenKind::User => "tepui login",
+        }
+    }
+}
+
+impl fmt::Display for TokenKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            TokenKind::Agent => "agent",
+            TokenKind::Server => "server",
+            TokenKind::User => "user",
+        })
+    }
+}
+
+impl FromStr for TokenKind {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<TokenKind, &'static str> {
+        let mut all = [TokenKind::Agent, TokenKind::Server, TokenKind::User].into_iter();
+        all.find(|kind| kind.to_string().eq_ignore_ascii_case(text)).ok_or("expected agent, server or user")
+    }
+}
+
+#[derive(Clone, PartialEq, Eq)]
+pub struct JoinToken {
+    /// For error messages. The cluster decides by the kind that it has stored.
+    pub kind: TokenKind,
+    /// The servers at the time of its creation; at least one.
+    pub servers: Vec<IpAddr>,
+    /// Hash of the CA's certificate.
+    pub fingerprint: String,
+    pub(crate) secret: String,
+}
+
+impl JoinToken {
+    /// Parses the value of `--join`: a token, or `file:///PATH`.
+    pub fn read(text: &str) -> Result<JoinToken, ClusterError> {
+        let Some(path) = text.strip_prefix("file://") else { return text.parse() };
+        let mut bytes = Vec::new();
+        let read = File::open(path).and_then(|file| file.take(MAX_LENGTH).read_to_end(&mut bytes));
+        read.map_err(|source| ClusterError::TokenFile { path: path.into(), source })?;
+        // Tokens are ASCII, so this also decodes UTF-16, which Windows PowerShell writes.
+        bytes.retain(|byte| byte.is_ascii() && *byte != 0);
+        String::from_utf8_lossy(&bytes).parse()
+    }
+
+    /// The whole token, with its secret.
+    pub fn reveal(&self) -> String {
+        let servers: Vec<String> = self.servers.iter().map(IpAddr::to_string).collect();
+        format!("tepui-{}@{}/{}.{}", self.kind, servers.join(","), self.fingerprint, self.secret)
+    }
+
+    /// The public name of the token, as in `tepui token list`.
+    pub fn id(&self) -> String {
+        id_of(&hash(&self.secret)).to_owned()
+    }
+
+    pub(crate) fn require_kind(&self, wanted: TokenKind) -> Result<(), ClusterError> {
+        if self.kind == wanted { Ok(()) } else { Err(ClusterError::WrongKind { given: self.kind, wanted }) }
+    }
+}
+
+/// The hash of a token's secret, which is all that the cluster stores.
+pub(crate) fn hash(secret: &str) -> String {
+    hex::encode(digest(&SHA256, secret.as_bytes()))
+}
+
+pub(crate) fn id_of(hash: &str) -> &str {
+    hash.get(..ID_LENGTH).unwrap_or(hash)
+}
+
+/// Hides the secret.
+impl fmt::Debug for JoinToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "JoinToken({}, {})", self.kind, self.id())
+    }
+}
+
+impl FromStr for JoinToken {
+    type Err = ClusterError;
+
+    /// Ignores copy-and-paste artifacts: whitespace, quotes and a byte order mark.
+    fn from_str(text: &str) -> Result<JoinToken, ClusterError> {
+        let is_noise = |c: &char| c.is_whitespace() || "\"'\u{feff}".contains(*c);
+        let text: String = text.chars().take(MAX_LENGTH as usize).filter(|c| !is_noise(c)).collect();
+        let parse = || {
+            let (kind, rest) = text.strip_prefix("tepui-")?.split_once('@')?;
+            let (servers, rest) = rest.split_once('/')?;
+            let (fingerprint, secret) = rest.split_once('.')?;
+            let token = JoinToken {
+                kind: kind.parse().ok()?,
+                servers: servers.split(',').map(|server| server.parse().ok()).collect::<Option<_>>()?,
+                fingerprint: fingerprint.to_owned(),
+                secret: secret.to_owned(),
+            };
+            (fingerprint.len() == PART_LENGTH && secret.len() == PART_LENGTH).then_some(token)
+        };
+        parse().ok_or(ClusterError::InvalidToken)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_are_read_as_people_copy_and_save_them() {
+        let token = JoinToken {
+            kind: TokenKind::Server,
+            servers: vec!["10.0.0.1".parse().unwrap(), "fd00::2".parse().unwrap()],
+            fingerprint: "f".repeat(PART_LENGTH),
+            secret: "s".repeat(PART_LENGTH),
+        };
+        let text = token.reveal();
+        let pasted = format!("\u{feff}\"{}\r\n {}\"\r\n", &text[..50], &text[50..]);
+        assert_eq!(JoinToken::read(&pasted).unwrap(), token);
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let utf16: Vec<u8> = pasted.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for content in [pasted.as_bytes(), &utf16] {
+            std::fs::write(&file, content).unwrap();
+            assert_eq!(JoinToken::read(&format!("file://{}", file.path().display())).unwrap(), token);
+        }
+        for bad in ["", &text[1..], &text[..text.len() - 1], &text.replace("10.0.0.1", "")] {
+            assert!(!JoinToken::read(bad).unwrap_err().to_string().contains("sss"));
+        }
+        assert!(!format!("{token:?}").contains("sss"));
+    }
+}
