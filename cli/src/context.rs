@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use clap::ArgMatches;
 use security::tls::flags::TlsFlags;
 
+use crate::cluster_context::ClusterContext;
 use crate::flags::{BadUsage, CommonFlags, FlagSet, FlagSources, Flags, normalise};
 use crate::legacy_arguments;
 use crate::logging::{self, Level};
@@ -154,7 +155,7 @@ impl Invocation {
                 .or_else(|| (flag == "HTTP_CREDENTIALS").then(|| given("MESOSPHERE_HTTP_CREDENTIALS"))?),
             _ => variable_in_any_case(name),
         };
-        let flags = table.resolve(
+        let mut flags = table.resolve(
             matches,
             &FlagSources { variable: &variable, directories: &directories, files: &files },
         )?;
@@ -173,6 +174,14 @@ impl Invocation {
         }
         if table.speaks_tls() {
             keep_certificate_renewed(&flags, level)?;
+        }
+        // `login` creates its context. Completion and `context` must not wait for the network.
+        if table.takes_context() && command != "login" {
+            let mut context = ClusterContext::select(&flags)?;
+            if let Some(context) = context.as_mut().filter(|_| !["complete", "context"].contains(&command)) {
+                context.refresh(&flags)?;
+            }
+            flags.context = context;
         }
         Ok(flags)
     }

@@ -9,6 +9,7 @@
 
 mod agent_client;
 mod api;
+mod cluster_context;
 mod commands;
 mod console;
 mod container_io;

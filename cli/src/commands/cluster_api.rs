@@ -11,15 +11,17 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::cluster_context::{ContextFlag, remote_address_source};
 use crate::context::{CommandError, failed};
 use crate::flags::{Flags, JsonFlag};
-use crate::print::visible;
+use crate::print::{self, visible};
 
 model::flags! {
     pub struct ClusterApiFlags {
         /// On a server: its work directory, whose certificate then authenticates the command. Default without a
         /// context: /var/lib/tepui/server.
         work_dir: Option<PathBuf>,
+        context: ContextFlag,
         json: JsonFlag,
     }
 }
@@ -32,7 +34,14 @@ pub struct ClusterApi {
 impl ClusterApi {
     pub fn connect(flags: &Flags) -> Result<ClusterApi, CommandError> {
         let ClusterApiFlags { work_dir, .. } = flags.typed();
-        // CONTEXT
+        if let Some(context) = &flags.context {
+            return Ok(ClusterApi { http: context.client(flags)?, address: context.gateway() });
+        }
+        if let Some(source) = remote_address_source(flags).filter(|_| !work_dir.is_given()) {
+            print::note(format_args!(
+                "warning: this command doesn't use {source}; looking for a server on this host"
+            ));
+        }
         let layout = Layout::new(work_dir.path().unwrap_or_else(|| SERVER_DIR.into()));
         let remedy = "log in with `tepui login --join=TOKEN`, or run this as root on a server";
         let member = Membership::read(&layout).context(remedy).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! `tepui login`: single sign-on for commands. It writes a token of the cluster to a file.
+//! `tepui login`: creates a context with a join token, or writes a token from single sign-on (SSO) to a file.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -14,6 +14,7 @@ use sdk::http::HttpClient;
 use sso::{DevicePoll, SignInClient, SignedIn};
 
 use crate::api;
+use crate::cluster_context::ClusterContext;
 use crate::context::{CommandResult, Invocation, block_on, failed, usage};
 use crate::flags::FlagSet;
 use crate::logging::Level;
@@ -21,8 +22,13 @@ use crate::print;
 
 model::flags! {
     pub struct LoginFlags {
+        /// Log in with this token from `tepui server` or `tepui token create user`. Other users of this host can see
+        /// arguments, so prefer file:///PATH or the variable TEPUI_JOIN.
+        join: Option<String>,
+        /// With --join: the name of the new context. Default: default, or the server's address if that is taken.
+        context: Option<String>,
         master: api::MasterFlag,
-        /// File for the token. Default: ~/.config/tepui/token.
+        /// File for the token from SSO. Default: ~/.config/tepui/token.
         token_file: Option<PathBuf>,
         tls: security::tls::flags::TlsFlags,
     }
@@ -34,8 +40,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub fn describe(command: Command) -> Command {
     TABLE.add_to(
-        command.about("Sign in at the cluster's identity provider, and keep a token for other commands").after_help(
-        "Without single sign-on, commands read a login from --credential=FILE. Logins for registries are read from \
+        command.about("Log in to a cluster with a join token, or with single sign-on (SSO)").after_help(
+        "With --join, all commands then use that cluster; see `tepui context`. Without it, this signs in at the identity \
+         provider of --master.\n\nOtherwise, commands read a login from --credential=FILE. Logins for registries are read from \
          ~/.docker/config.json.",
     ),
     )
@@ -44,6 +51,15 @@ pub fn describe(command: Command) -> Command {
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let flags = invocation.flags(&TABLE, matches, Level::Command)?;
     let own: LoginFlags = flags.typed();
+    if let Some(token) = own.join.non_empty() {
+        return super::contexts::log_in(&flags, token);
+    }
+    if let Some(context) = ClusterContext::select(&flags)? {
+        return Err(usage(format!(
+            "to log in to the context '{}' again, give --join=TOKEN; for single sign-on at another cluster, give --master",
+            context.name
+        )));
+    }
     let default = || Some(std::env::home_dir()?.join(".config/tepui/token"));
     let file = own.token_file.get()?.or_else(default);
     let file = file.ok_or_else(|| usage("there is no home directory; give --token_file"))?;

@@ -9,6 +9,8 @@ mod chronos;
 mod claim;
 mod cluster_api;
 mod completion;
+mod composition;
+mod contexts;
 mod dev;
 mod dns;
 mod ensemble;
@@ -34,6 +36,7 @@ mod role;
 mod run;
 mod scheduler;
 mod secret;
+mod server;
 mod servers;
 mod service;
 mod supervise;
@@ -57,6 +60,7 @@ struct Entry {
 }
 
 const COMMANDS: &[Entry] = &[
+    Entry { name: "server", describe: server::describe, run: server::run },
     Entry { name: "master", describe: master::describe, run: master::run },
     Entry { name: "agent", describe: agent::describe, run: agent::run },
     Entry { name: "marathon", describe: marathon::describe, run: marathon::run },
@@ -88,6 +92,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "image", describe: image::describe, run: image::run },
     Entry { name: "registry", describe: registry::describe, run: registry::run },
     Entry { name: "login", describe: login::describe, run: login::run },
+    Entry { name: "context", describe: contexts::describe, run: contexts::run },
     Entry { name: "completion", describe: completion::describe, run: completion::run },
     Entry { name: "complete", describe: completion::describe_complete, run: completion::run_complete },
     Entry { name: "hold-tasks", describe: hold_tasks::describe, run: hold_tasks::run },

@@ -16,6 +16,8 @@ use model::flags::{BadFlag, Flag, FlagGroup, FlagType, FlagValues};
 use model::text::nearest;
 use security::tls::flags::TlsFlags;
 
+use crate::cluster_context::{ClusterContext, ContextFlag};
+
 pub use spelling::normalise;
 
 model::flags! {
@@ -47,8 +49,13 @@ const ADDRESSES: [(&str, &str); 3] = [
 const VERBATIM: [&str; 3] = ["command", "ip_discovery_command", "name"];
 
 /// Flags whose value is or may contain a secret. ZooKeeper URLs are recognised by their login.
-const SECRETS: [&str; 5] =
-    ["docker_config", "http_credentials", "http_notification_credentials", "join", "mesos_authentication_secret"];
+const SECRETS: [&str; 5] = [
+    "docker_config",
+    "http_credentials",
+    "http_notification_credentials",
+    "join",
+    "mesos_authentication_secret",
+];
 
 /// The flags that a command takes.
 #[derive(Clone, Copy, Debug)]
@@ -81,6 +88,8 @@ pub struct Flags {
     pub values: FlagValues,
     /// Notes to log once logging has started.
     pub notes: Vec<Note>,
+    /// The cluster that the command reaches through its gateways.
+    pub context: Option<ClusterContext>,
 }
 
 /// A note about the flags for the log.
@@ -142,6 +151,11 @@ impl FlagSet {
     /// Whether the command has the flags about TLS.
     pub fn speaks_tls(&self) -> bool {
         self.row(TlsFlags::default().ssl_enabled.name()).is_some()
+    }
+
+    /// Whether the command is a client of a cluster.
+    pub fn takes_context(&self) -> bool {
+        self.row(ContextFlag::default().context.name()).is_some()
     }
 
     /// Flags without effect, without duplicates and without those that this command does use.
@@ -454,7 +468,7 @@ fn arg(flag: &Flag) -> Arg {
 
 /// The help shows flags of all commands after those of the command.
 fn heading(flag: &str) -> Option<&'static str> {
-    let of_all = ["config_dir", "log_format", "credential", "token_file"];
+    let of_all = ["config_dir", "log_format", "context", "credential", "token_file"];
     (of_all.contains(&flag) || flag.starts_with("ssl_")).then_some("Connection, login and log")
 }
 

@@ -2,24 +2,28 @@
 
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use coordination::HostPort;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use security::{ClientTls, Stream, await_optional};
 use tokio::net::TcpStream;
 
+use crate::gateways::Gateways;
 use crate::http::CONNECT_TIMEOUT;
 
 /// Opens connections; cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Connector {
     tls: Option<ClientTls>,
+    pub(crate) gateways: Arc<Gateways>,
 }
 
 impl Connector {
     pub(crate) fn new(tls: Option<ClientTls>) -> Connector {
-        Connector { tls }
+        Connector { tls, gateways: Arc::default() }
     }
 
     /// Reloads changed certificate files; never returns.
@@ -34,8 +38,17 @@ impl Connector {
 
     /// Opens a connection, with the TLS handshake done.
     pub(crate) async fn connect(&self, host: &str, port: u16) -> io::Result<Stream> {
+        let to = HostPort { host: host.to_owned(), port };
+        if self.gateways.first() == Some(&to) {
+            return self.gateways.connect(|gateway| self.connect_to(gateway)).await;
+        }
+        self.connect_to(to).await
+    }
+
+    async fn connect_to(&self, to: HostPort) -> io::Result<Stream> {
+        let host = to.host.as_str();
         let connect = async {
-            let stream = TcpStream::connect((host, port)).await?;
+            let stream = TcpStream::connect((host, to.port)).await?;
             stream.set_nodelay(true)?;
             match &self.tls {
                 None => Ok(Stream::Plain(stream)),

@@ -2,6 +2,7 @@
 //! master.
 
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -15,6 +16,7 @@ use hyper_util::rt::TokioExecutor;
 use security::{AuthHeader, ClientTls, await_optional};
 
 use crate::connect::Connector;
+use crate::gateways::Gateways;
 pub use crate::streamed_body::StreamedBody;
 
 /// Maximum number of redirects. One leads from a standby master to the leader; exceeding this limit means a loop.
@@ -182,6 +184,8 @@ pub struct HttpClient {
     /// `Authorization` header of every request.
     login: Option<AuthHeader>,
     pool: Pool<Connector, Full<Bytes>>,
+    /// Prefix of the paths of requests to a gateway.
+    prefix: &'static str,
 }
 
 /// Former name of [`HttpClient`].
@@ -203,10 +207,35 @@ impl HttpClient {
     /// A client with TLS and credentials. Without `tls` it uses plain HTTP. Both apply to every server, even after a
     /// redirect.
     pub fn secured(tls: Option<ClientTls>, login: Option<AuthHeader>) -> HttpClient {
-        let connector = Connector::new(tls);
+        HttpClient::with_connector(Connector::new(tls), login)
+    }
+
+    fn with_connector(connector: Connector, login: Option<AuthHeader>) -> HttpClient {
         let mut pool = Pool::builder(TokioExecutor::new());
         let pool = pool.pool_idle_timeout(Duration::from_secs(20)).build(connector.clone());
-        HttpClient { connector, login, pool }
+        HttpClient { connector, login, pool, prefix: "" }
+    }
+
+    /// A client whose requests for the first of these gateways go to any of them that accepts a connection.
+    #[must_use]
+    pub fn via_gateways(mut self, gateways: Vec<HostPort>) -> HttpClient {
+        self.connector.gateways = Arc::new(Gateways::new(gateways));
+        HttpClient::with_connector(self.connector, self.login)
+    }
+
+    /// The address that stands for the gateways of [`HttpClient::via_gateways`].
+    pub fn gateway(&self) -> Option<&HostPort> {
+        self.connector.gateways.first()
+    }
+
+    /// The same client with a prefix, such as `/mesos`, for the paths of its requests to [`HttpClient::gateway`].
+    #[must_use]
+    pub fn with_prefix(&self, prefix: &'static str) -> HttpClient {
+        HttpClient { prefix, ..self.clone() }
+    }
+
+    pub(crate) fn full_path(&self, to: &HostPort, path: &str) -> String {
+        format!("{}{path}", if self.gateway() == Some(to) { self.prefix } else { "" })
     }
 
     /// Reloads changed certificates and credentials; never returns. Long-lived clients need this, since the files can
@@ -314,7 +343,7 @@ impl HttpClient {
         path: &str,
         request: &HttpRequest,
     ) -> Result<Request<Full<Bytes>>, HttpError> {
-        let uri = format!("{}://{to}{path}", self.connector.scheme());
+        let uri = format!("{}://{to}{}", self.connector.scheme(), self.full_path(to, path));
         let mut builder =
             Request::builder().method(request.method.clone()).uri(uri).header(HOST, to.to_string());
         for (name, value) in &request.headers {

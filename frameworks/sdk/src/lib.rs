@@ -18,6 +18,7 @@ mod connect;
 mod event_stream;
 pub mod explanation;
 pub mod fit;
+mod gateways;
 pub mod grants;
 pub mod http;
 pub mod launch;

@@ -118,7 +118,7 @@ async fn connect_and_send(
         http1::handshake(TokioIo::new(stream)).await.map_err(|error| broken(to, path, error))?;
     // The task ends when the body is dropped. Errors of the connection also appear in the body.
     tokio::spawn(connection);
-    *request.uri_mut() = path.parse().map_err(|error| HttpError::Invalid {
+    *request.uri_mut() = http.full_path(to, path).parse().map_err(|error| HttpError::Invalid {
         to: to.to_string(),
         path: path.to_owned(),
         source: http::Error::from(error),

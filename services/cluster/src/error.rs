@@ -40,6 +40,11 @@ pub enum ClusterError {
         .own.abs_diff(*.theirs), if .own > .theirs { "ahead of" } else { "behind" }
     )]
     Clock { server: IpAddr, own: u64, theirs: u64 },
+    #[error(
+        "the cluster doesn't accept these credentials, which may have expired; run `tepui login --join=TOKEN` with a new \
+         token from `tepui token create user`"
+    )]
+    Unauthenticated,
     #[error("{} belongs to another cluster than the join token; use another --work_dir, or leave --join out", .0.display())]
     OtherCluster(PathBuf),
     #[error("{} is the work directory of `tepui {role}`; use another --work_dir", .dir.display())]

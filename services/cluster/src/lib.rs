@@ -14,6 +14,8 @@
 //!   a host can accept a newer one from any server.
 //! - Servers sign their own certificates, which carry the server marker. A cluster that was off until they expired
 //!   therefore starts without a leader, and no request can obtain the marker without the keys.
+//! - After a [`restore`], agents find the cluster at any of its former addresses, or else by a new token. Those that
+//!   joined after the backup are adopted by their certificates.
 
 #![forbid(unsafe_code)]
 
@@ -34,7 +36,9 @@ use std::net::IpAddr;
 use coordination::HostPort;
 
 pub use error::{ClusterError, Reason, Refusal};
-pub use host::{Follower, HostOptions, Login, Membership, login, open_agent, open_server, restore};
+pub use host::{
+    Follower, HostOptions, Login, Membership, find_gateway, login, open_agent, open_server, restore,
+};
 pub use layout::{KeyFile, Keys, Layout};
 pub use messages::{CreatedToken, HostInfo, HostKind, NewToken, ServerInfo, TokenInfo, User};
 pub use service::{Backend, Handle, Service, ServiceConfig};

@@ -12,6 +12,7 @@ use crate::{ClusterView, DAY, Keys, TokenKind};
 
 pub(crate) const CA_PATH: &str = "/cluster/ca.pem";
 pub(crate) const LOGIN_PATH: &str = "/cluster/login";
+pub(crate) const USER_VIEW_PATH: &str = "/cluster/view";
 pub(crate) const JOIN_PATH: &str = "/join";
 pub(crate) const VIEW_PATH: &str = "/view";
 pub(crate) const CALL_PATH: &str = "/internal/call";

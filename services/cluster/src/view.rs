@@ -26,7 +26,7 @@ impl ClusterView {
         self.servers.iter().find(|server| server.address == address)
     }
 
-    pub(crate) fn is_newer_than(&self, other: &ClusterView) -> bool {
+    pub fn is_newer_than(&self, other: &ClusterView) -> bool {
         (self.generation, self.version) > (other.generation, other.version)
     }
 }

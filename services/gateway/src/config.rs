@@ -13,9 +13,9 @@ use security::{AuthHeader, BadFile, GuardFlags, GuardSettings, TlsSettings};
 use serving::Pages;
 use serving::address::hostname_flag;
 
-use crate::Flags;
 use crate::ingress::IngressSettings;
 use crate::proxy::{MAX_RESPONSE_TIMEOUT, TrustedProxies};
+use crate::{ClusterServer, Flags};
 
 /// Configuration of a [`Gateway`](crate::Gateway).
 #[derive(Debug)]
@@ -51,6 +51,7 @@ pub struct Config {
     pub ensemble: Option<ServerAddress>,
     /// The web console, which serves all paths below `/ui/`.
     pub console: Option<Pages>,
+    pub(crate) cluster_server: Option<ClusterServer>,
     pub(crate) trusted_proxies: TrustedProxies,
     /// Paths of the apps whose pages need no sandbox.
     pub(crate) trusted_services: Vec<Path>,
@@ -72,6 +73,13 @@ impl Config {
     pub fn serve_containers_at(&mut self, ip: IpAddr) {
         if let Some(ingress) = &mut self.ingress {
             ingress.second_ip = Some(ip);
+        }
+    }
+
+    /// Lets the CA with this key file certify the host names of apps that have no other certificate.
+    pub fn certify_apps_with(&mut self, ca_key: PathBuf) {
+        if let Some(ingress) = &mut self.ingress {
+            ingress.ca_key = Some(ca_key);
         }
     }
 
@@ -112,6 +120,7 @@ impl Config {
             dns: server(&flags.dns, false)?,
             ensemble: server(&flags.ensemble, false)?,
             console: None,
+            cluster_server: None,
             trusted_proxies: trusted_proxies(flags)?,
             trusted_services: trusted_services(flags)?,
             response_timeout: response_timeout(flags)?,
@@ -121,6 +130,13 @@ impl Config {
             )?,
             tls,
         })
+    }
+
+    /// Makes the gateway a part of `tepui server`.
+    #[must_use]
+    pub fn with_cluster_server(mut self, server: ClusterServer) -> Config {
+        self.cluster_server = Some(server);
+        self
     }
 
     /// Adds a web console. Its users are those of the gateway.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use authority::{RENEW_PATH, RenewRequest, now};
 use coordination::HostPort;
+use http::StatusCode;
 use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use security::tls::CA_FILE;
 use security::{ClientTls, TlsSettings};
@@ -20,7 +21,8 @@ use crate::{CLUSTER_PORT, ClusterError, Membership, Reason, Refusal, host_port};
 const MAX_CLOCK_SKEW: u64 = 300;
 /// How long one server has the request for itself before the next one is asked as well.
 const HEAD_START: Duration = Duration::from_secs(1);
-const CA_TIMEOUT: Duration = Duration::from_secs(6);
+/// Timeout of the first request to a server, which shows whether it is reachable.
+pub(super) const CONTACT_TIMEOUT: Duration = Duration::from_secs(6);
 /// Maximum size of the CA certificate in bytes.
 const MAX_CA_SIZE: usize = 64 << 10;
 
@@ -49,6 +51,7 @@ async fn send(
     }
     Err(match serde_json::from_slice::<Refusal>(&response.body) {
         Ok(refusal) => refusal.into(),
+        Err(_) if response.status == StatusCode::UNAUTHORIZED => ClusterError::Unauthenticated,
         Err(_) => unreachable(to, format!("HTTP {} {}", response.status, response.message().escape_debug())),
     })
 }
@@ -83,7 +86,7 @@ impl Servers {
             async move {
                 let to = host_port(server, port);
                 let request =
-                    HttpRequest { limit: MAX_CA_SIZE, timeout: CA_TIMEOUT, ..HttpRequest::get(CA_PATH) };
+                    HttpRequest { limit: MAX_CA_SIZE, timeout: CONTACT_TIMEOUT, ..HttpRequest::get(CA_PATH) };
                 let response = send(&client, &to, &request).await?;
                 let pem = String::from_utf8_lossy(&response.body).into_owned();
                 if authority::fingerprint(&pem) != Some(fingerprint) {
@@ -121,7 +124,7 @@ impl Servers {
     }
 
     /// Returns the first success or final refusal, or else the most telling of the errors.
-    async fn race<T, F>(&self, attempt: impl Fn(IpAddr) -> F) -> Result<T, ClusterError>
+    pub(super) async fn race<T, F>(&self, attempt: impl Fn(IpAddr) -> F) -> Result<T, ClusterError>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, ClusterError>> + Send + 'static,

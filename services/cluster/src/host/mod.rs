@@ -20,7 +20,7 @@ use client::Servers;
 pub use agent::open_agent;
 pub(crate) use client::{check_in, exchange, json_request};
 pub use follower::Follower;
-pub use login::{Login, login};
+pub use login::{Login, find_gateway, login};
 pub(crate) use membership::CachedView;
 pub use membership::Membership;
 pub(crate) use server::write_server_certificate;

@@ -1,4 +1,5 @@
-//! `/cluster/…`: the view, servers, hosts and tokens, for authenticated users.
+//! `/cluster/…`: the view, servers, hosts and tokens, for authenticated users. The gateway forwards these paths
+//! unchanged. A refusal is a JSON object with a `message`.
 
 use std::net::IpAddr;
 
@@ -14,13 +15,14 @@ use wire::query::Query;
 
 use super::Handle;
 use crate::logic::Call;
+use crate::messages::USER_VIEW_PATH;
 use crate::{ClusterView, CreatedToken, HostInfo, HostKind, NewToken, ServerInfo, TokenInfo};
 
 type Response<T> = Result<Json<T>, ErrorResponse>;
 
 pub(super) fn routes() -> Router<Handle> {
     Router::new()
-        .route("/cluster/view", get(view))
+        .route(USER_VIEW_PATH, get(view))
         .route("/cluster/servers", get(servers))
         .route("/cluster/hosts", get(hosts))
         .route("/cluster/hosts/{address}", delete(remove_host))
@@ -28,9 +30,9 @@ pub(super) fn routes() -> Router<Handle> {
         .route("/cluster/tokens/{id}", delete(revoke_token))
 }
 
-async fn view(State(handle): State<Handle>, Extension(caller): Extension<Caller>) -> Response<ClusterView> {
-    handle.require(&caller, Action::ViewCluster).await?;
-    Ok(Json(handle.0.view.current()))
+/// Needs no grant, and so no master: every command of every user starts with it.
+async fn view(State(handle): State<Handle>) -> Json<ClusterView> {
+    Json(handle.0.view.current())
 }
 
 async fn servers(

@@ -1,4 +1,11 @@
 //! The cluster service of a server. It keeps listening while its [`Backend`] changes.
+//!
+//! The records move into ZooKeeper in this order, which survives a crash at any step:
+//!
+//! 1. The server with the embedded stores sets the storage to `Moving`, and the servers start ZooKeeper.
+//! 2. It stops its components, switches to [`Backend::Forward`], and copies all stores. After a restart it may copy
+//!    again, since no server uses the copies yet.
+//! 3. It switches to [`Backend::ZooKeeper`], whose first term records the new phase. The others switch when they see it.
 
 mod admin_api;
 mod backend;

@@ -46,7 +46,7 @@ use tokio::task::JoinSet;
 
 use crate::proxy::ReverseProxy;
 use acme::{AcmeClient, AcmeSettings, Challenges};
-use certificates::{CertificateStore, DirError, server_config};
+use certificates::{CertificateStore, DirError, Issuer, server_config};
 use handler::{Counters, Handler};
 use login::LoginChecker;
 use routes::{RoutingTable, TableBuilder};
@@ -88,6 +88,8 @@ pub enum IngressError {
     Certificates(#[from] DirError),
     #[error("--acme_dir={}: can't be written; give a directory for account and certificates", .dir.display())]
     AcmeDir { dir: PathBuf, source: io::Error },
+    #[error(transparent)]
+    Authority(#[from] authority::CaError),
     #[error("TLS for ingress can't be set up")]
     Tls(#[from] rustls::Error),
 }
@@ -237,7 +239,8 @@ fn start_tls(
     let ordered = acme.iter().map(|acme| ("acme_dir", acme.certificates()));
     let store = CertificateStore::load(own.chain(ordered).collect())?;
     let challenges = acme.as_ref().map(|acme| acme.challenges.clone()).unwrap_or_default();
-    let server = ServerTls::with_config(server_config(store.clone(), challenges.clone())?);
+    let issuer = settings.ca_key.as_deref().map(|key| Issuer::load(key, routes.clone())).transpose()?;
+    let server = ServerTls::with_config(server_config(store.clone(), challenges.clone(), issuer)?);
     parts.spawn(store.clone().watch_files());
     if let Some(acme) = acme {
         if let Some(relay) = relay {

@@ -29,6 +29,8 @@ pub struct IngressSettings {
     /// Directory with certificates.
     pub(super) certificates: Option<PathBuf>,
     pub(super) acme: Option<AcmeSettings>,
+    /// Key file of the CA for host names that have no other certificate.
+    pub(crate) ca_key: Option<PathBuf>,
 }
 
 impl IngressSettings {
@@ -48,6 +50,7 @@ impl IngressSettings {
             group: flags.ingress_group.non_empty().trim().to_owned(),
             certificates: flags.certificates.path(),
             acme: acme(flags)?,
+            ca_key: None,
         };
         if settings.has_proxy_protocol && !has_trusted_proxies {
             let why = "needs --trusted_proxies, the networks of the load balancers";

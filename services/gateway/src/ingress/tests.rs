@@ -95,6 +95,7 @@ impl Cluster {
             group: "external".to_owned(),
             certificates: None,
             acme: None,
+            ca_key: None,
         };
         change(&mut settings);
         let trusted_proxies = TrustedProxies::parse("127.0.0.1").unwrap();

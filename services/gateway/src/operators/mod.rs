@@ -5,6 +5,7 @@
 //! because any task or framework can be a service, and `isolation` sandboxes their pages. `permissions` has
 //! each route's RBAC check.
 
+mod cluster_server;
 mod isolation;
 mod links;
 mod location;
@@ -45,6 +46,7 @@ use crate::config::Config;
 use crate::metrics::Metrics;
 use crate::paths;
 use crate::proxy::{FailureCause, ReverseProxy, Upstream};
+pub use cluster_server::ClusterServer;
 use isolation::Ticket;
 use location::Prefix;
 use logins::{Logins, User};
@@ -95,6 +97,7 @@ pub(crate) struct Operators {
     chronos: Option<Server>,
     dns: Option<Server>,
     ensemble: Option<Server>,
+    cluster_server: Option<ClusterServer>,
     server_proxy: ReverseProxy,
     service_proxy: ReverseProxy,
     console: Option<Pages>,
@@ -136,6 +139,7 @@ impl Operators {
             chronos: server(config.chronos),
             dns: server(config.dns),
             ensemble: server(config.ensemble),
+            cluster_server: config.cluster_server,
             server_proxy: parts.servers,
             service_proxy: parts.services,
             console: config.console,
@@ -250,6 +254,7 @@ impl Operators {
     /// Whether a task or framework answers, instead of a server that a flag names.
     fn leads_to_service(&self, route: Route<'_>) -> bool {
         match route {
+            Route::Server(_) if self.cluster_server.is_some() => false,
             Route::Server(ServerRoute { server: ServerName::Marathon, .. }) => self.marathon.is_none(),
             Route::Server(ServerRoute { server: ServerName::Chronos, .. }) => self.chronos.is_none(),
             route => matches!(route, Route::Service(_)),
@@ -264,22 +269,28 @@ impl Operators {
     ) -> Result<Response<Body>, ErrorResponse> {
         let ServerRoute { server, prefix, root, path } = route;
         let named = match server {
-            ServerName::Master => None,
+            ServerName::Master | ServerName::Cluster => None,
             ServerName::Marathon => Some((&self.marathon, "marathon")),
             ServerName::Chronos => Some((&self.chronos, "chronos")),
             ServerName::Dns => Some((&self.dns, "")),
             ServerName::Ensemble => Some((&self.ensemble, "")),
         };
-        let upstreams: Arc<[Upstream]> = match named {
-            None => [self.logins.master.upstream()?].into(),
-            Some((Some(server), _)) => server.upstreams().await?,
-            Some((None, "")) => {
+        let upstreams: Arc<[Upstream]> = match (self.cluster_upstream(server).await?, named) {
+            (Some(upstream), _) => [upstream].into(),
+            (None, None) if server == ServerName::Cluster => {
+                return Err(unavailable(
+                    "Only the gateway of `tepui server` has /cluster/; clusters can't be linked",
+                ));
+            }
+            (None, None) => [self.logins.master.upstream()?].into(),
+            (None, Some((Some(server), _))) => server.upstreams().await?,
+            (None, Some((None, ""))) => {
                 let why = "The address of this server is unknown: start the gateway with --dns=host:port or --ensemble=host:port";
                 return Err(unavailable(why));
             }
             // Fall back to the framework with this name. It gets no credentials, since any framework can take
             // the name.
-            Some((None, name)) => {
+            (None, Some((None, name))) => {
                 if self.directory.borrow().is_known() && self.services.borrow().find(name).is_none() {
                     let why = format!(
                         "There is no {name}: start one, or name it to the gateway with --{name}=host:port"

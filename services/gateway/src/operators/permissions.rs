@@ -28,7 +28,11 @@ impl Route<'_> {
             Route::Console => Check::PassedOn,
             Route::Service(_) => Check::Objects(&[UseService]),
             Route::Server(route) => match route.server {
-                ServerName::Master | ServerName::Marathon | ServerName::Chronos => Check::PassedOn,
+                // `tepui login --join` has no credentials yet. The cluster service checks its token.
+                ServerName::Cluster if matches!(route.path, "/ca.pem" | "/login") => Check::Open,
+                ServerName::Master | ServerName::Marathon | ServerName::Chronos | ServerName::Cluster => {
+                    Check::PassedOn
+                }
                 ServerName::Dns | ServerName::Ensemble if method.is_safe() => Check::Gate(&[ViewServers]),
                 ServerName::Dns | ServerName::Ensemble => Check::Gate(&[ManageServers]),
             },

@@ -58,6 +58,8 @@ pub(super) enum ServerName {
     Chronos,
     Dns,
     Ensemble,
+    /// The cluster service of `tepui server`.
+    Cluster,
 }
 
 /// Routes with an exact path.
@@ -82,6 +84,9 @@ const PATHS: &[(&str, Route<'static>)] = &[
     ("/metrics/snapshot", Route::Metrics),
 ];
 
+/// Prefix of the cluster service, here and there. Its other paths are for hosts, and are not exposed.
+const CLUSTER: &str = "/cluster";
+
 /// Servers by path prefix.
 const SERVERS: &[(&str, ServerName)] = &[
     ("/mesos", ServerName::Master),
@@ -99,7 +104,6 @@ const UNAVAILABLE: &[(&str, &str)] = &[
     ("/acs", "tepui has no user database: users are in the gateway's --credentials, or those of the masters"),
     ("/cache", "Nothing is cached: ask /mesos/ and /marathon/ themselves"),
     ("/capabilities", NO_PACKAGES),
-    ("/cluster", "Clusters can't be linked"),
     ("/cosmos", NO_PACKAGES),
     ("/dcos-ui-update-service", "The web console at /ui/ is updated with tepui itself"),
     ("/navstar", NO_OVERLAY),
@@ -145,6 +149,14 @@ pub(super) fn find(path: &str) -> Route<'_> {
         }
         let prefix = &path[..path.len() - id.len()];
         return Route::Server(ServerRoute { server: ServerName::Master, prefix, root: "/agent/", path: id });
+    }
+    if let Some(path) = below(path, CLUSTER) {
+        return Route::Server(ServerRoute {
+            server: ServerName::Cluster,
+            prefix: CLUSTER,
+            root: CLUSTER,
+            path,
+        });
     }
     if let Some(service) = path.strip_prefix("/service/").filter(|service| !service.is_empty()) {
         return Route::Service(service);
@@ -232,6 +244,8 @@ mod tests {
                 "/health",
             ]
         );
+        assert!(is_public(find("/cluster/ca.pem")) && is_public(find("/cluster/login")));
+        assert!(!is_public(find("/cluster/tokens")) && !is_public(find("/cluster/login/x")));
         assert!(!is_public(find("/mesos/health")) && !is_public(find("/service/x/")));
     }
 }

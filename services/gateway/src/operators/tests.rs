@@ -77,10 +77,15 @@ fn directory(leader: SocketAddr, app: SocketAddr) -> Directory {
 
 /// Starts the port for operators of a gateway before this master, with these flags.
 async fn start(master: SocketAddr, flags: &[(&str, &str)]) -> SocketAddr {
+    start_with(master, flags, None).await
+}
+
+async fn start_with(master: SocketAddr, flags: &[(&str, &str)], server: Option<ClusterServer>) -> SocketAddr {
     let mut values = FlagValues::default();
     values.set("master", master.to_string());
     flags.iter().for_each(|(name, value)| values.set(name, *value));
     let config = Config::from_flags(&crate::Flags::from(&values), HttpClient::new()).unwrap();
+    let config = Config { cluster_server: server, ..config };
     let watch = DirectoryWatch::start(
         Masters::detected(&config.master),
         HttpClient::new(),
@@ -136,6 +141,34 @@ async fn log_in(gateway: SocketAddr, password: &str) -> Result<(String, String),
         "{cookie}"
     );
     Ok((token, cookie.split(';').next().unwrap().to_owned()))
+}
+
+#[tokio::test]
+async fn a_server_gateway_reaches_the_cluster_service_and_the_schedulers_of_the_leader() {
+    let named = |name: &'static str| {
+        start_server(move |request, _| async move {
+            responses::text(StatusCode::OK, &format!("{name} {}", request.uri()))
+        })
+    };
+    let master = start_master(None);
+    let server = ClusterServer {
+        masters: Arc::new(coordination::Standalone::at(master.to_string().parse().unwrap())),
+        service: named("cluster"),
+        marathon_port: named("marathon").port(),
+        chronos_port: named("chronos").port(),
+    };
+    let gateway = start_with(master, &[], Some(server)).await;
+    let get = async |gateway, path| send(gateway, &[&format!("GET {path} HTTP/1.1")], "").await;
+    for (path, expected) in [
+        ("/cluster/hosts?a=b", "cluster /cluster/hosts?a=b"),
+        ("/marathon/v2/apps", "marathon /v2/apps"),
+        ("/service/chronos/jobs", "chronos /jobs"),
+        ("/mesos/state", "/state of nobody"),
+    ] {
+        assert_eq!(body(&get(gateway, path).await), expected);
+    }
+    assert!(get(gateway, "/cluster/../internal/call").await.starts_with("HTTP/1.1 404 "));
+    assert!(get(start(master, &[]).await, "/cluster/view").await.starts_with("HTTP/1.1 501 "));
 }
 
 #[tokio::test]

@@ -81,7 +81,12 @@ impl Gateway {
 
         let client_tls = config.tls.clone().map(ClientTls::load).transpose().map_err(ServerError::from)?;
         let mut watched_files = watch_files(&config, &guard, tls.as_ref(), client_tls.as_ref());
-        let masters = Masters::detected(&config.master);
+        let masters = match &config.cluster_server {
+            Some(server) => {
+                Masters::Detected { leader: server.masters.leader(), _detector: server.masters.clone() }
+            }
+            None => Masters::detected(&config.master),
+        };
         let grants = GrantsCopy::default();
         let mut relay = None;
         if let Masters::Detected { leader, .. } = &masters {

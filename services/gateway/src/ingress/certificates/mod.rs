@@ -2,6 +2,7 @@
 //! change.
 
 mod dir;
+mod issuer;
 mod resolver;
 
 use std::collections::HashMap;
@@ -14,6 +15,7 @@ use rustls::sign::CertifiedKey;
 use security::HotReload;
 
 pub(super) use dir::Certificate;
+pub(super) use issuer::Issuer;
 pub(super) use resolver::server_config;
 
 /// Interval of warnings about certificates that expire.

@@ -8,7 +8,7 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::CertificateStore;
+use super::{CertificateStore, Issuer, now};
 use crate::ingress::acme::{ALPN_CHALLENGE, Challenges};
 
 /// Selects the certificate for each connection.
@@ -16,6 +16,7 @@ use crate::ingress::acme::{ALPN_CHALLENGE, Challenges};
 struct CertificateResolver {
     store: CertificateStore,
     challenges: Challenges,
+    issuer: Option<Issuer>,
     /// A fallback until there is a real certificate. Browsers warn about it.
     self_signed: Option<Arc<CertifiedKey>>,
 }
@@ -26,7 +27,10 @@ impl ResolvesServerCert for CertificateResolver {
         if client.alpn().is_some_and(|mut protocols| protocols.any(|protocol| protocol == ALPN_CHALLENGE)) {
             return self.challenges.certificate(name.as_deref()?);
         }
-        self.store.now().key(name.as_deref()).or_else(|| self.self_signed.clone())
+        let table = self.store.now();
+        let uncertified = name.as_deref().filter(|name| table.of_name(name).is_none());
+        let issued = uncertified.and_then(|name| self.issuer.as_ref()?.certificate(name, now()));
+        issued.or_else(|| table.key(name.as_deref())).or_else(|| self.self_signed.clone())
     }
 }
 
@@ -34,11 +38,12 @@ impl ResolvesServerCert for CertificateResolver {
 pub(in crate::ingress) fn server_config(
     store: CertificateStore,
     challenges: Challenges,
+    issuer: Option<Issuer>,
 ) -> Result<Arc<ServerConfig>, rustls::Error> {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let self_signed = self_signed(&provider).map(Arc::new);
     let builder = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-    let resolver = CertificateResolver { store, challenges, self_signed };
+    let resolver = CertificateResolver { store, challenges, issuer, self_signed };
     let mut config = builder.with_no_client_auth().with_cert_resolver(Arc::new(resolver));
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), ALPN_CHALLENGE.to_vec()];
     // Session tickets save returning clients a round trip.

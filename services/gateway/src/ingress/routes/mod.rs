@@ -50,6 +50,12 @@ impl RoutingTable {
         table.find(&host_name(host), path)
     }
 
+    /// Whether an HTTPS route names this lower-case host, exactly or by a pattern for its domain.
+    pub(super) fn has_host(&self, host: &str) -> bool {
+        let mut domains = std::iter::successors(parent(host), |domain| parent(domain));
+        self.https.exact.contains_key(host) || domains.any(|domain| self.https.below.contains_key(domain))
+    }
+
     /// All host names that clients can use with HTTPS, without patterns.
     pub(super) fn host_names(&self) -> impl Iterator<Item = &str> {
         self.https.exact.keys().map(String::as_str)
