@@ -47,6 +47,14 @@ async fn toward_others(config: &Config, ip: IpAddr) -> IpAddr {
     ip
 }
 
+/// Whether the certificate has the address but not the name. Clients couldn't follow a redirect to that name.
+fn is_uncertified(config: &Config, name: &str, ip: IpAddr) -> bool {
+    config
+        .tls
+        .as_ref()
+        .is_some_and(|tls| tls.is_certified_for(&ip.to_string()) && !tls.is_certified_for(name))
+}
+
 impl ServerInfo {
     /// Collects the information. This may query DNS.
     pub async fn new(config: Config, id: MasterId, bound: SocketAddr, started: Timestamp) -> ServerInfo {
@@ -57,7 +65,10 @@ impl ServerInfo {
         let port = config.advertise_port.unwrap_or(bound.port());
         let hostname = match &config.hostname {
             Some(name) => name.clone(),
-            None if config.hostname_lookup => name_of(ip).await.unwrap_or_else(|| ip.to_string()),
+            None if config.hostname_lookup => {
+                let name = name_of(ip).await.filter(|name| !is_uncertified(&config, name, ip));
+                name.unwrap_or_else(|| ip.to_string())
+            }
             None => ip.to_string(),
         };
         ServerInfo {

@@ -5,10 +5,15 @@ use std::net::{IpAddr, SocketAddr};
 use cluster::{ClusterView, DNS_PORT, Membership};
 use coordination::{Leader, LeaderDetector};
 use model::flags::FlagValues;
+use security::jwt;
+use security::tls::SERVER_URI;
 use tokio::sync::watch;
 
-use crate::context::CommandError;
+use crate::context::{CommandError, failed};
 use crate::flags::Flags;
+
+/// The key with which an agent signs the tokens of its executors.
+const EXECUTOR_KEY_FILE: &str = "executors.key";
 
 model::flags! {
     pub struct JoinFlag {
@@ -40,7 +45,7 @@ pub fn agent_config(
     }
     values.set(flags.advertise_ip.name(), membership.address.to_string());
     values.set(flags.tls.server.client.ssl_dir.name(), membership.layout.tls().display().to_string());
-    // IDENTITY
+    close_agent(values, membership)?;
     let config = agent::Config::from_flags(values)?;
     if flags.dns.text().is_none() {
         let master = master.leader();
@@ -48,6 +53,22 @@ pub fn agent_config(
         tokio::spawn(follow_dns(config.networks.dns.clone(), view, master));
     }
     Ok(config)
+}
+
+/// Makes an agent accept only servers as masters, and only its own executors on its port. Users reach it through the
+/// master, so it needs no key of the cluster.
+fn close_agent(values: &mut FlagValues, membership: &Membership) -> Result<(), CommandError> {
+    let flags = agent::Flags::from(&*values);
+    values.set(flags.tls.ssl_master_names.name(), SERVER_URI);
+    values.set(flags.authenticate_http_readonly.name(), "true");
+    values.set(flags.authenticate_http_readwrite.name(), "true");
+    if values.given(flags.authenticate_http_executors.name()).is_none() {
+        values.set(flags.authenticate_http_executors.name(), "true");
+    }
+    let key = membership.layout.root().join(EXECUTOR_KEY_FILE);
+    jwt::Key::create_if_missing(flags.jwt_secret_key.name(), &key).map_err(failed)?;
+    values.set(flags.jwt_secret_key.name(), key.display().to_string());
+    Ok(())
 }
 
 async fn follow_dns(

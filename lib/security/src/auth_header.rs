@@ -10,6 +10,7 @@ use crate::credentials::{Credential, SecretError, read_one};
 use crate::file::{BadFile, read_secret};
 use crate::flags::ConnectionFlags;
 use crate::hot_reload::HotReload;
+use crate::{jwt, server_call};
 
 /// `Authorization` header with credentials or a token from a file. The file is reloaded when it changes, since tokens
 /// are short-lived.
@@ -77,6 +78,13 @@ impl AuthHeader {
     /// Fixed credentials; none if they contain characters that are invalid in a header.
     pub fn fixed(login: &Credential) -> Option<AuthHeader> {
         header(&login.basic()).map(|header| AuthHeader(HotReload::fixed(header).into()))
+    }
+
+    /// The header of a server's own calls. Use it only with that server's certificate and
+    /// [`ClientTls::servers_only`](crate::ClientTls::servers_only).
+    pub fn of_server(key: &jwt::Key) -> AuthHeader {
+        let header = header(&server_call::header(key)).expect("base64 is valid in a header");
+        AuthHeader(HotReload::fixed(header).into())
     }
 
     /// Reads a file with a token.

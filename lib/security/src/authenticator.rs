@@ -103,6 +103,11 @@ impl Authenticator {
         self.token_key()?.claims(token).ok()?.get("exp")?.as_f64()
     }
 
+    /// The name in a valid token of this cluster.
+    pub fn token_name(&self, token: &str) -> Option<String> {
+        self.token_key()?.verify(token, now()).ok()?
+    }
+
     /// The current key of tokens, if there is one.
     pub fn token_key(&self) -> Option<Key> {
         self.key.as_ref().map(|key| key.now())

@@ -7,9 +7,11 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::hmac;
 use serde_json::{Map, Value};
 
-use crate::access::TokenScope;
+use crate::access::{SERVER_PRINCIPAL, TokenScope};
 use crate::authenticator::Principal;
+use crate::credentials::SecretError;
 use crate::file::{BadFile, read_secret};
+use crate::login_token::create_missing_key;
 
 /// Maximum length of a token in bytes.
 const MAX_LENGTH: usize = 8 << 10;
@@ -46,6 +48,11 @@ impl Key {
         })
     }
 
+    /// Writes a random key to a file, unless the file exists.
+    pub fn create_if_missing(flag: &'static str, path: &Path) -> Result<(), SecretError> {
+        create_missing_key(flag, path)
+    }
+
     /// Creates a key; none if it is too short.
     pub fn new(bytes: &[u8]) -> Option<Key> {
         (bytes.len() >= MIN_KEY_LENGTH).then(|| Key(hmac::Key::new(hmac::HMAC_SHA256, bytes)))
@@ -68,7 +75,7 @@ impl Key {
         let claims = self.current_claims(token, now)?;
         let value = match claims.get("sub") {
             None => None,
-            Some(Value::String(principal)) if !principal.is_empty() => Some(principal.clone()),
+            Some(Value::String(name)) if !name.is_empty() && name != SERVER_PRINCIPAL => Some(name.clone()),
             Some(_) => return Err(BadToken("'sub' is not a valid principal")),
         };
         let scope = TokenScope::of_claims(&claims)
@@ -121,8 +128,17 @@ impl Key {
         let claims = serde_json::to_vec(claims).expect("a map of JSON values is JSON");
         let [header, claims] = [HEADER.as_bytes(), &claims].map(|part| URL_SAFE_NO_PAD.encode(part));
         let signed = format!("{header}.{claims}");
-        let signature = URL_SAFE_NO_PAD.encode(hmac::sign(&self.0, signed.as_bytes()));
-        format!("{signed}.{signature}")
+        format!("{signed}.{}", self.mac(&signed))
+    }
+
+    /// The HMAC of a text, in base64url.
+    pub(crate) fn mac(&self, text: &str) -> String {
+        URL_SAFE_NO_PAD.encode(hmac::sign(&self.0, text.as_bytes()))
+    }
+
+    /// Compares in constant time.
+    pub(crate) fn is_mac_of(&self, text: &str, mac: &str) -> bool {
+        URL_SAFE_NO_PAD.decode(mac).is_ok_and(|mac| hmac::verify(&self.0, text.as_bytes(), &mac).is_ok())
     }
 }
 

@@ -13,6 +13,7 @@
 //!    who reregister as this agent. In a closed cluster it needs the right of `master/src/logic/agent_right.rs`.
 //! 3. **An HTTP request** ([`request_guard`]): disabled endpoints (403), requests from pages of other sites (403), then
 //!    authentication (401). The routing tables name the realm of each route, so a new route must name one, too.
+//!    The servers of `tepui server` authenticate to each other by certificate (`server_call.rs`).
 //! 4. **A scheduler's call** carries its principal into `master/src/logic`, which checks that the framework belongs to
 //!    it.
 //! 5. **Permissions** ([`access`]) are checked last, for the client's principal.
@@ -44,6 +45,7 @@ pub mod jwt;
 mod login_token;
 pub mod request_guard;
 mod secrets_key;
+mod server_call;
 pub mod tls;
 
 pub use auth_header::AuthHeader;

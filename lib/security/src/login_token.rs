@@ -62,10 +62,7 @@ impl TokenKey {
 
     /// Reads the key in a file. If there is none, a new key is written there first.
     pub fn of_file(flag: &'static str, path: &Path) -> Result<TokenKey, SecretError> {
-        if !path.exists() {
-            let key = URL_SAFE_NO_PAD.encode(random_bytes::<KEY_LENGTH>()?);
-            create(path, &key).map_err(|source| BadFile::Write { flag, path: path.to_owned(), source })?;
-        }
+        create_missing_key(flag, path)?;
         let bytes = read_secret(flag, path, "a file with a key")?;
         let key = bytes.trim_ascii();
         if key.len() < KEY_LENGTH {
@@ -148,6 +145,14 @@ pub(crate) fn random_bytes<const N: usize>() -> Result<[u8; N], SecretError> {
     let mut bytes = [0; N];
     getrandom::fill(&mut bytes).map_err(|_| SecretError::Random)?;
     Ok(bytes)
+}
+
+pub(crate) fn create_missing_key(flag: &'static str, path: &Path) -> Result<(), SecretError> {
+    if !path.exists() {
+        let key = URL_SAFE_NO_PAD.encode(random_bytes::<KEY_LENGTH>()?);
+        create(path, &key).map_err(|source| BadFile::Write { flag, path: path.to_owned(), source })?;
+    }
+    Ok(())
 }
 
 /// Writes a file for this user only, unless another process has just done so.

@@ -7,11 +7,12 @@ use std::path::PathBuf;
 use http::{HeaderMap, Request};
 use model::flags::{BadFlag, Setting};
 
-use crate::access::Denied;
+use crate::access::{Denied, SERVER_PRINCIPAL};
 use crate::authenticator::{Authenticator, Principal, Unauthorized};
 use crate::credentials::{Credential, CredentialStore, SecretError, parse_login};
 use crate::csrf::{self, LoopbackHostCheck};
 use crate::firewall::Firewall;
+use crate::server_call;
 use crate::tls::TlsSettings;
 
 /// Settings of a [`RequestGuard`] from flags.
@@ -223,6 +224,9 @@ impl RequestGuard {
         let realm = realm.filter(|realm| self.realms.contains(realm));
         self.check_site(request, realm.is_some(), same)?;
         let Some(realm) = realm else { return Ok(None) };
+        if server_call::is_valid(request, || self.authenticator.token_key()) {
+            return Ok(Some(Principal { value: Some(SERVER_PRINCIPAL.to_owned()), scope: None }));
+        }
         let principal = self.authenticator.authenticate(realm, request.headers());
         principal.map(Some).map_err(AccessError::Unauthorized)
     }

@@ -49,7 +49,7 @@ pub async fn handle(
         return operate(api, OperatorAction::Maintenance(action), caller).await;
     }
     match kind {
-        Type::Teardown | Type::MarkAgentGone => change(api, call, caller).await,
+        Type::Teardown | Type::MarkAgentGone => change(api, kind, call, caller).await,
         Type::ReserveResources
         | Type::UnreserveResources
         | Type::CreateVolumes
@@ -139,11 +139,15 @@ fn unsupported(kind: Type) -> String {
 
 /// Handles a call that changes something. Mesos: 200 with an empty body when it is done; for MARK_AGENT_GONE that is
 /// when the registry has stored it.
-async fn change(api: &Api, call: Call, caller: Caller) -> HttpResult {
-    let action = match (call.teardown, call.mark_agent_gone) {
-        (Some(teardown), _) => OperatorAction::Teardown { framework: (&teardown.framework_id).into() },
-        (None, Some(gone)) => OperatorAction::MarkAgentGone { agent: (&gone.agent_id).into() },
-        (None, None) => return Err(bad_request("Expecting what to change")),
+async fn change(api: &Api, kind: Type, call: Call, caller: Caller) -> HttpResult {
+    let action = match (kind, call.teardown, call.mark_agent_gone) {
+        (Type::Teardown, Some(teardown), _) => {
+            OperatorAction::Teardown { framework: (&teardown.framework_id).into() }
+        }
+        (Type::MarkAgentGone, _, Some(gone)) => {
+            OperatorAction::MarkAgentGone { agent: (&gone.agent_id).into() }
+        }
+        _ => return Err(bad_request("Expecting what to change")),
     };
     operate(api, action, caller).await
 }

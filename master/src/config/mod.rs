@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordination::{BadUrl, ZooKeeperUrl};
+use coordination::{BadUrl, FileStore, ZooKeeperUrl};
 use model::MasterId;
 use model::flags::{
     BadFlag, FlagGroup as _, FlagValue, FlagValues, Setting, invalid_flag, refuse_all, unsupported,
@@ -82,6 +82,8 @@ pub struct Config {
     pub(crate) rate_limits: RateLimits,
     /// `--acls`, if any.
     pub acls: Option<Arc<Acls>>,
+    /// Whether a new registry has no grants, instead of `everyone admin /`. Only servers can then make the first one.
+    pub starts_closed: bool,
     pub libmesos: Libmesos,
     /// Whether agents must authenticate.
     pub authenticate_agents: bool,
@@ -92,6 +94,8 @@ pub struct Config {
     /// ZooKeeper session timeout. Mesos: 10 s.
     pub zk_session_timeout: Duration,
     pub registry: RegistryBackend,
+    /// The file of [`RegistryBackend::File`], if this process has opened it already.
+    pub open_registry: Option<Arc<FileStore>>,
     /// File with the keys of secrets, and whether a flag names it.
     pub secrets_key_file: Option<PathBuf>,
     pub names_secrets_key: bool,
@@ -155,10 +159,12 @@ impl Config {
             http_rate_limit: rate_from_flags(&flags.rate_limit)?,
             rate_limits: RateLimits::from_flags(flags)?,
             acls: Acls::load(flags.acls.non_empty())?,
+            starts_closed: false,
             libmesos: libmesos(flags)?,
             authenticate_agents,
             agent_credentials: flags.agent_credentials.path(),
             registry: registry(flags, zk.is_some())?,
+            open_registry: None,
             secrets_key_file: flags.secrets_key_file.path().or_else(|| Some(work_dir?.join("secrets.key"))),
             names_secrets_key: flags.secrets_key_file.non_empty().is_some(),
             zk: zk.clone(),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordination::{LeaderTerm, Leadership, MemoryStore};
 use model::MasterId;
+use security::access::AccessRecord;
 use serving::audit::AuditLog;
 use tokio::sync::{oneshot, watch};
 
@@ -16,8 +17,8 @@ use super::registrar;
 use super::registry_secrets;
 use super::registry_store::{RegistryError, RegistryStore};
 use super::{random, uuid};
-use crate::config::RegistryBackend;
-use crate::logic::{RegistryState, Settings, State};
+use crate::config::{Config, RegistryBackend};
+use crate::logic::{RegistryOperation, RegistryState, Settings, State};
 use crate::server_info::ServerInfo;
 use crate::{Coordination, MasterError};
 
@@ -38,8 +39,11 @@ pub struct LeaderContext {
 }
 
 /// Opens a registry in a file or in memory; none if it is in ZooKeeper.
-pub async fn open_store(registry: &RegistryBackend) -> Result<Option<RegistryStore>, MasterError> {
-    let directory = match registry.clone() {
+pub async fn open_store(config: &Config) -> Result<Option<RegistryStore>, MasterError> {
+    if let Some(file) = &config.open_registry {
+        return Ok(Some(RegistryStore::new(file.share())));
+    }
+    let directory = match config.registry.clone() {
         RegistryBackend::InMemory => return Ok(Some(RegistryStore::new(MemoryStore::default()))),
         RegistryBackend::Ensemble => return Ok(None),
         RegistryBackend::File(directory) => directory,
@@ -181,7 +185,7 @@ async fn load(
             RegistryStore::zookeeper(session.clone())
         }
         (None, _) => {
-            let opened = open_store(&context.about.config.registry).await?;
+            let opened = open_store(&context.about.config).await?;
             opened.ok_or(MasterError::Ended("election without an ensemble"))?
         }
     };
@@ -192,7 +196,16 @@ async fn load(
     let began = std::time::Instant::now();
     let limit = context.about.config.registry_fetch_timeout;
     let slow = MasterError::Slow { what: "loading the registry", limit, flag: "registry_fetch_timeout" };
-    let contents = tokio::time::timeout(limit, store.lead(least)).await.map_err(|_| slow)??;
+    let starts_closed = context.about.config.starts_closed;
+    let loading = async {
+        let mut contents = store.lead(least).await?;
+        if starts_closed && *contents.grants == AccessRecord::default() {
+            contents.grants = AccessRecord::closed().into();
+            store.apply(&[RegistryOperation::SetGrants(contents.grants.clone())]).await?;
+        }
+        Ok::<_, MasterError>(contents)
+    };
+    let contents = tokio::time::timeout(limit, loading).await.map_err(|_| slow)??;
     context.handle.service_metrics().fetched(clock.now(), began.elapsed(), store.size());
     Ok((store, contents))
 }

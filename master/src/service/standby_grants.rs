@@ -22,7 +22,8 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct StandbyGrants(Mutex<(Option<Instant>, Option<Arc<AccessRecord>>)>);
 
 impl StandbyGrants {
-    /// The policy of this master while it doesn't lead. Until the grants are known, clients may only view.
+    /// The policy of this master while it doesn't lead. Until the grants are known, clients may only view,
+    /// unless the cluster starts closed.
     pub async fn policy(&self, config: &Config, guard: &RequestGuard) -> AccessPolicy {
         let acls = config.acls.clone();
         // Without credentials and tokens `everyone admin /` can't be revoked.
@@ -37,6 +38,9 @@ impl StandbyGrants {
                 *known = known.take().filter(|copy| copy.overrides(&grants)).or_else(|| Some(grants.into()));
             }
             *tried = Some(Instant::now());
+        }
+        if config.starts_closed && known.as_ref().is_none_or(|known| **known == AccessRecord::default()) {
+            return AccessPolicy { acls, grants: AccessRecord::closed().into() };
         }
         let viewers = || {
             let rows = vec![Grant { who: Who::Everyone, role: Role::View, path: Path::root() }];

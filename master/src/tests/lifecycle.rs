@@ -259,6 +259,32 @@ async fn a_task_that_is_in_a_report_twice_counts_once() {
 }
 
 #[tokio::test]
+async fn the_type_of_an_operator_call_selects_its_action() {
+    let directory = tempfile::tempdir().unwrap();
+    let master = start(with_file(directory.path())).await;
+    let to = master.address();
+    let agent = Agent::registered(to, agent::register("a1")).await;
+    let call = serde_json::json!({
+        "type": "MARK_AGENT_GONE",
+        "mark_agent_gone": {"agent_id": {"value": agent.id.to_string()}},
+        "teardown": {"framework_id": {"value": "F"}},
+    });
+    assert_eq!(post_json(to, "/api/v1", &call.to_string()).await.status, StatusCode::OK);
+    assert_eq!(get(to, "/slaves").await.json()["slaves"], Value::Array(Vec::new()));
+    master.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_registry_that_starts_closed_stays_closed() {
+    let directory = tempfile::tempdir().unwrap();
+    for starts_closed in [true, false] {
+        let master = start(crate::Config { starts_closed, ..with_file(directory.path()) }).await;
+        assert_eq!(get(master.address(), "/state").await.status, StatusCode::FORBIDDEN);
+        master.stop().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn an_operator_declares_an_agent_gone() {
     let directory = tempfile::tempdir().unwrap();
     let master = start(with_file(directory.path())).await;

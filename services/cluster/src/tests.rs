@@ -139,6 +139,8 @@ async fn an_agent_certificate_gives_no_access_to_the_admin_api() {
     let to = host_port(hosts.ip(1), CLUSTER_PORT);
     for request in [HttpRequest::get("/cluster/tokens"), json_request(messages::CALL_PATH, &Call::Tokens)] {
         assert_eq!(client.send_request(&to, &request).await.unwrap().status, StatusCode::UNAUTHORIZED);
+        let forwarded = server.handle().client().forward(&to, &request).await.unwrap();
+        assert_eq!(forwarded.status, StatusCode::UNAUTHORIZED);
         assert_eq!(
             server.handle().client().send_request(&to, &request).await.unwrap().status,
             StatusCode::OK
@@ -149,6 +151,32 @@ async fn an_agent_certificate_gives_no_access_to_the_admin_api() {
     let ca_file = hosts.dir.path().join("ca.pem");
     assert_eq!(login(&token, CLUSTER_PORT, &ca_file).await.unwrap().name, "admin");
     assert_fails(login(&token, CLUSTER_PORT, &ca_file).await, "is used up");
+}
+
+#[tokio::test]
+async fn an_agent_cannot_pose_as_a_server() {
+    let hosts = Hosts::new(12);
+    let server = hosts.server(1, None).await;
+    let token = server.handle().create_token(NewToken::agent()).await.unwrap();
+    let agent = hosts.agent("a", 4, &token).await.unwrap();
+    let mut flags = serving::HttpFlags::default();
+    flags.address.http_address.set(agent.address);
+    flags.tls.client.ssl_dir.set(agent.layout.tls().display());
+    let settings = serving::HttpSettings::from_flags(&flags, 0, "test").unwrap();
+    let tls = settings.tls.clone().unwrap();
+    assert!(tls.is_certified_for(&agent.address.to_string()) && !tls.is_certified_for("a1"));
+    let impostor = serving::HttpServer::start(settings, axum::Router::new()).unwrap();
+    let to = host_port(agent.address, impostor.address().port());
+    let error = server.handle().client().send_request(&to, &HttpRequest::get("/")).await.unwrap_err();
+    assert!(model::error_chain(&error).contains("not that of a server"), "{error:?}");
+
+    let key = security::jwt::Key::read("key", &server.handle().layout().key(KeyFile::Jwt)).unwrap();
+    let proof = security::AuthHeader::of_server(&key).header();
+    let request =
+        HttpRequest::get("/cluster/tokens").header(http::header::AUTHORIZATION, proof.to_str().unwrap());
+    let response =
+        agent.client().unwrap().send_request(&host_port(hosts.ip(1), CLUSTER_PORT), &request).await;
+    assert_eq!(response.unwrap().status, StatusCode::UNAUTHORIZED);
 }
 
 #[tokio::test]

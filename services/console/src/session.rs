@@ -106,6 +106,12 @@ impl PageRequest {
         self.guard.knows(own.as_deref())
     }
 
+    /// The logins for a token that the server that hosts the console accepts.
+    pub fn logins_of_token(&self, token: &str) -> Option<Logins> {
+        let name = self.guard.authenticator().token_name(token)?;
+        Some(Logins::for_all_servers(&format!("Bearer {token}"), &name))
+    }
+
     fn as_user(&self, server: &Server, header: Option<&str>) -> Server {
         server.with_login(header).for_address(self.connection.peer().ip())
     }

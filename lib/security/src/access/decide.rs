@@ -76,7 +76,7 @@ pub enum Reason {
     NoRoleNeeded,
 }
 
-/// Decides whether a client may do something. Both the ACL file and the grants must allow it.
+/// Decides whether a client may do something. Both the ACL file and the grants must allow it. Servers need no grant.
 pub fn allows<G: AsRef<Grants>>(
     policy: &PolicyOf<G>,
     subject: &Subject,
@@ -86,6 +86,9 @@ pub fn allows<G: AsRef<Grants>>(
     let by_file = |acls: &Arc<Acls>| acls.forbids(subject.acl_principal(), action, object.name.as_deref());
     if let Some(reason) = policy.acls.as_ref().and_then(by_file) {
         return Decision { allowed: false, reason };
+    }
+    if subject.is_server() {
+        return Decision { allowed: true, reason: Reason::NoRoleNeeded };
     }
     let needs = action.row().needs;
     let (Needs::AtPath(role) | Needs::InCluster(role) | Needs::Anywhere(role)) = needs else {

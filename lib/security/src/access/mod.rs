@@ -27,7 +27,7 @@ pub use grants::{Change, Grant, Grants, Role, Who};
 pub use path::{PATH_LABEL, Path};
 pub use record::{AccessChange, AccessRecord};
 pub use rights::Rights;
-pub use subject::{Subject, TokenScope};
+pub use subject::{SERVER_PRINCIPAL, Subject, TokenScope};
 pub use workload::{ForeignNetwork, PathPolicy, Restrictions, Rule, Violation, WorkloadPolicy, WrongRole};
 
 /// Header of a response 401 or 403 with its reason, where the body has Mesos' text.

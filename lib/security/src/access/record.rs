@@ -93,6 +93,11 @@ impl AccessRecord {
         AccessRecord { grants, policies: BTreeMap::new() }
     }
 
+    /// The first record of a cluster that starts closed: nobody has a grant.
+    pub fn closed() -> AccessRecord {
+        AccessRecord::without_policies(Grants { version: 1, rows: Vec::new(), teams: BTreeMap::new() })
+    }
+
     pub fn to_json(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("the keys of all maps are strings")
     }

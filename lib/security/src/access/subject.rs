@@ -7,6 +7,10 @@ use serde_json::{Map, Value};
 
 use super::{Path, Role};
 
+/// The principal of a server that calls another one on its own behalf. It needs no grant. Credentials and SSO
+/// names can't contain a colon, and tokens with this name are refused.
+pub const SERVER_PRINCIPAL: &str = "tepui:server";
+
 /// The client for which a decision is made.
 #[derive(Clone, PartialEq, Eq, Default, Debug)]
 pub struct Subject {
@@ -63,6 +67,10 @@ impl Subject {
     /// The principal for the ACL file.
     pub fn acl_principal(&self) -> Option<&str> {
         self.name.as_deref().or(self.claimed.as_deref())
+    }
+
+    pub(super) fn is_server(&self) -> bool {
+        self.name.as_deref() == Some(SERVER_PRINCIPAL)
     }
 
     pub(super) fn groups(&self) -> &[String] {

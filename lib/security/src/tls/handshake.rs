@@ -17,7 +17,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
 
 use super::names::Certificate;
 use super::revoked::{self, RevokedKeys};
-use super::{Stream, TlsError, TlsPeer, TlsSettings, configs, pem, unverified, validity};
+use super::{SERVER_URI, Stream, TlsError, TlsPeer, TlsSettings, configs, pem, unverified, validity};
 use crate::hot_reload::{HotReload, await_optional};
 
 /// Timeout for a client's first message. Until then the client costs only a socket.
@@ -194,6 +194,12 @@ impl ClientTls {
         Ok(ClientTls { hot_reload: HotReload::fixed(config).into(), master_names: Arc::default() })
     }
 
+    /// The same client, which connects only to hosts that run `tepui server`. Agents have certificates of the same CA.
+    #[must_use]
+    pub fn servers_only(self) -> ClientTls {
+        ClientTls { master_names: [SERVER_URI.to_owned()].into(), ..self }
+    }
+
     /// A client with the present certificates that offers only HTTP/2 (ALPN).
     #[must_use]
     pub fn for_http2(&self) -> ClientTls {
@@ -217,6 +223,9 @@ impl ClientTls {
         let has_name = |certificate: Certificate| certificate.has_one(&self.master_names);
         if !self.master_names.is_empty() && !Certificate::of_peer(stream.get_ref().1).is_some_and(has_name) {
             let names = self.master_names.join(", ");
+            if names == SERVER_URI {
+                return Err(io::Error::other("its certificate is not that of a server of this cluster"));
+            }
             return Err(io::Error::other(format!(
                 "the server's certificate has none of the names in --ssl_master_names: {names}"
             )));

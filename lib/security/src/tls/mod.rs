@@ -28,6 +28,8 @@ pub const CERT_FILE: &str = "cert.pem";
 pub const KEY_FILE: &str = "key.pem";
 /// The file beside a server's certificate that lists the keys of removed hosts, one [`key_hash`] per line.
 pub const REVOKED_FILE: &str = "revoked-keys";
+/// The URI SAN that marks the certificate of a host that runs `tepui server`.
+pub const SERVER_URI: &str = "urn:tepui:server";
 
 /// TLS settings from flags.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -82,6 +84,12 @@ impl TlsSettings {
     /// Whether every connection is encrypted.
     pub fn is_encryption_required(&self) -> bool {
         !self.downgrade
+    }
+
+    /// Whether this process' certificate is valid for a host name or address.
+    pub fn is_certified_for(&self, name: &str) -> bool {
+        let own = self.cert.as_deref().and_then(|path| pem::own(path).ok()?.into_iter().next());
+        own.is_some_and(|own| Certificate(own.into()).has_one(&[name.to_owned()]))
     }
 
     fn pair(&self) -> Option<(&Path, &Path)> {

@@ -8,13 +8,15 @@ use rustls::CommonState;
 use rustls::pki_types::{CertificateDer, ServerName};
 use webpki::EndEntityCert;
 
+use super::SERVER_URI;
+
 /// Maximum number of names of a certificate, and maximum length of a name in bytes.
 const MAX_NAMES: usize = 100;
 const MAX_NAME_LENGTH: usize = 255;
 
 /// A verified certificate of a client.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Certificate(Arc<CertificateDer<'static>>);
+pub struct Certificate(pub(super) Arc<CertificateDer<'static>>);
 
 impl Certificate {
     /// The verified certificate of the peer of a connection, if it has one.
@@ -34,8 +36,17 @@ impl Certificate {
         Some(super::key_hash(&EndEntityCert::try_from(&*self.0).ok()?.subject_public_key_info()))
     }
 
-    /// Whether the certificate is valid for one of these names.
+    /// Whether the certificate has the marker [`SERVER_URI`].
+    pub fn is_server(&self) -> bool {
+        let certificate = EndEntityCert::try_from(&*self.0);
+        certificate.is_ok_and(|certificate| certificate.valid_uri_names().any(|uri| uri == SERVER_URI))
+    }
+
+    /// Whether the certificate is valid for one of these names, which may include [`SERVER_URI`].
     pub fn has_one(&self, names: &[String]) -> bool {
+        if names.iter().any(|name| name == SERVER_URI) && self.is_server() {
+            return true;
+        }
         let Ok(certificate) = EndEntityCert::try_from(&*self.0) else { return false };
         let names = names.iter().filter_map(|name| ServerName::try_from(name.as_str()).ok());
         names.into_iter().any(|name| certificate.verify_is_valid_for_subject_name(&name).is_ok())
@@ -48,7 +59,8 @@ impl Certificate {
         let Ok(certificate) = EndEntityCert::try_from(&*self.0) else { return Vec::new() };
         let hosts = certificate.valid_dns_names().filter(|name| !name.eq_ignore_ascii_case("localhost"));
         let hosts = hosts.map(str::to_ascii_lowercase);
-        let uris = certificate.valid_uri_names().map(str::to_owned);
+        // All servers have the marker, so it identifies none of them.
+        let uris = certificate.valid_uri_names().filter(|uri| *uri != SERVER_URI).map(str::to_owned);
         let mut names: Vec<String> = hosts
             .chain(uris)
             .filter(|name| name.len() <= MAX_NAME_LENGTH && !name.chars().any(char::is_control))
@@ -72,8 +84,8 @@ pub(super) fn parse_names(text: &str) -> Result<Vec<String>, &'static str> {
     let names = text.split(',').map(str::trim).filter(|name| !name.is_empty());
     names
         .map(|name| match ServerName::try_from(name) {
-            Ok(_) => Ok(name.to_owned()),
-            Err(_) => Err("expected host names or IP addresses, separated by commas"),
+            Err(_) if name != SERVER_URI => Err("expected host names or IP addresses, separated by commas"),
+            _ => Ok(name.to_owned()),
         })
         .collect()
 }

@@ -273,7 +273,8 @@ pub(super) async fn serve_connection<S, H, F, B>(
     B::Error: Into<Box<dyn Error + Send + Sync>>,
 {
     let connection = open.handle.clone();
-    let service = service_fn(move |request: Request<Incoming>| {
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        connection.tls_peer().annotate(&mut request);
         let guard = connection.begin_request();
         let (request, unread) = track(request);
         let answer = |response: Response<B>| response.map(|body| ResponseBody { body, _request: guard });

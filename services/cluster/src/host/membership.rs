@@ -6,11 +6,11 @@ use authority::{Names, files};
 use model::error_chain;
 use sdk::http::HttpClient;
 use security::tls::{CA_FILE, CERT_FILE, KEY_FILE};
-use security::{ClientTls, TlsSettings};
+use security::{AuthHeader, ClientTls, TlsSettings, jwt};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 
-use crate::{CLUSTER_PORT, ClusterError, ClusterView, HostKind, JoinToken, Layout, host_port};
+use crate::{CLUSTER_PORT, ClusterError, ClusterView, HostKind, JoinToken, KeyFile, Layout, host_port};
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -94,7 +94,8 @@ impl Membership {
         Ok(fingerprint.ok_or_else(|| files::invalid(&path, "expected exactly one certificate"))?)
     }
 
-    /// A client that presents this host's certificate and accepts only servers.
+    /// A client that presents this host's certificate and accepts only servers. On a server its requests have the
+    /// rights of servers, except for those that it forwards.
     pub fn client(&self) -> Result<HttpClient, ClusterError> {
         let file = |name| Some(self.layout.tls().join(name));
         let settings = TlsSettings {
@@ -103,7 +104,9 @@ impl Membership {
             ca_file: file(CA_FILE),
             ..TlsSettings::default()
         };
-        Ok(HttpClient::secured(Some(ClientTls::load(settings)?.servers_only()), None))
+        let key = self.is_server().then(|| jwt::Key::read("jwt_secret_key", &self.layout.key(KeyFile::Jwt)));
+        let header = key.transpose()?.as_ref().map(AuthHeader::of_server);
+        Ok(HttpClient::secured(Some(ClientTls::load(settings)?.servers_only()), header))
     }
 }
 

@@ -81,9 +81,12 @@ pub async fn sign_in(UncheckedRequest(request): UncheckedRequest, body: Bytes) -
     let refused = |error: &str| form(&request, &given, StatusCode::FORBIDDEN, error.to_owned());
     let name = given.get("name").unwrap_or_default().trim();
     let secret = given.get("secret").unwrap_or_default();
+    if let Some(logins) = request.logins_of_token(secret.trim()) {
+        return begin_session(&request, &logins, given.get("next"));
+    }
     audit::set_sign_in(Some(name), false);
     let Ok(login) = Credential::new(name, secret).map(|login| login.basic()) else {
-        return refused("A name without a colon and a secret are needed.").await;
+        return refused("A name without a colon and a secret are needed, or a valid token.").await;
     };
     let settings = &request.console.settings;
     let mut logins = Logins { name: name.to_owned(), ..request.logins.clone() };

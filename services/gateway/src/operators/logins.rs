@@ -13,6 +13,7 @@ use http::{HeaderMap, StatusCode};
 use model::error_chain;
 use sdk::http::{HttpClient, HttpRequest};
 use security::access::Subject;
+use security::authenticator::split_login;
 use security::credentials::{Credential, SecretError};
 use security::{AuthHeader, RequestGuard, TokenKey, TokenLogin, cookies};
 use serving::responses::bad_request;
@@ -129,7 +130,11 @@ impl Logins {
         match &login {
             Some(login) => user(Subject::named(&login.name), &login.header),
             // Masters and schedulers verify other credentials themselves.
-            None => (!self.is_required).then(User::default),
+            None if !self.is_required => Some(User::default()),
+            None => {
+                let header = header.filter(|header| self.is_verified(header))?;
+                user(Subject::named(&basic_name(header)?), header)
+            }
         }
     }
 
@@ -204,27 +209,26 @@ impl Logins {
         self.tokens.issue(&login, now() + self.token_lifetime.min(Duration::from_secs(signed_in.expires_in)))
     }
 
-    /// Verifies a password. Returns an API token, and a cookie token bound to this client.
+    /// Verifies a password, or a token of the cluster in its place. Returns an API token, and a cookie token bound to
+    /// this client.
     pub(super) async fn log_in(
         &self,
         name: &str,
         secret: &str,
         client: IpAddr,
     ) -> Result<[String; 2], ErrorResponse> {
-        audit::set_sign_in(Some(name), false);
-        let credential = Credential::new(name, secret).map_err(bad_request)?;
-        let header = credential.basic();
-        let is_known = match self.has_file() {
-            true => self.guard.authenticator().login(&header).is_some(),
-            false => self.is_known_to_master(&header).await?,
+        let (name, header) = match self.guard.authenticator().token_name(secret.trim()) {
+            Some(name) => (name, format!("Bearer {}", secret.trim())),
+            None => (name.to_owned(), self.verify_password(name, secret).await?),
         };
-        if !is_known {
-            return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "This name and password are not known"));
-        }
-        audit::set_sign_in(Some(name), true);
-        let end = now() + self.token_lifetime;
+        audit::set_sign_in(Some(&name), true);
+        let expiry = HeaderValue::try_from(&header).ok().and_then(|header| {
+            self.guard.authenticator().token_expiry(&HeaderMap::from_iter([(AUTHORIZATION, header)]))
+        });
+        let expiry = expiry.and_then(|expiry| Duration::try_from_secs_f64(expiry).ok());
+        let end = (now() + self.token_lifetime).min(expiry.unwrap_or(Duration::MAX));
         let token = |client| {
-            let login = TokenLogin { name: name.to_owned(), header: header.clone(), client };
+            let login = TokenLogin { name: name.clone(), header: header.clone(), client };
             let failed =
                 |why: SecretError| ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &error_chain(&why));
             self.tokens.issue(&login, end).map_err(failed)
@@ -232,9 +236,27 @@ impl Logins {
         Ok([token(None)?, token(Some(client))?])
     }
 
+    /// Returns the `Authorization` header with valid credentials.
+    async fn verify_password(&self, name: &str, secret: &str) -> Result<String, ErrorResponse> {
+        audit::set_sign_in(Some(name), false);
+        if name.is_empty() {
+            let why = "This token is not valid, or has expired. A password needs a name";
+            return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, why));
+        }
+        let header = Credential::new(name, secret).map_err(bad_request)?.basic();
+        let is_known = match self.has_file() {
+            true => self.guard.authenticator().login(&header).is_some(),
+            false => self.is_known_to_master(&header).await?,
+        };
+        if !is_known {
+            return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "This name and password are not known"));
+        }
+        Ok(header)
+    }
+
     /// Whether the masters accept these credentials. If they accept everyone, a gateway that must protect
     /// them can't rely on that.
-    async fn is_known_to_master(&self, header: &str) -> Result<bool, ErrorResponse> {
+    pub(super) async fn is_known_to_master(&self, header: &str) -> Result<bool, ErrorResponse> {
         if self.is_required && self.is_open().await? {
             let why = "The masters don't require authentication, so they can't check your credentials. Start them with --authenticate_http_readwrite, \
                        or this gateway with --credentials";
@@ -278,6 +300,12 @@ fn token_in(header: &str) -> Option<&str> {
     }
     let (scheme, token) = header.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then_some(token.trim())
+}
+
+/// The user name in a header with basic credentials.
+pub(super) fn basic_name(header: &str) -> Option<String> {
+    let (scheme, login) = header.split_once(' ')?;
+    split_login(login.trim_start()).filter(|_| scheme.eq_ignore_ascii_case("basic")).map(|(name, _)| name)
 }
 
 /// Time since 1970.

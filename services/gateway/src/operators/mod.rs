@@ -200,6 +200,7 @@ impl Operators {
             _ => {
                 let is_unrestricted = self.logins.has_file()
                     && self.grants.access_policy().await.is_ok_and(|policy| policy.is_open());
+                self.logins.verify_basic(request.headers()).await?;
                 let user = self.logins.identify(request.headers(), client, is_unrestricted);
                 // Masters and schedulers check the credentials that are passed on to them.
                 if let Some(user) = user

@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
 use security::access::Action::UseService;
 use security::access::{Check, Object, Path};
-use serving::Revocation;
+use serving::{ErrorResponse, Revocation};
 
-use super::logins::{Logins, User};
+use super::logins::{Logins, User, basic_name};
 use super::routes::Route;
 use super::{Exchange, Operators};
 use crate::lock;
@@ -38,6 +40,28 @@ impl std::fmt::Debug for MasterAnswers {
 }
 
 impl Logins {
+    /// Has the master verify a request's basic credentials, if this gateway needs them and has no credentials file.
+    /// Only accepted ones are cached, so that strangers can't fill the cache.
+    pub(super) async fn verify_basic(&self, headers: &HeaderMap) -> Result<(), ErrorResponse> {
+        let Some(header) = self.basic_for_master(headers) else { return Ok(()) };
+        if self.is_verified(header) {
+            self.is_accepted(Some(header)).await;
+        } else if self.is_known_to_master(header).await? {
+            lock(&self.answers.0).insert(header.to_owned(), Answer { asked: Instant::now(), is_known: true });
+        }
+        Ok(())
+    }
+
+    fn basic_for_master<'a>(&self, headers: &'a HeaderMap) -> Option<&'a str> {
+        let header = headers.get(AUTHORIZATION)?.to_str().ok()?.trim();
+        (self.is_required && !self.has_file() && basic_name(header).is_some()).then_some(header)
+    }
+
+    /// Whether the master has last said that it accepts these credentials.
+    pub(super) fn is_verified(&self, header: &str) -> bool {
+        lock(&self.answers.0).get(header).is_some_and(|answer| answer.is_known)
+    }
+
     /// Asks the master whether it still knows a user.
     pub(super) async fn ask_master(&self, user: &User) {
         if let Some(header) = user.login_for_master().filter(|_| !self.has_file()) {
@@ -87,7 +111,7 @@ impl Operators {
         let logins = self.logins.clone();
         let grants = self.grants.clone();
         Revocation::new(move || {
-            if check != Check::PassedOn || !paths.is_empty() {
+            if check != Check::PassedOn || !paths.is_empty() || logins.basic_for_master(&headers).is_some() {
                 let logins = logins.clone();
                 let user = user.clone();
                 tokio::spawn(async move { logins.ask_master(&user).await });

@@ -39,8 +39,9 @@ const PAGE: &str = r#"<!doctype html>
 {error}
 <form class="form" method="post" action="/login">
   <input type="hidden" name="redirect" value="{redirect}">
-  <div class="field"><label for="uid">Name (principal)</label><input id="uid" name="uid" value="{name}" autocomplete="username" required autofocus></div>
-  <div class="field"><label for="password">Password</label><input id="password" name="password" type="password" autocomplete="current-password" required></div>
+  <div class="field"><label for="uid">Name (principal)</label><input id="uid" name="uid" value="{name}" autocomplete="username" autofocus></div>
+  <div class="field"><label for="password">Password or token</label><input id="password" name="password" type="password" autocomplete="current-password" required></div>
+  <p>A token needs no name. After <code>tepui login --join</code>, <code>tepui context token</code> prints yours.</p>
   <p class="acts"><button class="btn pri">Sign in</button></p>
 </form>
 </main>

@@ -275,6 +275,39 @@ async fn logins_in_a_file_are_replaced_by_the_gateways_own() {
 }
 
 #[tokio::test]
+async fn basic_credentials_are_verified_by_the_master() {
+    let get = async |gateway, path, login| {
+        send(gateway, &[&format!("GET {path} HTTP/1.1"), &format!("Authorization: {login}")], "").await
+    };
+    let gateway = start(start_master(Some(BASIC)), &[("ip", "10.0.0.1")]).await;
+    assert_eq!(body(&get(gateway, "/mesos/state", BASIC).await), format!("/state of {BASIC}"));
+    assert!(get(gateway, "/metrics", BASIC).await.starts_with("HTTP/1.1 200 "));
+    assert!(!get(gateway, "/service/web/", BASIC).await.contains("authorization"));
+    assert!(get(gateway, "/metrics", "Basic bWU6d3Jvbmc=").await.starts_with("HTTP/1.1 401 "));
+    let gateway = start(start_master(None), &[("ip", "10.0.0.1")]).await;
+    assert!(get(gateway, "/metrics", BASIC).await.starts_with("HTTP/1.1 403 "));
+}
+
+#[tokio::test]
+async fn a_token_of_the_cluster_signs_a_browser_in() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), [7; 32]).unwrap();
+    let key = security::jwt::Key::new(&[7; 32]).unwrap();
+    let flags = [("ip", "10.0.0.1"), ("jwt_secret_key", file.path().to_str().unwrap())];
+    let gateway = start(start_master(None), &flags).await;
+    let sign_in = async |end| {
+        let form = format!("uid=&password={}", key.issue("anna", &Default::default(), end));
+        send(gateway, &["POST /login HTTP/1.1"], &form).await
+    };
+    assert!(sign_in(1).await.starts_with("HTTP/1.1 401 "));
+    let response = sign_in(1 << 40).await;
+    let cookie = response.lines().find_map(|line| line.strip_prefix("set-cookie: ")).unwrap();
+    let cookie = format!("Cookie: {}", cookie.split(';').next().unwrap());
+    let response = send(gateway, &["GET /mesos/state HTTP/1.1", &cookie], "").await;
+    assert!(body(&response).starts_with("/state of Bearer "), "{response}");
+}
+
+#[tokio::test]
 async fn logins_of_the_master_go_on_with_each_request() {
     let gateway = start(start_master(Some(BASIC)), &[("hostname", "gw.test")]).await;
     for path in ["/mesos/state", "/pkgpanda/active.buildinfo.full.json"] {
