@@ -39,7 +39,6 @@ const EQUIVALENTS: &[(&str, &str)] = &[
     ("scale", "`tepui app scale APP NUMBER`"),
     ("show", "`tepui app show APP`, `tepui job show JOB`, or `tepui ps -o wide`"),
     ("start", "`tepui run -d IMAGE` starts a task, `tepui app create` an app"),
-    ("status", "`tepui agents list` shows the machines, `tepui ps` the tasks, `tepui app list` the apps"),
     ("update", "`tepui app update APP`, or `tepui job create FILE` for a job that is there"),
     ("version", "`tepui --version`"),
     ("zookeeper", "`tepui ensemble status` shows the servers of ZooKeeper"),
@@ -163,10 +162,6 @@ mod tests {
             ("--master=h:1 ps", "flags stand behind the command, as in `tepui ps --master`"),
             ("aps", "`tepui app`"),
             ("app lsit", "`tepui app list`"),
-            (
-                "status",
-                "`tepui agents list` shows the machines, `tepui ps` the tasks, `tepui app list` the apps",
-            ),
             ("jobs start x", "`tepui job run JOB`"),
             ("network show x", "`tepui network inspect NAME`"),
             (

@@ -78,3 +78,60 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} jobs failed or missed their last run."
+      - alert: TepuiProcessDown
+        expr: up{job="tepui"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.component }} at {{ $labels.instance }} doesn't answer; see `tepui status`."
+      # A scheduler that is not a target is not expected to run. Only a leader exports the second metric.
+      - alert: MarathonNoLeader
+        expr: count(marathon_uptime_gauge_seconds or up{job="tepui", component="marathon"}) unless count(marathon_master_connected_gauge)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No Marathon leads; failed instances are not replaced.
+      - alert: ChronosNoLeader
+        expr: count(chronos_leading or up{job="tepui", component="chronos"}) unless count(chronos_master_connected)
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: No Chronos leads; no job starts.
+      - alert: TepuiEnsembleDegraded
+        expr: max(mesos_ensemble_servers - mesos_ensemble_servers_serving) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} ZooKeeper servers are not serving; see `tepui status`."
+      - alert: MarathonAppsWithoutInstances
+        expr: marathon_apps_unavailable_gauge > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} apps have no healthy instance behind their endpoints; see `tepui app list`."
+      - alert: TepuiGatewayErrors
+        expr: >-
+          rate(mesos_gateway_visitors_server_errors[5m])
+          / (rate(mesos_gateway_apps_requests[5m]) + rate(mesos_gateway_visitors_unavailable[5m])) > 0.05
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the ingress requests at {{ $labels.instance }} get a 5xx status."
+      - alert: TepuiSecretsUnreadable
+        expr: mesos_tepui_secrets_unreadable > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} lacks the key of {{ $value }} secrets; tasks that use them can't start."
+      - alert: TepuiBackupOld
+        expr: time() - max(mesos_tepui_backup_last_secs > 0) > max(mesos_tepui_backup_max_age_secs)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup is {{ $value | humanizeDuration }} old; see `tepui status`."
+      - alert: TepuiNoBackup
+        expr: max(mesos_tepui_backup_last_secs) == 0
+        for: 1d
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster has no backup; run `tepui backup`.

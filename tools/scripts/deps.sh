@@ -41,7 +41,7 @@ chromium|/usr/bin/chromium|looks at the web console
 pebble|/usr/bin/pebble|issues certificates by ACME
 g++|/usr/bin/g++|compiles the engine of the fuzz targets
 openssl|/usr/bin/openssl|makes certificates
-prometheus|/usr/bin/promtool|checks metrics
+prometheus|/usr/bin/promtool|checks metrics and alerts, and scrapes a server
 curl|/usr/bin/curl|examples of the documentation
 jq|/usr/bin/jq|examples of the documentation
 procps|/usr/bin/pgrep|examples of the documentation

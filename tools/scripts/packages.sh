@@ -60,6 +60,7 @@ files() {
     # The repository's layout, so that the links between the pages work.
     install -m 644 README.md ARCHITECTURE.md BENCHMARKS.md CHANGELOG.md SECURITY.md "$root/share/doc/tepui/"
     install -D -m 644 -t "$root/share/doc/tepui/docs" docs/*.{md,png,tsv}
+    install -D -m 644 -t "$root/share/doc/tepui/packaging/monitoring" packaging/monitoring/*
 }
 
 changelog() {

@@ -12,6 +12,7 @@ use model::flags::FlagValues;
 use security::tls::flags as tls;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::install::{InstallFlag, Installer, Unit};
 use super::join::{self, JoinFlag};
 use super::service::{
     LOGGING, ShutdownSignal, discover_ip, extra_arguments, raise_open_files, warn_of_extra_arguments,
@@ -24,6 +25,7 @@ model::flags! {
     pub struct AgentFlags {
         agent: agent::Flags,
         join: JoinFlag,
+        install: InstallFlag,
     }
 }
 
@@ -49,8 +51,14 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let has_joined =
         || master.text().is_none() && Membership::read(&layout).is_ok_and(|member| member.is_some());
     if token.is_some() || has_joined() {
-        block_on(serve_joined(flags.values, &layout, token.as_deref()))?;
+        let installer = Installer::from_flags::<AgentFlags>(Unit::Agent, &flags, matches, layout.root())?;
+        block_on(serve_joined(flags.values, &layout, token.as_deref(), installer))?;
         return Ok(ExitCode::SUCCESS);
+    }
+    if flags.typed::<InstallFlag>().install.get()? {
+        return Err(usage(
+            "--install needs --join=TOKEN; for other clusters use the package's tepui-agent.service",
+        ));
     }
     let config = Config::from_flags(&flags.values)?;
     let Some(master) = config.master.clone() else {
@@ -69,6 +77,7 @@ async fn serve_joined(
     mut values: FlagValues,
     layout: &Layout,
     token: Option<&str>,
+    installer: Option<Installer>,
 ) -> Result<(), CommandError> {
     let flags = agent::Flags::from(&values);
     let why = "can't be combined with --join, which provides the masters, the address and the certificate";
@@ -83,6 +92,9 @@ async fn serve_joined(
     authority::keep_renewed(&layout.tls()).map_err(failed)?;
     let mut follower = Follower::start(&membership).map_err(failed)?;
     let config = join::agent_config(&mut values, &membership, follower.view(), &*follower.detector())?;
+    if let Some(installer) = installer {
+        return installer.start((membership.address, flags.port.get()?).into()).await.map_err(failed);
+    }
     serve(config, follower.detector(), follower.ended()).await
 }
 

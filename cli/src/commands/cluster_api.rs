@@ -51,6 +51,11 @@ impl ClusterApi {
                 layout.root().display()
             ))
         })?;
+        ClusterApi::of_server(&member)
+    }
+
+    /// A client for the server on this host, which authenticates as that server.
+    pub fn of_server(member: &Membership) -> Result<ClusterApi, CommandError> {
         let address = HostPort { host: member.address.to_string(), port: CLUSTER_PORT };
         Ok(ClusterApi { http: member.client().map_err(failed)?, address })
     }

@@ -20,6 +20,7 @@ mod gateway;
 mod group;
 mod hold_tasks;
 mod image;
+mod install;
 mod job;
 mod join;
 mod list;
@@ -39,6 +40,7 @@ mod secret;
 mod server;
 mod servers;
 mod service;
+mod status;
 mod supervise;
 mod task;
 mod team;
@@ -74,6 +76,7 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "app", describe: app::describe, run: app::run },
     Entry { name: "job", describe: job::describe, run: job::run },
     Entry { name: "task", describe: task::describe, run: task::run },
+    Entry { name: "status", describe: status::describe, run: status::run },
     Entry { name: "agents", describe: agents::describe, run: agents::run },
     Entry { name: "servers", describe: servers::describe, run: servers::run },
     Entry { name: "token", describe: token::describe, run: token::run },

@@ -18,6 +18,7 @@ pub fn to_json(version: &str, gauges: &[(&'static str, f64)]) -> Value {
 const DESCRIPTIONS: &[(&str, &str)] = &[
     ("marathon.uptime.gauge.seconds", "Seconds since the start of this process."),
     ("marathon.apps.active.gauge", "Apps."),
+    ("marathon.apps.unavailable.gauge", "Apps and pods that should run, but have no healthy instance."),
     ("marathon.pods.active.gauge", "Pods."),
     ("marathon.deployments.active.gauge", "Deployments in progress."),
     ("marathon.http.event-streams.active.gauge", "Open event streams."),

@@ -14,7 +14,7 @@ const ISOLATION_PAGE: &str = "docs/isolation.md";
 
 #[track_caller]
 fn run_page(page: &str) {
-    needs!("docker-registry", "skopeo", "umoci", "ip", "curl", "jq", "openssl", "dig", "python3");
+    needs!("docker-registry", "skopeo", "umoci", "ip", "curl", "jq", "openssl", "dig", "python3", "promtool");
     run(page);
 }
 
@@ -61,6 +61,7 @@ pages! {
     single_sign_on: "docs/single-sign-on.md",
     high_availability: "docs/high-availability.md",
     hosts: "docs/hosts.md",
+    operations: "docs/operations.md",
     contexts: "docs/contexts.md",
     certificates: "docs/certificates.md",
     secrets: "docs/secrets.md",
@@ -154,6 +155,8 @@ pub(crate) const COMMANDS: &[&str] = &[
     "agents drain",
     "agents deactivate",
     "agents reactivate",
+    "agents remove",
+    "status",
     "frameworks list",
     "login",
     "context list",

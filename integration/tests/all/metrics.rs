@@ -85,11 +85,15 @@ fn metrics_are_those_of_mesos() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// The names of metrics in the alert rules and the dashboard.
+/// Prefixes of metrics that only `tepui server` has all of. The test of docs/operations.md scrapes it.
+const SERVER_METRICS: [&str; 3] = ["mesos_gateway_", "mesos_ensemble_", "mesos_tepui_backup_"];
+
+/// The names of the other metrics in the alert rules and the dashboard.
 fn names_in(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     words
         .filter(|word| ["mesos_", "marathon_", "chronos_"].iter().any(|start| word.starts_with(start)))
+        .filter(|word| !SERVER_METRICS.iter().any(|start| word.starts_with(start)))
         .collect()
 }
 
@@ -147,6 +151,14 @@ fn promtool_accepts_the_metrics() {
         let messages = String::from_utf8_lossy(&output.stderr) + String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success() && messages.is_empty(), "{messages}");
     }
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn alert_rules_pass_their_tests() {
+    testkit::require_programs(&["promtool"]);
+    let tests = repository().join("packaging/monitoring/alerts.test.yml");
+    integration::process::check_output(Command::new("promtool").args(["test", "rules"]).arg(tests));
 }
 
 /// Mesos answers only two requests a second.

@@ -23,6 +23,7 @@ mod networks;
 mod pull;
 mod reads;
 mod scale;
+mod server;
 mod stalls;
 mod throughput;
 
@@ -38,6 +39,7 @@ type Benchmark = fn(&mut Figures) -> Result<()>;
 const BENCHMARKS: &[(&str, Benchmark)] = &[
     ("container", container::run),
     ("launch", launch::run),
+    ("server", server::run),
     ("networks", networks::run),
     ("throughput", throughput::run),
     ("mesos", mesos::run),

@@ -4,7 +4,7 @@ use model::Timestamp;
 use scheduling::LeadershipState;
 
 use super::server::Api;
-use crate::logic::{PathId, View};
+use crate::logic::{InstanceState, PathId, Phase, View};
 use crate::service::LeaderHandle;
 
 impl Api {
@@ -19,7 +19,7 @@ impl Api {
     }
 }
 
-fn gauges(leader: &LeaderHandle, view: &View, now: Timestamp) -> [(&'static str, f64); 11] {
+fn gauges(leader: &LeaderHandle, view: &View, now: Timestamp) -> [(&'static str, f64); 12] {
     let count = |number: usize| u32::try_from(number).map_or(f64::MAX, f64::from);
     let root = PathId::root();
     let waiting = view.apps.values().filter_map(|app| app.missing);
@@ -28,6 +28,7 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Timestamp) -> [(&'static str,
     let is_healthy = |alive| view.instances.values().filter(|i| i.is_alive() == Some(alive)).count();
     [
         ("marathon.apps.active.gauge", count(view.apps_below(&root).count())),
+        ("marathon.apps.unavailable.gauge", count(count_unavailable(view))),
         ("marathon.pods.active.gauge", count(view.pods_below(&root).count())),
         ("marathon.deployments.active.gauge", count(view.deployments.len())),
         ("marathon.http.event-streams.active.gauge", count(leader.events.clients())),
@@ -39,4 +40,18 @@ fn gauges(leader: &LeaderHandle, view: &View, now: Timestamp) -> [(&'static str,
         ("marathon.leadership.duration.gauge.seconds", now.since(leader.since).as_secs_f64()),
         ("marathon.master.connected.gauge", if leader.event_loop.problem().is_none() { 1.0 } else { 0.0 }),
     ]
+}
+
+/// Counts the apps and pods that have or need instances, of which none can take traffic.
+fn count_unavailable(view: &View) -> usize {
+    let is_available = |instance: &InstanceState| {
+        matches!(instance.phase, Phase::Running)
+            && instance.has_started()
+            && instance.is_alive() != Some(false)
+    };
+    let unavailable = view.run_specs_below(&PathId::root()).filter(|(id, app, _)| {
+        let is_wanted = app.missing.is_some() || view.instances_of(id).next().is_some();
+        is_wanted && !view.instances_of(id).any(|(_, instance)| is_available(instance))
+    });
+    unavailable.count()
 }

@@ -26,11 +26,12 @@ const RETRY_SECONDS: &str = "5";
 /// Longest `Host`, with room for a port. A route is looked up for each of its domains.
 const MAX_HOST: usize = 300;
 
-/// Counts requests that could not be routed.
+/// Counts requests that could not be routed, or have failed.
 #[derive(Debug, Default)]
 pub(super) struct Counters {
     pub(super) unknown: AtomicU64,
     pub(super) unavailable: AtomicU64,
+    pub(super) server_errors: AtomicU64,
 }
 
 /// Answers requests on both ports.

@@ -65,6 +65,7 @@ pub(crate) const METRICS: &Descriptions = &[
     ("gateway/visitors/routes", "Combinations of host names and paths that are routed to apps."),
     ("gateway/visitors/unknown_hosts", "Ingress requests for which there is no route."),
     ("gateway/visitors/unavailable", "Ingress requests whose app had no healthy instance."),
+    ("gateway/visitors/server_errors", "Ingress responses with a 5xx status, from apps or from the gateway."),
 ];
 
 /// Interval at which a drain checks for open WebSockets.
@@ -121,6 +122,7 @@ impl IngressMetrics {
         all.gauge_count("gateway/visitors/routes", self.routes.borrow().len());
         all.counter("gateway/visitors/unknown_hosts", self.counters.unknown.load(Ordering::Relaxed));
         all.counter("gateway/visitors/unavailable", self.counters.unavailable.load(Ordering::Relaxed));
+        all.counter("gateway/visitors/server_errors", self.counters.server_errors.load(Ordering::Relaxed));
     }
 }
 

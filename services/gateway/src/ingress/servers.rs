@@ -1,6 +1,7 @@
 //! Starts the HTTP servers of the ingress ports, and drains them.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::Request;
@@ -45,7 +46,13 @@ impl Servers {
         // Boxed: otherwise idle connections would reserve memory for the future of a request.
         let answer = move |request: Request<RequestBody>, connection: ConnectionHandle| {
             let handler = handler.clone();
-            Box::pin(async move { handler.answer(request, &connection, own_port).await })
+            Box::pin(async move {
+                let response = handler.answer(request, &connection, own_port).await;
+                if response.status().is_server_error() {
+                    handler.counters.server_errors.fetch_add(1, Ordering::Relaxed);
+                }
+                response
+            })
         };
         let stopped = async move { _ = stop.changed().await };
         serve_on(workers, Listener { socket, proxy_protocol }, tls, limits, answer, stopped).await;

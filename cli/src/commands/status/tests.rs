@@ -1,0 +1,193 @@
+//! Tests of the status report and of Prometheus' targets.
+
+use std::net::IpAddr;
+
+use cluster::{Backup, ClusterView, Ensemble, EnsembleMember, HostInfo, HostKind, Server, Storage};
+use ensemble::{EnsembleStatus, ServerStatus};
+use model::overview::Agent;
+
+use super::components::Component;
+use super::probe::{Facts, Probe, parse};
+use super::report::{DAY, status};
+use super::{api, screen};
+
+const NOW: u64 = 1000 * DAY;
+const LEADING: &str =
+    "mesos_master_elected 1\nmarathon_master_connected_gauge 1\nchronos_master_connected 1\n";
+
+fn ip(number: u8) -> IpAddr {
+    IpAddr::from([10, 0, 0, number])
+}
+
+fn agent(number: u8) -> Agent {
+    Agent {
+        id: format!("S{number}"),
+        hostname: format!("a{number}"),
+        address: format!("10.0.0.{number}:5051"),
+        state: "active".to_owned(),
+        ..Agent::default()
+    }
+}
+
+fn host(number: u8, kind: HostKind) -> HostInfo {
+    let name = format!("h{number}");
+    HostInfo { address: ip(number), name, kind, joined: NOW - 3600, certificate_until: NOW + 80 * DAY }
+}
+
+/// A healthy cluster with one agent, whose first server leads. From three servers on it uses ZooKeeper.
+fn healthy(count: u8) -> Facts {
+    let server =
+        |n: u8| Server { address: ip(n), name: format!("m{n}"), number: n.into(), has_started: true };
+    let members = (1..=3).map(|id| EnsembleMember { id, address: ip(id), server: id.into() }).collect();
+    let view = ClusterView {
+        id: "c".to_owned(),
+        generation: 0,
+        version: 1,
+        servers: (1..=count).map(server).collect(),
+        storage: match count {
+            ..3 => Storage::Embedded { server: ip(1) },
+            _ => Storage::ZooKeeper { ensemble: Ensemble::Own { members } },
+        },
+        last_backup: None,
+    };
+    let mut probes = Vec::new();
+    for server in &view.servers {
+        let metrics = parse(if server.number == 1 { LEADING } else { "" });
+        for component in Component::on(server, &view) {
+            probes.push(Probe { server: server.address, component, metrics: Ok(metrics.clone()) });
+        }
+    }
+    let hosts = vec![host(1, HostKind::Server), host(9, HostKind::Agent)];
+    let ensemble = EnsembleStatus { servers: (1..=3).map(member).collect(), has_quorum: true, problem: None };
+    Facts { view, probes, hosts: Some(hosts), agents: Some(vec![agent(9)]), ensemble: Some(ensemble) }
+}
+
+fn member(id: u8) -> ServerStatus {
+    ServerStatus {
+        id,
+        address: format!("{}:2181", ip(id)),
+        state: if id == 1 { "leader" } else { "follower" },
+        latency_ms: None,
+        connections: None,
+        data_bytes: None,
+        version: None,
+        problem: None,
+    }
+}
+
+fn probe(facts: &mut Facts, server: u8, component: Component) -> &mut Probe {
+    facts.probes.iter_mut().find(|probe| probe.server == ip(server) && probe.component == component).unwrap()
+}
+
+fn stop(facts: &mut Facts, server: u8) {
+    facts.ensemble.as_mut().unwrap().servers[usize::from(server) - 1].state = "down";
+    for probe in facts.probes.iter_mut().filter(|probe| probe.server == ip(server)) {
+        probe.metrics = Err("refused".to_owned());
+    }
+}
+
+#[track_caller]
+fn assert_attention(facts: &Facts, now: u64, expected: &[&str]) {
+    let found = status(facts, now).attention;
+    let is_match = found.iter().zip(expected).all(|(line, part)| line.contains(part));
+    assert!(is_match && found.len() == expected.len(), "{found:#?}");
+}
+
+#[test]
+fn healthy_clusters_need_no_attention() {
+    for count in 1..=4 {
+        assert_attention(&healthy(count), NOW, &[]);
+    }
+}
+
+#[test]
+fn a_lost_server_is_one_problem_on_the_screen() {
+    let mut facts = healthy(3);
+    facts.view.last_backup = Some(Backup { time: NOW - 600, server: ip(1), interval: Some(DAY) });
+    stop(&mut facts, 3);
+    assert_eq!(
+        screen(&status(&facts, NOW)),
+        "SERVER    NAME  STATE        ZOOKEEPER\n\
+         10.0.0.1  m1    leader       leader\n\
+         10.0.0.2  m2    standby      follower\n\
+         10.0.0.3  m3    unreachable  down\n\n\
+         Leader:       10.0.0.1\n\
+         Storage:      ZooKeeper, 2 of 3 members serving\n\
+         Agents:       1 of 1 ready\n\
+         Certificates: valid for at least 80 days (10.0.0.1)\n\
+         Last backup:  10 minutes ago on 10.0.0.1, every 24 hours\n\n\
+         Needs attention:\n\
+         - server m3 (10.0.0.3) is unreachable; start it, or if it is lost, run `tepui servers remove 10.0.0.3` and join \
+         a new one"
+    );
+    facts.view.servers.pop();
+    assert_attention(&facts, NOW, &["the ensemble is degraded: its member 10.0.0.3 was removed"]);
+}
+
+#[test]
+fn a_missing_master_hides_its_consequences() {
+    let mut facts = Facts { hosts: None, agents: None, ..healthy(2) };
+    stop(&mut facts, 1);
+    assert_attention(&facts, NOW, &["run `tepui restore`", "no master leads"]);
+}
+
+#[test]
+fn components_report_their_problems() {
+    let disk = "mesos_tepui_disk_free_bytes 2000000\nmesos_tepui_disk_total_bytes 9000000000";
+    for (server, component, metrics, expected) in [
+        (2, Component::Master, "mesos_tepui_secrets_unreadable 2", "m2 (10.0.0.2): unreadable secrets: 2;"),
+        (2, Component::Master, disk, "only 2 MB are free"),
+        (1, Component::Marathon, "marathon_master_connected_gauge 0", "marathon has no leader"),
+        (1, Component::Chronos, "", "chronos has no leader"),
+    ] {
+        let mut facts = healthy(3);
+        probe(&mut facts, server, component).metrics = Ok(parse(metrics));
+        assert_attention(&facts, NOW, &[expected]);
+    }
+    let mut facts = healthy(3);
+    facts.ensemble.as_mut().unwrap().servers[1] =
+        ServerStatus { state: "waits", problem: Some("the disk is full".to_owned()), ..member(2) };
+    assert_attention(&facts, NOW, &["m2 (10.0.0.2): ZooKeeper is not serving: the disk is full"]);
+    probe(&mut facts, 2, Component::Gateway).metrics = Err("refused".to_owned());
+    facts.view.storage = Storage::Embedded { server: ip(1) };
+    assert_attention(&facts, NOW, &["gateway doesn't answer (refused)", "has not moved from 10.0.0.1"]);
+}
+
+#[test]
+fn agent_problems_fit_one_screen() {
+    let mut facts = Facts { agents: Some(Vec::new()), ..healthy(1) };
+    assert_attention(&facts, NOW - 3590, &[]);
+    assert_attention(&facts, NOW, &["h9 (10.0.0.9) has joined but is not registered"]);
+    let lost = |n| Agent { state: "unreachable".to_owned(), problem: Some("lost".to_owned()), ..agent(n) };
+    facts.agents = Some((9..109).map(lost).collect());
+    assert_attention(&facts, NOW, &["`tepui agents remove S9`", "a10", "a11", "a12", "96 more hosts"]);
+}
+
+#[test]
+fn backups_and_certificates_age() {
+    let mut facts = healthy(1);
+    assert_attention(&facts, NOW + DAY, &["there is no backup"]);
+    facts.view.last_backup = Some(Backup { time: NOW, server: ip(1), interval: None });
+    assert_attention(&facts, NOW + 7 * DAY, &[]);
+    assert_attention(&facts, NOW + 8 * DAY, &["8 days old; run `tepui backup FILE`"]);
+    assert_attention(&facts, NOW + 51 * DAY, &["h1 (10.0.0.1) expires in 29 days", "h9", "backup"]);
+    assert_attention(&facts, NOW + 81 * DAY, &["has expired", "has expired", "backup"]);
+    facts.view.last_backup = Some(Backup { time: NOW, server: ip(1), interval: Some(3600) });
+    assert_attention(&facts, NOW - DAY, &[]);
+    assert_attention(&facts, NOW + 7200, &[]);
+    assert_attention(&facts, NOW + 7201, &["its schedule is failing"]);
+}
+
+#[test]
+fn targets_follow_the_storage_phase() {
+    assert_eq!([1, 2, 3, 4].map(|count| api::server_targets(&healthy(count).view).len()), [6, 9, 18, 24]);
+    let target = api::agent_target(&agent(9), &"10.0.0.1:5050".parse().unwrap());
+    assert_eq!(target["targets"][0], "10.0.0.1:5050");
+    assert_eq!(target["labels"]["__metrics_path__"], "/agent/S9/metrics");
+}
+
+#[test]
+fn comments_and_labelled_samples_are_skipped() {
+    let metrics = parse("# HELP a 1\na 1.5\nb{x=\"y\"} 2\nc{x=\"y 3\"} 2\n\n");
+    assert_eq!(metrics.into_iter().collect::<Vec<_>>(), [("a".to_owned(), 1.5)]);
+}
