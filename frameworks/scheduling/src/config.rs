@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use coordination::{BadUrl, Leader, MasterLocator, MasterLocatorError, ZooKeeperUrl};
+use coordination::{BadUrl, FileStore, Leader, MasterLocator, MasterLocatorError, ZooKeeperUrl};
 use model::flags::{BadFlag, Setting};
 use model::{FrameworkId, Role};
 use sdk::http::HttpClient;
@@ -31,6 +32,8 @@ pub struct ServiceConfig {
     pub zk_session_timeout: Duration,
     /// The directory for the records if there is no ZooKeeper.
     pub work_dir: Option<PathBuf>,
+    /// The file in that directory, if this process has opened it already.
+    pub open_store: Option<Arc<FileStore>>,
     /// The host name that clients and the master get as this process's address.
     pub hostname: Option<String>,
     pub framework_name: String,
@@ -87,6 +90,7 @@ impl ServiceConfig {
             zk,
             zk_session_timeout: duration_flag(flags.zk_session_timeout, Duration::from_millis(1))?,
             work_dir,
+            open_store: None,
             hostname: flags.http.host.hostname.non_empty().map(str::to_owned),
             framework_name: flags.framework_name.non_empty().to_owned(),
             role: role(flags)?,

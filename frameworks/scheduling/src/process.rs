@@ -162,6 +162,9 @@ fn candidate(own: Leader) -> CandidateInfo {
 
 /// Opens the store of a process without ZooKeeper. Otherwise the records are there.
 async fn open_store<S: Service>(config: &ServiceConfig) -> Result<Option<FileStore>, SchedulerError> {
+    if let Some(file) = &config.open_store {
+        return Ok(Some(file.share()));
+    }
     let Some(directory) = config.work_dir.clone().filter(|_| config.zk.is_none()) else { return Ok(None) };
     let file = directory.join(format!("{}.redb", S::NAME));
     let opened = tokio::task::spawn_blocking(move || FileStore::open(&file)).await;

@@ -43,6 +43,7 @@ const ALLOWED_DEPENDENCIES: &[(&str, &[&str])] = &[
             "discovery",
             "web_console",
             "sso",
+            "authority",
         ],
     ),
     ("ensemble", &["model", "coordination", "serving", "security"]),

@@ -79,7 +79,7 @@ pub async fn start(
     let guard = Arc::new(RequestGuard::load(&config.guard)?);
     guard.warn_of_listeners(config.ip, config.tls.as_ref());
     registry_secrets::check_keys(&config).map_err(security::GuardError::Secret)?;
-    let store = leader_election::open_store(&config.registry).await?;
+    let store = leader_election::open_store(&config).await?;
     let id = MasterId::new(uuid()?);
     let about = Arc::new(ServerInfo::new(config, id.clone(), address, clock.started()).await);
     let config = &about.config;

@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use agent::{Agent, AgentError};
 use coordination::{HostPort, Leader, LeaderDetector as _, Standalone};
-use dns::NameServer;
-use ensemble::{Ensemble, EnsembleError};
-use gateway::Gateway;
+use ensemble::Ensemble;
 use master::{Master, MasterError, RunningMaster};
 use model::Resources;
 use model::flags::{FlagGroup as _, FlagValues, Setting};
@@ -31,6 +29,7 @@ use super::agents::{AgentPlan, PUBLIC_ATTRIBUTE, PUBLIC_ROLE, RANDOM_PORTS};
 use super::dcos_network;
 use super::edge::{Servers, start_dns, start_ensemble, start_gateway};
 use super::ports::Port;
+use crate::commands::composition::{CHRONOS_PORT, ControlPlane, Edge, MARATHON_PORT, or_pending};
 use crate::commands::service::ShutdownSignal;
 use crate::console;
 use crate::context::{CommandError, failed};
@@ -44,16 +43,11 @@ const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Default ports, at which commands find the cluster without flags.
 const MASTER_PORT: u16 = 5050;
 const AGENT_PORT: u16 = 5051;
-const MARATHON_PORT: u16 = 8080;
-const CHRONOS_PORT: u16 = 4400;
 
 /// A running cluster. Dropping it leaves its tasks running.
 pub struct Cluster {
-    master: RunningMaster,
-    marathon: SchedulerProcess,
-    chronos: SchedulerProcess,
-    names: NameServer,
-    gateway: Gateway,
+    control: ControlPlane,
+    edge: Edge,
     /// None if ZooKeeper isn't installed, or its server has failed.
     ensemble: Option<Ensemble>,
     agents: Vec<agent::Running>,
@@ -214,11 +208,8 @@ impl Cluster {
             dns: dns.queries,
         };
         Ok(Cluster {
-            master,
-            marathon,
-            chronos,
-            names,
-            gateway,
+            control: ControlPlane { master, marathon, chronos },
+            edge: Edge { dns: names, gateway },
             ensemble,
             agents,
             addresses,
@@ -234,13 +225,10 @@ impl Cluster {
     pub async fn ended(&mut self) -> Result<(), CommandError> {
         loop {
             tokio::select! {
-                ended = self.master.wait_until_ended() => return ended.map_err(failed),
-                ended = self.marathon.ended() => return ended.map_err(failed),
-                ended = self.chronos.ended() => return ended.map_err(failed),
+                ended = self.control.ended() => return ended,
                 ended = first_end(&mut self.agents) => return ended.map_err(failed),
-                why = self.names.ended() => return Err(failed(why)),
-                why = self.gateway.ended() => return Err(failed(why)),
-                why = ensemble_end(&mut self.ensemble) => {
+                why = self.edge.ended() => return Err(why),
+                why = or_pending(self.ensemble.as_mut().map(Ensemble::ended)) => {
                     tracing::warn!("the ZooKeeper server has exited: {}", model::error_chain(&why));
                     self.ensemble = None;
                 }
@@ -250,13 +238,13 @@ impl Cluster {
 
     /// Stops all tasks, and then all servers. A second signal kills the tasks at once, a third one leaves them running.
     pub async fn stop(mut self, signal: &mut ShutdownSignal) -> Result<(), CommandError> {
-        tracing::info!("stopping all tasks, then agents, schedulers, gateway, DNS and master");
+        tracing::info!("stopping all tasks, then agents, gateway, DNS, schedulers and master");
         if std::io::stderr().is_terminal() {
             print::note("tepui: stopping all tasks; press Ctrl-C again to kill them at once");
         }
         // Schedulers still receive the final status updates, for which the agents wait, but launch no replacements.
-        self.marathon.cluster_ends().await;
-        self.chronos.cluster_ends().await;
+        self.control.marathon.cluster_ends().await;
+        self.control.chronos.cluster_ends().await;
         self.agents.iter().for_each(agent::Running::shut_down);
         let deadline = Instant::now() + STOP_TIMEOUT;
         let mut first_error = None;
@@ -276,23 +264,12 @@ impl Cluster {
                 }
             }
         }
-        self.marathon.stop().await.map_err(failed)?;
-        self.chronos.stop().await.map_err(failed)?;
-        self.gateway.stop().await;
-        self.names.stop().await;
+        self.edge.stop().await;
         if let Some(ensemble) = self.ensemble {
             ensemble.stop().await;
         }
-        self.master.stop().await.map_err(failed)?;
+        self.control.stop().await?;
         first_error.map_or(Ok(()), |error: AgentError| Err(failed(error)))
-    }
-}
-
-/// Waits for the ensemble to exit, forever if there is none.
-async fn ensemble_end(ensemble: &mut Option<Ensemble>) -> EnsembleError {
-    match ensemble {
-        Some(ensemble) => ensemble.ended().await,
-        None => std::future::pending().await,
     }
 }
 
@@ -451,22 +428,12 @@ fn marathon_flags(work: &Path, leader: &HostPort, port: u16, has_public_agents: 
 }
 
 fn agent_flags(flags: &DevFlags, work: &Path, port: u16, plan: &AgentPlan, host: &Resources) -> agent::Flags {
-    let mut own = agent::Flags::default();
-    own.attributes.set_from(&flags.attributes);
-    own.isolation.set_from(&flags.isolation);
-    own.isolation_strict.set_from(&flags.isolation_strict);
-    own.docker_registry.set_from(&flags.docker_registry);
-    own.docker_config.set_from(&flags.docker_config);
-    own.insecure_registries.set_from(&flags.insecure_registries);
-    own.local_image_dirs.set_from(&flags.local_image_dirs);
-    own.registry_ca_file.set_from(&flags.registry_ca_file);
-    own.image_user.set_from(&flags.image_user);
-    own.bounding_capabilities.set_from(&flags.bounding_capabilities);
-    own.allow_privileged.set_from(&flags.allow_privileged);
-    own.resources.set(plan.resources(flags.resources.text().unwrap_or_default(), host));
+    let mut own = flags.tasks.for_agent();
+    own.resources.set(plan.resources(flags.tasks.resources.text().unwrap_or_default(), host));
     if plan.is_public {
         own.default_role.set(PUBLIC_ROLE);
-        own.attributes.set(format!("{PUBLIC_ATTRIBUTE}\n{}", flags.attributes.text().unwrap_or_default()));
+        own.attributes
+            .set(format!("{PUBLIC_ATTRIBUTE}\n{}", flags.tasks.attributes.text().unwrap_or_default()));
     }
     let suffix = plan.suffix();
     let root = flags.cgroups_root.text().map_or_else(|| format!("tepui-dev-{port}"), str::to_owned);
@@ -528,7 +495,7 @@ mod tests {
     #[test]
     fn each_agent_gets_flags_of_its_own() {
         let mut flags = DevFlags::default();
-        flags.attributes.set("rack:r1");
+        flags.tasks.attributes.set("rack:r1");
         flags.cgroups_root.set("mine");
         let host = Resources::none();
         let configs: Vec<agent::Config> = AgentPlan::all(2, 1)

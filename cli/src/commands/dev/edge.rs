@@ -12,11 +12,11 @@ use sdk::http::HttpClient;
 
 use super::DevFlags;
 use super::ports::{Port, StartError, start_on_pair};
+use crate::commands::composition::DNS_HTTP_PORT;
 use crate::console;
 use crate::context::CommandError;
 
 const DNS_PORT: u16 = 8053;
-const DNS_HTTP_PORT: u16 = 8123;
 const GATEWAY_PORT: u16 = 8000;
 const INGRESS_PORT: u16 = 8081;
 const ZOOKEEPER_PORT: u16 = 2181;

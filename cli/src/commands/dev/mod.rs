@@ -13,9 +13,10 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{ArgMatches, Command};
-use model::flags::{BadFlag, Json, Setting};
+use model::flags::{BadFlag, Setting};
 use model::shared_flags as shared;
 
+use super::composition::TaskFlags;
 use super::service::{ShutdownSignal, raise_open_files};
 use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
 use crate::flags::FlagSet;
@@ -64,27 +65,7 @@ model::flags! {
         /// Cgroup that contains the cgroups of all containers. Default: tepui-dev-<agent_port>.
         cgroups_root: Option<String>,
         cluster: shared::Cluster,
-        /// Resources that each agent offers, such as cpus:2;mem:1024. Missing ones are detected.
-        resources: Option<String>,
-        /// Attributes that schedulers see in the agents' offers: name:value;...
-        attributes: Option<String>,
-        /// Isolators of containers, see `tepui agent --help`.
-        isolation: Option<String>,
-        /// Exit if the host lacks anything in --isolation.
-        isolation_strict: Option<bool>,
-        docker_registry: shared::DockerRegistry,
-        docker_config: shared::DockerConfig,
-        insecure_registries: shared::InsecureRegistries,
-        /// Directories with local images, see `tepui agent --help`.
-        local_image_dirs: Option<String>,
-        /// PEM file with additional CA certificates for registries.
-        registry_ca_file: Option<PathBuf>,
-        /// Run a task as the USER of its image if its command names no user.
-        image_user: Option<bool>,
-        /// Capabilities that tasks may request, see `tepui agent --help`.
-        bounding_capabilities: Option<Json>,
-        /// Run tasks with docker.privileged.
-        allow_privileged: Option<bool>,
+        tasks: TaskFlags,
         /// Print the addresses as JSON.
         json: bool,
     }

@@ -11,6 +11,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use coordination::LeaderDetector;
 use discovery::{MasterLink, Masters, state_file};
 use sdk::grants::GrantsCopy;
 use serving::{HttpServer, ServerError};
@@ -58,6 +59,15 @@ impl NameServer {
     /// Starts a DNS server within a tokio runtime, and returns once its addresses are bound. Queries for the
     /// cluster's domain get SERVFAIL until a master has sent its state.
     pub fn start(config: Config) -> Result<NameServer, DnsError> {
+        NameServer::follow(masters(&config), config)
+    }
+
+    /// Like [`NameServer::start`], but `detector` finds the leading master.
+    pub fn start_with(config: Config, detector: Arc<dyn LeaderDetector>) -> Result<NameServer, DnsError> {
+        NameServer::follow(Masters::Detected { leader: detector.leader(), _detector: detector }, config)
+    }
+
+    fn follow(masters: Masters, config: Config) -> Result<NameServer, DnsError> {
         let own = sockets::own_addresses();
         let bind =
             |address| sockets::open(address, &own).map_err(|source| DnsError::Listen { address, source });
@@ -112,7 +122,7 @@ impl NameServer {
             parts.spawn(async { match following.await {} });
         }
         let link = MasterLink {
-            masters: masters(&config),
+            masters,
             client: config.client,
             events: sender,
             refresh: config.refresh,

@@ -169,6 +169,27 @@ async fn clients_reach_apps_by_host_name() {
 }
 
 #[tokio::test]
+async fn the_cluster_ca_certifies_only_routed_names() {
+    const DAY: u64 = 86_400;
+    let dir = tempfile::tempdir().unwrap();
+    let key = dir.path().join("ca.key");
+    let now = certificates::now();
+    std::fs::write(&key, authority::Signer::generate(now).unwrap().key).unwrap();
+    let mut cluster = Cluster::start_with(|settings| settings.ca_key = Some(key.clone()));
+    let app = App::start("one").await;
+    cluster.add("1", &app, &[SHOP], 1).await;
+    assert_eq!(cluster.get_encrypted("shop.example", "/").await, "200 one /");
+    let issuer = Issuer::load(&key, cluster.ingress.metrics.routes.clone()).unwrap();
+    assert!(issuer.certificate("other.example", now).is_none());
+    let at = |time| issuer.certificate("shop.example", time).unwrap();
+    let first = at(now);
+    assert!(Arc::ptr_eq(&first, &at(now + DAY - 1)));
+    let renewed = at(now + DAY);
+    assert!(!Arc::ptr_eq(&first, &renewed));
+    assert!(!Arc::ptr_eq(&renewed, &at(now)), "the clock was set back");
+}
+
+#[tokio::test]
 async fn plain_requests_are_redirected() {
     let mut cluster = Cluster::start();
     let app = App::start("one").await;

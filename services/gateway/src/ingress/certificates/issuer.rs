@@ -44,7 +44,7 @@ impl Issuer {
     }
 
     /// The certificate for a lower-case host name; none if the name has no route.
-    pub(super) fn certificate(&self, name: &str, now: u64) -> Option<Arc<CertifiedKey>> {
+    pub(in crate::ingress) fn certificate(&self, name: &str, now: u64) -> Option<Arc<CertifiedKey>> {
         if !self.routes.borrow().has_host(name) {
             return None;
         }

@@ -1,0 +1,40 @@
+//! The commands that a new cluster's first server prints.
+
+use std::net::{IpAddr, SocketAddr};
+
+use cluster::{GATEWAY_PORT, NewToken, User};
+
+/// For a server that has printed no tokens.
+pub const TOKEN_HINT: &str =
+    "to add an agent, a server or a user, run `tepui token create agent`, `server` or `user` on this host";
+
+/// The first tokens of a cluster, as text.
+pub struct Tokens {
+    pub agent: String,
+    pub user: String,
+    pub server: String,
+}
+
+impl Tokens {
+    /// `create` returns the text of a new token.
+    pub async fn create(create: impl AsyncFn(NewToken) -> anyhow::Result<String>) -> anyhow::Result<Tokens> {
+        Ok(Tokens {
+            agent: create(NewToken::agent()).await?,
+            user: create(NewToken::user(User::first_admin())).await?,
+            server: create(NewToken::server(2)).await?,
+        })
+    }
+
+    /// `host_flags` are appended to the commands for hosts.
+    pub fn instructions(&self, address: IpAddr, host_flags: &str) -> String {
+        let Tokens { agent, user, server } = self;
+        let gateway = SocketAddr::new(address, GATEWAY_PORT);
+        format!(
+            "The cluster is running. Its console is at https://{gateway}/\n\n\
+             Run this on each host that should run tasks:\n  tepui agent --join={agent}{host_flags}\n\n\
+             Run this on your own machine, to log in as the administrator:\n  tepui login --join={user}\n\n\
+             For high availability, run this on two more hosts:\n  tepui server --join={server}{host_flags}\n\n\
+             The tokens are secret, and expire in 24 hours. `tepui token create` makes new ones."
+        )
+    }
+}

@@ -1,0 +1,133 @@
+//! The four stores of a cluster, and read access to them while their components run.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use cluster::Layout;
+use coordination::{FencedStore, FencedStoreError, FileStore, Session, ZooKeeperStore};
+use tokio::sync::watch;
+
+use super::ensemble::Access;
+
+/// Timeout of the ZooKeeper sessions of a server.
+pub const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A component that keeps records.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Component {
+    Cluster,
+    Master,
+    Marathon,
+    Chronos,
+}
+
+impl Component {
+    pub const ALL: [Component; 4] =
+        [Component::Cluster, Component::Master, Component::Marathon, Component::Chronos];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Component::Cluster => "cluster",
+            Component::Master => "master",
+            Component::Marathon => "marathon",
+            Component::Chronos => "chronos",
+        }
+    }
+
+    /// The component's own name for its store.
+    fn store_name(self) -> &'static str {
+        if self == Component::Master { "registry" } else { self.name() }
+    }
+
+    /// The file of its embedded store.
+    pub fn file(self, layout: &Layout) -> PathBuf {
+        layout.store(self.name()).join(format!("{}.redb", self.store_name()))
+    }
+
+    /// The ZooKeeper node of its store, below the path of its election.
+    pub fn node(self) -> String {
+        format!("tepui_{}", self.store_name())
+    }
+}
+
+/// The embedded stores. A file can be opened only once, so components, backups and the copy to ZooKeeper share these.
+#[derive(Clone, Debug)]
+pub struct Files(Arc<[FileStore]>);
+
+impl Files {
+    /// Opens or creates all files. Blocks.
+    pub fn open(layout: &Layout) -> Result<Files, FencedStoreError> {
+        let files = Component::ALL.iter().map(|component| FileStore::open(&component.file(layout)));
+        files.collect::<Result<_, _>>().map(Files)
+    }
+
+    pub fn share(&self, component: Component) -> FileStore {
+        self.0[component as usize].share()
+    }
+}
+
+/// The location of the current records.
+#[derive(Clone, Default)]
+pub(super) enum Source {
+    /// In the embedded stores of another server.
+    #[default]
+    Elsewhere,
+    Files(Files),
+    ZooKeeper(Access),
+}
+
+/// Read access to the current records. Clones share the same state.
+#[derive(Clone, Default)]
+pub struct Stores(watch::Sender<Source>);
+
+impl Stores {
+    pub(super) fn set(&self, source: Source) {
+        self.0.send_replace(source);
+    }
+
+    /// A store for [`FencedStore::read`]. Calling [`FencedStore::lead`] on it would fence off the component.
+    pub async fn reader(&self, component: Component) -> anyhow::Result<Box<dyn FencedStore>> {
+        let source = self.0.borrow().clone();
+        match source {
+            Source::Elsewhere => {
+                bail!("this server doesn't have the cluster's state yet; try again in a minute")
+            }
+            Source::Files(files) => Ok(Box::new(files.share(component))),
+            Source::ZooKeeper(access) => {
+                let url = access.url(component).context("the cluster has no ZooKeeper ensemble")?;
+                let session = Session::open(&url, SESSION_TIMEOUT).await?;
+                Ok(Box::new(ZooKeeperStore::new(session, &component.node())))
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coordination::RecordChange;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_reader_sees_the_records_of_a_running_component() {
+        let dir = tempfile::tempdir().unwrap();
+        let layout = Layout::new(dir.path());
+        let stores = Stores::default();
+        assert!(stores.reader(Component::Master).await.is_err());
+        let files = Files::open(&layout).unwrap();
+        stores.set(Source::Files(files.clone()));
+        for component in Component::ALL {
+            let mut own = files.share(component);
+            own.lead(1).await.unwrap();
+            let put = || vec![RecordChange::Put { key: component.name().to_owned(), value: Vec::new() }];
+            own.write(put()).await.unwrap();
+            let read = stores.reader(component).await.unwrap().read().await.unwrap().unwrap();
+            assert_eq!(read.records.keys().collect::<Vec<_>>(), [component.name()]);
+            own.write(put()).await.expect("a reader doesn't fence off the component");
+        }
+        assert_eq!(Component::Cluster.file(&layout), layout.cluster_store());
+        assert_eq!(Component::Cluster.node(), cluster::STORE_NAME);
+    }
+}
