@@ -30,6 +30,8 @@ pub struct Config {
     pub client: HttpClient,
     /// Address for DNS queries; none if DNS is off.
     pub listener: Option<SocketAddr>,
+    /// Whether only agents and clients with private addresses get answers.
+    pub is_internal: bool,
     /// Settings of the HTTP API; none if it is off.
     pub http: Option<HttpSettings>,
     /// Whether the HTTP API offers the list of all names.
@@ -77,6 +79,7 @@ impl Config {
             master,
             client,
             listener: dns.then_some(listener),
+            is_internal: false,
             http: http.then(|| http_settings(flags)).transpose()?,
             enumerates: flags.enumeration_on.get()?,
             rules: Rules {

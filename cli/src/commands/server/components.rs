@@ -127,7 +127,8 @@ impl Components<'_> {
         own.listener.set(self.handle.address());
         own.port.set(DNS_PORT);
         own.state_file.set(self.handle.layout().gateway().join("dns.state").display());
-        let config = dns::Config::from_flags(&own, self.handle.client().clone())?;
+        let mut config = dns::Config::from_flags(&own, self.handle.client().clone())?;
+        config.is_internal = true;
         NameServer::start_with(config, self.handle.detector()).map_err(failed)
     }
 

@@ -85,6 +85,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     let installer = Installer::from_flags::<ServerFlags>(Unit::Server, &values, matches, layout.root())?;
     block_on(Box::pin(async {
         let membership = cluster::open_server(&layout, &host, token.as_deref()).await.map_err(failed)?;
+        options.ensemble.check(&membership).map_err(failed)?;
         match &installer {
             Some(installer) => install(installer, &membership).await,
             None => serve(&flags, options, &membership).await,

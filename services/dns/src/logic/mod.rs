@@ -1,5 +1,6 @@
 //! DNS logic without I/O: [`State`] keeps the records, [`Responder`] answers queries.
 
+mod clients;
 mod dcos_names;
 mod directory;
 mod records;
@@ -8,6 +9,7 @@ mod rules;
 mod state;
 mod zone;
 
+pub use clients::is_internal;
 pub use directory::{Directory, NamedTask};
 pub use discovery::Agent;
 pub use discovery::logic::{Event, Snapshot};

@@ -104,6 +104,7 @@ impl NameServer {
             let forwarded = config.resolvers.zones.iter().map(|(domain, _)| domain);
             let responder = Responder::new(config.authority.clone()).with_forwarded(forwarded);
             let query_server = QueryServer {
+                is_internal: config.is_internal,
                 responder: Arc::new(responder),
                 forwarder: Arc::new(Forwarder::new(config.resolvers.clone(), sockets.address, truncates)),
                 directory,

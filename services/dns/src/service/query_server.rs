@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::datagrams::{Queries, Replies};
 use super::forwarder::Forwarder;
-use crate::logic::{Directory, Outcome, Responder, failure};
+use crate::logic::{Directory, Outcome, Responder, failure, is_internal};
 use crate::metrics::Counters;
 
 /// Timeout for an idle TCP connection, and for sending a response.
@@ -27,6 +27,7 @@ const ERROR_PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(super) struct QueryServer {
+    pub is_internal: bool,
     pub responder: Arc<Responder>,
     pub forwarder: Arc<Forwarder>,
     pub directory: watch::Receiver<Directory>,
@@ -34,6 +35,11 @@ pub(super) struct QueryServer {
 }
 
 impl QueryServer {
+    fn serves(&self, directory: &Directory, client: SocketAddr) -> bool {
+        let agents = || directory.tables().agents().map(|(_, agent)| agent.address.ip());
+        !self.is_internal || is_internal(client.ip(), agents())
+    }
+
     /// Serves queries from a UDP socket; never returns.
     pub(super) async fn serve_udp(self, socket: UdpSocket) {
         let socket = Arc::new(socket);
@@ -64,7 +70,7 @@ impl QueryServer {
     ) {
         let directory = self.directory.borrow();
         let mut plain_count = 0;
-        for (query, client) in queries.iter() {
+        for (query, client) in queries.iter().filter(|(_, client)| self.serves(&directory, *client)) {
             let answer = |reply: &mut Vec<u8>| {
                 self.responder.answer_addresses(&directory, query, false, random, reply)
             };
@@ -123,6 +129,7 @@ impl QueryServer {
             // The semaphore is never closed.
             let permit = connections.clone().acquire_owned().await;
             match listener.accept().await {
+                Ok((_, client)) if !self.serves(&self.directory.borrow(), client) => {}
                 Ok((stream, client)) => {
                     let server = self.clone();
                     tokio::spawn(async move {
