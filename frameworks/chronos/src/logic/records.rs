@@ -6,6 +6,7 @@
 //! | `spec/nightly/4294967297` | a definition of the job `nightly` |
 //! | `history/nightly/20` | ten of its outcomes, beginning with number 20 |
 //! | `job/nightly` | a [`Job`] |
+//! | `restore` | the [`RestorePoint`], which only `tepui restore` writes |
 //!
 //! Contents are JSON. Unknown keys are ignored, and missing ones have their defaults.
 
@@ -13,8 +14,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use model::FrameworkId;
-use scheduling::BadRecord;
 use scheduling::records::{decode, encode, set};
+use scheduling::{BadRecord, RestorePoint};
 
 use super::names::JobName;
 use super::spec::Spec;
@@ -63,6 +64,7 @@ pub struct StoredState {
     /// Older outcomes, by job and the number of the first one.
     pub history: BTreeMap<(JobName, u64), Vec<HistoryEntry>>,
     pub jobs: BTreeMap<JobName, Job>,
+    pub restore_point: Option<RestorePoint>,
 }
 
 impl StoredState {
@@ -96,6 +98,7 @@ impl StoredState {
             "spec" => drop(self.specs.insert(numbered(name)?, Arc::new(decode(content)?))),
             "history" => drop(self.history.insert(numbered(name)?, decode(content)?)),
             "job" => drop(self.jobs.insert(JobName::new(name)?, decode(content)?)),
+            RestorePoint::KEY => self.restore_point = Some(decode(content)?),
             _ => {}
         }
         Ok(())

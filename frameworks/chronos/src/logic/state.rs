@@ -317,6 +317,8 @@ pub struct State {
     /// The time before which no process was watching the schedules, and the reason.
     pub(super) unwatched: (Time, Reason),
     pub(super) last_number: u64,
+    /// The last restore from a backup.
+    pub(super) restore_point: Option<scheduling::RestorePoint>,
     pub(super) offer_demand: OfferDemand,
     /// When offers are requested next.
     pub(super) revive_at: Option<Timestamp>,

@@ -47,7 +47,8 @@ impl RunProgress {
 
 impl State {
     pub(super) fn on_elected(&mut self, now: Time, stored: StoredState, out: &mut Vec<Effect>) {
-        let StoredState { epoch, framework, specs, history, jobs } = stored;
+        let StoredState { epoch, framework, specs, history, jobs, restore_point } = stored;
+        self.restore_point = restore_point;
         (self.epoch, self.framework, self.unwatched) = (epoch, framework, (now, Reason::NoLeader));
         let mut older: BTreeMap<JobName, BTreeMap<u64, Vec<HistoryEntry>>> = BTreeMap::new();
         for ((name, first), part) in history {
@@ -122,6 +123,8 @@ impl State {
             progress => progress,
         };
         match self.tasks.get(&task).cloned() {
+            // It may have been launched after the backup, and is left to finish.
+            None if self.precedes_restore(&task) => {}
             // Its job was deleted, or its run was given up as lost.
             None if matches!(progress, RunProgress::Running | RunProgress::Starting) => {
                 out.push(Effect::kill(task.clone(), agent.clone()));
@@ -154,6 +157,12 @@ impl State {
         if let Some(agent) = agent.filter(|_| !acknowledge.is_empty()) {
             out.push(Effect::Acknowledge { task, agent, uuid: acknowledge });
         }
+    }
+
+    /// Whether a leader before the last restore launched a task. Task ids end with `:EPOCH-NUMBER`.
+    fn precedes_restore(&self, task: &TaskId) -> bool {
+        let epoch = || task.as_str().rsplit_once(':')?.1.split_once('-')?.0.parse::<u64>().ok();
+        self.restore_point.is_some_and(|point| epoch().is_some_and(|epoch| epoch < point.epoch))
     }
 
     fn is_killed(&self, name: &JobName, task: &TaskId) -> bool {

@@ -191,3 +191,19 @@ fn outcomes_are_remembered_up_to_the_limit() {
     assert_eq!(chronos.outcomes("a").len(), count);
     assert_eq!(chronos.show("a")["successCount"], 50);
 }
+
+#[test]
+fn runs_that_are_newer_than_a_restored_backup_are_left_to_finish() {
+    let mut chronos = Scheduler::new();
+    let launch = |chronos: &mut Scheduler| {
+        chronos.put("a", json!({"schedule": LATER}));
+        chronos.request(Request::Run(job("a"), None)).0.unwrap();
+        chronos.launch().task
+    };
+    let before = launch(&mut chronos);
+    chronos.restore_empty_backup();
+    assert!(kills(&chronos.report(&before, TaskState::Running)).is_empty());
+    let after = launch(&mut chronos);
+    chronos.report(&after, TaskState::Lost);
+    assert_eq!(kills(&chronos.report(&after, TaskState::Running)).len(), 1);
+}

@@ -12,7 +12,7 @@ use chronos::logic::{
 };
 use model::resources::parse;
 use model::{AgentId, FrameworkId, OfferId, Role, TaskId, TaskState, Timestamp};
-use scheduling::{Agent, Offer, Status};
+use scheduling::{Agent, Offer, RestorePoint, Status};
 use serde_json::{Value, json};
 
 /// 2026-07-01T10:00:00Z, a Wednesday.
@@ -59,6 +59,14 @@ impl Scheduler {
         let mut effects = self.step(Event::Elected(Box::new(stored)));
         effects.extend(self.step(Event::Subscribed(FrameworkId::new("F"))));
         effects
+    }
+
+    /// `tepui restore` has written a backup without jobs.
+    pub fn restore_empty_backup(&mut self) {
+        self.epoch += 1;
+        let point = RestorePoint { epoch: self.epoch, backup_millis: START };
+        self.disk = BTreeMap::from([(RestorePoint::KEY.to_owned(), scheduling::records::encode(&point))]);
+        self.fail_over();
     }
 
     pub fn step(&mut self, event: Event) -> Vec<Effect> {

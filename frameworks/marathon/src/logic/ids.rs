@@ -129,6 +129,11 @@ impl Uuid {
     pub fn from_bytes(bytes: [u8; 16]) -> Uuid {
         Uuid(u128::from_be_bytes(bytes))
     }
+
+    /// The epoch of the leader that created an instance with this id.
+    pub(super) fn epoch(self) -> u64 {
+        u64::try_from(self.0 & u128::from(u32::MAX)).unwrap_or_default()
+    }
 }
 
 impl fmt::Display for Uuid {

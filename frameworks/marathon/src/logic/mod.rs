@@ -44,6 +44,7 @@ mod rollback;
 mod service_ports;
 pub mod spec;
 mod state;
+mod survivors;
 mod task_ends;
 mod tasks;
 mod trial;
@@ -113,6 +114,8 @@ impl State {
             held_addresses: CowMap::new(),
             awaiting_addresses: Default::default(),
             orphans: Default::default(),
+            restore_point: None,
+            survivors: Default::default(),
             dirty: Default::default(),
             session: 0,
             last_full_reconciliation: Timestamp::ZERO,
@@ -178,6 +181,7 @@ impl State {
     /// The second half of a step: reconciles each dirty app and advances its deployment.
     pub fn reconcile_dirty(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         while let Some(app) = self.dirty.pop_first() {
+            self.release_survivors(now, &app, out);
             self.reconcile_app(now, &app, out);
             self.advance_deployment(now, &app, out);
             self.kill_needless_orphans(&app, out);

@@ -28,6 +28,9 @@ pub(super) type Orphans = BTreeMap<PathId, BTreeMap<TaskId, Orphan>>;
 
 impl State {
     pub(super) fn on_orphan(&mut self, now: Timestamp, status: &Status, runs: bool, out: &mut Vec<Effect>) {
+        if self.track_survivor(status, runs, out) {
+            return;
+        }
         let Status { task, agent, .. } = status;
         let id = InstanceId::of_task(task.as_str());
         let app = id.as_ref().map(|id| id.app.clone());
@@ -44,12 +47,20 @@ impl State {
         let Some(app) = app.filter(|app| self.needs_orphans(app)) else {
             return out.push(Effect::kill(task.clone(), agent.clone()));
         };
-        let orphans = self.orphans.entry(app).or_default();
-        let orphan =
-            orphans.entry(task.clone()).or_insert_with(|| Orphan { agent: agent.clone(), found: now });
-        if now >= orphan.found + ORPHAN_TIMEOUT {
+        if now >= self.add_orphan(now, app, task.clone(), agent.clone()) + ORPHAN_TIMEOUT {
             out.push(Effect::kill(task.clone(), agent.clone()));
         }
+    }
+
+    /// Returns when the orphan was first found.
+    pub(super) fn add_orphan(
+        &mut self,
+        now: Timestamp,
+        app: PathId,
+        task: TaskId,
+        agent: Option<AgentId>,
+    ) -> Timestamp {
+        self.orphans.entry(app).or_default().entry(task).or_insert(Orphan { agent, found: now }).found
     }
 
     /// Whether the app still lacks instances of its own, and some must always serve.

@@ -14,6 +14,7 @@ use super::spec::{Count, Spec, UnreachableStrategy};
 use super::state::{
     App, AppState, ConfigId, InstanceState, PendingLaunch, Phase, Rollout, State, Timer, instances_of,
 };
+use super::survivors::own_count;
 use super::task_ends::TaskEnd;
 use super::{Effect, RecordChange};
 
@@ -37,7 +38,9 @@ impl State {
         let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
         self.plan_moves(now, id, &app.record, &mut views);
         let old_stops_first = in_place || spec.has_chosen_addresses() || spec.is_resident();
-        let mut plan = plan(PlanGoal { count, spec, in_place: old_stops_first }, &views);
+        let survivors = self.count_survivors(id);
+        let own = own_count(count, survivors, &views);
+        let mut plan = plan(PlanGoal { count: own, spec, in_place: old_stops_first }, &views);
         // Before the first offer the number of agents is unknown.
         plan.converged &= !in_place || count > 0 || !self.last_offers.is_empty();
         let mut failed_start = None;
@@ -67,6 +70,11 @@ impl State {
             && let Some(app) = self.apps.get_mut(id)
         {
             (app.converged, app.missing, app.agents) = (plan.converged, missing, agents);
+        }
+        if app.survivors != survivors
+            && let Some(app) = self.apps.get_mut(id)
+        {
+            app.survivors = survivors;
         }
         if !in_place {
             self.apps_on_all_agents.remove(id);

@@ -8,14 +8,17 @@
 //! | `spec/prod_db_pg/1498235975297` | one of its definitions |
 //! | `instance/prod_db_pg.<uuid>` | an [`Instance`] |
 //! | `reservation/prod_db_pg.<uuid>` | a [`Reservation`] |
+//! | `restore` | the [`RestorePoint`], which only `tepui restore` writes |
+//! | `survivor/prod_db_pg.<uuid>` | the agent of a task that is newer than the restored backup |
 //!
 //! Contents are JSON. Keys that are not known yet are ignored, and missing ones have their defaults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::FrameworkId;
+use model::{AgentId, FrameworkId, TaskId};
 pub use scheduling::BadRecord;
+use scheduling::RestorePoint;
 use scheduling::records::{decode, encode, set};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -34,6 +37,7 @@ pub enum RecordChange {
     App(PathId, Option<Box<App>>),
     Instance(InstanceId, Option<Box<Instance>>),
     Reservation(ReservationId, Option<Box<Reservation>>),
+    Survivor(TaskId, Option<AgentId>),
 }
 
 impl RecordChange {
@@ -45,6 +49,7 @@ impl RecordChange {
             RecordChange::App(id, _) => format!("app/{}", id.flat()),
             RecordChange::Instance(id, _) => format!("instance/{id}"),
             RecordChange::Reservation(id, _) => format!("reservation/{id}"),
+            RecordChange::Survivor(task, _) => format!("survivor/{task}"),
         }
     }
 
@@ -57,6 +62,7 @@ impl RecordChange {
             RecordChange::App(_, app) => app.as_deref().map(encode),
             RecordChange::Instance(_, instance) => instance.as_deref().map(encode),
             RecordChange::Reservation(_, reservation) => reservation.as_deref().map(encode),
+            RecordChange::Survivor(_, agent) => agent.as_ref().map(|agent| encode(&agent.as_str())),
         }
     }
 }
@@ -72,6 +78,8 @@ pub struct StoredState {
     pub apps: BTreeMap<PathId, App>,
     pub instances: BTreeMap<InstanceId, Instance>,
     pub reservations: BTreeMap<ReservationId, Reservation>,
+    pub restore_point: Option<RestorePoint>,
+    pub survivors: BTreeMap<TaskId, AgentId>,
 }
 
 impl StoredState {
@@ -122,6 +130,8 @@ impl StoredState {
                 let id = ReservationId::of_task(name).ok_or("its key names no reservation")?;
                 self.reservations.insert(id, decode(content)?);
             }
+            RestorePoint::KEY => self.restore_point = Some(decode(content)?),
+            "survivor" => drop(self.survivors.insert(name.into(), AgentId::new(decode::<String>(content)?))),
             _ => {}
         }
         Ok(())
@@ -141,6 +151,7 @@ impl StoredState {
             RecordChange::App(id, app) => set(&mut self.apps, id, app.map(|app| *app)),
             RecordChange::Instance(id, instance) => set(&mut self.instances, id, instance.map(|i| *i)),
             RecordChange::Reservation(id, one) => set(&mut self.reservations, id, one.map(|one| *one)),
+            RecordChange::Survivor(task, agent) => set(&mut self.survivors, task, agent),
         }
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use model::random::SeededRng;
 use model::{AgentId, CowMap, FrameworkId, Milli, Resources, TaskState, Timestamp};
+use scheduling::RestorePoint;
 use serde::{Deserialize, Serialize};
 
 use super::addresses::HeldAddresses;
@@ -26,6 +27,7 @@ use super::reservations::{ReservationId, Reservations, ReservedLaunches};
 use super::restore::DiskRoots;
 use super::roles::Quotas;
 use super::spec::{Count, SharedSpec, Spec};
+use super::survivors::Survivors;
 
 /// A version of an app's definition without its instance count. Scaling keeps the config, a change or a restart creates
 /// a new one, and a rollback returns to an earlier one.
@@ -302,6 +304,8 @@ pub struct AppState {
     pub missing: Option<(u32, Timestamp)>,
     /// The number of its agents, if it runs on all.
     pub agents: u32,
+    /// The number of running instances that are newer than the restored backup.
+    pub survivors: u32,
     pub last_failure: Option<Failure>,
     /// The agent on which its last reservation failed.
     pub(super) failed_reservation: Option<Arc<Agent>>,
@@ -421,6 +425,9 @@ pub struct State {
     pub(super) awaiting_addresses: BTreeSet<PathId>,
     /// Running tasks without a record that are kept for now.
     pub(super) orphans: Orphans,
+    /// The last restore from a backup.
+    pub(super) restore_point: Option<RestorePoint>,
+    pub(super) survivors: Survivors,
     pub(super) dirty: BTreeSet<PathId>,
     /// Number of the session with the master.
     pub(super) session: u64,

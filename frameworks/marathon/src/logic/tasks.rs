@@ -57,7 +57,10 @@ impl State {
     pub(super) fn on_elected(&mut self, now: Timestamp, stored: StoredState, out: &mut Vec<Effect>) {
         self.roles = stored.roles();
         self.roles.remove(&self.settings.role);
-        let StoredState { epoch, framework, groups, specs, apps, instances, reservations } = stored;
+        self.restore_point = stored.restore_point;
+        let StoredState { epoch, framework, groups, specs, apps, instances, reservations, survivors, .. } =
+            stored;
+        self.load_survivors(survivors);
         (self.epoch, self.framework, self.session) = (epoch, framework, 1);
         self.groups = groups.into_iter().map(|(id, group)| (id, Arc::new(group))).collect();
         for (id, record) in apps {
@@ -118,6 +121,7 @@ impl State {
                 instance.last_kill = None;
             }
         }
+        self.search_survivors(out);
         let known: Vec<_> = self.instances.iter().flat_map(tasks_and_agent).collect();
         out.extend(Effect::reconcile(&known));
         self.reconcile_all(now, out);
@@ -132,6 +136,9 @@ impl State {
         let resident = self.instances.iter().filter(|(_, instance)| instance.record.reservation.is_some());
         let unconfirmed = resident.filter(|(_, instance)| !instance.is_confirmed(self.session));
         let tasks: Vec<_> = unconfirmed.flat_map(tasks_and_agent).collect();
+        if !tasks.is_empty() {
+            self.search_survivors(out);
+        }
         out.extend(Effect::reconcile(&tasks));
     }
 
@@ -146,6 +153,7 @@ impl State {
     /// and writes delayed changes of records.
     pub(super) fn sweep(&mut self, now: Timestamp, out: &mut Vec<Effect>) {
         self.give_up_launches(now, out);
+        self.search_survivors(out);
         // A master that was elected after an agent was lost doesn't know whose tasks ran there when it removes the
         // agent.
         self.failing_agents.forget_old(now);
@@ -156,6 +164,7 @@ impl State {
         };
         let waiting = self.instances.iter().filter(|(_, instance)| awaits_status(instance));
         let others = self.orphans_to_reconcile().chain(self.reserved_agents_to_reconcile());
+        let others = others.chain(self.survivors_to_reconcile());
         let tasks: Vec<_> = waiting.flat_map(tasks_and_agent).chain(others).collect();
         out.extend(Effect::reconcile(&tasks));
         if now >= self.last_full_reconciliation + FULL_RECONCILIATION_INTERVAL {
@@ -292,7 +301,7 @@ impl State {
     }
 }
 
-fn last_version(app: &App) -> Version {
+pub(super) fn last_version(app: &App) -> Version {
     let rollout = app.rollout.as_ref().map(|rollout| rollout.version);
     let goals = app.desired.iter().chain(&app.active).map(|goal| goal.version);
     goals.chain(app.versions.iter().map(|version| version.version)).chain(rollout).max().unwrap_or_default()

@@ -29,6 +29,7 @@ mod samples;
 mod scheduler;
 mod secrets;
 mod service;
+mod survivors;
 mod tasks;
 mod teams;
 mod traffic;

@@ -16,7 +16,7 @@ use serde_json::Value;
 pub struct Scheduler {
     pub state: State,
     pub now: Timestamp,
-    stored: StoredState,
+    pub stored: StoredState,
     last_offer: u64,
 }
 
@@ -53,6 +53,7 @@ impl Scheduler {
         let records: Vec<(String, Vec<u8>)> = records_of(&self.stored);
         let records = records.iter().map(|(key, content)| (key.as_str(), content.as_slice()));
         let stored = StoredState::read(self.stored.epoch + 1, records).unwrap();
+        let stored = StoredState { restore_point: self.stored.restore_point, ..stored };
         let settings = (*self.view().settings).clone();
         Scheduler::start(stored, self.now + pause, settings)
     }
@@ -229,7 +230,9 @@ impl Scheduler {
 }
 
 fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
-    let StoredState { framework, groups, specs, apps, instances, reservations, .. } = stored.clone();
+    let StoredState { framework, groups, specs, apps, instances, reservations, survivors, .. } =
+        stored.clone();
+    let survivors = survivors.into_iter().map(|(task, agent)| RecordChange::Survivor(task, Some(agent)));
     let framework = framework.into_iter().map(RecordChange::Framework);
     let groups = groups.into_iter().map(|(id, group)| RecordChange::Group(id, Some(group)));
     let specs = specs.into_iter().map(|((id, config), spec)| RecordChange::Spec(id, config, Some(spec)));
@@ -238,7 +241,7 @@ fn records_of(stored: &StoredState) -> Vec<(String, Vec<u8>)> {
     let reservations =
         reservations.into_iter().map(|(id, one)| RecordChange::Reservation(id, Some(one.into())));
     let all = framework.chain(groups).chain(specs).chain(apps).chain(instances).chain(reservations);
-    all.map(|change| (change.key(), change.content().unwrap())).collect()
+    all.chain(survivors).map(|change| (change.key(), change.content().unwrap())).collect()
 }
 
 pub fn launches(effects: &[Effect]) -> Vec<Launch> {

@@ -87,6 +87,7 @@ impl View {
         } else {
             0
         };
+        let running = counts.tasks_running + app.survivors;
         let state = if counts.tasks_unhealthy > 0 {
             "unhealthy"
         } else if waiting > 0 && !delay.is_zero() {
@@ -95,9 +96,9 @@ impl View {
             "waiting"
         } else if is_deploying {
             "deploying"
-        } else if instances == 0 && counts.tasks_running == 0 {
+        } else if instances == 0 && running == 0 {
             "suspended"
-        } else if counts.tasks_running < instances {
+        } else if running < instances {
             "starting"
         } else if !spec.health_checks.is_empty() && counts.tasks_healthy >= instances {
             "healthy"
@@ -111,7 +112,7 @@ impl View {
             is_deploying,
             instances: instances as usize,
             staged: counts.tasks_staged as usize,
-            running: counts.tasks_running as usize,
+            running: running as usize,
             unhealthy: counts.tasks_unhealthy as usize,
             waiting: waiting as usize + lost,
             since: since.as_secs_f64(),

@@ -47,6 +47,12 @@ impl View {
             Explanation::new(format!("waits until the apps that it depends on run: {others}"))
         } else if counts.tasks_staged > 0 {
             self.starting(id, counts.tasks_staged)
+        } else if app.survivors > 0 {
+            let what = instances(app.survivors, "is", "are");
+            Explanation::new(format!(
+                "{what} newer than the restored backup, and may have another definition"
+            ))
+            .with_remedy(format!("Check the definition, then replace them with `tepui app restart {id}`."))
         } else {
             match goal.count.number().unwrap_or(app.agents) {
                 0 => Explanation::new("suspended, scaled to 0 instances")
