@@ -4,6 +4,7 @@ mod access;
 mod agent;
 mod agents;
 mod app;
+mod backup;
 mod ca;
 mod chronos;
 mod claim;
@@ -30,6 +31,7 @@ mod marathon;
 mod master;
 mod network;
 mod policy;
+mod prompt;
 mod quota;
 mod registry;
 mod reservation;
@@ -80,6 +82,8 @@ const COMMANDS: &[Entry] = &[
     Entry { name: "agents", describe: agents::describe, run: agents::run },
     Entry { name: "servers", describe: servers::describe, run: servers::run },
     Entry { name: "token", describe: token::describe, run: token::run },
+    Entry { name: "backup", describe: backup::describe, run: backup::run },
+    Entry { name: "restore", describe: backup::restore::describe, run: backup::restore::run },
     Entry { name: "secret", describe: secret::describe, run: secret::run },
     Entry { name: "network", describe: network::describe, run: network::run },
     Entry { name: "access", describe: access::describe, run: access::run },

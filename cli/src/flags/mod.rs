@@ -426,7 +426,7 @@ pub fn clean(text: &str) -> &str {
 }
 
 /// Removes surrounding quotes. A shell does this, but unit files, Docker's lists of variables and YAML don't.
-fn unquoted(text: &str) -> &str {
+pub fn unquoted(text: &str) -> &str {
     let inner =
         |quote: char| text.strip_prefix(quote)?.strip_suffix(quote).filter(|inner| !inner.contains(quote));
     inner('"').or_else(|| inner('\'')).unwrap_or(text)

@@ -108,6 +108,8 @@ pub(crate) const COMMANDS: &[&str] = &[
     "logs",
     "exec",
     "stop",
+    "backup",
+    "restore",
     "completion",
     "secret set",
     "secret list",

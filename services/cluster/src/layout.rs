@@ -77,19 +77,16 @@ pub enum KeyFile {
     Gateway,
     /// The password for the cluster's nodes in ZooKeeper.
     ZooKeeper,
-    /// Encrypts backups.
-    Backup,
 }
 
 impl KeyFile {
-    const ALL: [KeyFile; 7] = [
+    const ALL: [KeyFile; 6] = [
         KeyFile::CaKey,
         KeyFile::CaCertificate,
         KeyFile::Secrets,
         KeyFile::Jwt,
         KeyFile::Gateway,
         KeyFile::ZooKeeper,
-        KeyFile::Backup,
     ];
 
     fn name(self) -> &'static str {
@@ -100,7 +97,6 @@ impl KeyFile {
             KeyFile::Jwt => "jwt.key",
             KeyFile::Gateway => "gateway.key",
             KeyFile::ZooKeeper => "zookeeper.password",
-            KeyFile::Backup => "backup.key",
         }
     }
 }

@@ -7,15 +7,15 @@ use std::process::ExitCode;
 use clap::{Arg, ArgMatches, Command};
 use http::Method;
 use model::secrets::{MAX_SECRET_BYTES, SecretPath};
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use sdk::http::HttpRequest;
 use serde_json::json;
 
 use super::{PATH, path_argument, path_of, send};
 use crate::api;
+use crate::commands::prompt::read_hidden;
 use crate::commands::scheduler::definition::read_up_to;
 use crate::commands::service::forbid_core_files;
-use crate::context::{CommandError, CommandResult, block_on, failed, usage};
+use crate::context::{CommandError, CommandResult, failed, usage};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 
@@ -30,8 +30,6 @@ model::flags! {
 }
 
 pub(super) const FLAGS: FlagSet = FlagSet::of::<SetFlags>();
-/// A terminal cuts longer lines.
-const MAX_TYPED: usize = 4095;
 
 pub(super) fn describe(command: Command) -> Command {
     command
@@ -76,42 +74,12 @@ fn read_value(flags: &Flags, path: &SecretPath) -> Result<Vec<u8>, CommandError>
     };
     match own.from_file.text() {
         Some(name) => read(name),
-        None if io::stdin().is_terminal() => ask(path).map(without_line_end),
+        None if io::stdin().is_terminal() => {
+            read_hidden(&format!("Value of {path} (one line, not shown):"), "--from_file")
+                .map(without_line_end)
+        }
         None => read("-").map(without_line_end),
     }
-}
-
-/// Reads a line from the terminal without showing it.
-fn ask(path: &SecretPath) -> Result<Vec<u8>, CommandError> {
-    block_on(async {
-        // Ctrl-C must not leave the terminal without its echo.
-        let mut stop = crate::commands::service::ShutdownSignal::listen_in_terminal().map_err(failed)?;
-        let usual = tcgetattr(io::stdin()).map_err(failed)?;
-        let mut silent = usual.clone();
-        silent.local_modes.remove(LocalModes::ECHO);
-        tcsetattr(io::stdin(), OptionalActions::Now, &silent).map_err(failed)?;
-        print::note(format_args!("Value of {path} (one line, not shown):"));
-        let (send, line) = tokio::sync::oneshot::channel();
-        std::thread::spawn(move || send.send(read_line()));
-        let line = tokio::select! {
-            line = line => line.map_err(failed).and_then(|line| line.map_err(failed)),
-            () = stop.received() => Err(failed(anyhow::anyhow!("interrupted; {path} stays as it is"))),
-        };
-        // This also drops further pasted lines, which the shell would run.
-        tcsetattr(io::stdin(), OptionalActions::Flush, &usual).map_err(failed)?;
-        line
-    })
-}
-
-fn read_line() -> io::Result<Vec<u8>> {
-    let mut line = String::new();
-    io::stdin().read_line(&mut line)?;
-    if line.len() > MAX_TYPED || rustix::io::ioctl_fionread(io::stdin())? > 0 {
-        return Err(io::Error::other(
-            "the value has several lines or is too long to type; give --from_file=FILE",
-        ));
-    }
-    Ok(line.into_bytes())
 }
 
 /// Removes the end of a single line of text, which `echo` and editors add, and its byte order mark. Keys in PEM and

@@ -1,0 +1,83 @@
+//! The routes of the cluster service that `tepui backup` calls. Both need the admin role for the whole cluster, which
+//! can also get all keys with a server token.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, bail};
+use axum::body::Bytes;
+use axum::extract::State;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::post;
+use axum::{Extension, Router};
+use cluster::{Backup, CLUSTER_PORT, Handle};
+use coordination::HostPort;
+use http::StatusCode;
+use http::header::{CACHE_CONTROL, CONTENT_TYPE};
+use sdk::http::HttpRequest;
+use security::Caller;
+use security::access::Action;
+use serde_json::Value;
+use serving::{ErrorResponse, Json};
+use wire::media::JSON;
+
+use super::archive::MAX_CONTENT;
+use super::snapshot::Snapshot;
+use crate::commands::server::Stores;
+
+/// Takes POST, so that the audit log records who got the keys.
+const SNAPSHOT_PATH: &str = "/cluster/snapshot";
+/// Records that a backup was written.
+pub(super) const RECORD_PATH: &str = "/cluster/backups";
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(300);
+
+pub fn routes(stores: Stores) -> Router {
+    Router::new().route(SNAPSHOT_PATH, post(snapshot)).route(RECORD_PATH, post(record)).with_state(stores)
+}
+
+pub(super) fn snapshot_request() -> HttpRequest {
+    let request = HttpRequest::post(SNAPSHOT_PATH, JSON, Bytes::new());
+    HttpRequest { limit: MAX_CONTENT, timeout: SNAPSHOT_TIMEOUT, ..request }
+}
+
+/// Returns an encoded [`Snapshot`], from this server or from the one with the embedded stores.
+pub(super) async fn fetch_snapshot(handle: &Handle, stores: &Stores) -> anyhow::Result<Bytes> {
+    let embedded = handle.view().borrow().storage.embedded_server();
+    let Some(holder) = embedded.filter(|server| *server != handle.address()) else {
+        let snapshot = tokio::time::timeout(SNAPSHOT_TIMEOUT, Snapshot::take(handle, stores)).await;
+        let snapshot = snapshot.context("reading the stores timed out; see `tepui status`")??;
+        return Ok(serde_json::to_vec(&snapshot)?.into());
+    };
+    let to = HostPort { host: holder.to_string(), port: CLUSTER_PORT };
+    let response = handle.client().send_request(&to, &snapshot_request()).await;
+    let response = response.with_context(|| {
+        format!("the server {holder}, which has the cluster's state, doesn't answer; start it")
+    })?;
+    if !response.status.is_success() {
+        let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
+        bail!("{holder}: {}", body["message"].as_str().unwrap_or(response.status.as_str()));
+    }
+    Ok(response.body)
+}
+
+async fn snapshot(
+    State(stores): State<Stores>,
+    Extension(handle): Extension<Handle>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Response, ErrorResponse> {
+    handle.require(&caller, Action::ManageServers).await?;
+    let json = fetch_snapshot(&handle, &stores).await;
+    let json =
+        json.map_err(|error| ErrorResponse::new(StatusCode::SERVICE_UNAVAILABLE, &format!("{error:#}")))?;
+    tracing::info!(by = caller.name, bytes = json.len(), "sent a snapshot for a backup");
+    Ok(([(CONTENT_TYPE, JSON), (CACHE_CONTROL, "no-store")], json).into_response())
+}
+
+async fn record(
+    Extension(handle): Extension<Handle>,
+    Extension(caller): Extension<Caller>,
+) -> Result<Json<Backup>, ErrorResponse> {
+    handle.require(&caller, Action::ManageServers).await?;
+    let backup = Backup { time: authority::now(), server: handle.address(), interval: None };
+    handle.record_backup(backup.clone()).await?;
+    Ok(Json(backup))
+}

@@ -1,0 +1,128 @@
+//! Tests of the file format, the passphrase, the schedule's decisions and the restore into a directory.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::net::Ipv4Addr;
+use std::time::Duration;
+
+use cluster::{HostOptions, KeyFile, Keys, Layout, Storage};
+use coordination::{FencedStore as _, FileStore, StoreContents};
+use scheduling::RestorePoint;
+
+use super::archive::{self, Archive, ArchiveError};
+use super::passphrase::{Passphrase, Purpose};
+use super::restore::{restore, restored_epoch};
+use super::schedule::{Series, outdated, time_until_due};
+use super::snapshot::Snapshot;
+use crate::commands::server::Component;
+
+fn passphrase(text: &str) -> Passphrase {
+    Passphrase::parse(text.as_bytes(), Purpose::Encrypt).unwrap()
+}
+
+#[test]
+fn each_defect_of_a_backup_file_has_its_own_error() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("backup");
+    archive::write(&path, b"the content", &passphrase("first passphrase")).unwrap();
+    let file = fs::read(&path).unwrap();
+    let decrypt = |text| Archive::open(&path).unwrap().decrypt(&passphrase(text));
+    assert_eq!(decrypt("first passphrase").unwrap(), b"the content");
+    assert!(matches!(decrypt("other passphrase"), Err(ArchiveError::WrongPassphrase)));
+    for index in 0..file.len() {
+        match Archive::read(&file[..index]) {
+            Err(ArchiveError::Foreign) => assert!(index < 13),
+            Err(ArchiveError::Truncated(length)) => assert_eq!(length, index),
+            _ => panic!("cut at {index}"),
+        }
+        let mut damaged = file.clone();
+        damaged[index] ^= 2;
+        match Archive::read(&damaged[..]) {
+            Err(ArchiveError::Foreign) => assert!(index < 13),
+            Err(ArchiveError::NewerFormat(_)) => assert_eq!(index, 13),
+            Err(ArchiveError::Truncated(_)) => assert!(index < 22),
+            Err(ArchiveError::Damaged) => {}
+            _ => panic!("damaged at {index}"),
+        }
+    }
+}
+
+#[test]
+fn passphrases_ignore_how_they_were_saved() {
+    assert!(passphrase("\u{feff} \"twelve chars\" \r\n") == passphrase("twelve chars"));
+    for bad in ["", "eleven char", "the first line\nthe second line", &"x".repeat(1025)] {
+        assert!(Passphrase::parse(bad.as_bytes(), Purpose::Encrypt).is_err(), "{bad}");
+    }
+}
+
+#[test]
+fn the_schedule_ignores_backups_from_the_future() {
+    let due = |times: &[u64]| time_until_due(times, Duration::from_secs(100), 1000).as_secs();
+    assert_eq!([due(&[]), due(&[900]), due(&[800, 930]), due(&[930, 5000]), due(&[5000])], [0, 0, 30, 30, 0]);
+    let deleted = |keep| outdated(&[100, 200, 300, 5000], keep, 1000).collect::<Vec<_>>();
+    assert_eq!(
+        [deleted(0), deleted(1), deleted(3), deleted(4)],
+        [vec![], vec![300, 200, 100], vec![100], vec![]]
+    );
+}
+
+#[test]
+fn a_series_has_only_the_scheduled_backups_of_its_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let series = |prefix: &str| Series { dir: dir.path().to_owned(), prefix: prefix.to_owned() };
+    let own = series("tepui-a-");
+    let others = [series("tepui-b-").path(5), own.path(6).with_extension("backup.old")];
+    for path in [own.path(1_800_000_000), own.path(7)].into_iter().chain(others) {
+        fs::write(path, "").unwrap();
+    }
+    assert_eq!(own.list().unwrap(), [7, 1_800_000_000]);
+}
+
+#[test]
+fn a_second_restore_of_a_backup_has_a_higher_epoch() {
+    let first = restored_epoch(3, 1_800_000_000);
+    assert!(restored_epoch(3, 1_800_000_600) > first + 100);
+    assert!(restored_epoch(first, 1_800_000_001) > first + 100);
+}
+
+fn host(ip: Ipv4Addr) -> HostOptions {
+    HostOptions { ip: Some(ip.into()), ..HostOptions::default() }
+}
+
+async fn snapshot_of_new_cluster(layout: &Layout) -> Snapshot {
+    let member = cluster::open_server(layout, &host(Ipv4Addr::LOCALHOST), None).await.unwrap();
+    let members = FileStore::open(&layout.cluster_store()).unwrap().read().await.unwrap().unwrap();
+    let other = StoreContents { epoch: 3, records: BTreeMap::from([("key".to_owned(), vec![0, 255])]) };
+    let stores = Component::ALL.map(|component| {
+        let contents = if component == Component::Cluster { &members } else { &other };
+        (component.name().to_owned(), contents.clone().into())
+    });
+    let keys = Keys::read(layout).unwrap();
+    Snapshot { cluster_id: member.view.id, millis: 5, keys, stores: stores.into() }
+}
+
+#[tokio::test]
+async fn a_restore_writes_everything_or_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = Layout::new(dir.path().join("old"));
+    let json = serde_json::to_vec(&snapshot_of_new_cluster(&old).await).unwrap();
+    let snapshot = Snapshot::decode(&json).unwrap();
+    let local = host(Ipv4Addr::LOCALHOST);
+    let error = restore(&snapshot, &old, &local).await.unwrap_err();
+    assert!(error.to_string().contains("move cluster.json, keys, stores, tls out of it"), "{error}");
+
+    let new = Layout::new(dir.path().join("new"));
+    fs::create_dir_all(new.agent()).unwrap();
+    restore(&snapshot, &new, &host(Ipv4Addr::new(192, 0, 2, 1))).await.unwrap_err();
+    assert!(new.agent().exists() && !new.store("master").exists());
+
+    let member = restore(&snapshot, &new, &local).await.unwrap();
+    assert_eq!(member.view.id, snapshot.cluster_id);
+    assert_eq!(member.view.storage, Storage::Embedded { server: member.address });
+    assert_eq!(Keys::read(&new).unwrap().get(KeyFile::Secrets), snapshot.keys.get(KeyFile::Secrets));
+    for component in [Component::Master, Component::Marathon, Component::Chronos] {
+        let found = FileStore::open(&component.file(&new)).unwrap().read().await.unwrap().unwrap();
+        assert!(found.epoch > 10_000 && found.records["key"] == [0, 255]);
+        assert_eq!(found.records.contains_key(RestorePoint::KEY), component != Component::Master);
+    }
+}
