@@ -114,7 +114,44 @@ pub struct StoreContents {
     pub records: BTreeMap<String, Vec<u8>>,
 }
 
+/// Takes over a store under an epoch above that of `contents`, and replaces its records. This is not atomic, but can be
+/// repeated after a failure.
+pub async fn replace_contents(
+    store: &mut dyn FencedStore,
+    contents: StoreContents,
+) -> Result<(), FencedStoreError> {
+    let mut obsolete = store.lead(contents.epoch.saturating_add(1)).await?.records;
+    let mut changes = Vec::new();
+    for (key, value) in contents.records {
+        if obsolete.remove(&key).as_ref() != Some(&value) {
+            changes.push(RecordChange::Put { key, value });
+        }
+    }
+    changes.extend(obsolete.into_keys().map(|key| RecordChange::Remove { key }));
+    store.write(changes).await
+}
+
 /// Computes the epoch of a new leader.
 pub(crate) fn next_epoch(last: u64, least: u64) -> u64 {
     last.saturating_add(1).max(least)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_repeated_copy_leaves_only_the_new_records_under_a_higher_epoch() {
+        let contents = |epoch, pairs: &[(&str, u8)]| StoreContents {
+            epoch,
+            records: pairs.iter().map(|(key, value)| ((*key).to_owned(), vec![*value])).collect(),
+        };
+        let mut store = MemoryStore::default();
+        replace_contents(&mut store, contents(7, &[("same", 1), ("changed", 1), ("removed", 1)]))
+            .await
+            .unwrap();
+        let records = [("same", 1), ("changed", 2), ("added", 2)];
+        replace_contents(&mut store, contents(7, &records)).await.unwrap();
+        assert_eq!(store.read().await.unwrap(), Some(contents(9, &records)));
+    }
 }
