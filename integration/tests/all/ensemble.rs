@@ -249,6 +249,14 @@ fn a_single_server_answers_as_exhibitor_and_ends_in_order() {
     let status = ensemble(&["status", &data_dir], &env).expect(0);
     assert!(status.stdout.contains("standalone"), "{status:?}");
 
+    // ZooKeeper accepts 60 connections from one address, so it now refuses the probes.
+    let mut held = Vec::new();
+    within(START_TIMEOUT, "the connection limit is reported", || {
+        held.extend((0..64).map_while(|_| Client::connect(client).ok()));
+        member.log().contains("refuses further connections").then_some(())
+    });
+    assert_eq!(get(http, "/health").status, 200);
+
     member.signal(Signal::TERM);
     assert!(member.wait().success(), "{}", member.log());
     assert!(TcpStream::connect(client).is_err(), "ZooKeeper still runs");

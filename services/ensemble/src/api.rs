@@ -18,7 +18,8 @@ use tokio::sync::{Mutex, watch};
 
 use crate::config::Config;
 use crate::logic::{Answer, Mode, Server, answers};
-use crate::service::{MemberState, probe};
+use crate::service::MemberState;
+use crate::service::probe::{self, Probe};
 
 /// How long the servers' responses are cached.
 const MAX_AGE: Duration = Duration::from_secs(1);
@@ -40,6 +41,7 @@ const DESCRIPTIONS: &Descriptions = &[
 
 pub(crate) struct Api {
     state: watch::Receiver<MemberState>,
+    probe: Probe,
     data_dir: PathBuf,
     client_port: u16,
     makes_backups: bool,
@@ -63,7 +65,7 @@ impl ServerAnswer {
     /// Exhibitor: code and description of the state.
     fn state(&self) -> (u8, &'static str) {
         match &self.answer {
-            None => (1, "down"),
+            None | Some(Answer::Failed(_)) => (1, "down"),
             Some(Answer::Serving(_)) => (3, "serving"),
             Some(_) => (2, "not serving"),
         }
@@ -74,6 +76,7 @@ impl Api {
     pub(crate) fn new(config: &Config, state: watch::Receiver<MemberState>) -> Api {
         Api {
             state,
+            probe: Probe { tls: config.tls.clone() },
             data_dir: config.data_dir.clone(),
             client_port: config.client.port(),
             makes_backups: config.backups.is_some(),
@@ -104,7 +107,7 @@ impl Api {
             return answers.clone();
         }
         let members = self.member().members;
-        let found = probe::statuses(members.servers.iter().collect()).await;
+        let found = self.probe.statuses(members.servers.iter().collect()).await;
         let answers: Vec<ServerAnswer> = found
             .into_iter()
             .map(|(server, answer)| ServerAnswer { server: server.clone(), answer })
@@ -141,7 +144,7 @@ impl Api {
             count("ensemble/connections", statistics.connections);
             count("ensemble/outstanding_requests", statistics.outstanding);
             count("ensemble/nodes", statistics.nodes);
-            let monitored = probe::command(&probe::address_of(&own.server), "mntr").await;
+            let monitored = self.probe.command(&probe::address_of(&own.server), "mntr").await;
             if let Some(bytes) = monitored.as_deref().and_then(answers::data_size) {
                 count("ensemble/data_bytes", bytes);
             }

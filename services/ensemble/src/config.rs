@@ -11,11 +11,11 @@ use serving::HttpSettings;
 use serving::address::is_own;
 use serving::server::ServerLimits;
 
-use crate::Flags;
 use crate::logic::configuration::parse_others;
 use crate::logic::log_line::Severity;
 use crate::logic::members::ThisHost;
 use crate::logic::{Membership, Ports, Server, Settings};
+use crate::{EnsembleTls, Flags};
 
 /// Realm of HTTP basic authentication.
 const REALM: &str = "Ensemble";
@@ -45,6 +45,11 @@ pub struct Config {
     pub backups: Option<(PathBuf, usize)>,
     /// Settings of the HTTP API; none if it is off.
     pub http: Option<HttpSettings>,
+    /// Set if all ports require mTLS.
+    pub(crate) tls: Option<EnsembleTls>,
+    /// Whether a program assigns the ids. The member then joins only under its own, and waits for ZooKeeper to be
+    /// installed.
+    pub(crate) is_managed: bool,
 }
 
 impl Config {
@@ -71,8 +76,18 @@ impl Config {
             log_level: log_level(flags)?,
             backups: backups(flags)?,
             http: http_settings(flags)?,
+            tls: None,
+            is_managed: false,
             members,
         })
+    }
+
+    /// Configures a member that `tepui server` runs.
+    #[must_use]
+    pub fn into_managed(mut self, tls: EnsembleTls) -> Config {
+        self.settings.others.extend(tls.settings());
+        self.settings.is_secure = true;
+        Config { tls: Some(tls), is_managed: true, http: None, ..self }
     }
 }
 
@@ -160,6 +175,7 @@ fn settings(flags: &Flags, listens_everywhere: bool) -> Result<Settings, BadFlag
         tick,
         snapshots,
         listens_everywhere,
+        is_secure: false,
         others: parse_others(others).map_err(|why| flags.zookeeper_settings.invalid(why))?,
     })
 }

@@ -3,8 +3,9 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The ZooKeeper and logger jars of the Debian and Ubuntu packages.
-const DEBIAN: [&str; 2] = ["/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar"];
+/// The jars of the Debian and Ubuntu packages: ZooKeeper, and those that its manifest lacks for logging and TLS.
+const DEBIAN: [&str; 3] =
+    ["/usr/share/java/zookeeper.jar", "/usr/share/java/slf4j-simple.jar", "/usr/share/java/netty-codec.jar"];
 /// Locations of other packages and unpacked releases.
 const DIRECTORIES: [&str; 5] =
     ["/usr/share/zookeeper", "/usr/lib/zookeeper", "/opt/zookeeper", "/usr/local/zookeeper", "/zookeeper"];
@@ -85,9 +86,9 @@ fn find_java() -> Option<PathBuf> {
 
 /// Finds the ZooKeeper jar and class path in a standard location.
 fn usual() -> Option<(PathBuf, String)> {
-    let [program, logger] = DEBIAN.map(Path::new);
+    let program = Path::new(DEBIAN[0]);
     if program.is_file() {
-        return Some((program.to_owned(), format!("{}:{}", program.display(), logger.display())));
+        return Some((program.to_owned(), DEBIAN.join(":")));
     }
     DIRECTORIES.iter().find_map(|directory| in_dir(Path::new(directory)))
 }

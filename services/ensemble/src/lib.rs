@@ -12,6 +12,8 @@
 //!
 //! `tepui ensemble` runs an [`Ensemble`]. Its subcommands are functions here: [`status()`], [`backup()`], [`restore()`] and
 //! [`replace()`]. Each reads flags, and returns a result that can be printed as JSON.
+//!
+//! `tepui server` runs a managed member ([`Config::into_managed`]), which requires mTLS. Its clients use a [`Tunnel`].
 
 #![forbid(unsafe_code)]
 
@@ -25,6 +27,8 @@ pub mod logic;
 mod replace;
 mod service;
 mod status;
+mod tls;
+mod tunnel;
 
 pub use backup::{BackupError, BackupSummary, RestoreError, backup, restore};
 pub use config::Config;
@@ -32,4 +36,6 @@ pub use flags::{BackupFlags, Flags, ReplaceFlags, RestoreFlags, StatusFlags};
 pub use installation::{Installation, NotInstalled, is_installed};
 pub use replace::{ReplaceError, Replacement, replace};
 pub use service::{Ensemble, EnsembleError};
-pub use status::{EnsembleStatus, ServerStatus, status};
+pub use status::{EnsembleStatus, ServerStatus, status, status_of};
+pub use tls::{CertificateError, EnsembleTls};
+pub use tunnel::Tunnel;

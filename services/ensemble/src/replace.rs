@@ -4,9 +4,10 @@
 //! restart. With a rolling change, the servers with the old list and those with the new one could each form a
 //! quorum if the failed server came back in between. For the same reason, the new server gets a new id.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use coordination::HostPort;
 use model::flags::{BadFlag, invalid_flag};
 use serde::Serialize;
 use tokio::time::timeout;
@@ -16,6 +17,7 @@ use crate::ReplaceFlags;
 use crate::administrator;
 use crate::logic::{Membership, Ports, Server};
 use crate::service::data_dir::LocalMember;
+use crate::service::probe::Probe;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the change. The members must accept it, and a new leader may have to be elected.
@@ -63,6 +65,8 @@ pub enum ReplaceError {
         "the members didn't agree on the change; check that a majority serves (tepui ensemble status), and try again"
     )]
     Refused { source: Error },
+    #[error("failed to open a loopback port for the connection to ZooKeeper")]
+    Tunnel(#[source] std::io::Error),
     #[error("no response within {} s; check the members with tepui ensemble status", .0.as_secs())]
     Slow(Duration),
 }
@@ -71,15 +75,43 @@ pub enum ReplaceError {
 /// before or afterwards.
 pub async fn replace(flags: &ReplaceFlags, old: &str, new: &str) -> Result<Replacement, ReplaceError> {
     let data_dir = flags.data_dir.get()?;
-    let no_member = || ReplaceError::NoMember(data_dir.clone());
-    let local = LocalMember::read(&data_dir, Ports::default()).ok_or_else(no_member)?;
-    let credentials = administrator::read(&data_dir).map_err(|_| no_member())?;
-    let address = local.client.to_string();
-    let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT).with_fail_eagerly();
-    let connected = Box::pin(connector.with_auth("digest", credentials.as_bytes()).connect(&address)).await;
-    let client = connected.map_err(|source| ReplaceError::Connect { address, source })?;
+    let local = LocalMember::read(&data_dir, Ports::default());
+    let local = local.ok_or_else(|| ReplaceError::NoMember(data_dir.clone()))?;
+    let client = connect_as_administrator(local.client.to_string(), &data_dir).await?;
     let change = change(&client, flags, old, new);
     timeout(CHANGE_TIMEOUT, change).await.unwrap_or(Err(ReplaceError::Slow(CHANGE_TIMEOUT)))
+}
+
+async fn connect_as_administrator(address: String, data_dir: &Path) -> Result<Client, ReplaceError> {
+    let credentials =
+        administrator::read(data_dir).map_err(|_| ReplaceError::NoMember(data_dir.to_owned()))?;
+    let connector = Client::connector().with_session_timeout(SESSION_TIMEOUT).with_fail_eagerly();
+    let connected = Box::pin(connector.with_auth("digest", credentials.as_bytes()).connect(&address)).await;
+    connected.map_err(|source| ReplaceError::Connect { address, source })
+}
+
+/// Sets the members through the server `own`, unless the committed list is at least as recent as `wanted`.
+pub(crate) async fn reconfigure(
+    probe: &Probe,
+    own: &HostPort,
+    data_dir: &Path,
+    wanted: &Membership,
+) -> Result<(), ReplaceError> {
+    let route = probe.route(own).map_err(ReplaceError::Tunnel)?;
+    let client = connect_as_administrator(route.address.clone(), data_dir).await?;
+    let change = async {
+        let (text, _) = client.get_config().await?;
+        let members = Membership::parse_configuration(&String::from_utf8_lossy(&text), Ports::default());
+        if members.last_id() < wanted.last_id() {
+            // An incremental change requires a plaintext client port for each new server.
+            let lines = wanted.lines();
+            let update = EnsembleUpdate::New { ensemble: lines.lines() };
+            client.update_ensemble(update, i64::try_from(members.version).ok()).await?;
+        }
+        Ok(())
+    };
+    let changed = timeout(CHANGE_TIMEOUT, change).await.map_err(|_| ReplaceError::Slow(CHANGE_TIMEOUT))?;
+    changed.map_err(|source| ReplaceError::Refused { source })
 }
 
 async fn change(

@@ -3,11 +3,13 @@
 use model::flags::BadFlag;
 use serde::Serialize;
 
-use crate::StatusFlags;
 use crate::config::port;
+use crate::logic::health::{REFUSING, disk_problem};
 use crate::logic::{Answer, Membership, Mode, Ports, Server, answers};
-use crate::service::data_dir::LocalMember;
-use crate::service::{probe, waiting};
+use crate::service::data_dir::{LocalMember, free_bytes};
+use crate::service::probe::{self, Probe};
+use crate::service::waiting;
+use crate::{EnsembleTls, StatusFlags};
 
 /// State of an ensemble.
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -34,7 +36,7 @@ pub struct ServerStatus {
     /// Size of the data in bytes.
     pub data_bytes: Option<u64>,
     pub version: Option<String>,
-    /// Why it is waiting to start.
+    /// Why it is waiting to start, has failed, or refuses the query.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub problem: Option<String>,
 }
@@ -65,6 +67,8 @@ impl ServerStatus {
             Some(Answer::Serving(statistics)) => (statistics.mode.name(), None),
             Some(Answer::NotServing) => ("no majority", None),
             Some(Answer::Waiting(waiting)) => ("waits", Some(waiting.reason.clone())),
+            Some(Answer::Failed(reason)) => ("down", Some(reason.clone())),
+            Some(Answer::Refused) => ("unknown", Some(REFUSING.to_owned())),
             Some(Answer::Unknown) => ("unknown", None),
         };
         ServerStatus {
@@ -83,21 +87,39 @@ impl ServerStatus {
 /// Queries all servers.
 pub async fn status(flags: &StatusFlags) -> Result<EnsembleStatus, BadFlag> {
     let known = known_members(flags)?;
-    let agreed = waiting::agreed_members(0, &known).await;
-    let members = agreed.unwrap_or(known);
-    let answers = probe::statuses(members.servers.iter().collect()).await;
+    let probe = Probe::default();
+    let members = waiting::agreed_members(&probe, 0, &known).await.unwrap_or(known);
+    let mut status = query(&probe, &members).await;
+    // A server on a full disk may keep running without a majority, and can't tell why.
+    let data_dir = flags.data_dir.get()?;
+    if let Some(problem) = &mut status.problem
+        && let Some(disk) = disk_problem(free_bytes(&data_dir))
+        && flags.servers.non_empty().is_none()
+    {
+        *problem = format!("no majority of the servers serves; {}: {disk}", data_dir.display());
+    }
+    Ok(status)
+}
+
+/// Queries the members of an ensemble that requires mTLS.
+pub async fn status_of(members: &Membership, tls: &EnsembleTls) -> EnsembleStatus {
+    query(&Probe { tls: Some(tls.clone()) }, members).await
+}
+
+async fn query(probe: &Probe, members: &Membership) -> EnsembleStatus {
+    let answers = probe.statuses(members.servers.iter().collect()).await;
     let mut servers = Vec::with_capacity(answers.len());
     for (server, answer) in &answers {
         let monitored = match answer {
-            Some(Answer::Serving(_)) => probe::command(&probe::address_of(server), "mntr").await,
+            Some(Answer::Serving(_)) => probe.command(&probe::address_of(server), "mntr").await,
             _ => None,
         };
         let data_bytes = monitored.as_deref().and_then(answers::data_size);
         servers.push(ServerStatus::new(server, answer.as_ref(), data_bytes));
     }
-    let has_quorum = has_quorum(&members, &answers);
-    let problem = (!has_quorum).then(|| describe_problem(&members, &servers));
-    Ok(EnsembleStatus { servers, has_quorum, problem })
+    let has_quorum = has_quorum(members, &answers);
+    let problem = (!has_quorum).then(|| describe_problem(members, &servers));
+    EnsembleStatus { servers, has_quorum, problem }
 }
 
 /// The servers in `--servers`, or else the members that this host's data directory names.
@@ -124,12 +146,24 @@ pub(crate) fn has_quorum(members: &Membership, answers: &[(&Server, Option<Answe
         answer.as_ref().and_then(Answer::statistics).map(|statistics| statistics.mode)
     });
     let serving: Vec<Mode> = modes.filter(|mode| mode.leads() || *mode == Mode::Follower).collect();
-    serving.iter().any(|mode| mode.leads()) && serving.len() >= members.majority()
+    // A server that refuses the query may have any role. One that serves shows that there is a quorum.
+    let refusing =
+        answers.iter().filter(|(server, answer)| server.votes && *answer == Some(Answer::Refused)).count();
+    let has_leader = serving.iter().any(|mode| mode.leads() || refusing > 0);
+    has_leader && serving.len() + refusing >= members.majority()
 }
 
 fn describe_problem(members: &Membership, servers: &[ServerStatus]) -> String {
-    if let Some((server, why)) = servers.iter().find_map(|server| Some((server, server.problem.as_ref()?))) {
-        return format!("no majority of the servers serves; {} waits: {why}", server.address);
+    let problems = servers.iter().filter_map(|server| Some((server, server.problem.as_ref()?)));
+    // A server that waits usually waits for the one that has failed.
+    if let Some((ServerStatus { address, state, .. }, why)) =
+        problems.min_by_key(|(server, _)| server.state == "waits")
+    {
+        return match *state {
+            "waits" => format!("no majority of the servers serves; {address} waits: {why}"),
+            "down" => format!("no majority of the servers serves; {address} is down: {why}"),
+            _ => format!("the state of {address} is unknown: {why}"),
+        };
     }
     let down: Vec<&str> = servers
         .iter()
@@ -175,6 +209,8 @@ mod tests {
         assert!(check([serving(Mode::Leader), serving(Mode::Follower), None]));
         assert!(!check([serving(Mode::Follower), serving(Mode::Follower), None]));
         assert!(!check([serving(Mode::Leader), Some(Answer::NotServing), None]));
+        assert!(check([serving(Mode::Follower), Some(Answer::Refused), None]));
+        assert!(!check([Some(Answer::Refused), Some(Answer::Refused), None]));
         let single = Membership::parse_list("m1", Ports::default()).unwrap();
         assert!(has_quorum(&single, &[(&single.servers[0], serving(Mode::Standalone))]));
     }
@@ -190,5 +226,8 @@ mod tests {
         assert_eq!(servers[1].row(), ["2", "m2:2181", "down", "-", "-", "-", "-"]);
         let problem = describe_problem(&members, &servers);
         assert!(problem.contains("2 of 3 must run; start m2:2181, m3:2181"), "{problem}");
+        let failed = Answer::parse(&format!("{}its disk has only 0 MB left", answers::FAILED));
+        let problem = describe_problem(&members, &[row(0, None), row(1, Some(failed)), row(2, None)]);
+        assert!(problem.ends_with("m2:2181 is down: its disk has only 0 MB left"), "{problem}");
     }
 }

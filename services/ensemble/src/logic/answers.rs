@@ -5,6 +5,8 @@ use super::admission::StartState;
 
 /// Prefix of a waiting member's response (`service/waiting.rs`).
 const WAITING: &str = "tepui ensemble waits";
+/// Prefix of the response of a member whose server has failed and will be restarted.
+pub const FAILED: &str = "tepui ensemble failed: ";
 
 /// The role of a server that accepts clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,6 +67,10 @@ pub enum Answer {
     NotServing,
     /// ZooKeeper has not been started, because the member has no data.
     Waiting(Waiting),
+    /// ZooKeeper has exited or can't be started, for this reason.
+    Failed(String),
+    /// It closed the connection without a response, as it does beyond `maxClientCnxns` connections from one address.
+    Refused,
     /// Something else listens there, or the command is not allowed.
     Unknown,
 }
@@ -83,6 +89,9 @@ impl Answer {
     pub fn parse(text: &str) -> Answer {
         if text.starts_with("This ZooKeeper instance is not currently serving requests") {
             return Answer::NotServing;
+        }
+        if let Some(reason) = text.strip_prefix(FAILED) {
+            return Answer::Failed(reason.trim().to_owned());
         }
         let serving = || Statistics::parse(text).map(Answer::Serving);
         Waiting::parse(text).map(Answer::Waiting).or_else(serving).unwrap_or(Answer::Unknown)

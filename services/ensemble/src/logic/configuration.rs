@@ -35,6 +35,8 @@ pub struct Settings {
     pub snapshots: u32,
     /// Whether the ports for other servers are open on all addresses of this host.
     pub listens_everywhere: bool,
+    /// Whether the client port requires TLS.
+    pub is_secure: bool,
     /// Additional settings by name.
     pub others: BTreeMap<String, String>,
 }
@@ -90,8 +92,13 @@ impl Settings {
         all.insert("dataDir", member.data_dir.to_owned());
         all.insert(WHITELIST, self.commands());
         if let Some(client) = member.client {
-            all.insert("clientPort", client.port().to_string());
-            all.insert("clientPortAddress", client.ip().to_string());
+            let [port, address] = if self.is_secure {
+                ["secureClientPort", "secureClientPortAddress"]
+            } else {
+                ["clientPort", "clientPortAddress"]
+            };
+            all.insert(port, client.port().to_string());
+            all.insert(address, client.ip().to_string());
         }
         if let Some(members) = member.members {
             all.insert("dynamicConfigFile", members.to_owned());
@@ -144,7 +151,13 @@ mod tests {
 
     fn settings(others: &str) -> Settings {
         let others = parse_others(others).unwrap();
-        Settings { tick: Duration::from_secs(2), snapshots: 5, listens_everywhere: false, others }
+        Settings {
+            tick: Duration::from_secs(2),
+            snapshots: 5,
+            listens_everywhere: false,
+            is_secure: false,
+            others,
+        }
     }
 
     #[test]
@@ -167,6 +180,11 @@ mod tests {
         }
         assert_eq!(value_of(&text, "clientPort"), Some("2181"));
         assert_eq!(value_of(&text, "client"), None);
+        let secure = Settings { is_secure: true, ..settings("") }.text(member);
+        assert_eq!(
+            (value_of(&secure, "secureClientPort"), value_of(&secure, "clientPort")),
+            (Some("2181"), None)
+        );
     }
 
     #[test]

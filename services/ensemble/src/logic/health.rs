@@ -19,6 +19,9 @@ const MIN_FREE_BYTES: u64 = 256 << 20;
 /// The problem of a server that was just started.
 pub const STARTING: &str = "it is being started";
 
+/// The problem of a server that refuses probes.
+pub const REFUSING: &str = "it refuses further connections from this host; close some, or raise maxClientCnxns in --zookeeper_settings";
+
 /// Uptime after which the restart backoff is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
 const MIN_DELAY: Duration = Duration::from_secs(1);
@@ -31,6 +34,8 @@ pub struct Observation {
     pub uptime: Duration,
     /// Whether it responds at all, even if only to say that it is not serving.
     pub answers: bool,
+    /// Whether it has refused the probe's connection. That counts as an answer.
+    pub is_refusing: bool,
     /// Its role while it serves.
     pub mode: Option<Mode>,
     /// Whether a majority reports being leader or follower. Only checked on the leader.
@@ -97,11 +102,18 @@ impl HealthMonitor {
     }
 }
 
+/// Describes a disk that is nearly full.
+pub fn disk_problem(free_bytes: Option<u64>) -> Option<String> {
+    let free = free_bytes.filter(|free| *free < MIN_FREE_BYTES)?;
+    Some(format!("its disk has only {} MB left; free some space", free >> 20))
+}
+
 fn problem(now: &Observation) -> Option<String> {
-    if let Some(free) = now.free_bytes.filter(|free| *free < MIN_FREE_BYTES) {
-        return Some(format!("its disk has only {} MB left; free some space", free >> 20));
+    if let Some(problem) = disk_problem(now.free_bytes) {
+        return Some(problem);
     }
     match now.mode {
+        _ if now.is_refusing => Some(REFUSING.to_owned()),
         None if now.uptime < START_TIME => Some(STARTING.to_owned()),
         None if now.answers => Some("it finds no majority of the servers".to_owned()),
         None => Some("it doesn't answer yet".to_owned()),
@@ -135,6 +147,7 @@ mod tests {
     const LEADER: Observation = Observation {
         uptime: Duration::ZERO,
         answers: true,
+        is_refusing: false,
         mode: Some(Mode::Leader),
         has_majority: true,
         accepts_writes: Some(true),
@@ -184,6 +197,7 @@ mod tests {
         assert_eq!(problem(LEADER), None);
         let full = Observation { free_bytes: Some(100 << 20), ..LEADER };
         assert!(problem(full).is_some_and(|text| text.contains("100 MB")));
+        assert_eq!(problem(Observation { is_refusing: true, ..LEADER }).as_deref(), Some(REFUSING));
         let alone = Observation { mode: None, ..LEADER };
         assert_eq!(problem(alone).as_deref(), Some(STARTING));
         assert!(problem(at(20, alone)).is_some_and(|text| text.contains("majority")));

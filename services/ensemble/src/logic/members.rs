@@ -193,7 +193,12 @@ impl Membership {
 
     /// Returns an id that no member has ever had. New servers always get the highest id.
     pub fn next_id(&self) -> Option<u8> {
-        self.servers.iter().map(|server| server.id).max().unwrap_or(0).checked_add(1)
+        self.last_id().checked_add(1)
+    }
+
+    /// The highest id, which rises with each replacement.
+    pub fn last_id(&self) -> u8 {
+        self.servers.iter().map(|server| server.id).max().unwrap_or(0)
     }
 }
 

@@ -147,9 +147,14 @@ impl DataDir {
 
     /// Free space in bytes.
     pub(crate) fn free_bytes(&self) -> Option<u64> {
-        let disk = rustix::fs::statvfs(&self.path).ok()?;
-        Some(disk.f_bavail.saturating_mul(disk.f_frsize))
+        free_bytes(&self.path)
     }
+}
+
+/// Free space of the file system of `path`.
+pub(crate) fn free_bytes(path: &Path) -> Option<u64> {
+    let disk = rustix::fs::statvfs(path).ok()?;
+    Some(disk.f_bavail.saturating_mul(disk.f_frsize))
 }
 
 /// Converts a path for a Java properties file, which can't hold non-UTF-8 paths.
@@ -223,7 +228,13 @@ mod tests {
 
     fn settings() -> Settings {
         let others = parse_others("").unwrap();
-        Settings { tick: Duration::from_secs(2), snapshots: 5, listens_everywhere: false, others }
+        Settings {
+            tick: Duration::from_secs(2),
+            snapshots: 5,
+            listens_everywhere: false,
+            is_secure: false,
+            others,
+        }
     }
 
     #[test]

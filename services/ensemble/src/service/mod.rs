@@ -11,17 +11,19 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use coordination::HostPort;
 use serving::{HttpServer, ServerError};
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use crate::api::Api;
-use crate::backup;
 use crate::config::Config;
 use crate::installation::{Installation, NotInstalled};
 use crate::logic::health::STARTING;
 use crate::logic::{Membership, Mode};
+use crate::{ReplaceError, backup, replace};
 use data_dir::DataDir;
+use probe::Probe;
 use supervisor::Supervisor;
 
 /// Why a member failed to start or has stopped.
@@ -60,6 +62,9 @@ pub(crate) struct MemberState {
 #[derive(Debug)]
 pub struct Ensemble {
     client: SocketAddr,
+    data_dir: PathBuf,
+    probe: Probe,
+    state: watch::Receiver<MemberState>,
     http: Option<HttpServer>,
     stop: oneshot::Sender<()>,
     supervisor: JoinSet<()>,
@@ -70,7 +75,9 @@ impl Ensemble {
     /// Starts a member within a tokio runtime. Returns before the server is up, since it may have to wait for
     /// its peers.
     pub fn start(config: Config) -> Result<Ensemble, EnsembleError> {
-        let installation = Installation::find(config.java.as_deref(), config.zookeeper.as_deref())?;
+        if !config.is_managed {
+            Installation::find(config.java.as_deref(), config.zookeeper.as_deref())?;
+        }
         let directory = Arc::new(DataDir::open(&config.data_dir)?);
         let starting = MemberState {
             id: config.id,
@@ -80,7 +87,7 @@ impl Ensemble {
             restarts: 0,
         };
         let (publisher, state) = watch::channel(starting);
-        let api = Api::new(&config, state);
+        let api = Api::new(&config, state.clone());
         let http = match config.http.clone().map(|settings| HttpServer::start(settings, api.router())) {
             None => None,
             Some(Ok(http)) => {
@@ -99,9 +106,11 @@ impl Ensemble {
             backups.spawn(backup::make_daily(directory.path().to_owned(), target, count));
         }
         let (client, (stop, stopped)) = (config.client, oneshot::channel());
+        let probe = Probe { tls: config.tls.clone() };
+        let data_dir = directory.path().to_owned();
         let mut supervisor = JoinSet::new();
-        supervisor.spawn(Supervisor::new(config, installation, directory, publisher).run(stopped));
-        Ok(Ensemble { client, http, stop, supervisor, _backups: backups })
+        supervisor.spawn(Supervisor::new(config, directory, publisher).run(stopped));
+        Ok(Ensemble { client, data_dir, probe, state, http, stop, supervisor, _backups: backups })
     }
 
     /// Address for clients.
@@ -112,6 +121,18 @@ impl Ensemble {
     /// Address of the HTTP API; none if it is off.
     pub fn http_address(&self) -> Option<SocketAddr> {
         self.http.as_ref().map(HttpServer::address)
+    }
+
+    /// The committed members, if this server led the ensemble at its last probe.
+    pub fn members_as_leader(&self) -> Option<Membership> {
+        let state = self.state.borrow();
+        state.mode.is_some_and(Mode::leads).then(|| state.members.clone())
+    }
+
+    /// Changes the ensemble to `wanted`, unless it has these members or later ones already.
+    pub async fn reconfigure(&self, wanted: &Membership) -> Result<(), ReplaceError> {
+        let own = HostPort { host: self.client.ip().to_string(), port: self.client.port() };
+        replace::reconfigure(&self.probe, &own, &self.data_dir, wanted).await
     }
 
     /// Waits until a background task fails. Returns the reason.

@@ -10,16 +10,17 @@ use coordination::HostPort;
 use tokio::sync::{oneshot, watch};
 use tokio::time::sleep;
 
+use super::MemberState;
 use super::data_dir::{Contents, DataDir};
 use super::java::{self, Exit, JavaProcess};
+use super::probe::{self, Probe};
 use super::waiting::{self, WaitingListener};
-use super::{MemberState, probe};
 use crate::administrator;
 use crate::config::{Config, find_this_host};
 use crate::installation::Installation;
 use crate::logic::admission::{self, Admission, StartState};
-use crate::logic::answers::Waiting;
-use crate::logic::health::STARTING;
+use crate::logic::answers::{FAILED, Waiting};
+use crate::logic::health::{STARTING, disk_problem};
 use crate::logic::{Answer, HealthMonitor, Membership, Mode, Observation, Peer, RestartDelay, Server};
 
 /// Probe interval for a serving server.
@@ -40,7 +41,7 @@ const OPTIONS: [&str; 4] = [
 
 pub(super) struct Supervisor {
     config: Config,
-    installation: Installation,
+    probe: Probe,
     directory: Arc<DataDir>,
     state: watch::Sender<MemberState>,
     /// Time of the last write probe.
@@ -57,11 +58,16 @@ enum End {
 impl Supervisor {
     pub(super) fn new(
         config: Config,
-        installation: Installation,
         directory: Arc<DataDir>,
         state: watch::Sender<MemberState>,
     ) -> Supervisor {
-        Supervisor { config, installation, directory, state, last_write_test: None }
+        Supervisor {
+            probe: Probe { tls: config.tls.clone() },
+            config,
+            directory,
+            state,
+            last_write_test: None,
+        }
     }
 
     /// Runs the server until `stop` completes.
@@ -91,14 +97,30 @@ impl Supervisor {
             };
             tokio::select! {
                 _ = &mut stop => return,
-                () = sleep(pause) => {}
+                () = self.explain_failure(pause) => {}
             }
             self.state.send_modify(|state| state.restarts += 1);
         }
     }
 
+    /// Answers probes with the cause of the last failure, for the time of `pause`.
+    async fn explain_failure(&self, pause: Duration) {
+        let directory = self.directory.clone();
+        let free_bytes = blocking(move || Ok(directory.free_bytes())).await.unwrap_or_default();
+        let problem = disk_problem(free_bytes).or_else(|| self.state.borrow().problem.clone());
+        let answer = format!("{FAILED}{}", problem.as_deref().unwrap_or(STARTING));
+        // A port that is in use is reported by the next start.
+        let listener = WaitingListener::open(self.config.client, self.config.tls.clone(), answer).await;
+        sleep(pause).await;
+        if let Ok(listener) = listener {
+            listener.close().await;
+        }
+    }
+
     /// Starts the server as soon as that is safe.
     async fn start(&self) -> io::Result<JavaProcess> {
+        let installation = Installation::find(self.config.java.as_deref(), self.config.zookeeper.as_deref());
+        let Installation { java, class_path } = installation.map_err(io::Error::other)?;
         let (id, members) = self.admit().await?;
         self.state.send_modify(|state| (state.id, state.members) = (id, members.clone()));
         let (directory, settings, client) =
@@ -117,8 +139,7 @@ impl Supervisor {
             options.push(format!("-Dzookeeper.DigestAuthenticationProvider.superDigest={hash}"));
         }
         options.extend(self.config.java_options.iter().cloned());
-        let Installation { java, class_path } = &self.installation;
-        let command = java::command(java, class_path, &options, &configuration);
+        let command = java::command(&java, &class_path, &options, &configuration);
         tracing::info!(id, address = %client, configuration = %configuration.display(), "starting ZooKeeper");
         JavaProcess::start(command, self.config.log_level).await
     }
@@ -136,7 +157,7 @@ impl Supervisor {
             let id = contents.id.unwrap_or(self.config.id);
             match &contents.members {
                 Some(members) if members.server(id).is_some() => {
-                    if !members.has_hosts_of(listed) {
+                    if !members.has_hosts_of(listed) && !self.config.is_managed {
                         let (now, given) = (members.list(), listed.list());
                         tracing::warn!("the ensemble's members are {now}, not {given}; correct --servers");
                     }
@@ -169,28 +190,26 @@ impl Supervisor {
     /// Waits until the others let a server without data start.
     async fn wait_for_others(&self, mut start_state: StartState) -> io::Result<(u8, Membership)> {
         let (own, listed) = (self.config.id, &self.config.members);
-        let state = |start_state: StartState, reason: &str| Waiting {
-            start_state,
-            servers: waiting::describe(listed),
-            reason: reason.to_owned(),
+        let state = |start_state: StartState, reason: &str| {
+            Waiting { start_state, servers: waiting::describe(listed), reason: reason.to_owned() }.text()
         };
-        let listener =
-            WaitingListener::open(self.config.client, state(start_state, "it is querying the other servers"))
-                .await?;
+        let first = state(start_state, "it is querying the other servers");
+        let listener = WaitingListener::open(self.config.client, self.config.tls.clone(), first).await?;
         let start = loop {
-            let reason = match admission::decide(start_state, &waiting::query_peers(own, listed).await) {
-                Admission::Begin => break (own, listed.clone()),
-                Admission::Join => match self.find_membership().await {
-                    Ok(place) => break place,
-                    Err(reason) => reason,
-                },
-                Admission::Prepare => {
-                    self.mark_ready(true).await?;
-                    start_state = StartState::Ready;
-                    "the other servers are getting ready".to_owned()
-                }
-                Admission::Wait(reason) => reason,
-            };
+            let reason =
+                match admission::decide(start_state, &waiting::query_peers(&self.probe, own, listed).await) {
+                    Admission::Begin => break (own, listed.clone()),
+                    Admission::Join => match self.find_membership().await {
+                        Ok(place) => break place,
+                        Err(reason) => reason,
+                    },
+                    Admission::Prepare => {
+                        self.mark_ready(true).await?;
+                        start_state = StartState::Ready;
+                        "the other servers are getting ready".to_owned()
+                    }
+                    Admission::Wait(reason) => reason,
+                };
             listener.publish(state(start_state, &reason));
             self.report(None, Some(reason));
             sleep(START_INTERVAL).await;
@@ -209,7 +228,12 @@ impl Supervisor {
         let (own, listed) = (self.config.id, &self.config.members);
         // A server that joins must no longer be able to bootstrap.
         self.mark_ready(false).await.map_err(|error| error.to_string())?;
-        let Some(members) = waiting::agreed_members(own, listed).await else {
+        let agreed = waiting::agreed_members(&self.probe, own, listed).await;
+        if self.config.is_managed {
+            let members = agreed.filter(|members| members.server(own).is_some());
+            return Ok((own, members.ok_or("the other servers have not added it to the ensemble yet")?));
+        }
+        let Some(members) = agreed else {
             return Ok((own, listed.clone()));
         };
         let host = listed.server(own).map(|server| (server.host.clone(), server.ports.election));
@@ -257,8 +281,13 @@ impl Supervisor {
 
     async fn observe(&mut self, start: Instant) -> Observation {
         let own = self.own_address();
-        let answer = probe::status(&own).await;
-        let mode = answer.as_ref().and_then(Answer::statistics).map(|statistics| statistics.mode);
+        let answer = self.probe.status(&own).await;
+        let is_refusing = answer == Some(Answer::Refused);
+        let mode = match &answer {
+            // It still serves the connections that it has.
+            Some(Answer::Refused) => self.state.borrow().mode,
+            other => other.as_ref().and_then(Answer::statistics).map(|statistics| statistics.mode),
+        };
         let (directory, ports) = (self.directory.clone(), self.config.ports);
         let disk = blocking(move || Ok((directory.free_bytes(), directory.contents(ports).members))).await;
         let (free_bytes, members) = disk.unwrap_or_default();
@@ -271,11 +300,17 @@ impl Supervisor {
                 is_newer
             });
         }
-        let mut now = Observation { answers: answer.is_some(), mode, free_bytes, ..Observation::default() };
+        let mut now = Observation {
+            answers: answer.is_some(),
+            is_refusing,
+            mode,
+            free_bytes,
+            ..Observation::default()
+        };
         let is_due = self.last_write_test.is_none_or(|last| last.elapsed() >= WRITE_TEST_INTERVAL);
         if mode.is_some_and(Mode::leads) && is_due {
             now.has_majority = self.has_majority().await;
-            now.accepts_writes = probe::accepts_writes(&own).await;
+            now.accepts_writes = self.probe.accepts_writes(&own).await;
             self.last_write_test = Some(Instant::now());
         } else {
             now.has_majority = mode.is_some_and(Mode::leads);
@@ -299,7 +334,7 @@ impl Supervisor {
             (state.id, state.members.clone())
         };
         let others = members.servers.iter().filter(|server| server.id != own && server.votes).collect();
-        let answers = probe::statuses(others).await;
+        let answers = self.probe.statuses(others).await;
         let follows = |answer: &Option<Answer>| {
             let statistics = answer.as_ref().and_then(Answer::statistics);
             statistics.is_some_and(|statistics| statistics.mode == Mode::Follower)
@@ -336,7 +371,7 @@ impl Supervisor {
             let state = self.state.borrow();
             (state.id, state.members.clone())
         };
-        let others = waiting::query_peers(own, &members).await;
+        let others = waiting::query_peers(&self.probe, own, &members).await;
         if !others.iter().any(|(_, peer)| *peer == Peer::Serving) {
             let why = "its data is damaged, and no other servers have it now; if they can't be started either, restore a \
                        backup (tepui ensemble restore)";

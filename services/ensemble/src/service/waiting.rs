@@ -1,18 +1,20 @@
 //! The phase before a server without data starts. The member answers `srvr` on the client port so that its
-//! peers can see its state, and polls theirs.
+//! peers can see its state, and polls theirs. It also answers while a failed server waits for its restart.
 
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use security::Stream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::probe;
-use crate::logic::answers::{Answer, Waiting};
+use super::probe::{self, Probe};
+use crate::EnsembleTls;
+use crate::logic::answers::Answer;
 use crate::logic::{Membership, Mode, Peer, Server};
 
 /// Timeout for a client's command.
@@ -24,18 +26,31 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// Answers `srvr` in ZooKeeper's place until dropped.
 #[derive(Debug)]
-pub(super) struct WaitingListener {
-    answer: watch::Sender<Waiting>,
+pub(crate) struct WaitingListener {
+    #[cfg(test)]
+    pub address: SocketAddr,
+    answer: watch::Sender<String>,
     listener: JoinSet<()>,
 }
 
 impl WaitingListener {
-    pub(super) async fn open(client: SocketAddr, first: Waiting) -> io::Result<WaitingListener> {
+    pub(crate) async fn open(
+        client: SocketAddr,
+        tls: Option<EnsembleTls>,
+        first: String,
+    ) -> io::Result<WaitingListener> {
         let listener = TcpListener::bind(client).await?;
         let (answer, current) = watch::channel(first);
         let mut tasks = JoinSet::new();
-        tasks.spawn(serve(listener, current));
-        Ok(WaitingListener { answer, listener: tasks })
+        #[cfg(test)]
+        let address = listener.local_addr()?;
+        tasks.spawn(serve(listener, tls, current));
+        Ok(WaitingListener {
+            #[cfg(test)]
+            address,
+            answer,
+            listener: tasks,
+        })
     }
 
     /// Frees the port.
@@ -43,12 +58,12 @@ impl WaitingListener {
         self.listener.shutdown().await;
     }
 
-    pub(super) fn publish(&self, state: Waiting) {
-        self.answer.send_replace(state);
+    pub(super) fn publish(&self, answer: String) {
+        self.answer.send_replace(answer);
     }
 }
 
-async fn serve(listener: TcpListener, answer: watch::Receiver<Waiting>) {
+async fn serve(listener: TcpListener, tls: Option<EnsembleTls>, answer: watch::Receiver<String>) {
     let mut clients = JoinSet::new();
     loop {
         let Ok((stream, _)) = listener.accept().await else {
@@ -57,16 +72,22 @@ async fn serve(listener: TcpListener, answer: watch::Receiver<Waiting>) {
         };
         while clients.try_join_next().is_some() {}
         if clients.len() < MAX_CLIENTS {
-            let text = answer.borrow().text();
+            let text = answer.borrow().clone();
+            let tls = tls.clone();
             clients.spawn(async move {
                 // A client that is gone needs no answer.
-                let _ = timeout(COMMAND_TIMEOUT, reply(stream, text)).await;
+                let _ = timeout(COMMAND_TIMEOUT, reply(stream, tls, text)).await;
             });
         }
     }
 }
 
-async fn reply(mut stream: TcpStream, text: String) -> io::Result<()> {
+async fn reply(stream: TcpStream, tls: Option<EnsembleTls>, text: String) -> io::Result<()> {
+    let peer = stream.peer_addr()?;
+    let mut stream = match tls {
+        Some(tls) => tls.server.accept(stream, peer).await.ok_or(io::ErrorKind::PermissionDenied)?.0,
+        None => Stream::Plain(stream),
+    };
     let mut word = [0; 4];
     stream.read_exact(&mut word).await?;
     if &word == b"srvr" {
@@ -83,16 +104,16 @@ pub(crate) fn describe(members: &Membership) -> String {
 }
 
 /// Returns the name and state of each other server.
-pub(crate) async fn query_peers(own: u8, members: &Membership) -> Vec<(&str, Peer)> {
+pub(crate) async fn query_peers<'m>(probe: &Probe, own: u8, members: &'m Membership) -> Vec<(&'m str, Peer)> {
     let others = members.servers.iter().filter(|server| server.id != own).collect();
     let list = describe(members);
-    let answers = probe::statuses(others).await;
+    let answers = probe.statuses(others).await;
     answers.into_iter().map(|(server, answer)| (server.host.as_str(), peer(answer, &list))).collect()
 }
 
 fn peer(answer: Option<Answer>, list: &str) -> Peer {
     match answer {
-        None => Peer::Silent,
+        None | Some(Answer::Failed(_) | Answer::Refused) => Peer::Silent,
         Some(Answer::Serving(found))
             if matches!(found.mode, Mode::Leader | Mode::Follower | Mode::Observer) =>
         {
@@ -106,9 +127,9 @@ fn peer(answer: Option<Answer>, list: &str) -> Peer {
 }
 
 /// Fetches the committed member list from the peers. Returns `None` if none of them reports it.
-pub(crate) async fn agreed_members(own: u8, members: &Membership) -> Option<Membership> {
+pub(crate) async fn agreed_members(probe: &Probe, own: u8, members: &Membership) -> Option<Membership> {
     for server in members.servers.iter().filter(|server| server.id != own) {
-        let answer = probe::command(&probe::address_of(server), "conf").await.unwrap_or_default();
+        let answer = probe.command(&probe::address_of(server), "conf").await.unwrap_or_default();
         let found = Membership::parse_configuration(&answer, server.ports);
         if !found.servers.is_empty() && found.version > 0 {
             return Some(found);
@@ -120,6 +141,7 @@ pub(crate) async fn agreed_members(own: u8, members: &Membership) -> Option<Memb
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::logic::answers::Waiting;
     use crate::logic::{Ports, StartState};
 
     #[tokio::test]
@@ -130,21 +152,21 @@ mod tests {
         let port = |port| SocketAddr::from((ip, port));
         let members =
             Membership::parse_list(&format!("{ip}:7001,{ip}:7002,{ip}:7003"), Ports::default()).unwrap();
-        let waiting = |start_state, servers: &str| Waiting {
-            start_state,
-            servers: servers.to_owned(),
-            reason: "a test".to_owned(),
+        let waiting = |start_state, servers: &str| {
+            Waiting { start_state, servers: servers.to_owned(), reason: "a test".to_owned() }.text()
         };
+        let probe = Probe::default();
         let list = describe(&members);
-        let listener = WaitingListener::open(port(7002), waiting(StartState::Empty, &list)).await.unwrap();
-        let other = WaitingListener::open(port(7003), waiting(StartState::Empty, "1=x")).await.unwrap();
+        let listener =
+            WaitingListener::open(port(7002), None, waiting(StartState::Empty, &list)).await.unwrap();
+        let other = WaitingListener::open(port(7003), None, waiting(StartState::Empty, "1=x")).await.unwrap();
         let peers = |found: Vec<(&str, Peer)>| found.into_iter().map(|(_, peer)| peer).collect::<Vec<_>>();
-        let seen = peers(query_peers(1, &members).await);
+        let seen = peers(query_peers(&probe, 1, &members).await);
         assert_eq!(seen, [Peer::Waiting(StartState::Empty), Peer::Disagreeing]);
         listener.publish(waiting(StartState::Ready, &list));
         other.close().await;
-        let seen = peers(query_peers(1, &members).await);
+        let seen = peers(query_peers(&probe, 1, &members).await);
         assert_eq!(seen, [Peer::Waiting(StartState::Ready), Peer::Silent]);
-        assert_eq!(agreed_members(1, &members).await, None);
+        assert_eq!(agreed_members(&probe, 1, &members).await, None);
     }
 }
