@@ -118,7 +118,7 @@ async fn serve(
     let access = Access::default();
     let service = start_service(flags, membership, routes(&stores, &access))?;
     let handle = service.handle();
-    let manager = Manager::start_with(access.clone(), handle.clone(), options.ensemble).map_err(failed)?;
+    let manager = Manager::start_with(&access, handle.clone(), options.ensemble).map_err(failed)?;
     let components = Components { flags, handle: handle.clone() };
     let mut edge = components.start_edge()?;
     let mut agent = match options.agent {

@@ -87,6 +87,13 @@ pub(crate) struct Accepted {
     pub(crate) view: ClusterView,
 }
 
+impl ClusterView {
+    /// The view in the records of the cluster's store.
+    pub fn from_records(records: &BTreeMap<String, Vec<u8>>) -> Option<ClusterView> {
+        serde_json::from_slice(records.get(VIEW_KEY)?).ok()
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct State {
     view: ClusterView,
@@ -118,7 +125,7 @@ impl State {
     }
 
     pub(crate) fn load(records: &BTreeMap<String, Vec<u8>>) -> Result<State, ClusterError> {
-        let view = records.get(VIEW_KEY).and_then(|json| serde_json::from_slice(json).ok());
+        let view = ClusterView::from_records(records);
         let mut state = State::empty(view.ok_or_else(|| ClusterError::Damaged(VIEW_KEY.to_owned()))?);
         state.hosts.load(records)?;
         state.tokens.load(records)?;

@@ -1,0 +1,160 @@
+//! The background task that runs this server's member, and changes the ensemble as the [`plan`] says.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ::ensemble::{Config, Ensemble};
+use cluster::{ClusterView, EnsembleMember, Handle, Storage};
+use tokio::sync::oneshot;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::access::Shared;
+use super::{Access, EnsembleError, Options, RetryLog, membership, plan};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// A member whose server has been unreachable for this long is replaced by a spare server.
+const DEAD_AFTER: Duration = Duration::from_secs(30);
+/// The load is light, so these trade peak throughput for a faster start and less memory.
+const JAVA_OPTIONS: &str = "-XX:+UseSerialGC -XX:TieredStopAtLevel=1 -Xms32m";
+
+/// Keeps this server's part of the ensemble in line with the view. Dropping it kills the member.
+pub struct Manager {
+    stop: oneshot::Sender<()>,
+    task: JoinSet<()>,
+}
+
+impl Manager {
+    /// Starts the task, and connects `access` to it.
+    pub fn start_with(access: &Access, handle: Handle, options: Options) -> Result<Manager, EnsembleError> {
+        let shared = access.connect(handle, options)?;
+        let (stop, stopped) = oneshot::channel();
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let mut runner = Runner { shared, member: None, silent_since: BTreeMap::new() };
+            tokio::select! {
+                _ = stopped => {}
+                () = Box::pin(runner.run()) => {}
+            }
+            runner.stop_member().await;
+        });
+        Ok(Manager { stop, task })
+    }
+
+    /// Stops the member gracefully.
+    pub async fn stop(mut self) {
+        drop(self.stop);
+        self.task.join_next().await;
+    }
+}
+
+struct Runner {
+    shared: Arc<Shared>,
+    member: Option<Member>,
+    /// The first failed probe of each unreachable server. Only ZooKeeper's leader probes.
+    silent_since: BTreeMap<IpAddr, Instant>,
+}
+
+struct Member {
+    id: u8,
+    process: Ensemble,
+}
+
+impl Runner {
+    async fn run(&mut self) {
+        let mut views = self.shared.handle.view();
+        let mut member_log = RetryLog::default();
+        let mut change_log = RetryLog::default();
+        loop {
+            let view = views.borrow_and_update().clone();
+            member_log.record("start ZooKeeper", &self.run_member(&view).await);
+            change_log.record("change the ZooKeeper ensemble", &self.change_ensemble(&view).await);
+            if let Ok(Err(_closed)) = timeout(CHECK_INTERVAL, views.changed()).await {
+                return;
+            }
+        }
+    }
+
+    async fn stop_member(&mut self) {
+        if let Some(member) = self.member.take() {
+            member.process.stop().await;
+        }
+    }
+
+    /// Starts or stops this server's member.
+    async fn run_member(&mut self, view: &ClusterView) -> Result<(), EnsembleError> {
+        let members = plan::members(&view.storage);
+        let own = members.iter().find(|member| member.address == self.shared.handle.address());
+        let id = own.map(|own| own.id);
+        if id == self.member.as_ref().map(|member| member.id) {
+            return Ok(());
+        }
+        self.stop_member().await;
+        if let Some(id) = id {
+            self.member = Some(Member { id, process: Ensemble::start(self.config(id, members)?)? });
+        }
+        Ok(())
+    }
+
+    fn config(&self, id: u8, members: &[EnsembleMember]) -> Result<Config, EnsembleError> {
+        let Shared { handle, options, tls, .. } = &*self.shared;
+        let list: Vec<_> = members.iter().map(|member| format!("{}={}", member.id, member.address)).collect();
+        let mut flags = ::ensemble::Flags::default();
+        flags.servers.set(list.join(","));
+        flags.id.set(id);
+        flags.java_options.set(JAVA_OPTIONS);
+        // The supervisor reports problems; ZooKeeper's warnings repeat them with stack traces.
+        flags.zookeeper_log_level.set("error");
+        let mut config = Config::from_flags(&flags)?.into_managed(tls.clone());
+        config.data_dir = handle.layout().ensemble().join(id.to_string());
+        config.java.clone_from(&options.java);
+        config.zookeeper.clone_from(&options.zookeeper);
+        Ok(config)
+    }
+
+    /// Makes the next change, if this server is responsible for it.
+    async fn change_ensemble(&mut self, view: &ClusterView) -> Result<(), EnsembleError> {
+        let next = match view.storage.embedded_server() {
+            None => self.lead(view).await?,
+            Some(first) if first == self.shared.handle.address() => {
+                plan::growth(view, self.shared.options.public_url())
+            }
+            Some(_) => None,
+        };
+        if let Some(next) = next {
+            self.shared.handle.set_storage(&view.storage, next.clone()).await?;
+            tracing::info!(storage = ?next, "changed the cluster's storage");
+        }
+        Ok(())
+    }
+
+    /// On ZooKeeper's leader: completes the last replacement, or plans the next one.
+    async fn lead(&mut self, view: &ClusterView) -> Result<Option<Storage>, EnsembleError> {
+        let process = self.member.as_ref().map(|member| &member.process);
+        let Some((process, committed)) = process.zip(process.and_then(Ensemble::members_as_leader)) else {
+            self.silent_since.clear();
+            return Ok(None);
+        };
+        let wanted = membership(plan::members(&view.storage));
+        if committed.last_id() != wanted.last_id() {
+            process.reconfigure(&wanted).await?;
+            return Ok(None);
+        }
+        let servers = self.shared.handle.servers().await;
+        let now = Instant::now();
+        let live: Vec<_> =
+            servers.iter().filter(|server| server.is_reachable).map(|server| server.address).collect();
+        let silent = servers.iter().map(|server| server.address).filter(|address| !live.contains(address));
+        let since = |address| (address, self.silent_since.get(&address).copied().unwrap_or(now));
+        self.silent_since = silent.map(since).collect();
+        let dead = self.silent_since.iter().filter(|(_, since)| now - **since >= DEAD_AFTER);
+        let dead: Vec<_> = dead.map(|(address, _)| *address).collect();
+        let Some(next) = plan::replacement(view, &live, &dead) else { return Ok(None) };
+        // The replaced member stops if it is still running, so the others must be a quorum without it.
+        let mut kept = plan::members(&next).to_vec();
+        kept.retain(|member| plan::members(&view.storage).contains(member));
+        Ok(self.shared.are_serving(&kept).await.then_some(next))
+    }
+}

@@ -1,0 +1,71 @@
+//! A server's part in the cluster's ZooKeeper ensemble.
+//!
+//! The cluster view says which members the ensemble should have. Each server runs the member with its address. The
+//! server with the embedded stores plans the first ensemble; ZooKeeper's leader plans replacements, and reconfigures
+//! ZooKeeper to match the view. Every step is derived from the view again and again, so a crash loses nothing.
+
+mod access;
+mod manager;
+mod options;
+mod plan;
+
+use std::io;
+use std::net::IpAddr;
+
+use ::ensemble::logic::{Membership, Ports, Server};
+use cluster::EnsembleMember;
+
+pub use access::Access;
+pub use manager::Manager;
+pub use options::{EnsembleFlags, Options};
+
+#[derive(Debug, thiserror::Error)]
+pub enum EnsembleError {
+    #[error("an additional server needs ZooKeeper")]
+    NotInstalled(#[from] ::ensemble::NotInstalled),
+    #[error("--zk can't move a cluster that stores its state in {0}; remove the flag")]
+    OtherEnsemble(String),
+    #[error("the cluster's state is on the server {0}; give --zk there first")]
+    NotFirst(IpAddr),
+    #[error("{0} has the state of another cluster, or of this one before a restore; give --zk another path")]
+    Occupied(String),
+    #[error("the move to ZooKeeper was cancelled")]
+    Cancelled,
+    #[error("failed to open a loopback port for connections to ZooKeeper")]
+    Tunnel(#[source] io::Error),
+    #[error(transparent)]
+    Certificate(#[from] ::ensemble::CertificateError),
+    #[error(transparent)]
+    Config(#[from] model::flags::BadFlag),
+    #[error(transparent)]
+    Member(#[from] ::ensemble::EnsembleError),
+    #[error(transparent)]
+    Reconfigure(#[from] ::ensemble::ReplaceError),
+    #[error(transparent)]
+    Session(#[from] coordination::NoSession),
+    #[error(transparent)]
+    Store(#[from] coordination::FencedStoreError),
+    #[error(transparent)]
+    Cluster(#[from] cluster::ClusterError),
+}
+
+/// The members of the view, as ZooKeeper lists them.
+fn membership(members: &[EnsembleMember]) -> Membership {
+    let server =
+        |member: &EnsembleMember| Server::new(member.id, &member.address.to_string(), Ports::default());
+    Membership { servers: members.iter().map(server).collect(), version: 0 }
+}
+
+/// Logs the errors of a step that is retried, each only once.
+#[derive(Default)]
+struct RetryLog(Option<String>);
+
+impl RetryLog {
+    fn record<T>(&mut self, step: &str, result: &Result<T, EnsembleError>) {
+        let error = result.as_ref().err().map(|error| model::error_chain(error));
+        if let Some(error) = error.as_ref().filter(|error| self.0.as_ref() != Some(error)) {
+            tracing::warn!("failed to {step}, retrying: {error}");
+        }
+        self.0 = error;
+    }
+}

@@ -1,0 +1,91 @@
+//! The flags of `tepui server` that concern ZooKeeper.
+
+use std::path::PathBuf;
+
+use ::ensemble::Installation;
+use cluster::{Ensemble, Membership};
+use coordination::ZooKeeperUrl;
+use model::flags::BadFlag;
+
+use super::EnsembleError;
+
+model::flags! {
+    pub struct EnsembleFlags {
+        /// Store the cluster's state in an existing ZooKeeper ensemble instead of running one:
+        /// zk://[user:password@]host1:2181,host2:2181/path. Needed only on the first server.
+        zk: Option<String>,
+        /// Path of the java executable. [default: the installed one]
+        java: Option<PathBuf>,
+        /// Directory of an unpacked ZooKeeper release. [default: the installed one]
+        zookeeper: Option<PathBuf>,
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct Options {
+    pub(super) zk: Option<ZooKeeperUrl>,
+    pub(super) java: Option<PathBuf>,
+    pub(super) zookeeper: Option<PathBuf>,
+}
+
+impl Options {
+    pub fn from_flags(flags: &EnsembleFlags) -> Result<Options, BadFlag> {
+        let zk = flags.zk.trimmed().map(str::parse::<ZooKeeperUrl>).transpose();
+        // The value may have a password.
+        let zk = zk.map_err(|why| flags.zk.invalid_value("zk://…", why))?;
+        Ok(Options { zk, java: flags.java.path(), zookeeper: flags.zookeeper.path() })
+    }
+
+    /// Checks that the flags fit the cluster, and that a joining server can run a member.
+    pub fn check(&self, own: &Membership) -> Result<(), EnsembleError> {
+        let storage = &own.view.storage;
+        if storage.embedded_server() == Some(own.address) {
+            return Ok(());
+        }
+        match (storage.ensemble(), &self.zk, storage.embedded_server()) {
+            (Some(Ensemble::External { url }), Some(_), _) if self.given_for(url).is_none() => {
+                Err(EnsembleError::OtherEnsemble(url.clone()))
+            }
+            (Some(Ensemble::External { .. }), ..) => Ok(()),
+            (_, Some(_), Some(first)) => Err(EnsembleError::NotFirst(first)),
+            (_, Some(_), None) => Err(EnsembleError::OtherEnsemble("its own ensemble".to_owned())),
+            // A server that has run before is useful without its member, which reports the missing package.
+            _ if own.view.server(own.address).is_some_and(|server| server.has_started) => Ok(()),
+            _ => Ok(Installation::find(self.java.as_deref(), self.zookeeper.as_deref()).map(drop)?),
+        }
+    }
+
+    /// The value of `--zk` without credentials, as the view has it.
+    pub(super) fn public_url(&self) -> Option<String> {
+        self.zk.as_ref().map(|zk| format!("zk://{}{}", zk.servers(), zk.path()))
+    }
+
+    /// The value of `--zk` if it names the ensemble at `url`, possibly with some servers replaced.
+    pub(super) fn given_for(&self, url: &str) -> Option<&ZooKeeperUrl> {
+        let known: ZooKeeperUrl = url.parse().ok()?;
+        let servers = known.servers();
+        let is_known = |server: &str| servers.split(',').any(|other| other == server);
+        self.zk.as_ref().filter(|zk| zk.path() == known.path() && zk.servers().split(',').any(is_known))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn with_zk(url: &str) -> Result<Options, BadFlag> {
+        let mut flags = EnsembleFlags::default();
+        flags.zk.set(url);
+        Options::from_flags(&flags)
+    }
+
+    #[test]
+    fn zk_may_replace_servers_but_not_the_ensemble() {
+        let options = with_zk("zk://me:secret@a,d/tepui").unwrap();
+        assert_eq!(options.public_url().unwrap(), "zk://a:2181,d:2181/tepui");
+        assert!(options.given_for("zk://a:2181,b:2181/tepui").is_some());
+        assert!(options.given_for("zk://a:2181,b:2181/other").is_none());
+        assert!(options.given_for("zk://b:2181,c:2181/tepui").is_none());
+        assert!(!with_zk("zk://me:secret@a").unwrap_err().to_string().contains("secret"));
+    }
+}
