@@ -22,8 +22,8 @@ use tokio::task::JoinSet;
 use self::ensemble::{Access, Manager};
 use super::backup::{self, Schedule};
 use super::cluster_api::ClusterApi;
-use super::install::{Installer, Unit};
 use super::composition::or_pending;
+use super::install::{Installer, Unit};
 use super::service::{LOGGING, ShutdownSignal, raise_open_files};
 use super::{join, status};
 use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
@@ -40,7 +40,8 @@ pub use stores::{Component, Stores};
 const TABLE: FlagSet = FlagSet::of::<ServerFlags>().ignoring(&[LOGGING]);
 
 pub fn describe(command: Command) -> Command {
-    let about = "Start a server of a production cluster: master, schedulers, DNS, gateway and CA in one service";
+    let about =
+        "Start a server of a production cluster: master, schedulers, DNS, gateway and CA in one service";
     TABLE.add_to(command.about(about)).after_help(
         "The first server creates the cluster, and prints the commands with which agents, users and more servers \
          join. With three servers, the state moves into ZooKeeper (apt-get install zookeeper), and any one of them may \
@@ -107,11 +108,7 @@ async fn install(installer: &Installer, membership: &Membership) -> Result<(), C
     print::line(&tokens.instructions(membership.address, " --install")).map_err(failed)
 }
 
-async fn serve(
-    flags: &ServerFlags,
-    options: Options,
-    membership: &Membership,
-) -> Result<(), CommandError> {
+async fn serve(flags: &ServerFlags, options: Options, membership: &Membership) -> Result<(), CommandError> {
     ports::check(membership.address).map_err(failed)?;
     let mut stop = ShutdownSignal::listen().map_err(failed)?;
     let stores = Stores::default();
@@ -132,7 +129,8 @@ async fn serve(
         backups.spawn(schedule.run(handle.clone(), stores));
     }
     if should_print_tokens(membership) {
-        let tokens = Tokens::create(async |new| Ok(handle.create_token(new).await?.reveal())).await.map_err(failed)?;
+        let tokens =
+            Tokens::create(async |new| Ok(handle.create_token(new).await?.reveal())).await.map_err(failed)?;
         print::line(&tokens.instructions(handle.address(), "")).map_err(failed)?;
     } else {
         tracing::info!(address = %handle.address(), "the server is running; {TOKEN_HINT}");
@@ -176,7 +174,11 @@ fn routes(stores: &Stores, access: &Access) -> Router {
     status::routes().merge(backup::routes(stores.clone())).layer(Extension(access.clone()))
 }
 
-fn start_service(flags: &ServerFlags, membership: &Membership, routes: Router) -> Result<Service, CommandError> {
+fn start_service(
+    flags: &ServerFlags,
+    membership: &Membership,
+    routes: Router,
+) -> Result<Service, CommandError> {
     let dir = membership.layout.store(Component::Cluster.name());
     authority::files::create_dir(&dir).map_err(failed)?;
     let audit = AuditSettings::from_flags(&AuditFlags::default(), Some(&dir), "cluster")?;
