@@ -72,7 +72,7 @@ impl Dev {
         self.daemon.signal(Signal::INT);
         let status = self.daemon.wait();
         assert!(status.success(), "{status}: {}", self.daemon.log());
-        assert!(!self.daemon.log().contains("tasks did not end within"), "{}", self.daemon.log());
+        assert!(!self.daemon.log().contains("tasks did not stop within"), "{}", self.daemon.log());
         for suffix in ["", "-2", "-public"] {
             let scope = Scope {
                 cgroups_root: format!("{}{suffix}", self.env.name()),

@@ -36,9 +36,9 @@ use crate::console;
 use crate::context::{CommandError, failed};
 use crate::print;
 
-/// Time limit for tasks and agents to end after Ctrl-C.
+/// Time limit for tasks and agents to exit after Ctrl-C.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);
-/// When the cluster ends, how long agents wait for disconnected schedulers. Connected ones acknowledge at once.
+/// How long agents wait for disconnected schedulers at shutdown. Connected ones acknowledge at once.
 const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Default ports, at which commands find the cluster without flags.
@@ -66,30 +66,45 @@ pub struct Cluster {
 #[derive(Clone, Debug)]
 pub struct Addresses {
     master: HostPort,
-    /// Addresses of agents, and whether each is public.
-    agents: Vec<(bool, SocketAddr)>,
+    agents: Vec<AgentAddress>,
     marathon: SocketAddr,
     chronos: SocketAddr,
     dns: SocketAddr,
     gateway: SocketAddr,
-    /// Ingress address of the gateway. The output keeps its released name, `visitors`.
+    /// Ingress address of the gateway. The JSON output keeps its released key, `visitors`.
     ingress: SocketAddr,
     ensemble: Option<SocketAddr>,
+}
+
+#[derive(Clone, Debug)]
+struct AgentAddress {
+    address: SocketAddr,
+    is_public: bool,
+}
+
+/// Settings that all agents of the cluster share.
+struct AgentSetup<'a> {
+    flags: &'a DevFlags,
+    work: &'a Path,
+    master: &'a HostPort,
+    dns: SocketAddr,
+    /// Resources of this machine, which the agents divide among themselves.
+    host: Resources,
 }
 
 impl Addresses {
     pub fn text(&self, work: &Path) -> String {
         let Addresses { master, agents, marathon, chronos, dns, gateway, ingress, ensemble } = self;
-        let agent = |(is_public, address): &(bool, SocketAddr)| {
-            format!("  {}agent http://{address}", if *is_public { "public " } else { "" })
+        let agent = |agent: &AgentAddress| {
+            format!("  {}agent http://{}", if agent.is_public { "public " } else { "" }, agent.address)
         };
         let agents: String = agents.iter().map(agent).collect();
         let ensemble = ensemble.map(|ensemble| format!("  zookeeper {ensemble}")).unwrap_or_default();
         let flag = if master.port == MASTER_PORT { String::new() } else { format!("--master={master} ") };
         let text = format!(
             "master http://{master}{agents}  marathon http://{marathon}  chronos http://{chronos}  dns {dns}  \
-             gateway http://{gateway}  visitors http://{ingress}{ensemble}  state in {}\n\
-             console at http://{master}/; try `tepui run {flag}alpine echo hello`; Ctrl-C ends everything",
+             gateway http://{gateway}  ingress http://{ingress}{ensemble}  state in {}\n\
+             console at http://{master}/; try `tepui run {flag}alpine echo hello`; Ctrl-C stops everything",
             work.display()
         );
         if (master.port, marathon.port(), chronos.port()) == (MASTER_PORT, MARATHON_PORT, CHRONOS_PORT) {
@@ -101,7 +116,8 @@ impl Addresses {
     }
 
     pub fn json(&self, work: &Path) -> Value {
-        let agent = |(is_public, address): &(bool, SocketAddr)| json!({"address": address.to_string(), "public": is_public});
+        let agent =
+            |agent: &AgentAddress| json!({"address": agent.address.to_string(), "public": agent.is_public});
         json!({
             "master": self.master.to_string(),
             "console": format!("http://{}/", self.master),
@@ -133,7 +149,7 @@ impl Cluster {
         let has_public_agents = plans.iter().any(|plan| plan.is_public);
         let ingress = Arc::new(OnceLock::new());
         let host_addresses = add_addresses(plans);
-        let marathon = start_scheduler(work, (&flags.marathon_port, MARATHON_PORT), |port| {
+        let marathon = start_scheduler(work, &flags.marathon_port, MARATHON_PORT, |port| {
             let mut own = marathon_flags(work, &leader, port, has_public_agents);
             if host_addresses.is_some() {
                 own.default_network_name.set(dcos_network::NAME);
@@ -145,7 +161,7 @@ impl Cluster {
         })
         .await?;
         marathon_address.send_replace(console::own_address(marathon.address()));
-        let chronos = start_scheduler(work, (&flags.chronos_port, CHRONOS_PORT), |port| {
+        let chronos = start_scheduler(work, &flags.chronos_port, CHRONOS_PORT, |port| {
             let mut own = chronos::Flags::default();
             own.master.set(&leader);
             own.http_port.set(port);
@@ -154,11 +170,17 @@ impl Cluster {
         })
         .await?;
         chronos_address.send_replace(console::own_address(chronos.address()));
-        let host = agent::detect_resources(work);
+        let setup = AgentSetup {
+            flags,
+            work,
+            master: &leader,
+            dns: dns.queries,
+            host: agent::detect_resources(work),
+        };
         let mut agents = Vec::new();
         for plan in plans {
             let ip = host_addresses.as_ref().map(|_| HostAddresses::address(plan.ip_number()).into());
-            agents.push(start_agent(flags, work, (&leader, dns.queries), (plan, &host, ip), started).await?);
+            agents.push(start_agent(&setup, plan, ip, started).await?);
         }
         // Without the right to change the host's network, containers can't have networks either.
         if host_addresses.is_some() {
@@ -179,13 +201,14 @@ impl Cluster {
         let gateway = start_gateway(flags, work, &servers)?;
         let ingress_address =
             *ingress.get_or_init(|| gateway.ingress_addresses()[0].unwrap_or(gateway.address()));
-        let kinds = plans.iter().map(|plan| plan.is_public);
+        let agent_addresses = std::iter::zip(plans, &agents)
+            .map(|(plan, agent)| AgentAddress { address: agent.address(), is_public: plan.is_public });
         let addresses = Addresses {
             gateway: gateway.address(),
             ingress: ingress_address,
             ensemble: ensemble.as_ref().map(Ensemble::address),
             master: leader,
-            agents: kinds.zip(agents.iter().map(agent::Running::address)).collect(),
+            agents: agent_addresses.collect(),
             marathon: marathon.address(),
             chronos: chronos.address(),
             dns: dns.queries,
@@ -207,7 +230,7 @@ impl Cluster {
         &self.addresses
     }
 
-    /// Waits until a server ends by itself, which is always a failure.
+    /// Waits until a server exits by itself, which is always a failure.
     pub async fn ended(&mut self) -> Result<(), CommandError> {
         loop {
             tokio::select! {
@@ -218,30 +241,31 @@ impl Cluster {
                 why = self.names.ended() => return Err(failed(why)),
                 why = self.gateway.ended() => return Err(failed(why)),
                 why = ensemble_end(&mut self.ensemble) => {
-                    tracing::warn!("the ZooKeeper server is gone: {}", model::error_chain(&why));
+                    tracing::warn!("the ZooKeeper server has exited: {}", model::error_chain(&why));
                     self.ensemble = None;
                 }
             }
         }
     }
 
-    /// Ends all tasks, and then all servers. A second signal kills the tasks at once, a third one leaves them running.
+    /// Stops all tasks, and then all servers. A second signal kills the tasks at once, a third one leaves them running.
     pub async fn stop(mut self, signal: &mut ShutdownSignal) -> Result<(), CommandError> {
-        tracing::info!("ending all tasks, then agents, schedulers, gateway, DNS and master");
+        tracing::info!("stopping all tasks, then agents, schedulers, gateway, DNS and master");
         if std::io::stderr().is_terminal() {
-            print::note("tepui: ending all tasks; Ctrl-C again gives them no more time");
+            print::note("tepui: stopping all tasks; press Ctrl-C again to kill them at once");
         }
         // Schedulers still receive the final status updates, for which the agents wait, but launch no replacements.
         self.marathon.cluster_ends().await;
         self.chronos.cluster_ends().await;
         self.agents.iter().for_each(agent::Running::shut_down);
         let deadline = Instant::now() + STOP_TIMEOUT;
-        let (mut first_error, mut is_urgent) = (None, false);
+        let mut first_error = None;
+        let mut is_urgent = false;
         loop {
             tokio::select! {
                 () = all_ended(&mut self.agents, &mut first_error) => break,
                 () = sleep_until(deadline) => {
-                    tracing::warn!("tasks did not end within {} s", STOP_TIMEOUT.as_secs());
+                    tracing::warn!("tasks did not stop within {} s", STOP_TIMEOUT.as_secs());
                     break;
                 }
                 () = signal.received() => {
@@ -264,7 +288,7 @@ impl Cluster {
     }
 }
 
-/// Waits for the end of the ensemble, forever if there is none.
+/// Waits for the ensemble to exit, forever if there is none.
 async fn ensemble_end(ensemble: &mut Option<Ensemble>) -> EnsembleError {
     match ensemble {
         Some(ensemble) => ensemble.ended().await,
@@ -272,7 +296,7 @@ async fn ensemble_end(ensemble: &mut Option<Ensemble>) -> EnsembleError {
     }
 }
 
-/// Waits for the first agent that ends.
+/// Waits for the first agent that exits.
 async fn first_end(agents: &mut [agent::Running]) -> Result<(), AgentError> {
     poll_fn(|context| {
         for agent in agents.iter_mut() {
@@ -322,10 +346,11 @@ async fn start_master(
     Err(port.in_use(Ipv4Addr::LOCALHOST.into(), candidates[candidates.len() - 1]))
 }
 
-/// Starts a scheduler on the first free port. The pair has its port flag and the default port.
+/// Starts a scheduler on the first free port.
 async fn start_scheduler<S: Future<Output = Result<SchedulerProcess, SchedulerError>>>(
     work: &Path,
-    (flag, default): (&Setting<Option<u16>>, u16),
+    flag: &Setting<Option<u16>>,
+    default: u16,
     start: impl Fn(u16) -> Result<S, CommandError>,
 ) -> Result<SchedulerProcess, CommandError> {
     let port = Port { flag, file: flag.name(), default, is_fixed: false };
@@ -356,12 +381,12 @@ fn add_addresses(plans: &[AgentPlan]) -> Option<HostAddresses> {
 
 /// Starts an agent and adds its configuration to `configs`.
 async fn start_agent(
-    flags: &DevFlags,
-    work: &Path,
-    (leader, dns): (&HostPort, SocketAddr),
-    (plan, host, host_ip): (&AgentPlan, &Resources, Option<IpAddr>),
+    setup: &AgentSetup<'_>,
+    plan: &AgentPlan,
+    host_ip: Option<IpAddr>,
     configs: &mut Vec<agent::Config>,
 ) -> Result<agent::Running, CommandError> {
+    let &AgentSetup { flags, work, master: leader, dns, ref host } = setup;
     let name = plan.name();
     // An agent that was killed keeps its id, and can't reregister with another port.
     let is_fixed = work.join(&name).join("meta/slaves/latest").is_symlink();
@@ -371,7 +396,7 @@ async fn start_agent(
     let default_runtime_dir = !flags.runtime_dir.is_given();
     for candidate in &candidates {
         let mut config = {
-            let mut own = agent_flags(flags, work, *candidate, (plan, host));
+            let mut own = agent_flags(flags, work, *candidate, plan, host);
             own.dns.set(dns);
             own.vxlan_port.set(plan.vxlan_port(leader.port));
             agent::Config::from_flags(&own.values())?
@@ -402,7 +427,7 @@ async fn start_agent(
 fn master_values(flags: &DevFlags, work: &Path, port: u16) -> FlagValues {
     let mut own = master::Flags::default();
     own.cluster.set_from(&flags.cluster);
-    // Clusters on one host must not have the same virtual addresses.
+    // Clusters on one host must not have the same VIPs.
     let number = port.wrapping_sub(MASTER_PORT) / 2 % 256;
     own.virtual_addresses.set(format!("11.{number}.0.0/16"));
     own.port.set(port);
@@ -425,12 +450,7 @@ fn marathon_flags(work: &Path, leader: &HostPort, port: u16, has_public_agents: 
     own
 }
 
-fn agent_flags(
-    flags: &DevFlags,
-    work: &Path,
-    port: u16,
-    (plan, host): (&AgentPlan, &Resources),
-) -> agent::Flags {
+fn agent_flags(flags: &DevFlags, work: &Path, port: u16, plan: &AgentPlan, host: &Resources) -> agent::Flags {
     let mut own = agent::Flags::default();
     own.attributes.set_from(&flags.attributes);
     own.isolation.set_from(&flags.isolation);
@@ -473,11 +493,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_where_is_said() {
+    fn output_lists_all_addresses() {
         let at = |text: &str| text.parse::<SocketAddr>().unwrap();
         let mut addresses = Addresses {
             master: "127.0.0.1:5050".parse().unwrap(),
-            agents: vec![(false, at("127.0.0.1:5051")), (true, at("127.0.0.101:5051"))],
+            agents: vec![
+                AgentAddress { address: at("127.0.0.1:5051"), is_public: false },
+                AgentAddress { address: at("127.0.0.101:5051"), is_public: true },
+            ],
             marathon: at("127.0.0.1:8080"),
             chronos: at("127.0.0.1:4400"),
             dns: at("127.0.0.1:8053"),
@@ -490,14 +513,14 @@ mod tests {
             addresses.text(work),
             "master http://127.0.0.1:5050  agent http://127.0.0.1:5051  public agent http://127.0.0.101:5051  \
              marathon http://127.0.0.1:8080  chronos http://127.0.0.1:4400  dns 127.0.0.1:8053  \
-             gateway http://127.0.0.1:8000  visitors http://127.0.0.1:8081  zookeeper 127.0.0.1:2181  state in /w\n\
-             console at http://127.0.0.1:5050/; try `tepui run alpine echo hello`; Ctrl-C ends everything"
+             gateway http://127.0.0.1:8000  ingress http://127.0.0.1:8081  zookeeper 127.0.0.1:2181  state in /w\n\
+             console at http://127.0.0.1:5050/; try `tepui run alpine echo hello`; Ctrl-C stops everything"
         );
         (addresses.master.port, addresses.ensemble) = (5052, None);
         let text = addresses.text(work);
         assert!(text.contains("`tepui run --master=127.0.0.1:5052 alpine echo hello`"), "{text}");
         assert!(text.contains("export TEPUI_MASTER=127.0.0.1:5052 TEPUI_MARATHON=127.0.0.1:8080 "), "{text}");
-        assert!(text.contains("visitors http://127.0.0.1:8081  state in"), "{text}");
+        assert!(text.contains("ingress http://127.0.0.1:8081  state in"), "{text}");
         let json = addresses.json(work);
         assert_eq!((&json["master"], &json["agents"][1]["public"]), (&json!("127.0.0.1:5052"), &json!(true)));
     }
@@ -510,7 +533,7 @@ mod tests {
         let host = Resources::none();
         let configs: Vec<agent::Config> = AgentPlan::all(2, 1)
             .iter()
-            .map(|plan| agent_flags(&flags, Path::new("/w"), 5051, (plan, &host)).values())
+            .map(|plan| agent_flags(&flags, Path::new("/w"), 5051, plan, &host).values())
             .map(|values| agent::Config::from_flags(&values).unwrap())
             .collect();
         let places: Vec<String> = configs

@@ -24,7 +24,7 @@ use crate::print;
 use agents::AgentPlan;
 use cluster::Cluster;
 
-/// Limit of agents of each kind.
+/// Maximum number of agents of each kind.
 const MAX_AGENTS: u8 = 99;
 
 model::flags! {
@@ -32,9 +32,9 @@ model::flags! {
     pub struct DevFlags {
         /// Directory for all state.
         work_dir: PathBuf = "./tepui-dev",
-        /// How many agents to start. They share this machine.
+        /// Number of agents. They share this machine.
         agents: u8 = "1",
-        /// How many further agents to start whose resources are reserved for the role slave_public, as in DC/OS. Apps
+        /// Number of additional agents whose resources are reserved for the role slave_public, as in DC/OS. Apps
         /// run there if their acceptedResourceRoles have it.
         public_agents: u8 = "0",
         /// Port of the master. Default: that of the last start, or 5050, or the next free one.
@@ -77,7 +77,7 @@ model::flags! {
         insecure_registries: shared::InsecureRegistries,
         /// Directories with local images, see `tepui agent --help`.
         local_image_dirs: Option<String>,
-        /// PEM file with further authorities that may sign the certificates of registries.
+        /// PEM file with additional CA certificates for registries.
         registry_ca_file: Option<PathBuf>,
         /// Run a task as the USER of its image if its command names no user.
         image_user: Option<bool>,
@@ -95,13 +95,13 @@ const TABLE: FlagSet = FlagSet::of::<DevFlags>();
 pub fn describe(command: Command) -> Command {
     TABLE.add_to(
         command
-            .about("Start a cluster with all its servers on this machine, to try tepui; Ctrl-C ends all of it")
+            .about("Start a cluster with all its servers on this machine, to try tepui; Ctrl-C stops it")
             .after_help(
                 "The first two lines of output have all addresses. Then try in another terminal:\n  \
                  tepui run alpine echo hello\n  \
                  tepui app create --id=web --image=busybox --command='exec httpd -f -p $PORT' --expose=web.localhost\n  \
                  tepui job create --name=clock --schedule='* * * * *' --command=date\n\n\
-                 --work_dir keeps images, output of tasks, apps and jobs for the next start; delete it to begin anew. On \
+                 --work_dir keeps images, output of tasks, apps and jobs for the next start; delete it to start over. On \
                  a terminal only warnings are logged; RUST_LOG=info shows more.",
             ),
     )
