@@ -242,6 +242,11 @@ pub fn run_async(work: impl Future<Output = anyhow::Result<()>>) -> CommandResul
     Ok(ExitCode::SUCCESS)
 }
 
+/// The result of a command whose last step is to print.
+pub fn finish(printed: std::io::Result<()>) -> CommandResult {
+    printed.map(|()| ExitCode::SUCCESS).map_err(failed)
+}
+
 /// Selects the TLS implementation for connections to registries and other web servers.
 pub fn provide_tls() {
     // An error only means that it was selected before.

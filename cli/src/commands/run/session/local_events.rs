@@ -15,8 +15,7 @@ use super::framework::framework;
 use super::streams::UserDetached;
 use super::task::Phase;
 use super::{Run, Step};
-use crate::api::Master;
-use crate::api::mesos::RoleQuotas;
+use crate::api::{Master, RoleQuotas};
 use crate::print;
 
 /// How long to wait for the end of a killed task after its grace period, and the default grace period.
