@@ -134,8 +134,8 @@ impl Invocation {
     pub fn flags(&self, table: &FlagSet, matches: &ArgMatches, level: Level) -> Result<Flags, CommandError> {
         let (directories, files) = legacy_places(self.legacy);
         let command = self.arguments.get(1).and_then(|command| command.to_str()).unwrap_or_default();
-        // Variables of schedulers begin with the scheduler's name, except one for its credentials. Names with CMD come from
-        // the start scripts of their packages.
+        // Variables of schedulers begin with the scheduler's name, except one for its credentials. Names with CMD
+        // come from the start scripts of their packages.
         let own = ["marathon", "chronos"].contains(&command).then(|| command.to_uppercase());
         let of_package = match self.legacy {
             Some(Legacy::Marathon) => legacy_arguments::read_variables("/etc/default/marathon")?,

@@ -58,8 +58,8 @@ impl ContainerClient {
         ContainerClient { agent }
     }
 
-    /// Runs a command as a nested container, which is killed when the returned reader is dropped. It starts in `workdir`, if
-    /// given.
+    /// Runs a command as a nested container, which is killed when the returned reader is dropped. It starts in
+    /// `workdir`, if given.
     pub async fn launch(
         &self,
         id: &ContainerId,

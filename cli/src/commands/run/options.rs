@@ -98,7 +98,7 @@ model::flags! {
         quiet: bool,
         /// With --detach, print where the task runs as JSON.
         json: bool,
-        /// No effect: containers are always removed, and only the sandbox is kept. Accepted for compatibility with Docker.
+        /// No effect: containers are always removed, and only the sandbox is kept. For compatibility with Docker.
         rm: bool,
         docker: docker::DockerFlags,
         connection: api::ConnectionFlags,

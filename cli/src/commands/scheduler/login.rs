@@ -1,5 +1,5 @@
-//! Authentication of schedulers and the name server with the master, from the flags of Marathon and Chronos or those of tepui's
-//! other programs.
+//! Authentication of schedulers and the name server with the master, from the flags of Marathon and Chronos or those
+//! of tepui's other programs.
 
 use std::path::PathBuf;
 
