@@ -7,7 +7,6 @@
 // These macros panic if the reader has closed the stream; the functions of `print` don't.
 #![warn(clippy::print_stderr, clippy::print_stdout)]
 
-mod agent_client;
 mod api;
 mod cluster_context;
 mod commands;
@@ -15,7 +14,6 @@ mod console;
 mod container_io;
 mod context;
 mod flags;
-mod image_pull;
 mod legacy_arguments;
 mod logging;
 mod names;

@@ -24,7 +24,6 @@ mod image;
 mod install;
 mod job;
 mod join;
-mod list;
 mod login;
 mod logs;
 mod marathon;
