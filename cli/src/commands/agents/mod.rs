@@ -1,10 +1,11 @@
-//! `tepui agents …`: lists, drains, deactivates and reactivates agents, one file for each command.
+//! `tepui agents …`: lists, drains, deactivates, reactivates and removes agents, one file for each command.
 
 mod deactivate;
 mod drain;
 mod list;
 mod progress;
 mod reactivate;
+mod remove;
 
 use anyhow::bail;
 use clap::{Arg, ArgMatches, Command};
@@ -18,7 +19,7 @@ use crate::api::{Master, escape, json_request, needs_credentials};
 use crate::context::{CommandError, CommandResult, Invocation, usage};
 use crate::print::{self, visible};
 
-const COMMANDS: &[Member] = members![list, drain, deactivate, reactivate];
+const COMMANDS: &[Member] = members![list, drain, deactivate, reactivate, remove];
 
 pub fn describe(command: Command) -> Command {
     group::describe(command, "List agents, and take them out of service and back in", COMMANDS)
@@ -45,13 +46,18 @@ async fn fetch(master: &Master, query: &str) -> anyhow::Result<Vec<Agent>> {
 }
 
 async fn find(master: &Master, name: &str) -> anyhow::Result<Agent> {
+    choose(search(master, name).await?, name)
+}
+
+/// Fetches all agents that match a search text.
+async fn search(master: &Master, text: &str) -> anyhow::Result<Vec<Agent>> {
     let mut all: Vec<Agent> = Vec::new();
     loop {
-        let page = fetch(master, &format!("q={}&offset={}&limit={PAGE}", escape(name), all.len())).await?;
+        let page = fetch(master, &format!("q={}&offset={}&limit={PAGE}", escape(text), all.len())).await?;
         let is_last = page.len() < PAGE || all.first().map(|one| &one.id) == page.first().map(|one| &one.id);
         all.extend(page);
         if is_last {
-            return choose(all, name);
+            return Ok(all);
         }
     }
 }
