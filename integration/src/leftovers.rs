@@ -188,7 +188,7 @@ pub fn command_line(pid: u32) -> String {
 }
 
 /// Sends SIGKILL to a process that one of our clusters has started.
-fn kill(pid: u32) {
+pub(crate) fn kill(pid: u32) {
     if let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) {
         // The process may have ended by itself.
         let _ = kill_process(pid, Signal::KILL);

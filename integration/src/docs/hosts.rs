@@ -9,7 +9,7 @@ use crate::images::busybox;
 use crate::leftovers::Scope;
 use crate::process::pdeathsig_command;
 use crate::test_env::TestEnv;
-use crate::{OrFail, eventually};
+use crate::{OrFail, eventually, fresh_host};
 
 use super::page::Page;
 use super::repository;
@@ -22,20 +22,8 @@ const DOCKER_HUB: &str = "registry-1.docker.io/library";
 /// The cgroup of `tepui dev` as pages show it.
 const DEV_CGROUP: &str = "tepui-dev-5051";
 
-/// Turns new namespaces into a fresh machine: its own files in /etc, /var/lib and /run, its own addresses, and on the
-/// first host a registry. Then becomes a shell.
-const SETUP: &str = r#"set -e
-dir=$1 name=$2 layout=$3
-mkdir -p "$dir"/{etc,lib}.{upper,work} "$dir"/{tepui,home,run}
-mount -t overlay overlay -o "lowerdir=/etc,upperdir=$dir/etc.upper,workdir=$dir/etc.work" /etc
-mount -t overlay overlay -o "lowerdir=/var/lib,upperdir=$dir/lib.upper,workdir=$dir/lib.work" /var/lib
-rm -rf /etc/mesos* /var/lib/mesos* /var/lib/docker-registry
-mkdir -p /var/lib/tepui
-mount --bind "$dir/tepui" /var/lib/tepui
-mount -t tmpfs tmpfs /run
-hostname "$name"
-echo "$name" >/etc/hostname
-echo "127.0.0.1 localhost" >/etc/hosts
+/// Follows [`fresh_host::SETUP`]: gives the first host its addresses and a registry, and then becomes a shell.
+const SHELL: &str = r#"layout=$3
 if [ -n "$layout" ]; then
     ip link set lo up
     for n in 1 2 3 4; do ip address add "10.0.0.$n/24" dev lo; done
@@ -43,10 +31,21 @@ if [ -n "$layout" ]; then
     until : <>/dev/tcp/127.0.0.1/5999; do sleep 0.05; done 2>/dev/null
     skopeo copy --quiet --dest-tls-verify=false "oci:$layout:latest" "docker://127.0.0.1:5999/busybox"
 fi
+if [ -n "$4" ]; then
+    mkdir -p /run/bin /run/systemd/system
+    echo "$4" >/run/bin/systemctl
+    chmod +x /run/bin/systemctl
+    PATH=/run/bin:$PATH
+fi
 cd "$dir/home"
 export HOME=$dir/home
 touch "$dir/ready"
 exec bash --noprofile --norc -m
+"#;
+
+/// Stands in for systemd on pages that use `--install`: it starts the command of a unit.
+const SYSTEMCTL: &str = r#"#!/bin/sh
+[ "$1" != restart ] || setsid -f sh -c "$(sed -n 's/^ExecStart=//p' "/etc/systemd/system/$2")" >>~/service.log 2>&1
 "#;
 
 /// All hosts of one page.
@@ -57,6 +56,7 @@ pub(super) struct Hosts {
     hosts: Vec<String>,
     /// Whether `tepui dev` starts a ZooKeeper server, which takes seconds of processor time.
     has_ensemble: bool,
+    has_systemd: bool,
 }
 
 impl Hosts {
@@ -65,7 +65,9 @@ impl Hosts {
         busybox().write(&env.dir().join("layout"));
         // The gateway has a flag of the same name.
         let has_ensemble = ["tepui ensemble", "tepui gateway"].iter().any(|text| page.text.contains(text));
-        Hosts { env, first: None, hosts: Vec::new(), has_ensemble }
+        let mut steps = page.blocks.iter().flat_map(|block| &block.steps);
+        let has_systemd = steps.any(|step| step.command.contains(" --install"));
+        Hosts { env, first: None, hosts: Vec::new(), has_ensemble, has_systemd }
     }
 
     /// Starts a new host with that name.
@@ -79,8 +81,16 @@ impl Hosts {
         let layout = self.env.dir().join("layout");
         let layout = if self.first.is_none() { layout } else { PathBuf::new() };
         let mut command = self.fresh_machine();
-        command.args(["bash", "--noprofile", "--norc", "-c", SETUP, "bash"]);
-        command.arg(&dir).arg(name).arg(layout).env("TEPUI_CGROUPS_ROOT", self.cgroups_root(name));
+        command.args([
+            "bash",
+            "--noprofile",
+            "--norc",
+            "-c",
+            &format!("{}{SHELL}", fresh_host::SETUP),
+            "bash",
+        ]);
+        command.arg(&dir).arg(name).arg(layout).arg(if self.has_systemd { SYSTEMCTL } else { "" });
+        command.env("TEPUI_CGROUPS_ROOT", self.cgroups_root(name));
         let shell = Shell::start(&mut command, &dir.join("shell"));
         self.first.get_or_insert(shell.pid());
         self.hosts.push(name.to_owned());
@@ -100,8 +110,7 @@ impl Hosts {
             None => command.arg("--net"),
             Some(pid) => command.arg(format!("--net=/proc/{pid}/ns/net")).arg("unshare"),
         };
-        command.args(["--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-        command.arg("--propagation=private").current_dir(repository());
+        command.args(fresh_host::NAMESPACES).current_dir(repository());
         let programs = binary().parent().or_fail("the program's directory").to_owned();
         let path = std::env::var("PATH").unwrap_or_default();
         command.env("PATH", format!("{}:{path}", programs.display())).env("TEPUI_DOCKER_REGISTRY", HUB);

@@ -12,16 +12,18 @@
 //! `-->`, where readers don't see them. Pages need no cleanup: their processes are killed and their cgroups removed.
 //!
 //! A command that ends with `&` runs in the background; the page shows the beginning of its output.
+//! `--join=TOKEN` gets the newest token for its command that the page has printed.
 //!
 //! The reader doesn't see the test environment: every page has its own namespaces, so that ports, host names, /etc,
 //! /var/lib and /run are as on a fresh machine; 10.0.0.1 to 10.0.0.4 are its addresses; images without a registry in
 //! their name come from a registry in these namespaces instead of Docker Hub; the cgroups of `tepui dev` have another
-//! name; and it starts no ZooKeeper server, except on pages about one.
+//! name; it starts no ZooKeeper server, except on pages about one; and a script stands in for systemd.
 
 mod hosts;
 mod matching;
 mod page;
 mod shell;
+mod tokens;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -34,6 +36,7 @@ use crate::OrFail;
 use crate::eventually::{default_timeout, pause};
 use hosts::Hosts;
 use shell::Shell;
+use tokens::Tokens;
 
 /// Timeout of one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -49,12 +52,15 @@ pub fn run(page: &str) {
     let page = Page::read(&repository().join(page));
     let mut page_hosts = Hosts::new(&page);
     let mut shells = BTreeMap::new();
+    let mut tokens = Tokens::default();
     let mut wrong = Vec::new();
     let blocks = page.blocks.iter().filter(|block| block.runs());
     for (block, step) in blocks.flat_map(|block| block.steps.iter().map(move |step| (block, step))) {
         let shell = shells.entry(step.host.clone()).or_insert_with(|| page_hosts.host(&step.host));
-        let ended = run_step(block, step, shell, &page_hosts);
+        let typed = Step { command: tokens.fill_in(&step.command), ..step.clone() };
+        let ended = run_step(block, &typed, shell, &page_hosts);
         let got = page_hosts.to_page_output(&shell.output());
+        tokens.collect(&got);
         println!("{}:{} {}$ {}\n{got}", page.name, step.line, step.host, step.command);
         if ended.is_err() || !matches(&step.expected_lines(), &got) {
             let why = ended.as_ref().err().map_or("differs from the page", String::as_str);

@@ -60,12 +60,10 @@ pages! {
     teams: "docs/teams.md",
     single_sign_on: "docs/single-sign-on.md",
     high_availability: "docs/high-availability.md",
-    hosts: "docs/hosts.md",
     operations: "docs/operations.md",
-    contexts: "docs/contexts.md",
     certificates: "docs/certificates.md",
     secrets: "docs/secrets.md",
-    secure_cluster: "docs/secure-cluster.md",
+    components: "docs/components.md",
     backup: "docs/backup.md",
     marathon: "docs/marathon.md",
     names: "docs/names.md",
@@ -84,6 +82,7 @@ const OTHERS: &[&str] = &["ARCHITECTURE.md", "BENCHMARKS.md", "CHANGELOG.md"];
 
 /// The commands that have flags.
 pub(crate) const COMMANDS: &[&str] = &[
+    "server",
     "master",
     "agent",
     "dev",

@@ -1,0 +1,125 @@
+//! A test host that looks like a freshly installed machine, so that commands run with their default directories and
+//! ports. It has its own processes, host name, home directory, /etc, /var/lib and /run.
+
+use std::path::PathBuf;
+use std::process::Command;
+
+use crate::cluster::binary;
+use crate::leftovers::{kill, parent, processes_with, remove_cgroups};
+use crate::network::Host;
+use crate::process::{CommandOutput, Daemon, TestCommand, pdeathsig_command};
+use crate::test_env::TestEnv;
+use crate::{OrFail, eventually};
+
+/// Arguments of `unshare` for all namespaces of such a host but the network.
+pub(crate) const NAMESPACES: [&str; 8] =
+    ["--mount", "--uts", "--ipc", "--pid", "--fork", "--kill-child", "--mount-proc", "--propagation=private"];
+
+/// Start of a bash script that sets these namespaces up. Its arguments are a directory and the host name.
+pub(crate) const SETUP: &str = r#"set -e
+dir=$1 name=$2
+mkdir -p "$dir"/{etc,lib}.{upper,work} "$dir"/{tepui,home,run}
+mount -t overlay overlay -o "lowerdir=/etc,upperdir=$dir/etc.upper,workdir=$dir/etc.work" /etc
+mount -t overlay overlay -o "lowerdir=/var/lib,upperdir=$dir/lib.upper,workdir=$dir/lib.work" /var/lib
+rm -rf /etc/mesos* /var/lib/mesos* /var/lib/docker-registry
+mkdir -p /var/lib/tepui
+mount --bind "$dir/tepui" /var/lib/tepui
+mount -t tmpfs tmpfs /run
+hostname "$name"
+echo "$name" >/etc/hostname
+echo "127.0.0.1 localhost" >/etc/hosts
+"#;
+
+/// Number of lines of each log that a failed test shows.
+const LOG_LINES: usize = 60;
+
+/// Dropping it destroys the host: all its processes are killed and its files deleted.
+#[derive(Debug)]
+pub struct FreshHost {
+    pub network: Host,
+    name: String,
+    /// The parent of the host's PID 1.
+    holder: Daemon,
+    init: u32,
+    services: Vec<TestCommand>,
+    env: TestEnv,
+}
+
+impl FreshHost {
+    #[track_caller]
+    pub fn boot(network: Host, name: &str) -> FreshHost {
+        let env = TestEnv::new();
+        let script = format!(
+            "{SETUP}rm -f /etc/resolv.conf; touch /etc/resolv.conf \"$dir/ready\"; sleep infinity & wait"
+        );
+        let mut command = network.command("unshare");
+        command.args(NAMESPACES).args(["bash", "--noprofile", "--norc", "-c", &script, "bash"]);
+        command.arg(env.dir()).arg(name).env("FRESH_HOST", env.name());
+        let mut holder = Daemon::start(name, &mut command, &env.dir().join("boot.log"));
+        eventually(format!("{name} has booted"), || {
+            assert!(holder.runs(), "{}", holder.log());
+            env.dir().join("ready").exists().then_some(())
+        });
+        let mut pids = processes_with(&format!("FRESH_HOST={}", env.name())).into_iter().map(|(pid, _)| pid);
+        let init = pids.find(|pid| parent(*pid) == Some(holder.pid())).or_fail("the host's PID 1");
+        FreshHost { network, name: name.to_owned(), holder, init, services: Vec::new(), env }
+    }
+
+    /// A file in the host's home directory. The path is valid on all hosts.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.env.dir().join("home").join(name)
+    }
+
+    /// A shell line that runs in the host's home directory, with the binary under test as `tepui`.
+    fn command(&self, line: &str) -> Command {
+        let programs = binary().parent().or_fail("the program's directory").to_owned();
+        let mut command = pdeathsig_command("nsenter");
+        command.arg(format!("--target={}", self.init));
+        command.args(["--net", "--mount", "--uts", "--ipc", "--pid", "--", "env", "--ignore-environment"]);
+        command.arg(format!("--chdir={}", self.path("").display()));
+        command.arg(format!("HOME={}", self.path("").display()));
+        command.arg(format!("PATH={}:{}", programs.display(), std::env::var("PATH").unwrap_or_default()));
+        command.arg(format!("TEPUI_CGROUPS_ROOT={}", self.env.name())).args(["sh", "-c", line]);
+        command
+    }
+
+    /// Runs a shell line until it exits.
+    #[track_caller]
+    pub fn try_run(&self, line: &str) -> CommandOutput {
+        TestCommand::start(&mut self.command(line), self.env.dir()).wait()
+    }
+
+    /// Runs a shell line, requires success and returns its trimmed output.
+    #[track_caller]
+    pub fn run(&self, line: &str) -> String {
+        self.try_run(line).expect(0).stdout.trim().to_owned()
+    }
+
+    /// Starts a shell line that runs until the host is destroyed.
+    pub fn start(&mut self, line: &str) -> &TestCommand {
+        let index = self.services.len();
+        self.services.push(TestCommand::start(&mut self.command(line), self.env.dir()));
+        &self.services[index]
+    }
+
+    /// The standard error of everything that [`FreshHost::start`] has started.
+    pub fn log(&self) -> String {
+        self.services.iter().map(TestCommand::stderr).collect()
+    }
+}
+
+impl Drop for FreshHost {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let log = self.log();
+            let lines: Vec<&str> = log.lines().collect();
+            eprintln!("--- {}\n{}", self.name, lines[lines.len().saturating_sub(LOG_LINES)..].join("\n"));
+        }
+        // The holder exits only after all processes of the namespace have, so their ports are free then.
+        if self.holder.runs() {
+            kill(self.init);
+            self.holder.wait();
+        }
+        remove_cgroups(self.env.name());
+    }
+}
