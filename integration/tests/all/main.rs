@@ -71,6 +71,7 @@ mod rules;
 mod sandboxes;
 mod scheduler_calls;
 mod secrets;
+mod server;
 mod several_masters;
 mod stalled_clients;
 mod subscriptions;

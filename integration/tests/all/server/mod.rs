@@ -1,0 +1,10 @@
+//! Clusters of `tepui server`, set up as the guide says: each host has its own network namespace and file system, and
+//! gets one command with a token.
+
+mod authentication;
+mod joins;
+mod one_server;
+mod shop;
+mod site;
+mod three_servers;
+mod traffic;

@@ -1,0 +1,76 @@
+//! The app of these tests. Its page shows its secret, and tells which volume and which run of its task have served it.
+
+use integration::{FreshHost, OrFail, within};
+
+use super::site::{CHANGE_TIMEOUT, Site};
+use super::traffic::{Https, Traffic};
+
+const HOST_NAME: &str = "shop.example";
+const PASSWORD: &str = "hunter2";
+const COMMAND: &str = "random=/proc/sys/kernel/random/uuid; [ -s data/id ] || cat $random >data/id; \
+     echo $PASSWORD $(cat data/id $random) >index.html; exec busybox httpd -f -p $PORT";
+
+pub struct Shop<'a> {
+    site: &'a Site,
+    /// The page of the first run.
+    page: String,
+}
+
+/// Waits until the ingress of a server has a page that satisfies a condition.
+#[track_caller]
+fn wait_for_page(site: &Site, server: &FreshHost, is_expected: impl Fn(&str) -> bool) -> String {
+    let request = Https::ingress(site, HOST_NAME, server.network.ip);
+    within(CHANGE_TIMEOUT, format!("{} serves the shop", server.network.ip), || {
+        let response = request.send();
+        (response.status == 200 && is_expected(&response.text)).then_some(response.text)
+    })
+}
+
+impl<'a> Shop<'a> {
+    /// Creates the app, and waits until this server serves it.
+    #[track_caller]
+    pub fn deploy(site: &'a Site, server: &FreshHost) -> Shop<'a> {
+        site.user.run(&format!("echo {PASSWORD} | tepui secret set /shop/password"));
+        site.user.run(&format!(
+            "tepui app create --id=/shop/web --cpus=0.1 --mem=32 --secret_env=PASSWORD=/shop/password \
+             --volume=data:data,10MiB --expose={HOST_NAME} --command='{COMMAND}'"
+        ));
+        let page = wait_for_page(site, server, |_| true);
+        assert!(page.starts_with(PASSWORD), "{page}");
+        Shop { site, page }
+    }
+
+    /// Checks that Marathon has exactly one instance, and that this server leads to the first run of its task.
+    #[track_caller]
+    pub fn assert_undisturbed(&self, server: &FreshHost) {
+        self.site.wait_for("tepui app list", |output| {
+            output.stdout.split_whitespace().collect::<Vec<_>>().join(" ").contains("/shop/web running 1/1")
+        });
+        assert_eq!(wait_for_page(self.site, server, |_| true), self.page);
+    }
+
+    /// Kills the task, and checks that the next one gets the same secret and volume.
+    #[track_caller]
+    pub fn assert_restarts_with_its_data(self, server: &FreshHost) {
+        let token = self.site.user.run("tepui context token");
+        let url = format!("https://{}:8000/marathon/v2/apps/shop/web/tasks", server.network.ip);
+        let kill =
+            Https::get(self.site, &url).with("--oauth2-bearer", &token).with("--request", "DELETE").send();
+        assert_eq!(kill.status, 200, "{}", kill.text);
+        let page = wait_for_page(self.site, server, |page| page != self.page);
+        let (secret_and_volume, _) = self.page.rsplit_once(' ').or_fail("the words of the page");
+        assert!(page.starts_with(secret_and_volume), "{page} after {}", self.page);
+    }
+
+    /// Starts steady requests through a server: for the app's page, and for its definition in Marathon's API.
+    #[track_caller]
+    pub fn start_traffic(&self, server: &FreshHost) -> [Traffic; 2] {
+        self.assert_undisturbed(server);
+        let token = self.site.user.run("tepui context token");
+        let api = Https::get(self.site, &format!("https://{}:8000/marathon/v2/apps", server.network.ip));
+        [
+            Traffic::start(Https::ingress(self.site, HOST_NAME, server.network.ip), &self.page),
+            Traffic::start(api.with("--oauth2-bearer", &token), "/shop/web"),
+        ]
+    }
+}
