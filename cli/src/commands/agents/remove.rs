@@ -14,7 +14,7 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::{agent_argument, agent_of, call, check, choose, search};
-use crate::api::apps::Volumes;
+use crate::api::Volumes;
 use crate::api::{self, Connection, Marathon, Master, with_master};
 use crate::commands::cluster_api::ClusterApi;
 use crate::commands::reservation;

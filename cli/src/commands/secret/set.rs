@@ -14,7 +14,7 @@ use crate::api;
 use crate::commands::prompt::read_hidden;
 use crate::commands::scheduler::definition::read_up_to;
 use crate::commands::service::forbid_core_files;
-use crate::context::{CommandError, CommandResult, block_on, failed, usage};
+use crate::context::{CommandError, CommandResult, finish, usage};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
 

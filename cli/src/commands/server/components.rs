@@ -56,7 +56,7 @@ impl Components<'_> {
         for dir in Component::ALL.map(|component| layout.store(component.name())) {
             authority::files::create_dir(&dir).map_err(failed)?;
         }
-        let master = self.start_master(records).await?;
+        let master = Box::pin(self.start_master(records)).await?;
         let masters = records.url(Component::Master).unwrap_or_else(|| master.advertised().to_string());
         let client = self.handle.client();
         let principal = Some(SERVER_PRINCIPAL.to_owned());
@@ -67,7 +67,7 @@ impl Components<'_> {
         own.work_dir.set(layout.store(Component::Marathon.name()).display());
         let mut config = marathon::Config::from_flags(&own, client.clone(), principal.clone())?;
         config.service.open_store = records.file(Component::Marathon);
-        let marathon = marathon::start(config).await.map_err(failed)?;
+        let marathon = Box::pin(marathon::start(config)).await.map_err(failed)?;
 
         let mut own = chronos::Flags { http: self.scheduler_api(), ..chronos::Flags::default() };
         own.master.set(&masters);
@@ -75,7 +75,7 @@ impl Components<'_> {
         own.work_dir.set(layout.store(Component::Chronos.name()).display());
         let mut config = chronos::Config::from_flags(&own, client.clone(), principal)?;
         config.service.open_store = records.file(Component::Chronos);
-        let chronos = chronos::start(config).await.map_err(failed)?;
+        let chronos = Box::pin(chronos::start(config)).await.map_err(failed)?;
         Ok(ControlPlane { master, marathon, chronos })
     }
 

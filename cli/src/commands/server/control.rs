@@ -66,7 +66,8 @@ impl<'a> Control<'a> {
             self.join_election().await?;
         }
         self.stores.set(Source::ZooKeeper(self.access.clone()));
-        self.plane = Some(self.components.start_control_plane(Records::ZooKeeper(&self.access)).await?);
+        self.plane =
+            Some(Box::pin(self.components.start_control_plane(Records::ZooKeeper(&self.access))).await?);
         self.supervise(std::future::pending()).await
     }
 
@@ -79,7 +80,7 @@ impl<'a> Control<'a> {
 
     async fn start_embedded(&mut self, files: &Files) -> Result<(), CommandError> {
         self.service.set_backend(Backend::Embedded(files.share(Component::Cluster))).await;
-        self.plane = Some(self.components.start_control_plane(Records::Files(files)).await?);
+        self.plane = Some(Box::pin(self.components.start_control_plane(Records::Files(files))).await?);
         Ok(())
     }
 

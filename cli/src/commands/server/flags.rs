@@ -70,16 +70,17 @@ impl ServerFlags {
         })
     }
 
-    /// The flags of the agent; none without `--agent`, and then its flags are refused.
+    /// The flags of the agent; none without `--agent`.
     pub fn for_agent(&self) -> Result<Option<agent::Flags>, BadFlag> {
         let values = self.tasks.values();
         if self.agent.get()? {
             return Ok(Some(agent::Flags::from(&values)));
         }
-        match values.iter().find(|(_, value)| !value.is_empty()) {
-            Some((name, _)) => Err(model::flags::invalid_flag(name, "…", "this flag needs --agent")),
-            None => Ok(None),
+        // They may come from variables that are meant for other commands.
+        for (name, _) in values.iter() {
+            tracing::info!("--{name} has no effect without --agent");
         }
+        Ok(None)
     }
 
     pub fn for_gateway(&self) -> gateway::Flags {
@@ -104,9 +105,8 @@ mod tests {
 
     #[test]
     fn agent_flags_need_the_agent() {
-        assert!(ServerFlags::default().for_agent().unwrap().is_none());
         let mut flags = with("attributes", "rack:r1");
-        assert_eq!(flags.for_agent().err().unwrap().to_string(), "--attributes=…: this flag needs --agent");
+        assert!(flags.for_agent().unwrap().is_none());
         flags.agent.set(true);
         assert_eq!(flags.for_agent().unwrap().unwrap().attributes.given(), Some("rack:r1"));
     }

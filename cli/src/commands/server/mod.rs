@@ -89,7 +89,7 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
         options.ensemble.check(&membership).map_err(failed)?;
         match &installer {
             Some(installer) => install(installer, &membership).await,
-            None => serve(&flags, options, &membership).await,
+            None => Box::pin(serve(&flags, options, &membership)).await,
         }
     }))?;
     Ok(ExitCode::SUCCESS)
