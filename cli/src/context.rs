@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use clap::ArgMatches;
 use security::tls::flags::TlsFlags;
 
+use crate::api::Connection;
 use crate::cluster_context::ClusterContext;
 use crate::flags::{BadUsage, CommonFlags, FlagSet, FlagSources, Flags, normalise};
 use crate::legacy_arguments;
@@ -179,7 +180,8 @@ impl Invocation {
         if table.takes_context() && command != "login" {
             let mut context = ClusterContext::select(&flags)?;
             if let Some(context) = context.as_mut().filter(|_| !["complete", "context"].contains(&command)) {
-                context.refresh(&flags)?;
+                let credentials = Connection::new(&flags).given_credentials()?;
+                block_on(async { context.refresh(credentials).await.map_err(failed) })?;
             }
             flags.context = context;
         }

@@ -1,4 +1,4 @@
-//! Resolves the addresses, TLS settings and credentials of all clients.
+//! Resolves the addresses, TLS settings and credentials of all clients, from the context or from flags.
 
 use std::time::Duration;
 
@@ -11,13 +11,16 @@ use security::{AuthHeader, ClientTls};
 
 use super::scheduler::{SchedulerClient, SchedulerLocator};
 use super::{Chronos, Marathon, Master, Masters};
+use crate::cluster_context::{ContextFlag, remote_address_source};
 use crate::context::{CommandError, block_on, failed, usage};
 use crate::flags::Flags;
 pub use crate::flags::JsonFlag;
+use crate::print;
 
 model::flags! {
     pub struct MasterFlag {
         master: model::shared_flags::Master,
+        context: ContextFlag,
     }
 
     /// `--master` of commands that otherwise get the address from a scheduler.
@@ -29,11 +32,13 @@ model::flags! {
     pub struct MarathonFlag {
         /// Marathon as a comma-separated list of host:port, or its --zk: zk://host1:2181,…/path.
         marathon: String = "127.0.0.1:8080",
+        context: ContextFlag,
     }
 
     pub struct ChronosFlag {
         /// Chronos as a comma-separated list of host:port, or its ZooKeeper URL: zk://host1:2181,…/path.
         chronos: String = "127.0.0.1:4400",
+        context: ContextFlag,
     }
 
     pub struct MasterClientFlags {
@@ -57,6 +62,9 @@ model::flags! {
 
 /// Timeout for looking up a leader in ZooKeeper.
 pub const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The path of the leading master at a gateway.
+pub(super) const MASTER_PREFIX: &str = "/mesos";
 
 /// The source of a command's clients. Each method reads only the flags that it needs.
 #[derive(Clone, Copy)]
@@ -84,41 +92,77 @@ impl Connection<'_> {
     }
 
     pub fn marathon(self) -> Result<Marathon, CommandError> {
-        self.scheduler("Marathon", &self.flags.typed::<MarathonFlag>().marathon).map(Marathon)
+        self.scheduler("Marathon", "/marathon", &self.flags.typed::<MarathonFlag>().marathon).map(Marathon)
     }
 
     pub fn chronos(self) -> Result<Chronos, CommandError> {
-        self.scheduler("Chronos", &self.flags.typed::<ChronosFlag>().chronos).map(Chronos)
+        self.scheduler("Chronos", "/service/chronos", &self.flags.typed::<ChronosFlag>().chronos).map(Chronos)
     }
 
-    fn scheduler(self, name: &'static str, flag: &Setting<String>) -> Result<SchedulerClient, CommandError> {
+    /// `prefix` is the scheduler's path at a gateway.
+    fn scheduler(
+        self,
+        name: &'static str,
+        prefix: &'static str,
+        flag: &Setting<String>,
+    ) -> Result<SchedulerClient, CommandError> {
+        if let Some(context) = &self.flags.context {
+            let locator = SchedulerLocator::At(vec![context.gateway()]);
+            return Ok(SchedulerClient::new(name, self.http()?.with_prefix(prefix), locator, None));
+        }
         let default = flag.default_text();
         let expected =
             format!("expected host:port without a login, such as {default}, or zk://host1:2181,…/path");
         let shown = coordination::without_login(flag.text());
         let locator =
             SchedulerLocator::parse(flag.text()).ok_or_else(|| flag.invalid_value(&shown, expected))?;
-        Ok(SchedulerClient::new(name, self.http()?, locator))
+        Ok(SchedulerClient::new(name, self.http()?, locator, self.local_default_warning(flag)))
     }
 
     pub fn master_locator(self) -> Result<MasterLocator, CommandError> {
-        let MasterFlag { master } = self.flags.typed();
+        if let Some(context) = &self.flags.context {
+            return Ok(MasterLocator::At(context.gateway()));
+        }
+        let MasterFlag { master, .. } = self.flags.typed();
+        if let Some(warning) = self.local_default_warning(&master) {
+            print::note(warning);
+        }
         let text = master.text();
         let invalid =
             |why: MasterLocatorError| master.invalid_value(&MasterLocator::hide_login(text), why.reason());
         Ok(text.parse().map_err(invalid)?)
     }
 
-    /// An HTTP client with the TLS settings and credentials.
+    /// A server on this host may belong to another cluster than the one that the user has named.
+    fn local_default_warning(self, flag: &Setting<String>) -> Option<String> {
+        let source = remote_address_source(self.flags).filter(|_| !flag.is_given())?;
+        Some(format!(
+            "warning: {source} names another host, but --{} is not set; using {}",
+            flag.name(),
+            flag.text()
+        ))
+    }
+
+    /// An HTTP client for the masters, with the TLS settings and credentials.
     pub fn http(self) -> Result<HttpClient, CommandError> {
+        let header = self.given_credentials()?;
+        match &self.flags.context {
+            Some(context) => Ok(context.client(header).map_err(failed)?.with_prefix(MASTER_PREFIX)),
+            None => Ok(HttpClient::secured(self.tls()?, header)),
+        }
+    }
+
+    /// Reads `--credential` or `--token_file`.
+    pub fn given_credentials(self) -> Result<Option<AuthHeader>, CommandError> {
         let ConnectionFlags { credential, token_file, .. } = self.flags.typed();
-        let header = match (credential.get()?, token_file.get()?) {
-            (Some(_), Some(_)) => return Err(usage("give --credential or --token_file, not both")),
-            (Some(path), None) => Some(AuthHeader::of_credential(credential.name(), path).map_err(failed)?),
-            (None, Some(path)) => Some(AuthHeader::of_token(token_file.name(), path).map_err(failed)?),
-            (None, None) => None,
-        };
-        Ok(HttpClient::secured(self.tls()?, header))
+        match (credential.get()?, token_file.get()?) {
+            (Some(_), Some(_)) => Err(usage("give --credential or --token_file, not both")),
+            (Some(path), None) => {
+                AuthHeader::of_credential(credential.name(), path).map(Some).map_err(failed)
+            }
+            (None, Some(path)) => AuthHeader::of_token(token_file.name(), path).map(Some).map_err(failed),
+            (None, None) => Ok(None),
+        }
     }
 
     pub fn tls(self) -> Result<Option<ClientTls>, CommandError> {

@@ -44,7 +44,7 @@ impl Master {
         let master = &self.address;
         self.http.send_request(master, request).await.map_err(|error| match error {
             HttpError::Connect { source, .. } => anyhow!(
-                "no master at {master}: {source}; start one with `tepui master` or `tepui dev`, or name it with --master"
+                "no master at {master}: {source}; log in with `tepui login --join`, start one with `tepui master` or `tepui dev`, or name it with --master"
             ),
             other => anyhow!("the master at {master} does not answer: {}", sdk::scheduler::error_chain(&other)),
         })

@@ -11,6 +11,7 @@ use sdk::http::{HttpClient, HttpError, HttpRequest, HttpResponse};
 use serde::de::IgnoredAny;
 use serde_json::Value;
 
+use super::connection::MASTER_PREFIX;
 use super::json::{IdOnly, Response, json_request, parse, responses};
 use super::{LEADER_TIMEOUT, Master, Masters};
 use crate::print::{self, visible};
@@ -50,6 +51,8 @@ pub struct SchedulerClient {
     /// `Marathon` or `Chronos`. In lower case it is also the name of the address flag and of the command that starts
     /// the scheduler.
     name: &'static str,
+    /// Printed when the scheduler first responds. Some commands only look whether there is one.
+    warning: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -72,8 +75,13 @@ impl SchedulerLocator {
 }
 
 impl SchedulerClient {
-    pub fn new(name: &'static str, http: HttpClient, locator: SchedulerLocator) -> SchedulerClient {
-        SchedulerClient { http, locator, last_address: Mutex::default(), name }
+    pub fn new(
+        name: &'static str,
+        http: HttpClient,
+        locator: SchedulerLocator,
+        warning: Option<String>,
+    ) -> SchedulerClient {
+        SchedulerClient { http, locator, last_address: Mutex::default(), name, warning }
     }
 
     /// Sends a request, and prints the warnings in its response.
@@ -91,7 +99,9 @@ impl SchedulerClient {
         for address in self.addresses().await? {
             match self.http.send_request(&address, &request).await {
                 Ok(answer) => {
-                    *self.last_address() = Some(address);
+                    if self.last_address().replace(address).is_none() {
+                        self.warning.iter().for_each(print::note);
+                    }
                     print_warnings(&answer);
                     return Ok(answer);
                 }
@@ -106,7 +116,7 @@ impl SchedulerClient {
         *self.last_address() = None;
         let (name, command, refusals) = (self.name, self.name.to_lowercase(), refusals.join("; "));
         Err(anyhow!(
-            "no {name} at {refusals}; start one with `tepui {command}` or `tepui dev`, or name it with --{command}"
+            "no {name} at {refusals}; log in with `tepui login --join`, start one with `tepui {command}` or `tepui dev`, or name it with --{command}"
         ))
     }
 
@@ -152,9 +162,13 @@ impl SchedulerClient {
         masters: Option<Masters>,
     ) -> anyhow::Result<Registration> {
         let reported = || {
-            let locator =
-                reported.parse().context("the scheduler doesn't say where its master is; give --master");
-            locator.map(|locator| Masters { http: self.http.clone(), locator })
+            let locator = match self.http.gateway() {
+                Some(gateway) => Ok(MasterLocator::At(gateway.clone())),
+                None => {
+                    reported.parse().context("the scheduler doesn't say where its master is; give --master")
+                }
+            };
+            locator.map(|locator| Masters { http: self.http.with_prefix(MASTER_PREFIX), locator })
         };
         let masters = masters.map_or_else(reported, Ok)?;
         Ok(Registration { master: masters.leader().await?, framework })

@@ -10,11 +10,11 @@ use anyhow::Context as _;
 use cluster::{ClusterView, GATEWAY_PORT};
 use coordination::HostPort;
 use sdk::http::HttpClient;
-use security::flags::ConnectionFlags;
 use security::{AuthHeader, ClientTls, TlsSettings};
 use serde::{Deserialize, Serialize};
+use serving::address::is_own;
 
-use crate::context::{CommandError, block_on, failed, usage};
+use crate::context::{CommandError, failed, usage};
 use crate::flags::Flags;
 
 pub use store::{ContextError, ContextName, ContextStore};
@@ -88,29 +88,27 @@ impl ClusterContext {
         self.profile.servers().into_iter().map(gateway).collect()
     }
 
-    /// A client for the gateways. `--credential` and `--token_file` replace the stored credentials.
-    pub fn client(&self, flags: &Flags) -> Result<HttpClient, CommandError> {
-        Ok(self.direct_client(flags)?.via_gateways(self.gateways()))
+    /// A client for the gateways. `credentials` replace the stored ones.
+    pub fn client(&self, credentials: Option<AuthHeader>) -> anyhow::Result<HttpClient> {
+        Ok(self.direct_client(credentials)?.via_gateways(self.gateways()))
     }
 
-    fn direct_client(&self, flags: &Flags) -> Result<HttpClient, CommandError> {
-        let credentials =
-            match AuthHeader::of_connection(&flags.typed::<ConnectionFlags>()).map_err(failed)? {
-                Some(given) => given,
-                None => AuthHeader::of_token("token_file", self.token_file()).map_err(failed)?,
-            };
-        let tls = ClientTls::load(TlsSettings { ca_file: Some(self.ca_file()), ..TlsSettings::default() });
-        Ok(HttpClient::secured(Some(tls.map_err(failed)?.servers_only()), Some(credentials)))
+    fn direct_client(&self, credentials: Option<AuthHeader>) -> anyhow::Result<HttpClient> {
+        let damaged = || ContextError::Damaged(self.name.clone());
+        let stored = || AuthHeader::of_token("token_file", self.token_file()).with_context(damaged);
+        let credentials = credentials.map_or_else(stored, Ok)?;
+        let settings = TlsSettings { ca_file: Some(self.ca_file()), ..TlsSettings::default() };
+        let tls = ClientTls::load(settings).with_context(damaged)?;
+        Ok(HttpClient::secured(Some(tls.servers_only()), Some(credentials)))
     }
 
     /// Finds a gateway that answers, and stores the cluster's current servers. Every command does this first, so that
     /// the context outlives the servers that it was created with.
-    pub fn refresh(&mut self, flags: &Flags) -> Result<(), CommandError> {
-        let client = self.direct_client(flags)?;
-        let found = block_on(async {
-            Ok(cluster::find_gateway(self.profile.servers(), &client, &self.ca_file()).await)
-        })?;
-        let (server, view) = found.with_context(|| format!("context '{}'", self.name)).map_err(failed)?;
+    pub async fn refresh(&mut self, credentials: Option<AuthHeader>) -> anyhow::Result<()> {
+        let source = if credentials.is_some() { " with --credential or --token_file" } else { "" };
+        let client = self.direct_client(credentials)?;
+        let found = cluster::find_gateway(self.profile.servers(), &client, &self.ca_file()).await;
+        let (server, view) = found.with_context(|| format!("context '{}'{source}", self.name))?;
         let mut profile = Profile { preferred: Some(server), ..self.profile.clone() };
         if view.is_newer_than(&profile.view) && !view.servers.is_empty() {
             profile.view = view;
@@ -163,9 +161,31 @@ pub fn bypassing_address(flags: &Flags) -> Option<String> {
 
 /// The flag or variable that names a server on another host, if there is one.
 pub fn remote_address_source(flags: &Flags) -> Option<String> {
-    let is_local = |value: &str| {
-        let mut hosts = value.trim().split(['/', '@', ',']);
-        hosts.any(|host| ["127.", "localhost:", "[::1]"].iter().any(|local| host.starts_with(local)))
-    };
-    given_addresses(flags).into_iter().find(|address| !is_local(&address.value)).map(|address| address.source)
+    let remote = given_addresses(flags).into_iter().find(|address| !names_this_host(&address.value));
+    remote.map(|address| address.source)
+}
+
+/// Whether a list of `host:port`, or a URL with one, includes this host. Names are not resolved.
+fn names_this_host(addresses: &str) -> bool {
+    let mut servers =
+        addresses.split(['/', '@', ',']).filter_map(|part| part.trim().parse::<HostPort>().ok());
+    servers.any(|server| {
+        server.host == "localhost"
+            || server.host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback() || is_own(ip))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn local_addresses_are_recognized() {
+        for local in ["127.0.0.2:5050", "http://localhost:8080/", "zk://me:pw@zk1:2181,[::1]:2181/tepui"] {
+            assert!(names_this_host(local), "{local}");
+        }
+        for remote in ["m1.example:5050", "zk://localhost.example:2181/127.0.0.1", ""] {
+            assert!(!names_this_host(remote), "{remote}");
+        }
+    }
 }

@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use crate::api::Connection;
 use crate::cluster_context::{ContextFlag, remote_address_source};
 use crate::context::{CommandError, failed};
 use crate::flags::{Flags, JsonFlag};
@@ -35,7 +36,8 @@ impl ClusterApi {
     pub fn connect(flags: &Flags) -> Result<ClusterApi, CommandError> {
         let ClusterApiFlags { work_dir, .. } = flags.typed();
         if let Some(context) = &flags.context {
-            return Ok(ClusterApi { http: context.client(flags)?, address: context.gateway() });
+            let http = context.client(Connection::new(flags).given_credentials()?).map_err(failed)?;
+            return Ok(ClusterApi { http, address: context.gateway() });
         }
         if let Some(source) = remote_address_source(flags).filter(|_| !work_dir.is_given()) {
             print::note(format_args!(

@@ -18,6 +18,7 @@ use model::shared_flags as shared;
 
 use super::composition::TaskFlags;
 use super::service::{ShutdownSignal, raise_open_files};
+use crate::cluster_context::ContextStore;
 use crate::context::{CommandError, CommandResult, Invocation, block_on, failed, provide_tls};
 use crate::flags::FlagSet;
 use crate::logging::Level;
@@ -156,6 +157,11 @@ async fn serve(
     let addresses = cluster.addresses();
     let as_json = flags.json.get()?;
     print::result(as_json, &addresses.json(work), &addresses.text(work)).map_err(failed)?;
+    if let Ok(Some(name)) = ContextStore::open().and_then(|store| store.current()) {
+        print::note(format_args!(
+            "warning: commands use the context '{name}'; for this cluster, run `tepui context use local`"
+        ));
+    }
     tokio::select! {
         ended = cluster.ended() => return ended,
         () = stop.received() => {}

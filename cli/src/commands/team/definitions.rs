@@ -58,8 +58,8 @@ impl Schedulers<'_> {
         workloads: &Workloads,
         path: &Path,
     ) -> anyhow::Result<Vec<Definition>> {
-        let MarathonFlag { marathon } = self.flags.typed();
-        let ChronosFlag { chronos } = self.flags.typed();
+        let MarathonFlag { marathon, .. } = self.flags.typed();
+        let ChronosFlag { chronos, .. } = self.flags.typed();
         // Each flag has the name of its framework.
         let exists = |flag: &Setting<String>| {
             ![marathon.default_text(), chronos.default_text()].contains(&flag.text())

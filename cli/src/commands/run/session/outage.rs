@@ -75,7 +75,7 @@ impl Run {
         match &self.outage {
             Some(MasterOutage { since, why: Some(why), .. }) if since.elapsed() >= CONNECT_TIMEOUT => {
                 Err(anyhow!(
-                    "no master at {}: {why}; start one with `tepui master` or `tepui dev`, or name it with --master",
+                    "no master at {}: {why}; log in with `tepui login --join`, start one with `tepui master` or `tepui dev`, or name it with --master",
                     self.options.master
                 ))
             }
