@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::Either;
-use http::{Request, Response};
+use http::{Request, Response, Version};
 use libmesos::Envelope;
 use security::ServerTls;
 use serving::body::Body;
@@ -82,7 +82,10 @@ async fn dispatch(
     server: Arc<Server>,
 ) -> Response<Body> {
     let content_type = request.headers().get(http::header::CONTENT_TYPE);
-    if content_type.is_some_and(|value| value.as_bytes().starts_with(GRPC)) {
+    let is_grpc = content_type.is_some_and(|value| value.as_bytes().starts_with(GRPC));
+    // A link is authenticated by the certificate of its connection. Gateways forward requests over HTTP/1.1 with their
+    // own certificate, with which their users must not register agents.
+    if is_grpc && request.version() == Version::HTTP_2 {
         if request.uri().path().trim_start_matches('/').starts_with(TUNNELS) {
             return Box::pin(open_tunnel(request, server)).await;
         }

@@ -102,12 +102,16 @@ pub async fn post_json(to: SocketAddr, path: &str, body: &str) -> Answer {
 
 /// Sends a GET request over HTTP/2 without a first HTTP/1.1 request.
 pub async fn get_http2(to: SocketAddr, path: &str) -> Answer {
+    send_http2(to, request(Method::GET, &format!("http://{to}{path}"), &[], "")).await
+}
+
+/// Sends a request with an absolute URI over HTTP/2.
+pub async fn send_http2(to: SocketAddr, request: Request<Full<Bytes>>) -> Answer {
     let stream = TcpStream::connect(to).await.unwrap();
     let handshake = hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.unwrap();
     tokio::spawn(connection);
-    let uri = format!("http://{to}{path}");
-    let response = with_timeout(sender.send_request(request(Method::GET, &uri, &[], ""))).await.unwrap();
+    let response = with_timeout(sender.send_request(request)).await.unwrap();
     finish(response).await
 }
 

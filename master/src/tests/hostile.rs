@@ -8,7 +8,7 @@ use wire::v1::scheduler::Call;
 use wire::v1::scheduler::call::{self, Type};
 
 use super::agent::{self, Agent};
-use super::client::{get, post_json, raw, send};
+use super::client::{get, post_json, raw, request, send, send_http2};
 use super::scheduler::{self, Scheduler};
 use super::{config, start};
 use crate::api::{MAX_BODY, ROUTES};
@@ -175,7 +175,8 @@ async fn noise_on_the_link_is_refused() {
             let body: Vec<u8> = (0..random.below(100)).map(|_| random.next_u64().to_le_bytes()[0]).collect();
             let headers = [("content-type", "application/grpc"), ("te", "trailers")];
             // gRPC responds with 200 and reports the error in a header or trailer.
-            let answer = send(to, Method::POST, path, &headers, body).await;
+            let uri = format!("http://{to}{path}");
+            let answer = send_http2(to, request(Method::POST, &uri, &headers, body)).await;
             assert!(answer.status.as_u16() < 502, "{}", answer.status);
         }
     }

@@ -12,7 +12,7 @@ use wire::v1::scheduler::call::{self, Type};
 use wire::v1::scheduler::event;
 
 use super::agent::{self, Agent};
-use super::client::{eventually, get, post_json};
+use super::client::{eventually, get, post_json, send};
 use super::scheduler::{self, Scheduler, part, task};
 use super::{config, start, with_file, with_settings};
 
@@ -271,6 +271,16 @@ async fn the_type_of_an_operator_call_selects_its_action() {
     });
     assert_eq!(post_json(to, "/api/v1", &call.to_string()).await.status, StatusCode::OK);
     assert_eq!(get(to, "/slaves").await.json()["slaves"], Value::Array(Vec::new()));
+    master.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_forwarded_request_cannot_open_an_agent_link() {
+    let master = start(config()).await;
+    let headers = [("content-type", "application/grpc"), ("te", "trailers")];
+    let path = "/tepui.link.v1.AgentLink/Attach";
+    let answer = send(master.address(), http::Method::POST, path, &headers, String::new()).await;
+    assert_eq!(answer.status, StatusCode::NOT_FOUND);
     master.stop().await.unwrap();
 }
 

@@ -1,18 +1,19 @@
-//! Routes for hosts and logins. They take no JWT: each checks a token, a signature or a client certificate itself.
+//! Routes for hosts and logins. They take no JWT: each checks a token, a signature or a client certificate itself,
+//! except for the calls between servers, which the HTTP server authenticates.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use authority::{Issued, Names, RENEW_PATH, REVOKED_PATH, RenewRequest, Subject, files, now};
-use axum::Router;
 use axum::extract::State;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
+use axum::{Extension, Router};
 use coordination::LeaderDetector as _;
 use http::{StatusCode, Uri};
 use model::error_chain;
-use security::access::TokenScope;
-use security::{TlsPeer, jwt};
+use security::access::{SERVER_PRINCIPAL, TokenScope};
+use security::{Caller, TlsPeer, jwt};
 use serde_json::{Value, json};
 use serving::server::ConnectionHandle;
 use serving::{ErrorResponse, Json, audit};
@@ -30,8 +31,7 @@ use crate::{
     User, host_port, token,
 };
 
-pub(super) const PATHS: &[&str] =
-    &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH, CALL_PATH];
+pub(super) const PATHS: &[&str] = &[CA_PATH, LOGIN_PATH, JOIN_PATH, RENEW_PATH, REVOKED_PATH, VIEW_PATH];
 /// Lifetime of a user's JWT in seconds. Revoking the user's grants ends the rights earlier.
 const LOGIN_LIFETIME: u64 = 365 * DAY;
 /// How long a login waits for a master, which may be starting.
@@ -200,11 +200,11 @@ async fn view(
 /// A call of another server. It is not passed on, so calls can't loop.
 async fn call(
     State(handle): State<Handle>,
-    client: ConnectionHandle,
+    Extension(caller): Extension<Caller>,
     Json(call): Json<Call>,
 ) -> Result<Json<Result<Value, Refusal>>, ErrorResponse> {
-    if !matches!(client.tls_peer(), TlsPeer::Certified(certificate) if certificate.is_server()) {
-        return Err(ErrorResponse::new(StatusCode::UNAUTHORIZED, "A server certificate is required"));
+    if caller.principal.as_deref() != Some(SERVER_PRINCIPAL) {
+        return Err(ErrorResponse::new(StatusCode::FORBIDDEN, "Only servers may make this call"));
     }
     // The server that has received the request audits it.
     audit::set_is_change(false);
