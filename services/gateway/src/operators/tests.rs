@@ -157,7 +157,7 @@ async fn a_server_gateway_reaches_the_cluster_service_and_the_schedulers_of_the_
         marathon_port: named("marathon").port(),
         chronos_port: named("chronos").port(),
     };
-    let gateway = start_with(master, &[], Some(server)).await;
+    let gateway = start_with(master, &[("hostname", "gw.test")], Some(server)).await;
     let get = async |gateway, path| send(gateway, &[&format!("GET {path} HTTP/1.1")], "").await;
     for (path, expected) in [
         ("/cluster/hosts?a=b", "cluster /cluster/hosts?a=b"),
@@ -168,7 +168,11 @@ async fn a_server_gateway_reaches_the_cluster_service_and_the_schedulers_of_the_
         assert_eq!(body(&get(gateway, path).await), expected);
     }
     assert!(get(gateway, "/cluster/../internal/call").await.starts_with("HTTP/1.1 404 "));
-    assert!(get(start(master, &[]).await, "/cluster/view").await.starts_with("HTTP/1.1 501 "));
+    assert!(
+        get(start(master, &[("hostname", "gw.test")]).await, "/cluster/view")
+            .await
+            .starts_with("HTTP/1.1 501 ")
+    );
 }
 
 #[tokio::test]
