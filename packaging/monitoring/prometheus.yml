@@ -11,6 +11,8 @@ scrape_configs:
   - job_name: tepui
     scheme: https
     authorization: &authorization
+      # Service discovery in Prometheus 2.42 has no default for the type.
+      type: Bearer
       credentials_file: tepui.token
     tls_config: &tls
       ca_file: tepui-ca.pem
