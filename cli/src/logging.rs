@@ -17,7 +17,7 @@ pub enum Level {
 
 pub fn start(format: &str, level: Level) -> Result<(), String> {
     let default = match level {
-        Level::Service => "info,h2=warn,hyper=warn,tonic=warn",
+        Level::Service => "info,h2=warn,hyper=warn,tonic=warn,zookeeper_client=warn",
         Level::Command => "warn",
     };
     let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(default));

@@ -27,7 +27,14 @@ impl<H: Clone> ApiContext<H> {
         client: &ConnectionHandle,
         request: Request,
     ) -> Result<Response, ApiError> {
-        self.proxy.forward(self.leadership.own_address(), leader, client, request).await
+        let is_read = request.method().is_safe();
+        tokio::select! {
+            response = self.proxy.forward(self.leadership.own_address(), leader, client, request) => response,
+            // A lost host never answers on a connection that is already open.
+            () = self.leadership.replaced(leader), if is_read => {
+                Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "The leader has changed; try again."))
+            }
+        }
     }
 
     /// Builds a large response on a blocking thread, a few at a time, so that it doesn't delay the scheduler.

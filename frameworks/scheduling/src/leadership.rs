@@ -55,6 +55,14 @@ impl<H: Clone> LeadershipHandle<H> {
         self.leader.borrow().clone()
     }
 
+    /// Waits until another process than `former` leads.
+    pub(crate) async fn replaced(&self, former: &Leader) {
+        let is_other = |leader: &Option<Leader>| leader.as_ref().is_some_and(|leader| leader != former);
+        if self.leader.clone().wait_for(is_other).await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+
     pub fn state(&self) -> LeadershipState<H> {
         self.state.borrow().clone()
     }

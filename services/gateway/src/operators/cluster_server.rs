@@ -11,7 +11,7 @@ use serving::ErrorResponse;
 
 use super::Operators;
 use super::routes::ServerName;
-use crate::proxy::Upstream;
+use crate::proxy::{Failover, Upstream};
 
 /// How long a request waits for the result of an election.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);
@@ -47,6 +47,15 @@ impl ClusterServer {
 }
 
 impl Operators {
+    /// Makes a request for the master or a scheduler follow the leader; none outside of `tepui server`.
+    pub(super) fn failover(&self, server: ServerName, path: &str) -> Option<Failover> {
+        let leader = self.cluster_server.as_ref()?.masters.leader();
+        // An unavailable agent is not the result of an election.
+        let retries_unavailable = !path.starts_with("/agent/");
+        matches!(server, ServerName::Master | ServerName::Marathon | ServerName::Chronos)
+            .then_some(Failover { leader, retries_unavailable })
+    }
+
     /// The upstream for a server; none outside of `tepui server`, and for servers that flags name.
     pub(super) async fn cluster_upstream(
         &self,

@@ -312,6 +312,9 @@ impl Operators {
             request.headers_mut().remove(ACCEPT_ENCODING);
         }
         *request.uri_mut() = with_path(uri, &format!("{root}{path}"))?;
+        if let Some(failover) = self.failover(server, request.uri().path()) {
+            request.extensions_mut().insert(failover);
+        }
         let client = self.server_proxy.client(connection, request.headers());
         let response = self.server_proxy.forward(request, &upstreams, connection, &client).await;
         let mut response = without_failure(response)?;

@@ -70,18 +70,18 @@ impl Answer {
 }
 
 /// An upstream server has not answered.
-struct Failure {
-    error: ProxyError,
+pub(super) struct Failure {
+    pub error: ProxyError,
     /// The request, if it may be sent to another server.
-    request: Option<Box<Request<OutgoingBody>>>,
+    pub request: Option<Box<Request<OutgoingBody>>>,
 }
 
 /// The head of a request that may be retried. Only idempotent requests without a body qualify, because the server
 /// may have handled the first attempt.
-struct Repeatable(request::Parts);
+pub(super) struct Repeatable(pub request::Parts);
 
 impl Repeatable {
-    fn request(&self) -> Request<OutgoingBody> {
+    pub(super) fn request(&self) -> Request<OutgoingBody> {
         Request::from_parts(self.0.clone(), OutgoingBody::default())
     }
 }
@@ -146,7 +146,7 @@ impl ReverseProxy {
     }
 
     /// Sends a request to one upstream server, first over idle connections.
-    async fn send(
+    pub(super) async fn send(
         &self,
         index: usize,
         upstream: &Upstream,

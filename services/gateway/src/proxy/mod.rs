@@ -10,6 +10,7 @@ mod body;
 mod client;
 mod connection;
 mod error;
+mod failover;
 mod headers;
 mod http2;
 mod lost_host;
@@ -38,6 +39,7 @@ use private::PrivatePool;
 
 pub(crate) use client::{ClientInfo, TrustedProxies};
 pub(crate) use error::FailureCause;
+pub(crate) use failover::Failover;
 pub(crate) use pool::Statistics;
 pub(crate) use routing::labels::{MAX_RESPONSE_TIMEOUT, UpstreamOptions};
 
@@ -188,7 +190,10 @@ impl ReverseProxy {
             request.headers_mut().insert(EXPECT, HeaderValue::from_static("100-continue"));
             body::hold_until_continue(&mut request);
         }
-        let mut answer = self.send_to_any(request, upstreams, private).await?;
+        let mut answer = match head.extensions.remove::<Failover>() {
+            Some(failover) => Box::pin(self.send_to_leader(request, first.clone(), failover)).await?,
+            None => self.send_to_any(request, upstreams, private).await?,
+        };
         headers::prepare_response(&mut answer.response);
         if upstreams.len() > 1 {
             answer.response.extensions_mut().insert(UsedUpstream(answer.upstream));
