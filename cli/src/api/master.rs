@@ -28,6 +28,13 @@ impl Masters {
     }
 }
 
+/// The reason for an error response. A gateway's own errors are JSON, and the master's are text.
+fn reason(reply: &HttpResponse) -> String {
+    let json = serde_json::from_slice::<Value>(&reply.body).ok().filter(|_| reply.status.is_server_error());
+    let message = json.and_then(|json| Some(json["message"].as_str()?.to_owned()));
+    message.unwrap_or_else(|| reply.message())
+}
+
 #[derive(Clone, Debug)]
 pub struct Master {
     http: HttpClient,
@@ -53,7 +60,7 @@ impl Master {
     pub async fn get<T: Response>(&self, path: &str) -> anyhow::Result<T> {
         let reply = self.request(&HttpRequest::get(path)).await?;
         if !reply.status.is_success() {
-            bail!("{path} at {}: {} {}", reply.from, reply.status, reply.message());
+            bail!("{path} at {}: {} {}", reply.from, reply.status, reason(&reply));
         }
         parse(&reply.body).with_context(|| format!("{path} at {}: not JSON", reply.from))
     }
@@ -65,7 +72,7 @@ impl Master {
             return Ok(reply);
         }
         let from = &reply.from;
-        let message = visible(&reply.message());
+        let message = visible(&reason(&reply));
         match reply.status {
             StatusCode::NOT_FOUND if message.is_empty() => {
                 bail!("the master at {from} is older than this command and has no {feature}; upgrade it")
