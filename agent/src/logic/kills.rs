@@ -128,10 +128,12 @@ impl State {
     }
 }
 
-/// The grace period of a task's own kill policy.
+/// The grace period of a task's own kill policy, else its Docker parameter `stop-timeout`.
 pub(super) fn kill_policy(task: &v1::TaskInfo) -> Option<Duration> {
-    let grace = task.kill_policy.as_ref()?.grace_period.as_ref()?.nanoseconds;
-    u64::try_from(grace).ok().map(Duration::from_nanos)
+    match task.kill_policy.as_ref().and_then(|policy| policy.grace_period.as_ref()) {
+        Some(grace) => u64::try_from(grace.nanoseconds).ok().map(Duration::from_nanos),
+        None => model::docker::Parameters::of(task.container.as_ref()).ok()?.stop_timeout,
+    }
 }
 
 fn has_capability(info: &v1::FrameworkInfo, capability: Capability) -> bool {

@@ -13,6 +13,7 @@ use crate::world::{Scenario, World};
 
 pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("options_of_docker_run", |world| Box::pin(parameters(world))),
+    ("options_without_fields_in_mesos", |world| Box::pin(runtime_options(world))),
     ("capabilities_of_tasks", |world| Box::pin(capabilities(world))),
     ("privileged_containers", |world| Box::pin(privileged(world))),
     ("the_user_of_a_docker_image", |world| Box::pin(image_user(world))),
@@ -86,8 +87,43 @@ async fn parameters(world: &mut World) {
     let (lines, mount) = printed.trim_end().rsplit_once('\n').unwrap();
     assert_eq!(lines, "1 two words\nweb-1\n33\n100\n200");
     assert!(mount.contains("size=3072k"), "{mount}");
-    let why = refusal(world, with_parameters(task("u", "true"), &image, &[("device", "/dev/fuse")])).await;
-    assert!(why.contains("'device' is not supported"), "{why}");
+    let why = refusal(world, with_parameters(task("u", "true"), &image, &[("link", "db")])).await;
+    assert!(why.contains("'link' is not supported"), "{why}");
+}
+
+async fn runtime_options(world: &mut World) {
+    world.start().await;
+    let image = world.image();
+    let command = "id -G; cat /proc/sys/kernel/shmmax /proc/self/oom_score_adj; tail -n1 /etc/hosts
+        tail -n2 /etc/resolv.conf; touch /new 2>/dev/null || echo read-only;";
+    let arguments = [
+        ("user", "0:0"),
+        ("group-add", "998"),
+        ("sysctl", "kernel.shmmax=12345"),
+        ("oom-score-adj", "7"),
+        ("add-host", "db:192.0.2.5"),
+        ("dns", "192.0.2.53"),
+        ("dns-search", "shop.example"),
+        ("read-only", "true"),
+        ("cap-drop", "ALL"),
+        ("cap-add", "CHOWN"),
+        ("volume-driver", "local"),
+    ];
+    let printed =
+        output(world, with_parameters(task("t", &format!("{command} {SETS}")), &image, &arguments)).await;
+    let expected = "0 998\n12345\n7\n192.0.2.5\tdb\nnameserver 192.0.2.53\nsearch shop.example\nread-only\n\
+                    CapEff: 0000000000000001\nCapBnd: 0000000000000001\n";
+    assert_eq!(printed, expected);
+
+    let on_host = with_parameters(task("u", "true"), &image, &[("sysctl", "net.core.somaxconn=4096")]);
+    let why = Box::pin(end(world, on_host)).await;
+    assert!(why.contains("needs a container with its own network namespace"), "{why}");
+
+    let trapping = task("v", "trap 'echo stopped; exit' USR1; while true; do sleep 0.1; done");
+    let mut stopped = with_parameters(trapping, &image, &[("stop-signal", "SIGUSR1")]);
+    stopped.max_completion_time = Some(v1::DurationInfo { nanoseconds: 2_000_000_000 });
+    Box::pin(end(world, stopped)).await;
+    assert_eq!(world.output("v", "stdout"), "stopped\n");
 }
 
 async fn capabilities(world: &mut World) {

@@ -160,7 +160,7 @@ impl TaskDescription {
         // Other options have fields of their own in `ContainerInfo`.
         let parameters = options.parameters();
         if !parameters.is_empty() {
-            container.docker.get_or_insert_default().parameters = parameters;
+            container.docker.get_or_insert_default().parameters.extend(parameters);
         }
         let Some(name) = image.take() else { return };
         if container.r#type() == Type::Docker {

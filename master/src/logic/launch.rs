@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use model::docker::resolve_network;
 use model::{AgentId, FrameworkId, Resources, TaskState};
 use security::access::Path;
 use wire::link;
@@ -98,16 +99,30 @@ fn admit_task(
     info: &mut v1::TaskInfo,
 ) -> Result<(Resources, Option<LaunchExecutor>), StatusUpdate> {
     let framework = &context.framework.id;
+    let invalid = |task: &v1::TaskId, why: String| {
+        tracing::info!(framework_id = %framework, task = %task.value.escape_default(), "task refused: {why}");
+        StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why)
+    };
+    let of_executor = info.executor.iter_mut().flat_map(|executor| &mut executor.container);
+    for container in info.container.iter_mut().chain(of_executor) {
+        resolve_network(container, |name| has_network(context, name))
+            .map_err(|why| invalid(&info.task_id, why.to_string()))?;
+    }
     let workload = Workload { context, executor: info.executor.as_ref(), tasks: std::slice::from_ref(info) };
     authorize(&workload).map_err(|why| {
         tracing::info!(framework_id = %framework, "task refused: {}", why.escape_debug());
         StatusUpdate::new(TaskState::Error, Reason::TaskUnauthorized, why)
     })?;
-    let valid = validate::task(context, info).map_err(|why| {
-tracing::info!(framework_id = %framework, task = %info.task_id.value.escape_default(), "task refused: {why}");
-StatusUpdate::new(TaskState::Error, Reason::TaskInvalid, why)
-})?;
+    let valid = validate::task(context, info).map_err(|why| invalid(&info.task_id, why))?;
     resolve_secrets(context, std::slice::from_mut(info)).map(|()| valid)
+}
+
+/// Whether the agent of a launch has an overlay or CNI network with this name.
+fn has_network(context: LaunchContext<'_>, name: &str) -> bool {
+    let networks = &context.state.networks;
+    let needs = networks.needs.get(&context.agent.id);
+    networks.table.contains_key(name)
+        || needs.is_some_and(|needs| needs.cni_networks().iter().any(|cni| cni == name))
 }
 
 /// Like [`admit_task`], for a group. The error is the status of all its tasks.

@@ -1,11 +1,13 @@
 //! Kills every process of a container, and checks whether any is left.
 
+use std::os::fd::AsFd;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, PidfdFlags, Signal};
+use rustix::process::{Pid, PidfdFlags};
 
 use super::{Cgroups, Error, NESTED, files};
+use crate::kernel::linux;
 
 /// How long freezing may take. A process that waits for a disk can't be frozen; then the kill proceeds without.
 const FREEZE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -16,18 +18,18 @@ impl Cgroups {
     pub fn kill(&self) -> Result<(), Error> {
         kill_tree(&self.v2_path())?;
         // On a hybrid host, a process may have left the tracking cgroup and still be in the v1 ones.
-        self.v1_members().map_or(Ok(()), |dir| signal_members(&dir, Signal::KILL, &[]))
+        self.v1_members().map_or(Ok(()), |dir| signal_members(&dir, libc::SIGKILL, &[]))
     }
 
-    /// Sends SIGTERM, once, to every process of the container except `spared`. The processes are frozen meanwhile, so
+    /// Sends a signal, once, to every process of the container except `spared`. The processes are frozen meanwhile, so
     /// that none is missed while it is being forked, and none receives it that a signal handler starts for the
     /// shutdown. Containers that share the limits of this one keep running until it exits.
-    pub fn terminate(&self, spared: &[i32]) -> Result<(), Error> {
+    pub fn terminate(&self, signal: i32, spared: &[i32]) -> Result<(), Error> {
         let v2_path = self.v2_path();
         // Processes that can't be frozen receive the signal as well.
         let _ = self.freeze();
         let nested = files::processes(&v2_path.join(NESTED)).unwrap_or_default();
-        let sent = signal_members(&v2_path, Signal::TERM, &[spared, &nested].concat());
+        let sent = signal_members(&v2_path, signal, &[spared, &nested].concat());
         let thawed = files::write_if_there(&v2_path.join("cgroup.freeze"), "0");
         sent.and(thawed)
     }
@@ -70,7 +72,7 @@ pub(super) fn kill_tree(path: &Path) -> Result<(), Error> {
 
 /// Sends a signal through a pidfd, and only if the process is still in the cgroup after that was opened: its pid may
 /// have been reused.
-fn signal_members(path: &Path, signal: Signal, spared: &[i32]) -> Result<(), Error> {
+fn signal_members(path: &Path, signal: i32, spared: &[i32]) -> Result<(), Error> {
     let mut first = files::processes(path)?;
     first.retain(|pid| !spared.contains(pid));
     if first.is_empty() {
@@ -84,7 +86,7 @@ fn signal_members(path: &Path, signal: Signal, spared: &[i32]) -> Result<(), Err
     let still = files::processes(path)?;
     for (_, process) in opened.iter().filter(|(pid, _)| still.contains(pid)) {
         // The process may have exited meanwhile.
-        let _ = rustix::process::pidfd_send_signal(process, signal);
+        let _ = linux::send_signal(process.as_fd(), signal);
     }
     Ok(())
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use super::volumes;
 use crate::isolators::{filesystem, lies_in, rlimits};
 use crate::outcome::{Failure, FailureKind, Stage};
-use crate::spec::{ContainerKind, ContainerSpec, Stdin};
+use crate::spec::{ContainerKind, ContainerSpec, Network, Stdin};
 
 /// Longest argument list with environment, in bytes: well below the limit of `execve`.
 const MAX_STRINGS: usize = 1 << 20;
@@ -24,6 +24,12 @@ pub(crate) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     rlimits::wanted(spec, None)?;
     capabilities(spec)?;
     user_namespace(spec)?;
+    spec.sysctls.keys().try_for_each(|name| sysctl(spec, name))?;
+    if !spec.names.is_empty() && spec.isolation.network.parent().is_some() {
+        return Err(refused(
+            "a container in the network of another one has its DNS settings and hosts".to_owned(),
+        ));
+    }
     filesystem::check_sandbox(spec)?;
     volumes::check(spec)
 }
@@ -72,6 +78,26 @@ fn capabilities(spec: &ContainerSpec) -> Result<(), Failure> {
         ))),
         None => Ok(()),
     }
+}
+
+/// A sysctl must belong to a namespace that only this container is in.
+fn sysctl(spec: &ContainerSpec, name: &str) -> Result<(), Failure> {
+    let isolation = &spec.isolation;
+    let is_ipc =
+        ["fs.mqueue.", "kernel.msg", "kernel.sem", "kernel.shm"].iter().any(|start| name.starts_with(start));
+    let (kind, is_own) = match name {
+        _ if name.contains('/') => return Err(refused(format!("{name:?} is not the name of a sysctl"))),
+        _ if is_ipc => ("IPC", isolation.ipc && spec.shares_ipc_with.is_none()),
+        _ if name.starts_with("net.") => {
+            ("network", matches!(isolation.network, Network::None | Network::Attached(_)))
+        }
+        "kernel.domainname" => ("UTS", isolation.uts && isolation.network.parent().is_none()),
+        _ => return Err(refused(format!("the sysctl {name} would change the whole host"))),
+    };
+    if is_own {
+        return Ok(());
+    }
+    Err(refused(format!("the sysctl {name} needs a container with its own {kind} namespace")))
 }
 
 /// Without an image, the host's files would have no valid owner inside. And root of a user namespace can only mount

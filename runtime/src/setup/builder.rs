@@ -28,7 +28,7 @@ use super::rootfs::{CGROUPS, RootfsMounter, ScratchDirs};
 use super::stdio::{self, StdioPipes};
 use super::userns::{self, UserNamespace};
 use super::volumes::{self, VolumeMounter};
-use super::{devices, filesystems, host_files, mount_points, network_files, protect, sandbox, user};
+use super::{devices, filesystems, host_files, mount_points, network_files, protect, sandbox, sysctls, user};
 use crate::cgroups::Cgroups;
 use crate::init;
 use crate::isolators::{filesystem, lies_in, namespaces, rlimits};
@@ -78,7 +78,7 @@ impl Builder<'_> {
         ends: StdioPipes,
     ) -> Result<Infallible, Failure> {
         let spec = &self.request.spec;
-        process::leave_keeper(self.keeper_pid, self.cgroups)?;
+        process::leave_keeper(self.keeper_pid, self.cgroups, spec)?;
         let no_network = "can't set up the container's network (it needs CAP_NET_ADMIN)";
         let has_own_network = matches!(spec.isolation.network, Network::None | Network::Attached(_));
         let host = has_own_network
@@ -94,6 +94,7 @@ impl Builder<'_> {
         if let Some(host) = host {
             network::connect(spec, self.hooks, &host).or_failure(Stage::Build, no_network)?;
         }
+        sysctls::apply(spec)?;
         let process = ContainerProcess {
             action: action(spec, &identity)?,
             stdio: if let Stdin::Terminal(size) = spec.stdin { Stdio::Terminal(size) } else { files },
@@ -138,8 +139,11 @@ impl Builder<'_> {
         let output = ends.directory.take();
         filesystems::mount(mounts, spec, root, &limits, output.as_ref(), shared.memory.as_ref())?;
         match &spec.isolation.network {
-            Network::Attached(network) => network_files::bind(mounts, spec, network, root, &scratch.files)?,
+            Network::Attached(_) => network_files::bind(mounts, spec, root, &scratch.files)?,
             Network::Container(_) => network_files::bind_shared(mounts, spec, &shared.files, root)?,
+            Network::Host | Network::None if !spec.names.is_empty() => {
+                network_files::bind(mounts, spec, root, &scratch.files)?;
+            }
             Network::Host if spec.rootfs.is_image() => host_files::bind(mounts, root)?,
             Network::Host | Network::None => {}
         }
@@ -205,15 +209,16 @@ fn identity(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<ExecUser, Fail
     let host = spec.rootfs.is_image().then(|| File::open("/")).transpose();
     let host = host.or_failure(Stage::User, "can't open the host's /")?;
     let wanted = spec.user.as_deref();
-    let found = user::resolve(root, host.as_ref().map(AsFd::as_fd), wanted)?;
-    user::permit(found, wanted, &spec.forbidden_users)
+    let host = host.as_ref().map(AsFd::as_fd);
+    let found = user::permit(user::resolve(root, host, wanted)?, wanted, &spec.forbidden_users)?;
+    user::add_groups(found, user::resolve_groups(root, host, &spec.extra_groups)?, &spec.forbidden_users)
 }
 
 /// Creates missing mount points of a root filesystem, and checks them.
 fn create_mount_points(spec: &ContainerSpec, root: BorrowedFd<'_>) -> Result<(), Failure> {
     mount_points::check(root)?;
     make_missing_dirs(spec, root, None);
-    if spec.isolation.network != Network::None {
+    if spec.isolation.network != Network::None || !spec.names.is_empty() {
         host_files::prepare(root)?;
     }
     spec.sandbox.as_ref().map_or(Ok(()), |sandbox| sandbox::directory(root, &sandbox.target).map(drop))

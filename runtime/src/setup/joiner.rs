@@ -82,7 +82,7 @@ impl Joiner<'_> {
     fn enter(&self, stdio: Stdio, reports: &'static OwnedFd, keeper: i32) -> Result<Infallible, Failure> {
         let spec = &self.container.spec;
         let request = self.request;
-        process::leave_keeper(keeper, self.cgroups)?;
+        process::leave_keeper(keeper, self.cgroups, spec)?;
         self.close_others(&stdio, reports)
             .or_failure(Stage::Build, "can't close the keeper's descriptors")?;
         let identity = self.identity()?;
@@ -131,6 +131,8 @@ impl Joiner<'_> {
         let root = open(&format!("/proc/{pid}/root"))?;
         let identity = user::resolve(root.as_fd(), host.as_ref().map(AsFd::as_fd), Some(wanted))?;
         let identity = user::permit(identity, Some(wanted), forbidden)?;
+        let groups = user::resolve_groups(root.as_fd(), host.as_ref().map(AsFd::as_fd), &spec.extra_groups)?;
+        let identity = user::add_groups(identity, groups, forbidden)?;
         userns::check(spec.user_namespace, &identity)?;
         if own.uid != 0 && (identity.uid, identity.gid) != (own.uid, own.gid) {
             let message = format!(

@@ -22,6 +22,7 @@ mod protect;
 mod rootfs;
 mod sandbox;
 mod stdio;
+mod sysctls;
 mod terminal;
 pub(crate) mod user;
 mod userns;

@@ -1,6 +1,6 @@
-//! Name resolution in a container with its own network: binds new `/etc/resolv.conf`, `/etc/hosts` and `/etc/hostname`
-//! over those of the image or the host. As in Docker's containers, the command may change them. A container in another
-//! one's network has the same files.
+//! Name resolution in a container with its own network or DNS settings: binds new `/etc/resolv.conf`, `/etc/hosts` and
+//! `/etc/hostname` over those of the image or the host. As in Docker's containers, the command may change them. A
+//! container in another one's network has the same files.
 use std::fs;
 use std::io;
 use std::net::IpAddr;
@@ -12,21 +12,27 @@ use rustix::fs::CWD;
 use super::host_files;
 use crate::kernel::{Mounts, chown};
 use crate::outcome::{Failure, OrFailure, Stage};
-use crate::spec::{AttachedNetwork, ContainerSpec};
+use crate::spec::{ContainerSpec, Network};
 
 /// Creates the files in `directory`, which is removed with the container, and binds them over the files of that name below
 /// `root`.
 pub(crate) fn bind(
     mounts: &dyn Mounts,
     spec: &ContainerSpec,
-    network: &AttachedNetwork,
     root: BorrowedFd<'_>,
     directory: &Path,
 ) -> Result<(), Failure> {
     let name = host_name(spec);
+    // A host may lack these files.
+    let of_host = |path: &str| String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned();
+    let (resolv_conf, hosts) = match &spec.isolation.network {
+        Network::Attached(network) => (network.resolv_conf.clone(), hosts(&network.addresses, &name)),
+        Network::Host => (of_host("/etc/resolv.conf"), of_host("/etc/hosts")),
+        Network::None | Network::Container(_) => (String::new(), hosts(&[], &name)),
+    };
     let files = [
-        ("resolv.conf", network.resolv_conf.clone()),
-        ("hosts", hosts(&network.addresses, &name)),
+        ("resolv.conf", spec.names.resolv_conf(&resolv_conf)),
+        ("hosts", spec.names.hosts(&hosts)),
         ("hostname", format!("{name}\n")),
     ];
     files.iter().try_for_each(|(file, content)| {

@@ -93,14 +93,14 @@ pub(super) struct ContainerProcess {
 
 /// Makes a forked keeper a process of the container: protected from the processes there, killed with the keeper until
 /// its command runs, and in the container's cgroups. `keeper` is the keeper's pid, or 0 in another pid namespace.
-pub(super) fn leave_keeper(keeper: i32, cgroups: &Cgroups) -> Result<(), Failure> {
+pub(super) fn leave_keeper(keeper: i32, cgroups: &Cgroups, spec: &ContainerSpec) -> Result<(), Failure> {
     rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable)
         .map_err(io::Error::from)
         .and_then(|()| linux::die_with_parent(keeper))
         .and_then(|()| linux::unwatch_signals())
         .or_failure(Stage::Build, "can't leave the keeper")?;
     // The keeper may be protected from the OOM killer; its container must not be. Raising the score is always allowed.
-    let _ = std::fs::write("/proc/self/oom_score_adj", "0");
+    let _ = std::fs::write("/proc/self/oom_score_adj", spec.oom_score_adj.to_string());
     cgroups.join().or_failure(Stage::Cgroup, CGROUP_JOIN_FAILED)
 }
 

@@ -1,5 +1,5 @@
 //! Specification of a container: one command, its root filesystem, its limits, its isolation.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use crate::checks::{Check, HealthCheck};
 mod capability;
 mod isolation;
 mod limits;
+mod names;
 mod network;
 mod rotation;
 mod volume;
@@ -18,6 +19,7 @@ mod volume;
 pub use capability::Capability;
 pub use isolation::{Controller, IdRange, Isolation};
 pub use limits::{HugetlbLimit, IoMax, Limits};
+pub use names::{HostEntry, NameResolution};
 pub use network::{AttachedNetwork, Network};
 pub use rotation::{RotateBy, Rotation};
 pub use volume::{MemoryDir, Secret, Volume, VolumeSource};
@@ -104,6 +106,9 @@ pub struct ContainerSpec {
     /// `name`, `uid`, `name:group` or `uid:gid`. Names are looked up in the container's own
     /// `/etc/passwd` when it has an image, otherwise in the host's. `None`: root.
     pub user: Option<String>,
+    /// Additional supplementary groups: ids, or names that are looked up like the user's.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub extra_groups: Vec<String>,
     /// Uids that the command must not start with, whatever the image calls them. 0 also forbids the group 0.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub forbidden_users: Vec<u32>,
@@ -139,6 +144,15 @@ pub struct ContainerSpec {
     pub rotation: Option<Rotation>,
     /// Host name inside its UTS namespace; ignored without one, and in that of another container.
     pub hostname: Option<String>,
+    /// Changes to the files for name resolution; not possible in the network of another container.
+    #[serde(default, skip_serializing_if = "NameResolution::is_empty")]
+    pub names: NameResolution,
+    /// Sysctls of the container's own namespaces, by their dotted names.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sysctls: BTreeMap<String, String>,
+    /// `oom_score_adj` of its processes, 0 to 1000.
+    #[serde(default)]
+    pub oom_score_adj: u16,
     /// CPU, memory, number of processes.
     pub limits: Limits,
     pub isolation: Isolation,
@@ -179,6 +193,9 @@ pub struct ContainerSpec {
     pub read_only_rootfs: bool,
     /// The command is an init itself: it runs as PID 1, without the small init in front of it.
     pub own_init: bool,
+    /// The signal that stops the container instead of SIGTERM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_signal: Option<i32>,
     /// Time between SIGTERM and SIGKILL when a kill request has none.
     pub kill_grace: Duration,
     /// The command is killed when it runs longer than this.
@@ -221,6 +238,7 @@ impl ContainerSpec {
             env: Vec::new(),
             cwd: PathBuf::from("/"),
             user: None,
+            extra_groups: Vec::new(),
             forbidden_users: Vec::new(),
             rootfs: Rootfs::Host,
             sandbox: None,
@@ -234,6 +252,9 @@ impl ContainerSpec {
             stderr: None,
             rotation: None,
             hostname: None,
+            names: NameResolution::default(),
+            sysctls: BTreeMap::new(),
+            oom_score_adj: 0,
             limits: Limits::default(),
             isolation: Isolation::default(),
             shares_ipc_with: None,
@@ -248,6 +269,7 @@ impl ContainerSpec {
             shm_bytes: 64 << 20,
             read_only_rootfs: false,
             own_init: false,
+            stop_signal: None,
             kill_grace: Duration::from_secs(3),
             max_completion: None,
             health_check: None,

@@ -3,10 +3,11 @@
 //! Mesos' `docker/runtime`: with `shell`, the value is passed to `/bin/sh -c` and the image's CMD and ENTRYPOINT are
 //! ignored; without, `value` is the program and `arguments` all of its arguments; without a value, the ENTRYPOINT is
 //! the program, followed by the task's arguments or else by CMD; without an ENTRYPOINT, CMD, of which only the program
-//! is used when the task has arguments. In containers of type DOCKER arguments replace the whole CMD, as with `docker
-//! run`. The environment of the image comes first and is overridden by that of the agent and of the task.
+//! is used when the task has arguments. In containers of type DOCKER, value and arguments together replace the whole CMD,
+//! as with `docker run`, unless the arguments start with the value's own name. The environment of the image comes first and is overridden by that of the agent and of the task.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 
 use images::ImageConfig;
 use wire::v1;
@@ -33,11 +34,11 @@ pub(crate) fn merge(
         let argv = ["/bin/sh", "-c", value].map(str::to_owned).to_vec();
         return Ok(Command { program: None, argv });
     }
-    if let Some(value) = value {
+    if let Some(value) = value.filter(|_| !is_docker || has_argv0(command) || image.is_none()) {
         return Ok(of_value(value, &command.arguments));
     }
     let image = image.ok_or("The command is empty: without an image it needs a 'value'")?;
-    let own = &command.arguments;
+    let own: &Vec<String> = &value.map(str::to_owned).into_iter().chain(command.arguments.clone()).collect();
     let argv: Vec<String> = match (image.entrypoint.is_empty(), own.is_empty()) {
         (false, true) => image.entrypoint.iter().chain(&image.cmd).cloned().collect(),
         (false, false) => image.entrypoint.iter().chain(own).cloned().collect(),
@@ -52,6 +53,43 @@ pub(crate) fn merge(
         return Err("There is nothing to run: neither the task nor its image names a command".to_owned());
     }
     Ok(Command { program: None, argv })
+}
+
+/// Whether the arguments start with the name of the program, which only makes sense as `argv[0]`.
+fn has_argv0(command: &v1::CommandInfo) -> bool {
+    let name = |path| Path::new(path).file_name();
+    command
+        .arguments
+        .first()
+        .is_some_and(|first| !command.value().is_empty() && name(first.as_str()) == name(command.value()))
+}
+
+/// Whether the image decides what runs: its CMD, or in a container of type DOCKER its ENTRYPOINT with any arguments.
+pub(super) fn is_of_image(command: &v1::CommandInfo, image: &ImageConfig, is_docker: bool) -> bool {
+    let is_empty = command.value().is_empty() && command.arguments.is_empty();
+    !command.shell() && (is_empty || is_docker && !image.entrypoint.is_empty() && !has_argv0(command))
+}
+
+/// Applies Docker's `--entrypoint`: returns the image with it and without CMD, and turns the command into arguments.
+pub(super) fn set_entrypoint(
+    command: &mut v1::CommandInfo,
+    image: Option<&ImageConfig>,
+    entrypoint: String,
+) -> ImageConfig {
+    let entrypoint: Vec<String> =
+        Some(entrypoint).into_iter().filter(|program| !program.is_empty()).collect();
+    if !entrypoint.is_empty() {
+        let value = command.value.clone().filter(|value| !value.is_empty());
+        if command.shell() {
+            // Mesos: the entrypoint takes the place of /bin/sh.
+            command.arguments = value.into_iter().flat_map(|line| ["-c".to_owned(), line]).collect();
+        } else if let Some(value) = value.filter(|_| !has_argv0(command)) {
+            command.arguments.insert(0, value);
+        }
+        command.value = None;
+        command.shell = Some(false);
+    }
+    ImageConfig { entrypoint, cmd: Vec::new(), ..image.cloned().unwrap_or_default() }
 }
 
 fn of_value(value: &str, arguments: &[String]) -> Command {
@@ -161,6 +199,31 @@ mod tests {
             let image =
                 ImageConfig { entrypoint: texts(entrypoint), cmd: texts(&["/c"]), ..Default::default() };
             assert_eq!(merge(&command, Some(&image), true).unwrap().argv, expected);
+        }
+    }
+
+    #[test]
+    fn docker_passes_the_value_to_the_entrypoint() {
+        let image = ImageConfig { entrypoint: texts(&["/e"]), cmd: texts(&["/c"]), ..Default::default() };
+        for (shell, value, arguments, entrypoint, expected, of_image) in [
+            (false, "sleep", &["1"][..], None, "/e sleep 1", true),
+            (false, "/bin/sleep", &["sleep", "1"], None, "sleep 1", false),
+            (false, "", &[], Some("/own"), "/own", true),
+            (false, "sleep", &["1"], Some("/own"), "/own sleep 1", true),
+            (false, "sleep", &["1"], Some(""), "sleep 1", false),
+            (true, "ls", &[], Some("/bin/bash"), "/bin/bash -c ls", true),
+            (true, "ls", &[], Some(""), "/bin/sh -c ls", false),
+        ] {
+            let mut command = v1::CommandInfo {
+                shell: Some(shell),
+                value: Some(value.to_owned()),
+                arguments: texts(arguments),
+                ..Default::default()
+            };
+            let own = entrypoint.map(|own: &str| set_entrypoint(&mut command, Some(&image), own.to_owned()));
+            let image = own.as_ref().unwrap_or(&image);
+            assert_eq!(merge(&command, Some(image), true).unwrap().argv.join(" "), expected);
+            assert_eq!(is_of_image(&command, image, true), of_image, "{expected}");
         }
     }
 

@@ -11,9 +11,9 @@ use crate::config::{Config, Overhead};
 use crate::logic::to_bytes;
 
 /// Mesos: smallest memory limit of a container.
-const MIN_MEMORY: u64 = 32 << 20;
+pub(super) const MIN_MEMORY: u64 = 32 << 20;
 /// Mesos: smallest CPU time of a container in 100 ms.
-const MIN_CPU_MILLI: u64 = 10;
+pub(super) const MIN_CPU_MILLI: u64 = 10;
 
 /// The limits of a container with these resources, which are limits, too, where `own` has none. It gets `overhead` in
 /// addition.

@@ -1,17 +1,94 @@
-//! Converts `docker.parameters` of a task to the corresponding fields of Mesos.
+//! Applies `docker.parameters`: converts them to the corresponding fields of Mesos, and adds the others to a container's
+//! spec. Does no I/O.
 
-use model::docker::RunOptions;
+use std::net::{IpAddr, Ipv4Addr};
+
+use model::docker::{ExtraHost, LimitOptions, Parameters};
+use runtime::{ContainerSpec, HostEntry, Limits, NameResolution};
 use wire::v1;
 use wire::v1::environment::variable;
 
-pub(super) fn options(task: &v1::TaskInfo) -> Result<RunOptions, String> {
-    let docker = task.container.as_ref().and_then(|container| container.docker.as_ref());
-    let parameters = docker.iter().flat_map(|docker| &docker.parameters);
-    let pairs = parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str()));
-    RunOptions::read(pairs).map_err(|why| format!("The task's docker.parameters can't be used: {why}"))
+use super::limits::{MIN_CPU_MILLI, MIN_MEMORY};
+use super::start::Prepared;
+use crate::config::Config;
+use crate::logic::Program;
+
+pub(super) fn options(task: &v1::TaskInfo) -> Result<Parameters, String> {
+    Parameters::of(task.container.as_ref()).map_err(refusal)
 }
 
-/// Returns the task with its parameters converted, except for capabilities, which are added to the agent's defaults.
+fn refusal(why: impl std::fmt::Display) -> String {
+    format!("The task's docker.parameters can't be used: {why}")
+}
+
+/// Refuses parameters that are invalid, or that don't fit this kind of container.
+pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String> {
+    let options = options(task)?;
+    // For these containers the master has converted them.
+    if options.network.is_some() || options.ip.is_some() {
+        return Err(refusal("'network' and 'ip' need a container of type DOCKER"));
+    }
+    if matches!(program, Program::Executor(_) | Program::Shared(_))
+        && options.limits != LimitOptions::default()
+    {
+        return Err(refusal(
+            "an executor's cgroup limits change with its tasks, so parameters can't set them",
+        ));
+    }
+    Ok(())
+}
+
+/// Adds the options for which Mesos has no fields.
+pub(super) fn add_to_spec(
+    config: &Config,
+    options: Parameters,
+    prepared: &Prepared<'_>,
+    spec: &mut ContainerSpec,
+) -> Result<(), String> {
+    spec.extra_groups.extend(options.groups);
+    spec.read_only_rootfs = options.read_only;
+    spec.sysctls = options.sysctls;
+    spec.stop_signal = options.stop_signal;
+    spec.oom_score_adj = options.oom_score_adj;
+    let names = options.names;
+    let gateway = prepared.gateway.map_or(config.endpoint().ip(), IpAddr::V4);
+    let own = prepared.address.unwrap_or(Ipv4Addr::LOCALHOST.into());
+    let hosts = names.hosts.into_iter();
+    let hosts =
+        hosts.map(|ExtraHost { name, address }| HostEntry { name, address: address.unwrap_or(gateway) });
+    let aliases = names.aliases.into_iter().map(|name| HostEntry { name, address: own });
+    spec.names = NameResolution {
+        servers: names.servers,
+        search: names.search,
+        options: names.options,
+        hosts: hosts.chain(aliases).collect(),
+    };
+    tighten_limits(options.limits, &mut spec.limits)
+}
+
+/// Parameters never raise a limit: only resources count against offers and quota.
+fn tighten_limits(options: LimitOptions, limits: &mut Limits) -> Result<(), String> {
+    let lower =
+        |limit: &mut Option<u64>, wanted: Option<u64>| *limit = limit.iter().copied().chain(wanted).min();
+    lower(&mut limits.memory_limit_bytes, options.memory_bytes.map(|bytes| bytes.max(MIN_MEMORY)));
+    lower(&mut limits.cpu_limit_milli, options.cpu_milli().map(|milli| milli.max(MIN_CPU_MILLI)));
+    lower(&mut limits.pids_max, options.pids);
+    let cpusets = [
+        ("cpus", options.cpuset_cpus, &mut limits.cpuset_cpus),
+        ("mems", options.cpuset_mems, &mut limits.cpuset_mems),
+    ];
+    for (kind, wanted, limit) in cpusets {
+        if wanted.is_some() && limit.is_some() {
+            return Err(refusal(format_args!(
+                "'cpuset-{kind}' conflicts with this agent's --container_cpuset_{kind}"
+            )));
+        }
+        *limit = wanted.or(limit.take());
+    }
+    Ok(())
+}
+
+/// Returns the task with the parameters converted for which Mesos has fields.
 pub(super) fn apply(task: &v1::TaskInfo) -> Result<v1::TaskInfo, String> {
     let options = options(task)?;
     let mut task = task.clone();
@@ -20,9 +97,9 @@ pub(super) fn apply(task: &v1::TaskInfo) -> Result<v1::TaskInfo, String> {
     }
     let command = task.command.get_or_insert_default();
     if command.user().is_empty() {
-        command.user = options.user.or(command.user.take());
+        command.user = options.run.user.or(command.user.take());
     }
-    let parameters = options.env.into_iter().map(|(name, value)| v1::environment::Variable {
+    let parameters = options.run.env.into_iter().map(|(name, value)| v1::environment::Variable {
         name,
         r#type: Some(variable::Type::Value.into()),
         value: Some(value),
@@ -85,7 +162,19 @@ mod tests {
 
     #[test]
     fn what_has_no_counterpart_is_refused_by_name() {
-        let why = apply(&with(&[("device", "/dev/fuse")])).unwrap_err();
-        assert!(why.contains("docker.parameters") && why.contains("'device' is not supported"), "{why}");
+        let why = apply(&with(&[("link", "db")])).unwrap_err();
+        assert!(why.contains("docker.parameters") && why.contains("'link' is not supported"), "{why}");
+    }
+
+    #[test]
+    fn limits_are_only_tightened() {
+        let task = with(&[("memory", "1g"), ("cpus", "0.5"), ("pids-limit", "10"), ("cpuset-cpus", "1")]);
+        let wanted = options(&task).unwrap().limits;
+        let before = Limits { memory_limit_bytes: Some(64 << 20), ..Limits::default() };
+        let mut limits = before.clone();
+        tighten_limits(wanted.clone(), &mut limits).unwrap();
+        let cpuset_cpus = Some("1".to_owned());
+        assert_eq!(limits, Limits { cpu_limit_milli: Some(500), pids_max: Some(10), cpuset_cpus, ..before });
+        assert!(tighten_limits(wanted, &mut limits).unwrap_err().contains("--container_cpuset_cpus"));
     }
 }

@@ -26,12 +26,26 @@ pub(super) fn grant(config: &Config, task: &v1::TaskInfo, spec: &mut ContainerSp
         spec.make_privileged();
         return Ok(());
     }
-    let added: BTreeSet<Capability> =
-        parameters::options(task)?.capabilities.into_iter().map(parse).collect::<Result<_, _>>()?;
+    let options = parameters::options(task)?;
+    if options.unconfined && !allowed.allow_privileged {
+        return Err("The task asks for seccomp=unconfined, which this agent forbids; start the agent with \
+                    --allow_privileged to allow it"
+            .to_owned());
+    }
+    spec.isolation.seccomp &= !options.unconfined;
+    spec.isolation.no_new_privileges |= options.no_new_privileges;
+    let parse_all = |all: Vec<Wire>| all.into_iter().map(parse).collect::<Result<BTreeSet<Capability>, _>>();
+    let added = parse_all(options.run.capabilities)?;
+    let dropped = if options.drops_all_capabilities {
+        Capability::all()
+    } else {
+        parse_all(options.dropped_capabilities)?
+    };
     let linux = container.and_then(|container| container.linux_info.as_ref());
     let RequestedCapabilities { effective, bounding } = requested_capabilities(linux)?;
-    let join = |set: BTreeSet<Capability>| -> BTreeSet<Capability> { &set | &added };
-    if effective.is_some() || bounding.is_some() {
+    // Docker: cap-add wins over cap-drop.
+    let join = |set: BTreeSet<Capability>| -> BTreeSet<Capability> { &(&set - &dropped) | &added };
+    if effective.is_some() || bounding.is_some() || !dropped.is_empty() {
         // Restrict this task's capabilities even if the agent doesn't restrict those of others.
         spec.isolation.capabilities = true;
     }

@@ -106,7 +106,7 @@ fn join_networks(task: &mut TaskDescription, text: &str) -> Result<(), CommandEr
     let names: Vec<&str> = text.split(',').map(str::trim).filter(|name| !name.is_empty()).collect();
     for name in &names {
         let container = task.container_mut();
-        match docker_network(name) {
+        match model::docker::built_in_network(name) {
             Some(_) if names.len() > 1 => {
                 let why = format!("'{name}' can't be combined with other networks");
                 return Err(invalid_flag("networks", text, &why).into());
@@ -145,16 +145,6 @@ pub fn use_docker_type(task: &mut TaskDescription) {
     // Mesos: containers of this type join overlay networks only with the network USER.
     if container.network_infos.iter().any(|network| network.name() != BUILT_IN_NETWORK) {
         container.docker.get_or_insert_default().network = Some(Network::User.into());
-    }
-}
-
-/// Docker's own network with this name.
-fn docker_network(name: &str) -> Option<Network> {
-    match name {
-        "host" => Some(Network::Host),
-        "bridge" | "default" => Some(Network::Bridge),
-        "none" => Some(Network::None),
-        _ => None,
     }
 }
 

@@ -9,8 +9,12 @@ use wire::v1::network_info::PortMapping;
 
 use crate::logic::spec::{Container, Network, OverlayNetwork};
 
-/// The container, without image and options, of a task that uses these host ports.
-pub(super) fn container(container: &Container, ports: &Ranges) -> v1::ContainerInfo {
+/// The container, without image and the SDK's options, of a task that uses these host ports.
+pub(super) fn container(
+    container: &Container,
+    ports: &Ranges,
+    parameters: Vec<v1::Parameter>,
+) -> v1::ContainerInfo {
     let ports = container.host_ports(ports).unwrap_or_default();
     let mut mapped = ports.into_iter().zip(container.port_mappings()).map(|(host_port, port)| PortMapping {
         host_port: host_port.into(),
@@ -31,6 +35,7 @@ pub(super) fn container(container: &Container, ports: &Ranges) -> v1::ContainerI
         info.docker = Some(DockerInfo {
             network: Some(kind.into()),
             port_mappings: mapped.map(docker_port).collect(),
+            parameters,
             ..DockerInfo::default()
         });
         // Mesos: Docker's own networks have no names, even if the job names them.

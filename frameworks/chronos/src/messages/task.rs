@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use model::docker::RunOptions;
 use model::secrets::{SecretTarget, SecretUse};
 use scheduling::milli::decimal;
 use scheduling::task_labels;
@@ -22,6 +21,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let own = task.container.as_ref();
     let parameters = own.into_iter().flat_map(|container| &container.parameters);
     let pairs = parameters.map(|(key, value)| (key.as_str(), value.as_str()));
+    let (options, for_agent) = model::docker::split(pairs);
     let line = task.command.trim();
     let is_downloaded = DOWNLOAD_SCHEMES.iter().any(|scheme| line.starts_with(scheme)) && !line.contains(' ');
     let download = is_downloaded.then(|| Uri {
@@ -43,9 +43,8 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
             ..CommandTask::default()
         },
         uris: download.into_iter().chain(task.fetch.iter().map(uri)).collect(),
-        // The options were validated when the job was accepted.
-        options: RunOptions::read(pairs).unwrap_or_default(),
-        container: own.map(|own| container(own, &launch.resources.ports())),
+        options,
+        container: own.map(|own| container(own, &launch.resources.ports(), for_agent)),
         labels: task_labels(&BTreeMap::new(), &launch.spec.path(&launch.job)),
         ..TaskDescription::default()
     };

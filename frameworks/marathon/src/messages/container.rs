@@ -10,8 +10,12 @@ use super::environment::Port;
 use crate::logic::Launch;
 use crate::logic::spec::{BRIDGE_NAME, ContainerType, Docker, IP_ADDRESS, Network, NetworkMode, VolumeMode};
 
-/// The container without image and options; `None` for an app without one.
-pub(super) fn container(launch: &Launch, ports: &[Port<'_>]) -> Option<v1::ContainerInfo> {
+/// The container without image and the SDK's options; `None` for an app without one.
+pub(super) fn container(
+    launch: &Launch,
+    ports: &[Port<'_>],
+    parameters: Vec<v1::Parameter>,
+) -> Option<v1::ContainerInfo> {
     let spec = &launch.spec;
     let container = spec.container.as_ref()?;
     let docker = container.docker.as_ref().filter(|_| container.r#type == ContainerType::Docker);
@@ -24,7 +28,7 @@ pub(super) fn container(launch: &Launch, ports: &[Port<'_>]) -> Option<v1::Conta
     Some(v1::ContainerInfo {
         r#type: kind.into(),
         volumes: volumes.collect(),
-        docker: docker.map(|docker| docker_info(docker, &spec.networks, ports)),
+        docker: docker.map(|docker| DockerInfo { parameters, ..docker_info(docker, &spec.networks, ports) }),
         network_infos: networks(launch, container.r#type, ports),
         ..v1::ContainerInfo::default()
     })

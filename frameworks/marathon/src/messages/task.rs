@@ -1,6 +1,5 @@
 //! Converts launches of apps to Mesos' `TaskInfo`.
 
-use model::docker::RunOptions;
 use model::endpoints::READINESS_GATE;
 use routing::claims::CREATED_LABEL;
 use scheduling::task_labels;
@@ -20,8 +19,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
     let (ports, docker) = (ports(launch), spec.docker());
     let parameters = docker.into_iter().flat_map(|docker| &docker.parameters);
     let pairs = parameters.map(|parameter| (parameter.key.as_str(), parameter.value.as_str()));
-    // The options were validated when the app was accepted.
-    let mut options = RunOptions::read(pairs).unwrap_or_default();
+    let (mut options, for_agent) = model::docker::split(pairs);
     let environment = variables(launch, std::mem::take(&mut options.env));
     let checks = spec.health_checks.iter().enumerate();
     let mut by_agent = checks.filter(|(i, _)| instance.is_checked_by_agent(spec, *i)).map(|(_, check)| check);
@@ -45,7 +43,7 @@ pub fn task_info(launch: &Launch) -> v1::TaskInfo {
         },
         uris: spec.fetch.iter().map(uri).collect(),
         options,
-        container: container(launch, &ports),
+        container: container(launch, &ports, for_agent),
         labels: app_labels(launch),
         health_check: check.map(|check| health_check(check, &ports)),
         discovery: Some(discovery(launch, &ports)),

@@ -445,7 +445,7 @@ fn what_agents_cant_do_is_refused_at_its_path() {
             "/container/volumes(0)",
         ),
         (
-            json!({"container": docker(json!({"parameters": [{"key": "device", "value": "/dev/fuse"}]}))}),
+            json!({"container": docker(json!({"parameters": [{"key": "link", "value": "db"}]}))}),
             "/container/docker/parameters(0)",
         ),
         (

@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use model::docker::RunOptions;
+use model::docker::{Parameters, RunOptions};
 use serde_json::Value;
 
 /// Maximum number of paths in one response.
@@ -327,8 +327,8 @@ impl<'a> Field<'a> {
 
     /// Reports an option of `docker run` that is invalid, unsupported or without effect.
     pub fn check_docker_option(&self, key: &str, value: &str) {
-        if let Err(why) = RunOptions::default().add(key, value) {
-            self.refuse(&why);
+        if let Err(why) = Parameters::default().add(key, value) {
+            self.refuse(&why.to_string());
         } else if RunOptions::is_without_effect(key) {
             self.ignore(&format!("'{}' has no effect without Docker", shortened(key)));
         }

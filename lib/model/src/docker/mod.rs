@@ -1,6 +1,10 @@
 //! Parses `docker.parameters`: the options of `docker run` that an agent's containers support.
 
 mod mounts;
+mod network;
+mod parameters;
+mod unsupported;
+mod values;
 
 use wire::v1;
 use wire::v1::capability_info::Capability;
@@ -9,8 +13,11 @@ use wire::v1::r_limit_info::RLimit;
 use wire::v1::r_limit_info::r_limit::Type as LimitType;
 
 pub use mounts::Tmpfs;
+pub use network::{NetworkError, built_in as built_in_network, resolve_network};
+pub use parameters::{ContainerFields, LimitOptions, NameResolution, ParameterError, Parameters, split};
+pub use values::ExtraHost;
 
-/// Settings of a container from its Docker parameters.
+/// The Docker parameters that schedulers convert to fields of Mesos. [`Parameters`] has all of them.
 #[derive(Clone, PartialEq, Debug, Default)]
 pub struct RunOptions {
     /// `env`: additional variables. Those of the command take precedence.
@@ -33,22 +40,30 @@ pub struct RunOptions {
     pub tmpfs: Vec<Tmpfs>,
 }
 
-/// Options that are accepted without effect: they are about Docker itself or a terminal.
-const WITHOUT_EFFECT: [&str; 18] = [
+/// Options that are accepted without effect: they are about Docker itself or a terminal, about swap, which containers
+/// never use, or about shares that follow from the task's resources.
+const WITHOUT_EFFECT: [&str; 25] = [
     "annotation",
     "attach",
     "cidfile",
+    "cpu-shares",
     "detach",
     "detach-keys",
     "disable-content-trust",
+    "expose",
     "init",
     "interactive",
+    "kernel-memory",
     "label",
     "label-file",
     "log-driver",
     "log-opt",
+    "memory-reservation",
+    "memory-swap",
+    "memory-swappiness",
     "name",
     "no-healthcheck",
+    "platform",
     "pull",
     "quiet",
     "rm",
@@ -117,9 +132,7 @@ impl RunOptions {
                 self.shm_megabytes = Some(size);
             }
             "cap-add" => {
-                let name = value.trim().to_ascii_uppercase();
-                let capability = Capability::from_str_name(name.strip_prefix("CAP_").unwrap_or(&name));
-                let capability = capability.filter(|capability| *capability != Capability::Unknown);
+                let capability = values::capability(value.trim());
                 self.capabilities.push(capability.ok_or_else(|| bad("a capability such as NET_ADMIN"))?);
             }
             "volume" => {

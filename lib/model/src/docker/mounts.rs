@@ -1,4 +1,4 @@
-//! Parses the mounts of `docker run`: `--volume` and `--tmpfs`.
+//! Parses the mounts of `docker run`: `--volume`, `--tmpfs` and `--mount`.
 
 use std::fmt;
 
@@ -6,6 +6,7 @@ use wire::v1::Volume;
 use wire::v1::volume::Mode;
 
 use super::bytes;
+use super::values::flag;
 
 /// Default permissions: all users may create files, but only remove their own (sticky bit).
 const TMPFS_MODE: u32 = 0o1777;
@@ -73,6 +74,40 @@ pub(super) fn tmpfs(text: &str) -> Option<Tmpfs> {
         }
     }
     path.starts_with('/').then_some(tmpfs)
+}
+
+/// Converts a value of `--mount` to the equivalent `volume` or `tmpfs` option.
+pub(super) fn short_form(text: &str) -> Option<(&'static str, String)> {
+    let mut kind = "volume";
+    let mut source = None;
+    let mut target = None;
+    let mut options = Vec::new();
+    // The short forms can't express a colon in a path.
+    if text.contains(':') {
+        return None;
+    }
+    for field in text.split(',').map(str::trim) {
+        match field.split_once('=').unwrap_or((field, "")) {
+            ("type", value) => kind = value,
+            ("source" | "src", value) => source = Some(value),
+            ("target" | "destination" | "dst", value) => target = Some(value),
+            ("readonly" | "ro", value) => options.push(if flag(value)? { "ro" } else { "rw" }.to_owned()),
+            ("tmpfs-size", value) => options.push(format!("size={value}")),
+            ("tmpfs-mode", value) => options.push(format!("mode={value}")),
+            ("volume-driver", "local")
+            | ("bind-propagation", "private" | "rprivate")
+            | ("consistency", _) => {}
+            _ => return None,
+        }
+    }
+    let options = if options.is_empty() { "rw".to_owned() } else { options.join(",") };
+    match (kind, source) {
+        ("tmpfs", None) => Some(("tmpfs", format!("{}:{options}", target?))),
+        ("bind" | "volume", Some(source)) if source.starts_with('/') == (kind == "bind") => {
+            Some(("volume", format!("{source}:{}:{options}", target?)))
+        }
+        _ => None,
+    }
 }
 
 #[cfg(test)]

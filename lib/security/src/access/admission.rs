@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use model::Resources;
-use model::docker::RunOptions;
+use model::docker::{Parameters, RunOptions};
 use model::networks::{BUILT_IN_NETWORK, wanted};
 use wire::v1;
 use wire::v1::capability_info::Capability;
@@ -34,6 +34,23 @@ const DEFAULT_CAPABILITIES: [Capability; 12] = [
     Capability::Setpcap,
     Capability::Setuid,
     Capability::SysChroot,
+];
+/// Sysctls that neither affect other containers nor let one use memory beyond its limit.
+const SAFE_SYSCTLS: [&str; 14] = [
+    "kernel.domainname",
+    "kernel.shm_rmid_forced",
+    "kernel.shmall",
+    "kernel.shmmax",
+    "net.core.somaxconn",
+    "net.ipv4.ip_local_port_range",
+    "net.ipv4.ip_local_reserved_ports",
+    "net.ipv4.ip_unprivileged_port_start",
+    "net.ipv4.ping_group_range",
+    "net.ipv4.tcp_fin_timeout",
+    "net.ipv4.tcp_keepalive_intvl",
+    "net.ipv4.tcp_keepalive_probes",
+    "net.ipv4.tcp_keepalive_time",
+    "net.ipv4.tcp_syncookies",
 ];
 /// Linux: the highest RLIMIT_NICE that allows no negative nice value.
 const MAX_NICE_LIMIT: u64 = 20;
@@ -156,7 +173,7 @@ impl Restrictions<'_> {
         parent: Parent,
     ) -> Result<(), Violation> {
         if let Some(container) = container {
-            container.docker.iter().try_for_each(|docker| self.check_docker(docker))?;
+            container.docker.iter().try_for_each(|docker| self.check_docker(docker, parent))?;
             container.volumes.iter().try_for_each(|volume| self.check_volume(volume))?;
             container.linux_info.iter().try_for_each(|linux| self.check_linux(linux, parent))?;
             let mut limits = container.rlimit_info.iter().flat_map(|info| &info.rlimits);
@@ -202,11 +219,8 @@ impl Restrictions<'_> {
         }
     }
 
-    fn check_docker(&self, docker: &v1::container_info::DockerInfo) -> Result<(), Violation> {
-        if docker.privileged() {
-            self.require_with_host_users(Rule::Privileged, "the container is privileged")?;
-        }
-        let mut options = RunOptions::default();
+    fn check_docker(&self, docker: &v1::container_info::DockerInfo, parent: Parent) -> Result<(), Violation> {
+        let mut options = Parameters::default();
         for parameter in &docker.parameters {
             if options.add(&parameter.key, &parameter.value).is_err() {
                 let key = quoted(&parameter.key);
@@ -214,7 +228,50 @@ impl Restrictions<'_> {
                 self.require(Rule::Privileged, what)?;
             }
         }
+        let mut converted = v1::ContainerInfo::default();
+        options.apply(&mut converted);
+        if docker.privileged() || converted.docker.is_some_and(|docker| docker.privileged()) {
+            self.require_with_host_users(Rule::Privileged, "the container is privileged")?;
+        }
+        converted.linux_info.iter().try_for_each(|linux| self.check_linux(linux, parent))?;
         // Without `..`, so that a new option doesn't compile until it is classified here.
+        let Parameters {
+            run,
+            unconfined,
+            sysctls,
+            devices,
+            // Checked above, as fields of the container.
+            fields: _,
+            // The master converts these to fields before it checks a launch, and agents refuse them.
+            network: _,
+            ip: _,
+            // These affect only the container, or restrict it.
+            entrypoint: _,
+            groups: _,
+            dropped_capabilities: _,
+            drops_all_capabilities: _,
+            no_new_privileges: _,
+            read_only: _,
+            stop_signal: _,
+            stop_timeout: _,
+            oom_score_adj: _,
+            names: _,
+            limits: _,
+            gpus: _,
+        } = options;
+        if unconfined {
+            self.require(Rule::Privileged, "the container replaces its seccomp filter")?;
+        }
+        for name in sysctls.keys().filter(|name| !SAFE_SYSCTLS.contains(&name.as_str())) {
+            self.require(Rule::Privileged, format_args!("the container sets the sysctl {}", quoted(name)))?;
+        }
+        for device in &devices {
+            self.require(Rule::Privileged, format_args!("the container uses the device {}", quoted(device)))?;
+        }
+        self.check_run_options(run)
+    }
+
+    fn check_run_options(&self, options: RunOptions) -> Result<(), Violation> {
         let RunOptions {
             ulimits,
             capabilities,

@@ -72,6 +72,7 @@ pub(crate) struct EventLoop<'a> {
     /// Start of the loop.
     begin: Instant,
     grace: Duration,
+    stop_signal: i32,
     limits: Limits,
     /// Controllers that apply them.
     controllers: BTreeSet<Controller>,
@@ -120,6 +121,7 @@ impl<'a> EventLoop<'a> {
             lifecycle: Lifecycle::new(spec.max_completion, spec.kill_grace),
             begin: Instant::now(),
             grace: spec.kill_grace,
+            stop_signal: spec.stop_signal.unwrap_or(libc::SIGTERM),
             limits: spec.limits.clone(),
             controllers: spec.isolation.controllers.clone(),
             own_init: spec.own_init,
@@ -325,7 +327,7 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Sends SIGTERM to every process of the container, once.
+    /// Sends the stop signal to every process of the container, once.
     fn terminate(&self) -> io::Result<()> {
         let spared = (!self.own_init).then_some(self.first.pid);
         if spared.is_some() {
@@ -333,9 +335,9 @@ impl<'a> EventLoop<'a> {
             // kernel would kill all others.
             linux::send_signal(self.first.pidfd.as_fd(), init::END_ALL)?;
         }
-        self.cgroups.terminate(spared.as_slice()).or_else(|error| {
+        self.cgroups.terminate(self.stop_signal, spared.as_slice()).or_else(|error| {
             tracing::warn!(error = chain(&error), "only the command's own process is told to end");
-            Ok(pidfd_send_signal(&self.first.pidfd, Signal::TERM)?)
+            linux::send_signal(self.first.pidfd.as_fd(), self.stop_signal)
         })
     }
 

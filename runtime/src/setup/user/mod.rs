@@ -41,6 +41,40 @@ pub(crate) fn resolve(
     look_up(wanted, &passwd, &group).map_err(|why| refused(wanted, why))
 }
 
+/// Resolves ids and names of groups, like [`resolve`].
+pub(super) fn resolve_groups(
+    root: BorrowedFd<'_>,
+    host: Option<BorrowedFd<'_>>,
+    wanted: &[String],
+) -> Result<Vec<u32>, Failure> {
+    let resolve = |name: &String| {
+        let group = NameOrId::parse(name)?;
+        let mut file =
+            read(root, "etc/group").map_err(|error| format!("/etc/group can't be used: {error}"))?;
+        if let Some(host) = host {
+            add_host_entry(&mut file, name, || read(host, "etc/group").unwrap_or_default());
+        }
+        find_group(&file, &group)
+    };
+    let failure = |why| Failure::new(Stage::User, FailureKind::User, format!("can't add a group: {why}"));
+    wanted.iter().map(|name| resolve(name).map_err(failure)).collect()
+}
+
+/// Adds supplementary groups to a user, unless [`permit`] refuses them.
+pub(super) fn add_groups(
+    mut user: ExecUser,
+    groups: Vec<u32>,
+    forbidden: &[u32],
+) -> Result<ExecUser, Failure> {
+    for group in groups {
+        if !user.groups.contains(&group) {
+            user.groups.push(group);
+        }
+    }
+    let uid = user.uid.to_string();
+    permit(user, Some(&uid), forbidden)
+}
+
 /// Refuses a user with a forbidden uid, and the group 0 if root is forbidden. `wanted` is the name that was resolved.
 pub(crate) fn permit(
     mut user: ExecUser,

@@ -44,7 +44,7 @@ pub(super) fn check(program: &Program, task: &v1::TaskInfo) -> Result<(), String
     }
     checks::health_check(task)?;
     checks::check(task)?;
-    parameters::options(task).map(drop)
+    parameters::check(program, task)
 }
 
 pub(super) fn unsupported(what: &str) -> String {
@@ -77,6 +77,7 @@ pub(super) fn spec(
     if let Program::Client { parent, .. } = &launch.program {
         share_limits(launch, task, parent.as_ref(), &mut spec)?;
     }
+    parameters::add_to_spec(config, parameters::options(task)?, prepared, &mut spec)?;
     privileges::grant(config, task, &mut spec)?;
     add_user_namespace(config, &mut spec)?;
     spec.rlimits = rlimits(task)?;
@@ -118,14 +119,22 @@ fn add_process(
         spec.env = command::overlay([own.as_slice(), &operator]);
         return Ok(());
     }
-    let workdir = parameters::options(task)?.workdir.map(PathBuf::from);
-    let command = process::first_command(&launch.program, task, image);
+    let options = parameters::options(task)?;
+    let workdir = options.run.workdir.map(PathBuf::from);
+    let mut command = process::first_command(&launch.program, task, image);
+    let overridden =
+        options.entrypoint.map(|entrypoint| command::set_entrypoint(&mut command, image, entrypoint));
+    let image = overridden.as_ref().or(image);
     let process = process::process(&command, task.container.as_ref(), image, workdir.clone())?;
     let JoinRequest { argv, program, env, cwd, terminal, .. } = process;
     (spec.argv, spec.program) = (argv, program);
     let variables = image.map(|image| image.env.as_slice()).unwrap_or_default();
     spec.env = command::overlay([variables, &own, &operator, &env]);
-    spec.cwd = cwd.unwrap_or_else(|| working_directory(image, inside));
+    let is_docker = process::is_docker(task.container.as_ref());
+    let runs_image =
+        of_image.and(image).is_some_and(|image| command::is_of_image(&command, image, is_docker));
+    spec.cwd =
+        cwd.unwrap_or_else(|| working_directory(image, if runs_image { Path::new("/") } else { inside }));
     spec.stdin = match terminal {
         Some(size) => Stdin::Terminal(size),
         // An extension of Mesos.
@@ -160,11 +169,12 @@ fn nanoseconds(n: i64) -> Duration {
     Duration::from_nanos(u64::try_from(n).unwrap_or(0))
 }
 
-/// Mesos: WORKDIR of the image, else the sandbox.
-fn working_directory(image: Option<&ImageConfig>, sandbox: &Path) -> PathBuf {
+/// WORKDIR of the image, else the default: `/` for the image's own command, as in Docker, and the sandbox for others, as
+/// in Mesos.
+fn working_directory(image: Option<&ImageConfig>, default: &Path) -> PathBuf {
     match image.and_then(|i| i.working_dir.as_deref()).filter(|dir| !dir.is_empty()) {
         Some(dir) => Path::new("/").join(dir),
-        None => sandbox.to_owned(),
+        None => default.to_owned(),
     }
 }
 

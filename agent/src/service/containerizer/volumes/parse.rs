@@ -21,7 +21,7 @@ pub(super) struct WantedVolume {
 }
 
 pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> {
-    let options = parameters::options(task)?;
+    let options = parameters::options(task)?.run;
     let named: Vec<&v1::Volume> =
         task.container.iter().flat_map(|container| &container.volumes).chain(&options.volumes).collect();
     let secret = |volume: &&v1::Volume| {

@@ -125,7 +125,15 @@ fn privileges_need_their_rule() {
         ("ulimit", "rtprio=1", &[Privileged]),
         ("ulimit", "nice=-1", &[Privileged]),
         ("device", "/dev/sda", &[Privileged]),
-        ("pid", "host", &[Privileged]),
+        ("pid", "host", &[Privileged, HostUsers]),
+        ("ipc", "host", &[Privileged, HostUsers]),
+        ("privileged", "true", &[Privileged, HostUsers]),
+        ("security-opt", "seccomp=unconfined", &[Privileged]),
+        ("mount", "type=bind,source=/etc,target=/etc", &[HostPaths]),
+        ("sysctl", "net.core.somaxconn=1024", &[]),
+        ("sysctl", "kernel.msgmax=65536", &[Privileged]),
+        ("group-add", "998", &[]),
+        ("link", "db", &[Privileged]),
     ] {
         let parameters = json!({"parameters": [{"key": key, "value": value}]});
         assert_needs(&docker(&parameters), rules);

@@ -1,0 +1,74 @@
+//! A container's own settings for name resolution.
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+
+/// Changes to the `/etc/resolv.conf` and `/etc/hosts` that a container gets from its network.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NameResolution {
+    /// Replace the network's name servers, unless empty.
+    pub servers: Vec<IpAddr>,
+    /// Replace its search domains, unless empty. `.` stands for no domain.
+    pub search: Vec<String>,
+    /// Replace its resolver options, unless empty.
+    pub options: Vec<String>,
+    /// Additional entries of `/etc/hosts`.
+    pub hosts: Vec<HostEntry>,
+}
+
+/// A line of `/etc/hosts`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HostEntry {
+    pub address: IpAddr,
+    pub name: String,
+}
+
+impl NameResolution {
+    /// Whether it changes nothing.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Applies the changes to the content of a `resolv.conf`.
+    pub(crate) fn resolv_conf(&self, original: &str) -> String {
+        let is_replaced = |line: &str| match line.split_whitespace().next() {
+            Some("nameserver") => !self.servers.is_empty(),
+            Some("search" | "domain") => !self.search.is_empty(),
+            Some("options") => !self.options.is_empty(),
+            _ => false,
+        };
+        let mut lines: Vec<String> =
+            original.lines().filter(|line| !is_replaced(line)).map(str::to_owned).collect();
+        lines.extend(self.servers.iter().map(|server| format!("nameserver {server}")));
+        for (keyword, words) in [("search", &self.search), ("options", &self.options)] {
+            let words: Vec<&str> = words.iter().map(String::as_str).filter(|word| *word != ".").collect();
+            if !words.is_empty() {
+                lines.push(format!("{keyword} {}", words.join(" ")));
+            }
+        }
+        lines.into_iter().map(|line| line + "\n").collect()
+    }
+
+    /// Applies the changes to the content of a `hosts` file.
+    pub(crate) fn hosts(&self, original: &str) -> String {
+        let own = self.hosts.iter().map(|HostEntry { address, name }| format!("{address}\t{name}"));
+        original.lines().map(str::to_owned).chain(own).map(|line| line + "\n").collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_given_settings_are_replaced() {
+        let original = "nameserver 10.0.0.1\ndomain a\noptions edns0\n";
+        let with_search =
+            |domain: &str| NameResolution { search: vec![domain.to_owned()], ..Default::default() };
+        assert_eq!(NameResolution::default().resolv_conf(original), original);
+        assert_eq!(with_search("b").resolv_conf(original), "nameserver 10.0.0.1\noptions edns0\nsearch b\n");
+        let own = NameResolution { servers: vec![[10, 0, 0, 2].into()], ..with_search(".") };
+        assert_eq!(own.resolv_conf(original), "options edns0\nnameserver 10.0.0.2\n");
+    }
+}
