@@ -145,6 +145,13 @@ pub trait Containerizer: Send + Sync {
     /// Sends a signal to a container's main command.
     fn signal<'a>(&'a self, container: &'a ContainerId, signal: i32) -> Pending<'a, Result<(), JoinError>>;
 
+    /// Raises the memory limit of a running container beyond its resources.
+    fn raise_memory_limit<'a>(
+        &'a self,
+        container: &'a ContainerId,
+        bytes: u64,
+    ) -> Pending<'a, Result<(), JoinError>>;
+
     /// Resource usage of a container, if available.
     fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<runtime::Statistics>>;
 

@@ -128,6 +128,7 @@ model::flags! {
         chronos: Option<String>,
         jwt_secret_key: shared::JwtSecretKey,
         firewall_rules: shared::FirewallRules,
+        http_cors_allowed_origins: shared::CorsOrigins,
         /// Rate limits in calls per second for schedulers on libmesos, by principal, as JSON or a file:
         /// {"limits":[{"principal":"p","qps":10,"capacity":1000}],"aggregate_default_qps":50}.
         rate_limits: Option<Json>,

@@ -123,8 +123,7 @@ impl ServerInfo {
                 port: self.port.into(),
             }),
             domain: self.config.settings.domain.clone(),
-            // Mesos' masters announce AGENT_UPDATE, too.
-            capabilities: [Capability::AgentDraining, Capability::QuotaV2]
+            capabilities: [Capability::AgentUpdate, Capability::AgentDraining, Capability::QuotaV2]
                 .map(|kind| v1::master_info::Capability { r#type: Some(kind.into()) })
                 .into(),
         }

@@ -211,7 +211,7 @@ pub fn event_text(event: &SchedulerEvent) -> String {
             format!("INVERSE_OFFERS {}", all.join(" | "))
         }
         SchedulerEvent::RescindInverseOffer(offer) => format!("RESCIND_INVERSE_OFFER {offer}"),
-        SchedulerEvent::Update(status) => format!("UPDATE {}", status_text(status)),
+        SchedulerEvent::Update(status, _) => format!("UPDATE {}", status_text(status)),
         SchedulerEvent::UpdateOperation(status) => {
             let id = status.operation_id.as_ref().map_or("-", |id| id.value.as_str());
             format!("UPDATE_OPERATION_STATUS {id} {:?}: {}", status.state(), status.message())

@@ -290,7 +290,7 @@ impl World {
 
     /// Checks that no framework gets an update of a launch after its master has launched another task with the same id.
     pub(crate) fn check_framework_event(&mut self, instance: u64, event: &SchedulerEvent) {
-        let SchedulerEvent::Update(status) = event else { return };
+        let SchedulerEvent::Update(status, _) = event else { return };
         let Some(launch) = self.launches.of_update(status) else { return };
         let Some(launched) = self.launches.get(launch) else { return };
         let key = TaskKey::new(&launched.framework, launched.task.clone());

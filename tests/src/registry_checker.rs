@@ -110,7 +110,7 @@ impl RegistryChecker {
             {
                 Err(format!("agent {agent} is announced as lost but the registry has it"))
             }
-            SchedulerEvent::Update(status) => self.check_status(status),
+            SchedulerEvent::Update(status, _) => self.check_status(status),
             _ => Ok(()),
         }
     }

@@ -281,7 +281,7 @@ impl Scenario {
         if let Some(scheduler) = self.schedulers.get_mut(&name) {
             match &event {
                 SchedulerEvent::Subscribed { framework } => scheduler.id = Some(framework.clone()),
-                SchedulerEvent::Update(status) => {
+                SchedulerEvent::Update(status, _) => {
                     let agent = status.agent_id.as_ref().map(AgentId::from);
                     if let (Some(uuid), Some(agent)) = (&status.uuid, agent) {
                         scheduler.unacknowledged.insert(status.task_id.value.clone(), (agent, uuid.to_vec()));

@@ -192,7 +192,7 @@ impl World {
             SchedulerEvent::InverseOffers(offers) => {
                 offers.into_iter().for_each(|offer| self.on_inverse_offer(index, offer));
             }
-            SchedulerEvent::Update(status) => self.on_update(index, instance, &status),
+            SchedulerEvent::Update(status, _) => self.on_update(index, instance, &status),
             SchedulerEvent::Error(why) if why.contains("removed") => self.on_removed(index, instance),
             SchedulerEvent::UpdateOperation(status) => self.on_operation_status(index, &status),
             SchedulerEvent::Error(_)
@@ -398,7 +398,7 @@ fn describe(event: &SchedulerEvent) -> String {
             let one = |o: &OfferOut| format!("{} {} {}", o.offer.id, o.offer.agent, o.offer.resources);
             format!("OFFERS {}", offers.iter().map(one).collect::<Vec<_>>().join(", "))
         }
-        SchedulerEvent::Update(s) => {
+        SchedulerEvent::Update(s, _) => {
             format!("UPDATE {} {:?} {:?} {:?}", s.task_id.value, s.state(), s.reason(), s.message)
         }
         other => format!("{other:?}"),

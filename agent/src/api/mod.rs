@@ -4,6 +4,7 @@ mod admission;
 mod attached;
 mod checks;
 mod client;
+mod clusterd;
 mod containers;
 mod drivers;
 mod executor;
@@ -20,6 +21,7 @@ mod stream;
 mod trash;
 mod usage;
 mod validate;
+mod volumes;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -171,6 +173,10 @@ impl Api {
         connection: ConnectionHandle,
         client: Option<ClientRights>,
     ) -> Response<Body> {
+        let cors = self.guard.cors_grant(&request);
+        if cors.as_ref().is_some_and(|grant| grant.is_preflight) {
+            return serving::responses::with_cors(empty(StatusCode::OK), cors);
+        }
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
         let found = serving::routes::find(ROUTES, PROCESS, request.uri().path());
         let route = found.as_ref().ok().map(|found| found.route);
@@ -186,7 +192,7 @@ impl Api {
         };
         let response = std::pin::pin!(self.audit.record(request, connection.peer().ip(), respond));
         let response = revocation.guard(response).await;
-        finish(response, accepts_gzip, &self.budget, &connection).await
+        serving::responses::with_cors(finish(response, accepts_gzip, &self.budget, &connection).await, cors)
     }
 
     async fn respond(
@@ -220,6 +226,11 @@ impl Api {
             Route::ChangeTrash => {
                 need_post(request.method())?;
                 trash::change(self, &query, &caller).await
+            }
+            Route::Volumes => volumes::list(self, &caller).await,
+            Route::ChangeVolumes => {
+                need_post(request.method())?;
+                volumes::change(self, &query, &caller).await
             }
             Route::Prometheus if found.rest.is_empty() => self.prometheus(&caller).await,
             Route::Prometheus | Route::Absent => Err(NoRoute::Unknown.into()),

@@ -14,8 +14,8 @@ use wire::v1::agent::{Call, Response as Message, response};
 use super::client::ClientPages;
 use super::validate::{container_of, validate};
 use super::{
-    Api, Body, ErrorResponse, bad_request, containers, empty, encoded, launch, need_post, process_io, show,
-    usage,
+    Api, Body, ErrorResponse, bad_request, clusterd, containers, empty, encoded, launch, need_post,
+    process_io, show, usage,
 };
 use crate::logic::View;
 
@@ -42,6 +42,9 @@ pub(super) async fn handle(
         }
     };
     let body = api.bodies.read(request).await?;
+    if let Some(response) = Box::pin(clusterd::handle(api, form, &body, &caller)).await? {
+        return Ok(response);
+    }
     let call: Call = media::decode_body(form, &body).map_err(bad_request)?;
     if call.r#type() == Type::AttachContainerInput {
         let why = "Expecting 'Content-Type' to be application/recordio for ATTACH_CONTAINER_INPUT call";

@@ -327,7 +327,8 @@ fn guard(flags: &Flags) -> Result<GuardSettings, BadFlag> {
             (&flags.authenticate_http_readonly, READONLY),
             (&flags.authenticate_http_readwrite, READWRITE),
         ],
-    })
+    })?
+    .with_origins(&flags.http_cors_allowed_origins)
 }
 
 fn master(flags: &Flags) -> Result<Option<MasterLocator>, BadFlag> {

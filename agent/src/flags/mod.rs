@@ -228,6 +228,7 @@ model::flags! {
         http_credentials: shared::Credentials,
         jwt_secret_key | executor_secret_key: shared::JwtSecretKey,
         firewall_rules: shared::FirewallRules,
+        http_cors_allowed_origins: shared::CorsOrigins,
         audit: AuditFlags,
         rate_limit: RateLimitFlags,
         /// Require the token that each executor gets from the agent, signed with --jwt_secret_key. Without it,

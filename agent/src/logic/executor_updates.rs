@@ -121,6 +121,11 @@ impl State {
         let is_checkpointed = framework.is_some_and(Framework::checkpoints);
         let Some(run) = self.task(key).map(|task| task.run.clone()) else { return };
         let mut status = self.complete_status(&run, status);
+        if let Some(lost) = self.lost_by_leaving(key, state_of(&status)) {
+            status.set_state(lost.state.into());
+            status.reason = lost.reason.map(Into::into);
+            status.message = lost.message;
+        }
         status.container_status =
             Some(self.container_status_of_executor(&run, status.container_status.take()));
         let uuid = status.uuid.clone().unwrap_or_default();

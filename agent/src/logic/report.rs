@@ -35,6 +35,7 @@ impl State {
 
     /// Moves a task to a terminal state, and reports it. The rest of its group keeps running.
     pub(super) fn end_alone(&mut self, key: &TaskKey, draft: StatusDraft) {
+        let draft = self.lost_by_leaving(key, draft.state).unwrap_or(draft);
         let terminating = self.is_terminating(&key.0);
         let Some(task) = self.task_mut(key).filter(|t| t.stage != Stage::Ended) else { return };
         task.stage = Stage::Ended;

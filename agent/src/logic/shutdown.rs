@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
-use model::ContainerId;
+use model::{ContainerId, TaskState};
 use wire::link;
+use wire::v1::task_status::Reason;
 
 use super::effect::Effect;
-use super::state::{ExecutorStage, ShutdownState, State};
+use super::state::{ExecutorStage, ShutdownState, State, TaskKey};
+use super::status::StatusDraft;
 
 /// How long an agent that shuts down waits for its tasks beyond their grace period.
 const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
@@ -44,6 +46,16 @@ impl State {
     fn is_running_executor(&self, container: &ContainerId) -> bool {
         let found = self.containers.get(container);
         found.is_some_and(|found| !found.is_of_client() && !found.has_ended())
+    }
+
+    /// The status that replaces a task's terminal state because the agent leaves the cluster. Mesos: such tasks are LOST,
+    /// so that schedulers don't count them as failures. Here they are reported only after they have exited.
+    pub(super) fn lost_by_leaving(&self, key: &TaskKey, state: TaskState) -> Option<StatusDraft> {
+        let is_leaving = self.shutdown.as_ref().is_some_and(|shutdown| shutdown.unregister);
+        let is_stopped = is_leaving && matches!(state, TaskState::Killed | TaskState::Failed);
+        (is_stopped && self.task(key)?.kill.as_ref().is_none_or(|kill| kill.by == BY)).then(|| {
+            StatusDraft::agent(TaskState::Lost, Reason::AgentRemoved, "The agent is leaving the cluster")
+        })
     }
 
     /// Stops all executors and tasks, then exits.

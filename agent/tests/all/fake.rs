@@ -148,6 +148,11 @@ impl Containerizer for FakeContainerizer {
         self.call(format!("delete sandbox of {container}"));
     }
 
+    fn raise_memory_limit(&self, _: &ContainerId, bytes: u64) -> Pending<'_, Result<(), JoinError>> {
+        self.call(format!("memory {bytes}"));
+        Box::pin(async { Ok(()) })
+    }
+
     fn signal(&self, _: &ContainerId, signal: i32) -> Pending<'_, Result<(), JoinError>> {
         self.call(format!("signal {signal}"));
         Box::pin(async { Ok(()) })

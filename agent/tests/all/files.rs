@@ -5,6 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 
 use agent::Running;
+use serde_json::{Value, json};
 
 use crate::common::{eventually, framework, get, post, task};
 use crate::fake::TestAgent;
@@ -48,6 +49,30 @@ async fn a_file_has_three_names() {
         let read = it.read(&format!("{directory}/stdout"), "&offset=0").await;
         assert_eq!(read, (200, r#"{"data":"hello","offset":0}"#.to_owned()), "{directory}");
         assert_eq!(debug[directory], real.as_str());
+    }
+    it.agent.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn calls_of_clusterd_read_logs_and_raise_the_memory_limit() {
+    let it = sandbox("t").await;
+    fs::write(it.directory.join("stderr"), "").unwrap();
+    let id = json!({"value": it.directory.file_name().unwrap().to_str()});
+    let send = async |kind: &str, content: Value| {
+        let call = json!({"type": kind, kind.to_ascii_lowercase(): content}).to_string();
+        post(it.agent.address(), "/api/v1", "application/json", call.as_bytes()).await
+    };
+    let read = json!({"source": "CONTAINER", "container_id": id, "stdout_offset": 1, "length": 3});
+    let expected = json!({"stdout": {"size": 5, "data": "ZWxs"}, "stderr": {"size": 0, "data": ""}});
+    assert_eq!(send("READ_LOG", read).await.json()["read_log"], expected);
+    assert_eq!(
+        send("READ_LOG", json!({"source": "CONTAINER", "container_id": {"value": "x"}})).await.status,
+        404
+    );
+    assert_eq!(send("READ_LOG", json!({"source": "CONTAINER"})).await.status, 400);
+    for (megabytes, status) in [(256, 200), (0, 400)] {
+        let update = json!({"container_id": id, "memory_limit": {"value": megabytes}});
+        assert_eq!(send("UPDATE_CONTAINER_MEMORY_LIMIT", update).await.status, status);
     }
     it.agent.stop().await.unwrap();
 }

@@ -191,7 +191,7 @@ async fn sigusr1_ends_tasks_and_then_the_agent() {
     set.master.status().await;
     agent.shut_down();
     let statuses = set.master.until_end().await;
-    assert_eq!(lines(&statuses), ["TASK_KILLED: Command terminated with signal Terminated"]);
+    assert_eq!(lines(&statuses), ["TASK_LOST REASON_AGENT_REMOVED: The agent is leaving the cluster"]);
     assert!(matches!(set.master.receive().await, Body::Unregister(_)));
     agent.ended().await.unwrap();
     // The next start is a new agent.

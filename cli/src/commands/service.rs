@@ -11,7 +11,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Mesos' flags for log files. They have no effect, since tepui logs to standard error.
 pub const LOGGING: &[&str] =
-    &["initialize_driver_logging", "log_dir", "logbufsecs", "logging_level", "quiet"];
+    &["cleanup_log_files", "initialize_driver_logging", "log_dir", "logbufsecs", "logging_level", "quiet"];
 
 /// An argument that accepts words that aren't flags. Mesos ignores them, such as the second word of
 /// `--no-hostname_lookup true`.

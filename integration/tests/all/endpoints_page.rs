@@ -37,10 +37,15 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/acme/challenges", "recent ACME challenges of the [gateways](gateway.md#several-gateways)"),
     ("/api/network", "as `/network`, and probes a server that the client names"),
     ("/api/trash", "restores and purges [destroyed volumes](reservations.md#the-trash)"),
+    (
+        "/allocator/offer_constraints_debug",
+        "the agents that frameworks exclude by offer constraints, and their suppressed roles",
+    ),
     ("/api/v1", "[operator calls](#operator-calls)"),
     ("/api/v1/executor", "the [executor API](executors.md)"),
     ("/api/v1/resource_provider", "not supported"),
     ("/api/v1/scheduler", "the [scheduler API](scheduler-api.md)"),
+    ("/api/volumes", "creates and deletes [named volumes](volumes.md#named-volumes)"),
     ("/audit", "the [audit log](audit.md)"),
     ("/claims", "[ownership of names](permissions.md#ownership-of-names)"),
     ("/containerizer/debug", "image pulls in progress"),
@@ -80,6 +85,7 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("/unreserve", "releases reserved resources"),
     ("/version", "versions of tepui and of Mesos' API"),
     ("/virtual_addresses", "[virtual IPs](virtual-addresses.md) and their backends"),
+    ("/volumes", "[named volumes](volumes.md#named-volumes) and how many containers use each"),
     ("/weights", "[weights](sharing.md#for-scripts) of roles"),
 ];
 

@@ -476,7 +476,7 @@ fn sigusr1_makes_an_agent_leave_and_ends_its_tasks() {
     assert!(status.success(), "{status}");
     for name in ["one", "two"] {
         let end = scheduler.wait_for_end(name);
-        assert!(["TASK_KILLED", "TASK_GONE"].contains(&end["state"].as_str().unwrap()), "{end}");
+        assert_eq!(end["state"], "TASK_LOST", "{end}");
         assert!(processes(name, &scheduler).is_empty());
     }
     eventually("the agent is removed", || {

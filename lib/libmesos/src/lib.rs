@@ -25,6 +25,7 @@ pub mod executor;
 mod link;
 mod logins;
 mod messages;
+mod old_calls;
 mod pid;
 pub mod scheduler;
 mod warnings;

@@ -65,7 +65,7 @@ pub struct Registered {
     pub master_info: Bytes,
 }
 
-/// `DeactivateFrameworkMessage`.
+/// `DeactivateFrameworkMessage` and `UnregisterFrameworkMessage`.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Deactivate {
     #[prost(message, required, tag = "1")]

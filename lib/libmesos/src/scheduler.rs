@@ -7,6 +7,7 @@ use wire::v1::task_status::Reason;
 
 use crate::Message;
 use crate::messages::{self, NO_PID, decode, decode_v1, encode_v1, message, short_name};
+use crate::old_calls::{REGISTER, REREGISTER, decode_old};
 
 const CALL: &str = "mesos.scheduler.Call";
 
@@ -43,13 +44,11 @@ impl FromScheduler {
                 };
                 Ok(FromScheduler::Call { call: call.into(), takes_over: false })
             }
-            "RegisterFrameworkMessage" | "ReregisterFrameworkMessage" => {
-                Err("this driver is too old; use libmesos 1.0 or later".to_owned())
-            }
             "RegisterSlaveMessage" | "ReregisterSlaveMessage" => {
                 Err("agents of Mesos can't join this cluster; run tepui agent on that host".to_owned())
             }
-            _ => Err("the master doesn't know this type of message".to_owned()),
+            other => decode_old(other, body)?
+                .ok_or_else(|| "the master doesn't know this type of message".to_owned()),
         }
     }
 }
@@ -57,7 +56,8 @@ impl FromScheduler {
 /// Whether a message is SUBSCRIBE. It takes no memory for the message's parts.
 pub fn is_subscribe(name: &str, body: Bytes) -> bool {
     let kind = || decode::<messages::CallHead>(body).ok()?.kind;
-    name == CALL && kind() == Some(call::Type::Subscribe.into())
+    matches!(short_name(name), REGISTER | REREGISTER)
+        || name == CALL && kind() == Some(call::Type::Subscribe.into())
 }
 
 fn decode_call(body: &Bytes) -> Result<FromScheduler, String> {
@@ -104,6 +104,8 @@ pub struct Context<'a> {
     pub message_receiver: Option<&'a str>,
     /// The PID of the agent that a status update comes from.
     pub agent: &'a str,
+    /// The newest state of an update's task, which may be ahead of the update.
+    pub latest_state: Option<v1::TaskState>,
 }
 
 /// The message for an event; none if the protocol has no such event. SUBSCRIBED is [`registered`].
@@ -166,7 +168,7 @@ fn update(status: &v1::TaskStatus, context: Context<'_>) -> Message {
         agent_id: status.agent_id.clone(),
         status: encode_v1(status),
         timestamp: status.timestamp(),
-        latest_state: uuid.is_some().then_some(status.state),
+        latest_state: uuid.is_some().then_some(context.latest_state.map_or(status.state, Into::into)),
         uuid,
     };
     message("StatusUpdateMessage", &messages::Update { update, pid: pid.map(str::to_owned) })
@@ -179,7 +181,7 @@ mod tests {
     use super::*;
 
     fn context(framework: &v1::FrameworkId) -> Context<'_> {
-        Context { framework, message_receiver: None, agent: "slave(1)@127.0.0.1:1" }
+        Context { framework, message_receiver: None, agent: "slave(1)@127.0.0.1:1", latest_state: None }
     }
 
     #[test]

@@ -30,6 +30,9 @@ crate::shared_flags! {
     pub JwtSecretKey: Option<PathBuf>,
     /// Endpoints to disable (answered with 403), as JSON or a file: {"disabled_endpoints":{"paths":["/files/browse"]}}.
     pub FirewallRules: Option<String>,
+    /// Comma-separated origins, such as https://ui.example.com, whose web pages may use the API with the user's
+    /// credentials (CORS).
+    pub CorsOrigins: Option<String>,
     /// Mesos' access control lists: JSON, or the path of a file with it.
     pub Acls: Option<String>,
     /// Refused: modules are not supported.

@@ -35,6 +35,7 @@ pub mod authenticator;
 mod browser_sessions;
 mod caller;
 pub mod cookies;
+pub mod cors;
 pub mod credentials;
 mod csrf;
 mod file;

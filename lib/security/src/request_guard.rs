@@ -9,6 +9,7 @@ use model::flags::{BadFlag, Setting};
 
 use crate::access::{Denied, SERVER_PRINCIPAL};
 use crate::authenticator::{Authenticator, Principal, Unauthorized};
+use crate::cors::{AllowedOrigins, CorsGrant};
 use crate::credentials::{Credential, CredentialStore, SecretError, parse_login};
 use crate::csrf::{self, LoopbackHostCheck};
 use crate::firewall::Firewall;
@@ -28,6 +29,8 @@ pub struct GuardSettings {
     rules: Option<String>,
     /// Check of host names; only if the server listens on a loopback address.
     local: Option<LoopbackHostCheck>,
+    /// Origins whose pages may send requests.
+    origins: AllowedOrigins,
 }
 
 /// Source of credentials.
@@ -124,8 +127,15 @@ impl GuardSettings {
             credentials: source.map(|source| (credentials.name(), source)),
             key,
             rules: None,
+            origins: AllowedOrigins::default(),
             local: ip.is_loopback().then_some(LoopbackHostCheck { hostname }),
         })
+    }
+
+    /// Allows cross-origin requests from the origins in a flag.
+    pub fn with_origins(self, flag: &Setting<Option<String>>) -> Result<GuardSettings, BadFlag> {
+        let origins = flag.text().unwrap_or_default().parse::<AllowedOrigins>();
+        Ok(GuardSettings { origins: origins.map_err(|why| flag.invalid(why))?, ..self })
     }
 
     /// Whether requests in a realm need credentials or a token.
@@ -146,6 +156,7 @@ pub struct RequestGuard {
     authenticator: Authenticator,
     realms: Vec<&'static str>,
     local: Option<LoopbackHostCheck>,
+    origins: AllowedOrigins,
 }
 
 /// Error: a request is denied.
@@ -176,6 +187,7 @@ impl RequestGuard {
             authenticator,
             realms: settings.realms.clone(),
             local: settings.local.clone(),
+            origins: settings.origins.clone(),
         })
     }
 
@@ -204,6 +216,11 @@ impl RequestGuard {
     /// client is accepted.
     pub fn knows(&self, login: Option<&str>) -> bool {
         self.realms.is_empty() || login.is_some_and(|login| self.authenticator.accepts(login))
+    }
+
+    /// The CORS grant for a request, if it comes from an allowed origin.
+    pub fn cors_grant<B>(&self, request: &Request<B>) -> Option<CorsGrant> {
+        self.origins.grant(request)
     }
 
     pub fn authenticator(&self) -> &Authenticator {
@@ -261,7 +278,9 @@ impl RequestGuard {
     ) -> Result<(), AccessError> {
         let headers = request.headers();
         let closed = self.firewall.refuses(request.uri().path(), same);
-        let refused = closed.or_else(|| csrf::refuses(request.method(), headers));
+        let refused = closed.or_else(|| {
+            csrf::refuses(request.method(), headers).filter(|_| self.cors_grant(request).is_none())
+        });
         let refused = refused.or_else(|| csrf::refuses_jsonp(request.uri(), headers));
         let refused = refused.or_else(|| {
             let local = self.local.as_ref().filter(|_| !needs_login);

@@ -61,6 +61,7 @@ pub mod audit;
 pub mod body;
 pub mod client_limits;
 pub mod clock;
+pub mod clusterd;
 mod events;
 pub mod files;
 pub mod gzip;

@@ -9,6 +9,7 @@ use http::header::{ALLOW, CONTENT_ENCODING, CONTENT_TYPE, HeaderValue, VARY, WWW
 use http::{Method, Response, StatusCode};
 use security::AccessError;
 use security::access::Denied;
+use security::cors::CorsGrant;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use wire::V1Message;
 use wire::media::{self, ContentType, NegotiationError};
@@ -135,6 +136,14 @@ pub async fn blocking<T: Send + 'static>(
 pub fn empty(status: StatusCode) -> Response<Body> {
     let mut response = Response::new(Bytes::new().into());
     *response.status_mut() = status;
+    response
+}
+
+/// Adds the CORS headers to a response, if its request came from an allowed origin.
+pub fn with_cors(mut response: Response<Body>, grant: Option<CorsGrant>) -> Response<Body> {
+    if let Some(grant) = grant {
+        grant.add_to(response.headers_mut());
+    }
     response
 }
 

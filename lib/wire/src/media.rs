@@ -283,11 +283,9 @@ fn preferred(headers: &HeaderMap, header: &HeaderName) -> Option<ContentType> {
 
 /// Whether `header` accepts `media`. The most specific range decides; a missing header accepts everything.
 fn accepts(headers: &HeaderMap, header: &HeaderName, media: &str) -> bool {
-    let values = headers.get_all(header);
-    if values.iter().next().is_none() {
-        return true;
-    }
-    let ranges = || values.iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
+    // Mesos: of repeated headers the last one counts.
+    let Some(value) = headers.get_all(header).iter().next_back() else { return true };
+    let ranges = || value.as_bytes().split(|byte| *byte == b',');
     let decides = [media, "application/*", "*/*"].into_iter().find_map(|range| {
         ranges().filter_map(|text| std::str::from_utf8(text).ok()).find(|text| matches(text, range))
     });

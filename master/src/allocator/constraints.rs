@@ -128,7 +128,7 @@ fn parse<'a>(
 }
 
 impl RoleConstraints {
-    pub(super) fn accepts(&self, agent: &AgentInfo) -> bool {
+    pub(crate) fn accepts(&self, agent: &AgentInfo) -> bool {
         self.groups.iter().any(|group| group.iter().all(|constraint| constraint.accepts(agent)))
     }
 

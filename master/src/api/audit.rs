@@ -128,7 +128,7 @@ impl SubscriptionAudit {
             SchedulerEvent::Error(why) if why.starts_with("Not authorized") => {
                 begin("SUBSCRIBE", &[&self.name]).refuse();
             }
-            SchedulerEvent::Update(status)
+            SchedulerEvent::Update(status, _)
                 if matches!(status.reason(), Reason::TaskUnauthorized | Reason::TaskGroupUnauthorized) =>
             {
                 begin("LAUNCH", &[&status.task_id.value]).refuse();

@@ -43,7 +43,10 @@ impl Route {
             Route::Process(page) => page.check(uri, LOG),
             Route::Prometheus => Check::Gate(&[Action::GetEndpoint]),
             Route::Legacy(page) => match page {
-                LegacyEndpoint::State | LegacyEndpoint::StateSummary | LegacyEndpoint::Frameworks => STATE,
+                LegacyEndpoint::State
+                | LegacyEndpoint::StateSummary
+                | LegacyEndpoint::Frameworks
+                | LegacyEndpoint::OfferConstraints => STATE,
                 LegacyEndpoint::Slaves | LegacyEndpoint::Roles => ROLES,
                 LegacyEndpoint::Tasks => TASKS,
                 LegacyEndpoint::Registry => Check::Gate(&[Action::ViewServers]),

@@ -148,12 +148,16 @@ impl Api {
     pub async fn handle(&self, request: HttpRequest, connection: ConnectionHandle) -> Response<Body> {
         let method = request.method().clone();
         let uri = request.uri().clone();
+        let cors = self.guard.cors_grant(&request);
+        if cors.as_ref().is_some_and(|grant| grant.is_preflight) {
+            return serving::responses::with_cors(empty(StatusCode::OK), cors);
+        }
         let accepts_gzip = serving::gzip::is_accepted(request.headers());
         let respond = |request| async { self.respond(request, &connection).await.unwrap_or_else(Into::into) };
         let response = self.audit.record(request, connection.peer().ip(), respond).await;
         let response = finish(response, accepts_gzip, &self.responses, &connection).await;
         tracing::debug!(peer = %connection.peer(), %method, %uri, status = response.status().as_u16(), "answered");
-        response
+        serving::responses::with_cors(response, cors)
     }
 
     /// Authenticates the client, counts the request against its limit, and dispatches it.

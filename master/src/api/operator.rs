@@ -3,9 +3,9 @@
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::{Response, StatusCode};
 use security::Caller;
-use serving::process_api;
 use serving::responses::{encoded, not_implemented};
 use serving::server::ConnectionHandle;
+use serving::{clusterd, process_api};
 use wire::MessageWriter;
 use wire::media::{self, ContentType};
 use wire::query::Query;
@@ -15,7 +15,6 @@ use wire::v1::master::{Call, Response as Message, response};
 use super::cached::CachedRequest;
 use super::events::{OperatorEventStream, StreamExtensions};
 use super::legacy::roles;
-use super::scheduler::read;
 use super::{
     Api, Body, HttpRequest, HttpResult, bad_request, call_error, empty, maintenance, need_post, query_of,
     state_writer, stopped, text,
@@ -36,7 +35,14 @@ pub async fn handle(
     need_post(request.method())?;
     let headers = request.headers().clone();
     let query = query_of(request.uri());
-    let call = read::<Call>(api, request).await?;
+    let form = media::content_type(&headers)?;
+    let body = api.bodies.read(request).await?;
+    if let Some(range) = clusterd::parse(clusterd::READ_LOG, form, &body)? {
+        api.check_call(Type::ReadFile, &caller)?;
+        return Ok(clusterd::log_response(&clusterd::read_log(api, "/master/log".to_owned(), range).await?));
+    }
+    let call: Call = wire::calls::decode(form, &body).map_err(bad_request)?;
+    drop(body);
     let invalid = |why: String| bad_request(format!("Failed to validate master::Call: {why}"));
     let kind = checked(&call).map_err(invalid)?;
     super::audit::describe_call(kind, &call);

@@ -58,6 +58,7 @@ pub enum LegacyEndpoint {
     Tasks,
     Roles,
     Registry,
+    OfferConstraints,
 }
 
 impl Route {
@@ -102,6 +103,7 @@ pub const ROUTES: &[(&str, Route)] = &[
     ("access/may", Route::Access(AccessPage::May)),
     ("access/tokens", Route::Access(AccessPage::Tokens)),
     ("acme/challenges", Route::AcmeChallenges),
+    ("allocator/offer_constraints_debug", Route::Legacy(LegacyEndpoint::OfferConstraints)),
     ("api/v1", Route::Operator),
     ("api/v1/scheduler", Route::Scheduler),
     ("audit", Route::Audit),

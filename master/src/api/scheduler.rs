@@ -126,7 +126,7 @@ fn invalid(why: &str) -> ErrorResponse {
 }
 
 /// Reads and decodes a v1 body. The Content-Type must be there (400) and supported (415), and the body valid (400).
-pub async fn read<T: wire::V1Message>(api: &Api, request: HttpRequest) -> Result<T, ErrorResponse> {
+async fn read<T: wire::V1Message>(api: &Api, request: HttpRequest) -> Result<T, ErrorResponse> {
     let media = media::content_type(request.headers())?;
     let bytes = api.bodies.read(request).await?;
     wire::calls::decode(media, &bytes).map_err(bad_request)

@@ -36,7 +36,7 @@ pub(super) fn message(event: SchedulerEvent, about: &ServerInfo) -> Event {
             let rescind = RescindInverseOffer { inverse_offer_id: (&offer).into() };
             Event { rescind_inverse_offer: Some(rescind), ..of(Type::RescindInverseOffer) }
         }
-        SchedulerEvent::Update(status) => {
+        SchedulerEvent::Update(status, _) => {
             Event { update: Some(Update { status: *status }), ..of(Type::Update) }
         }
         SchedulerEvent::UpdateOperation(status) => {

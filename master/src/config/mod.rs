@@ -276,7 +276,8 @@ fn guard(flags: &Flags) -> Result<GuardSettings, BadFlag> {
             (&flags.authenticate_http_readwrite, READWRITE),
             (&flags.authenticate_http_frameworks, SCHEDULER),
         ],
-    })
+    })?
+    .with_origins(&flags.http_cors_allowed_origins)
 }
 
 fn libmesos(flags: &Flags) -> Result<Libmesos, BadFlag> {

@@ -209,8 +209,8 @@ fn update_lost_task(state: &mut State, mut task: Task, removal: AgentRemoval, ho
         }
         AgentRemoval::Removed(cause) => {
             let message = format!("Agent {hostname} removed: {}", cause.text());
-            // Mesos: LOST when a machine goes down, also for frameworks with PARTITION_AWARE.
-            let lost = if cause == RemovalReason::MachineDown { TaskState::Lost } else { TaskState::Gone };
+            // Mesos: LOST for these causes, also for frameworks with PARTITION_AWARE.
+            let lost = if cause == RemovalReason::Replaced { TaskState::Gone } else { TaskState::Lost };
             StatusUpdate::new(ended.unwrap_or(lost), removed, message)
         }
         AgentRemoval::Gone => {

@@ -77,7 +77,8 @@ pub enum SchedulerEvent {
     InverseOffers(Vec<InverseOffer>),
     RescindInverseOffer(OfferId),
     /// A task's status. It has a `uuid` if the scheduler must acknowledge it.
-    Update(Box<v1::TaskStatus>),
+    /// One from an agent comes with the task's newest state, which may be ahead of it.
+    Update(Box<v1::TaskStatus>, Option<model::TaskState>),
     /// The status of an operation other than a launch.
     UpdateOperation(Box<v1::OperationStatus>),
     /// An executor sends data.
@@ -102,7 +103,7 @@ impl SchedulerEvent {
             SchedulerEvent::Rescind(_) => Type::Rescind,
             SchedulerEvent::InverseOffers(_) => Type::InverseOffers,
             SchedulerEvent::RescindInverseOffer(_) => Type::RescindInverseOffer,
-            SchedulerEvent::Update(_) => Type::Update,
+            SchedulerEvent::Update(..) => Type::Update,
             SchedulerEvent::UpdateOperation(_) => Type::UpdateOperationStatus,
             SchedulerEvent::Message(_) => Type::Message,
             SchedulerEvent::Failure { .. } => Type::Failure,

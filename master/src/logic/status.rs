@@ -84,7 +84,7 @@ impl State {
 
     /// Sends a status to a framework, if it is connected.
     pub(super) fn send_status(&mut self, framework: &FrameworkId, status: v1::TaskStatus) {
-        self.send_to_framework(framework, SchedulerEvent::Update(Box::new(status)));
+        self.send_to_framework(framework, SchedulerEvent::Update(Box::new(status), None));
     }
 
     /// Gives a task, already removed from the tables, a new state: stores it in the task and sends it to the framework.

@@ -8,6 +8,7 @@ use wire::link;
 use wire::v1;
 
 use super::counters::CounterName;
+use super::effect::SchedulerEvent;
 use super::ids::{LinkId, launch_field};
 use super::state::State;
 use super::status::record_status;
@@ -68,7 +69,11 @@ pub(super) fn on_status_update(state: &mut State, link: LinkId, mut update: Agen
     let Some(framework) = state.frameworks.get(&key.framework) else { return };
     // The agent may not know the framework's current capabilities yet.
     update.status.set_state(reported.seen_by(framework.partition_aware()).into());
-    state.send_status(&key.framework, update.status);
+    let latest_state = update.latest_state.seen_by(framework.partition_aware());
+    state.send_to_framework(
+        &key.framework,
+        SchedulerEvent::Update(Box::new(update.status), Some(latest_state)),
+    );
 }
 
 /// Stores an update in its task's row.

@@ -139,7 +139,7 @@ impl MemorySize for SchedulerEvent {
             // Estimated size of an offer's resources; the agent's description is shared.
             SchedulerEvent::Offers(offers) => offers.len() * 1024,
             SchedulerEvent::InverseOffers(offers) => size_of_val(offers.as_slice()),
-            SchedulerEvent::Update(status) => size_of_val(&**status) + status.encoded_len(),
+            SchedulerEvent::Update(status, _) => size_of_val(&**status) + status.encoded_len(),
             SchedulerEvent::UpdateOperation(status) => size_of_val(&**status) + status.encoded_len(),
             SchedulerEvent::Message(message) => size_of_val(&**message) + message.data.len(),
             SchedulerEvent::Error(message) => message.len(),

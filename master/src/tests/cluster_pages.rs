@@ -37,6 +37,7 @@ async fn pages_of_an_empty_cluster() {
         ("/maintenance/schedule", json!({})),
         ("/maintenance/status", json!({})),
         ("/quota", json!({})),
+        ("/allocator/offer_constraints_debug", json!({"frameworks": {}})),
         ("/weights", json!([])),
         ("/registrar(1)/registry", json!({"slaves": {"slaves": []}})),
     ] {

@@ -155,6 +155,7 @@ async fn codes_of_the_pages_of_every_process() {
             "\"data\":\"bGluZQ==\"",
         ),
         (r#"{"type":"LIST_FILES","list_files":{"path":"/master/log"}}"#, "LIST_FILES"),
+        (r#"{"type":"READ_LOG","read_log":{"offset":4,"length":4}}"#, "\"data\":\"bGluZQ==\""),
     ] {
         let answer = post_json(to, "/api/v1", call).await;
         assert!(answer.status == StatusCode::OK && answer.text().contains(needle), "{}", answer.text());

@@ -25,7 +25,7 @@ use crate::outcome::{Exit, ExitRecord, Failure, KillReason};
 use crate::spec::{Limits, WindowSize};
 
 /// Version of the protocol, increased when a message or field is added.
-pub const VERSION: u32 = 5;
+pub const VERSION: u32 = 6;
 
 /// First version whose keepers support joining commands and attaching to the container's standard input.
 pub const VERSION_WITH_SESSIONS: u32 = 2;
@@ -35,6 +35,9 @@ pub const VERSION_WITH_RESIZE: u32 = 4;
 
 /// First version whose keepers send signals to the container's own command.
 pub const VERSION_WITH_SIGNALS: u32 = 5;
+
+/// First version whose keepers raise the memory limit alone.
+pub const VERSION_WITH_MEMORY_LIMIT: u32 = 6;
 
 /// Longest frame in bytes, without its length field; a longer one closes the connection.
 pub const MAX_FRAME: usize = 64 << 10;
@@ -68,6 +71,8 @@ pub enum Command {
     CloseInput {},
     /// Replaces the container's limits: [`Report::Resized`] or [`Report::Refused`].
     Resize(Limits),
+    /// Raises the memory limit and keeps the others: [`Report::Resized`] or [`Report::Refused`].
+    RaiseMemoryLimit { bytes: u64 },
     /// A message of a newer version.
     #[serde(untagged)]
     Unknown(Newer),

@@ -305,7 +305,7 @@ impl Simulation {
             SchedulerEvent::Error(why) => {
                 return self.fail(format!("the master refuses chronos {id}, which leads: {why}"));
             }
-            SchedulerEvent::Update(status) => self.check_status(status),
+            SchedulerEvent::Update(status, _) => self.check_status(status),
             _ => {}
         }
         // Chronos ignores lost agents.

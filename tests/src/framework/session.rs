@@ -154,7 +154,7 @@ pub fn master_event<S, R, C>(event: &SchedulerEvent) -> Option<LogicEvent<S, R, 
             let read = |offer: &OfferOut| read_offer(&message(offer)).expect("masters offer valid resources");
             Some(LogicEvent::Offers(offers.iter().map(read).collect()))
         }
-        SchedulerEvent::Update(status) => Some(LogicEvent::Status(read_status(status))),
+        SchedulerEvent::Update(status, _) => Some(LogicEvent::Status(read_status(status))),
         SchedulerEvent::Failure { agent, executor: None } => Some(LogicEvent::AgentLost(agent.clone())),
         SchedulerEvent::Rescind(_)
         | SchedulerEvent::UpdateOperation(_)

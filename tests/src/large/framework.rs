@@ -98,7 +98,7 @@ impl Framework {
             SchedulerEvent::Subscribed { framework } => self.id = Some(framework),
             SchedulerEvent::Offers(offers) => self.offers.extend(offers),
             SchedulerEvent::Rescind(id) => self.offers.retain(|offer| offer.offer.id != id),
-            SchedulerEvent::Update(status) => return self.on_update(&status, instance),
+            SchedulerEvent::Update(status, _) => return self.on_update(&status, instance),
             SchedulerEvent::Failure { .. } | SchedulerEvent::Heartbeat => {}
             other => return Err(format!("{} receives {other:?}", self.info.name)),
         }

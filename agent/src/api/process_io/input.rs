@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{Response, StatusCode};
 use hyper::body::{Body as _, Frame};
+use model::ContainerId;
 use runtime::WindowSize;
 use security::Caller;
 use serving::server::RequestBody;
@@ -118,14 +119,18 @@ async fn write(
         return Err(bad_request("Expecting 'attach_container_input.type' to be CONTAINER_ID"));
     }
     let id = required(first.container_id, "attach_container_input.container_id")?;
-    let (id, is_task) = {
-        let view = api.view(caller).await?;
-        let id = view.resolve(&containers::id_of(&id));
-        let is_task = view.is_task(&id);
-        (id, is_task)
-    };
+    let view = api.view(caller).await?;
+    let id = view.resolve(&containers::id_of(&id));
+    let is_task = view.is_task(&id);
+    let is_in_live_root =
+        id.as_str().split_once('.').is_some_and(|(root, _)| view.is_live(&ContainerId::new(root)));
+    drop(view);
     let mut input = api.context.sessions.input(&id).await.map_err(|error| match error {
         InputError::Taken => ErrorResponse::new(StatusCode::CONFLICT, &error.to_string()),
+        // Mesos: 500, from which its CLI concludes that the session has ended.
+        InputError::Join(JoinError::NotRunning) if is_in_live_root => {
+            ErrorResponse::new(StatusCode::INTERNAL_SERVER_ERROR, &format!("Container {id} is not running"))
+        }
         InputError::Join(JoinError::NotRunning) => unknown(&id),
         // Without a terminal only a task may have an input.
         InputError::Join(JoinError::Refused(_)) if !is_task => no_switchboard(),

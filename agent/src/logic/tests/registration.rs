@@ -155,9 +155,9 @@ fn an_agent_that_leaves_ends_its_tasks_first() {
     world.acknowledge();
     expect![[r#"
         send late TASK_DROPPED SOURCE_AGENT REASON_EXECUTOR_TERMINATED 'The agent is shutting down: the operator asked for it'
-        write update t TASK_KILLED
+        write update t TASK_LOST
         destroy t
-        send t TASK_KILLED SOURCE_EXECUTOR 'Command terminated with signal Terminated'
+        send t TASK_LOST SOURCE_AGENT REASON_AGENT_REMOVED 'The agent is leaving the cluster'
         write acknowledged t
         write done t
         send unregister

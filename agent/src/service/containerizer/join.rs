@@ -3,7 +3,10 @@
 
 use std::time::Duration;
 
-use runtime::protocol::{self, Command, JoinRequest, Report, VERSION_WITH_SESSIONS, VERSION_WITH_SIGNALS};
+use runtime::protocol::{
+    self, Command, JoinRequest, Report, VERSION_WITH_MEMORY_LIMIT, VERSION_WITH_SESSIONS,
+    VERSION_WITH_SIGNALS,
+};
 use runtime::{Exit, Failure};
 use tokio::io::AsyncWriteExt;
 
@@ -78,6 +81,14 @@ pub(super) async fn signal(container: &Container, signal: i32) -> Result<(), Joi
     }
 }
 
+pub(super) async fn raise_memory_limit(container: &Container, bytes: u64) -> Result<(), JoinError> {
+    let mut keeper = request(container, &Command::RaiseMemoryLimit { bytes }).await?;
+    match response(&mut keeper, RESPONSE_TIMEOUT).await? {
+        Report::Resized {} => Ok(()),
+        _ => Err(JoinError::NotRunning),
+    }
+}
+
 /// Sends a command on a new connection.
 async fn request(container: &Container, command: &Command) -> Result<KeeperConnection, JoinError> {
     let frame = protocol::encode(command).map_err(|_| too_long())?;
@@ -91,12 +102,15 @@ async fn request(container: &Container, command: &Command) -> Result<KeeperConne
 /// Refuses a keeper that doesn't support a command, by the version in its first message. It may be older than this
 /// agent.
 fn check_version(hello: &Report, command: &Command) -> Result<(), JoinError> {
-    let first =
-        if let Command::Signal { .. } = command { VERSION_WITH_SIGNALS } else { VERSION_WITH_SESSIONS };
+    let first = match command {
+        Command::Signal { .. } => VERSION_WITH_SIGNALS,
+        Command::RaiseMemoryLimit { .. } => VERSION_WITH_MEMORY_LIMIT,
+        _ => VERSION_WITH_SESSIONS,
+    };
     match hello {
         Report::Hello { version, .. } if *version < first => Err(JoinError::Unsupported(
-            "The container was started by an earlier version of the agent, and can't be joined or signalled; start the \
-             task again"
+            "The container was started by an earlier version of the agent, and doesn't support this; start the task \
+             again"
                 .to_owned(),
         )),
         Report::Hello { .. } => Ok(()),

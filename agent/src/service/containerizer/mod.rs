@@ -312,6 +312,14 @@ impl Containerizer for RuntimeContainerizer {
         Box::pin(async move { join::signal(&*self.find(container)?, signal).await })
     }
 
+    fn raise_memory_limit<'a>(
+        &'a self,
+        container: &'a ContainerId,
+        bytes: u64,
+    ) -> Pending<'a, Result<(), JoinError>> {
+        Box::pin(async move { join::raise_memory_limit(&*self.find(container)?, bytes).await })
+    }
+
     fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<Statistics>> {
         Box::pin(async move {
             let read = call_runtime(&self.steps.runtime, container, Runtime::statistics).await?;

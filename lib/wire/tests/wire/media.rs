@@ -71,7 +71,7 @@ fn accepts() {
         assert_eq!(code(media::accept(&headers(&[("accept", value)]))), expected, "{value}");
     }
     assert_eq!(code(media::accept(&headers(&[]))), OK_JSON);
-    let two = headers(&[("accept", "text/html"), ("accept", "application/x-protobuf")]);
+    let two = headers(&[("accept", "application/json"), ("accept", "application/x-protobuf")]);
     assert_eq!(code(media::accept(&two)), OK_PROTOBUF);
     assert_eq!(
         media::accept(&headers(&[("accept", "text/html")])).unwrap_err().to_string(),

@@ -237,7 +237,7 @@ fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Optio
             }
             None
         }
-        SchedulerEvent::Update(status) => {
+        SchedulerEvent::Update(status, _) => {
             status.agent_id.as_ref().and_then(|agent| lock(&drivers.agents).get(&agent.value).cloned())
         }
         _ => None,
@@ -248,6 +248,11 @@ fn message(drivers: &Drivers, session: &Session, event: SchedulerEvent) -> Optio
         message_receiver: session.may_name_master(about.config.zk.is_some()).then_some(&own),
         // Drivers only check that there is a PID.
         agent: agent.as_deref().unwrap_or(&own),
+        latest_state: if let SchedulerEvent::Update(_, latest) = &event {
+            latest.map(Into::into)
+        } else {
+            None
+        },
     };
     from_event(stream::message(event, about), context)
 }

@@ -25,6 +25,25 @@ pub fn write_lists(o: &mut Object<'_>, view: &ClientView<'_>, index: &Index<'_>,
     o.objects("completed_frameworks", view.completed_frameworks.iter().filter(wanted), write);
 }
 
+/// Writes `/allocator/offer_constraints_debug`: the agents that each framework's constraints exclude, by role.
+pub fn offer_constraints(o: &mut Object<'_>, view: &ClientView<'_>) {
+    let write = |o: &mut Object<'_>, framework: &Framework| {
+        o.texts("suppressed_roles", framework.suppressed.iter().map(Role::as_str));
+        o.object("excluded_by_attribute_constraints", |o| {
+            for role in &framework.roles {
+                let excluded =
+                    view.agents.values().filter(|agent| framework.excludes(role, &agent.facts.info));
+                o.texts(role.as_str(), excluded.map(|agent| agent.facts.id.as_str()));
+            }
+        });
+    };
+    o.object("frameworks", |o| {
+        for framework in view.frameworks.values() {
+            o.object(framework.id.as_str(), |o| write(o, framework));
+        }
+    });
+}
+
 fn full(o: &mut Object<'_>, framework: &Framework, view: &View, index: &Index<'_>) {
     summary(o, framework, index);
     let info = &framework.info;

@@ -15,7 +15,7 @@ pub fn write(o: &mut Object<'_>, about: &ServerInfo, view: &ClientView<'_>) {
     o.text("id", about.id.as_str());
     o.text("pid", &about.pid());
     o.text("hostname", &about.hostname);
-    o.texts("capabilities", ["AGENT_DRAINING", "QUOTA_V2"]);
+    o.texts("capabilities", ["AGENT_UPDATE", "AGENT_DRAINING", "QUOTA_V2"]);
     let active = view.agents.values().filter(|agent| agent.is_active()).count();
     o.value("activated_slaves", active);
     o.value("deactivated_slaves", view.agents.len() - active);

@@ -187,7 +187,7 @@ impl Cluster {
             },
         });
         effects.into_iter().try_for_each(|effect| match effect {
-            Effect::ToFramework { event: SchedulerEvent::Update(status), .. } => {
+            Effect::ToFramework { event: SchedulerEvent::Update(status, _), .. } => {
                 Err(status.message().to_owned())
             }
             _ => Ok(()),

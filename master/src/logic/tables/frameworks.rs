@@ -65,6 +65,14 @@ pub struct Framework {
 }
 
 impl Framework {
+    /// Whether its offer constraints for a role exclude an agent.
+    pub fn excludes(&self, role: &Role, agent: &v1::AgentInfo) -> bool {
+        self.constraints
+            .as_ref()
+            .and_then(|all| all.by_role.get(role))
+            .is_some_and(|wanted| !wanted.accepts(agent))
+    }
+
     /// Creates the row of a framework without a stream.
     pub fn new(id: &FrameworkId, spec: FrameworkSpec, now: Timestamp) -> Framework {
         Framework {

@@ -10,7 +10,7 @@ use crate::kernel::linux;
 use crate::lifecycle::{Event, State};
 use crate::outcome::{Failure, OrFailure, Stage, chain};
 use crate::protocol::{Command, Report};
-use crate::spec::Limits;
+use crate::spec::{Controller, Limits};
 
 impl EventLoop<'_> {
     pub(super) fn handle_commands(&mut self, index: usize) {
@@ -48,6 +48,10 @@ impl EventLoop<'_> {
                     let report = resized.map_or_else(Report::Refused, |()| Report::Resized {});
                     self.clients.reply(index, &report);
                 }
+                Command::RaiseMemoryLimit { bytes } => {
+                    let raised = self.raise_memory_limit(bytes);
+                    self.clients.reply(index, &raised.map_or_else(Report::Refused, |()| Report::Resized {}));
+                }
                 // Signals for commands that joined are handled by the sessions.
                 Command::Signal { signal } => {
                     let sent = self.send_signal(signal);
@@ -82,6 +86,22 @@ impl EventLoop<'_> {
             counters.fill(&mut usage);
         }
         usage
+    }
+
+    fn raise_memory_limit(&mut self, bytes: u64) -> Result<(), Failure> {
+        let why = match self
+            .limits
+            .memory_limit_bytes
+            .filter(|_| self.controllers.contains(&Controller::Memory))
+        {
+            None => "the container has no memory limit".to_owned(),
+            Some(current) if bytes < current => format!(
+                "the container's memory limit is {} MB, and a lower one could cause an OOM kill; restart its task instead",
+                current >> 20
+            ),
+            Some(_) => return self.resize(Limits { memory_limit_bytes: Some(bytes), ..self.limits.clone() }),
+        };
+        Err(Failure::refused(Stage::Cgroup, why))
     }
 
     fn resize(&mut self, new: Limits) -> Result<(), Failure> {
