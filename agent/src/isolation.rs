@@ -19,7 +19,7 @@ const UNSUPPORTED: &[&str] = &[
 /// Isolators of Mesos that only offer a feature to tasks. They are accepted; tasks that need the feature are refused
 /// with the reason.
 const ON_DEMAND: &[&str] =
-    &["appc/runtime", "docker/volume", "filesystem/posix", "filesystem/shared", "volume/csi", "volume/image"];
+    &["appc/runtime", "filesystem/posix", "filesystem/shared", "volume/csi", "volume/image"];
 
 /// The parsed value of `--isolation`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -136,6 +136,7 @@ fn add(isolation: &mut Isolation, name: &str) -> Result<(), String> {
         | "posix/mem"
         | "process"
         | "environment_secret"
+        | "docker/volume"
         | "volume/host_path"
         | "volume/sandbox_path"
         | "volume/secret" => {}

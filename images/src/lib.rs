@@ -56,7 +56,9 @@ pub use pull::{PullError, PullOptions};
 pub use push::{PushError, Pushed, push};
 pub use reference::{ArchiveRef, DEFAULT_REGISTRY, ImageName, LayoutRef, NameError, RegistryRef};
 pub use registry::{DockerConfig, DockerConfigError, Mirrors, MirrorsError, RegistryError, list_tags};
-pub use snapshot::{CopySnapshotter, LayerDir, OverlaySnapshotter, Snapshot, SnapshotError, Snapshotter};
+pub use snapshot::{
+    CopySnapshotter, LayerDir, OverlaySnapshotter, Snapshot, SnapshotError, Snapshotter, extract_directory,
+};
 pub use source::SourceError;
 pub use store::{
     Image, ImageStore, ImageSummary, Inspection, Layer, LayerInspection, Problem, PrunePolicy, PruneReport,

@@ -33,8 +33,10 @@ impl Route {
             Route::Page(Page::State) => STATE,
             Route::Page(Page::Containers | Page::Statistics) => Check::Filter(&[Action::ViewContainer]),
             Route::Prometheus | Route::Page(Page::Containerizer) => Check::Gate(&[Action::GetEndpoint]),
-            Route::Trash => Check::Filter(&[Action::ViewRole]),
-            Route::ChangeTrash => Check::Objects(&[Action::DestroyVolume, Action::CreateVolume]),
+            Route::Trash | Route::Volumes => Check::Filter(&[Action::ViewRole]),
+            Route::ChangeTrash | Route::ChangeVolumes => {
+                Check::Objects(&[Action::DestroyVolume, Action::CreateVolume])
+            }
             Route::Network { takes_name } => Check::Objects(network_actions(takes_name)),
         }
     }

@@ -29,6 +29,10 @@ pub(super) enum Route {
     Trash,
     /// `/api/trash`
     ChangeTrash,
+    /// `/volumes`
+    Volumes,
+    /// `/api/volumes`
+    ChangeVolumes,
 }
 
 /// The older endpoints that only agents have.
@@ -48,10 +52,13 @@ impl Route {
     /// Whether a request may change something for a person or program. Executors only report about their own tasks.
     pub(super) fn may_change(self, uri: &http::Uri) -> bool {
         match self {
-            Route::Operator | Route::ChangeTrash | Route::Network { takes_name: true } => true,
+            Route::Operator
+            | Route::ChangeTrash
+            | Route::ChangeVolumes
+            | Route::Network { takes_name: true } => true,
             Route::Process(page) => page == ProcessPage::Logging && uri.query().is_some(),
             Route::Executor | Route::Absent | Route::Audit | Route::Health | Route::Prometheus => false,
-            Route::Page(_) | Route::Trash | Route::Network { takes_name: false } => false,
+            Route::Page(_) | Route::Trash | Route::Volumes | Route::Network { takes_name: false } => false,
         }
     }
 
@@ -67,9 +74,10 @@ impl Route {
             | Route::Process(ProcessPage::Logging)
             // The master recognises such requests by `api` in their path.
             | Route::ChangeTrash
+            | Route::ChangeVolumes
             | Route::Network { takes_name: true } => Some(READWRITE),
             Route::Audit | Route::Process(_) | Route::Prometheus | Route::Page(_) => Some(READONLY),
-Route::Trash | Route::Network { takes_name: false } => Some(READONLY),
+            Route::Trash | Route::Volumes | Route::Network { takes_name: false } => Some(READONLY),
         }
     }
 }
@@ -84,6 +92,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("api/v1", Route::Operator),
     ("api/v1/executor", Route::Executor),
     ("api/v1/resource_provider", Route::Absent),
+    ("api/volumes", Route::ChangeVolumes),
     ("audit", Route::Audit),
     ("containerizer/debug", Route::Page(Page::Containerizer)),
     ("containers", Route::Page(Page::Containers)),
@@ -102,6 +111,7 @@ pub(super) const ROUTES: &[(&str, Route)] = &[
     ("system/stats.json", Route::Process(ProcessPage::System)),
     ("trash", Route::Trash),
     ("version", Route::Process(ProcessPage::Version)),
+    ("volumes", Route::Volumes),
 ];
 
 #[cfg(test)]

@@ -1,13 +1,15 @@
 //! `/trash` lists the destroyed volumes that the agent keeps. `POST /api/trash` purges or restores one.
 
 use http::{Response, StatusCode};
+use model::named_volumes::VolumePath;
 use security::Caller;
 use security::access::{Action, Object};
 use serde_json::json;
 use wire::media;
 use wire::query::Query;
 
-use super::{Api, Body, ErrorResponse, bad_request, blocking, empty, required, with_type};
+use super::{Api, Body, ErrorResponse, bad_request, blocking, empty, required, volumes, with_type};
+use crate::service::named_volumes::NamedVolumes;
 use crate::service::trash::{Assignment, Trash, TrashEntry};
 
 async fn visible_entries(api: &Api, caller: &Caller) -> Result<Vec<TrashEntry>, ErrorResponse> {
@@ -23,7 +25,8 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 
-/// `action=purge&id=…`, or `action=restore&id=…&role=…&volume=…` for the volume whose CREATE will receive the data.
+/// `action=purge&id=…`, or `action=restore&id=…&role=…&volume=…` for the volume whose CREATE will receive the data. A
+/// named volume needs only `id`, and is back at once.
 pub(super) async fn change(
     api: &Api,
     query: &Query,
@@ -43,6 +46,14 @@ pub(super) async fn change(
             api.permit(caller, needs)?;
             let why = format!("{} has purged it", caller.name);
             blocking(move || trash.purge(&entry.id, &why)).await?
+        }
+        "restore" if entry.is_named => {
+            needs.push((Action::CreateVolume, Object::role(&entry.role)));
+            api.permit(caller, needs)?;
+            let path = entry.volume.parse::<VolumePath>().map_err(bad_request)?;
+            let store = NamedVolumes::new(&api.context.paths);
+            let restored = blocking(move || store.restore(&entry.id, &path)).await?;
+            Ok(restored.map_err(|error| volumes::refusal(&error))?)
         }
         "restore" => {
             let role = model::Role::new(required(query.get("role"), "role")?).map_err(bad_request)?;

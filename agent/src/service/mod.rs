@@ -11,6 +11,7 @@ mod grants;
 mod host;
 mod isolate;
 mod master_link;
+pub(crate) mod named_volumes;
 pub(crate) mod paths;
 mod port;
 mod random;

@@ -6,6 +6,7 @@
 //! slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/tasks/<task>   link to the latter
 //! containers/<container>                                           sandbox of a container that an API call launched
 //! volumes/roles/<role>/<id>                                        persistent volume, see `volume_dirs`
+//! volumes/named/<path>                                             named volume, see `named_volumes`
 //! meta/boot_id
 //! meta/resources/reservations.info                                 reservations, volumes and operations
 //! meta/slaves/latest -> <agent>

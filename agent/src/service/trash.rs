@@ -1,4 +1,4 @@
-//! The trash: the data of destroyed persistent volumes, kept for `--volume_trash_retention`. All calls are blocking.
+//! The trash: the data of destroyed volumes, kept for `--volume_trash_retention`. All calls are blocking.
 //!
 //! ```text
 //! <work_dir>/volumes/trash/<id>.json   the record of an entry, written before its data moves
@@ -6,7 +6,7 @@
 //! <mount>/.tepui-trash-<id>            the same on a MOUNT disk, until that gets another volume
 //! ```
 //!
-//! Only root can enter these directories. An entry is restored in two steps: an operator assigns it to a volume that
+//! Only root can enter these directories. A persistent volume is restored in two steps: an operator assigns it to a volume that
 //! doesn't exist yet, and the CREATE of that volume takes the data. So no task ever sees the volume empty.
 
 use std::fs::{self, File};
@@ -16,6 +16,7 @@ use std::sync::Mutex;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use model::Resource;
+use model::named_volumes::VolumePath;
 use serde::{Deserialize, Serialize};
 
 use super::checkpoint::{CheckpointError, Directories, failed, remove_tree, replace_bytes};
@@ -41,8 +42,9 @@ static LOCK: Mutex<()> = Mutex::new(());
 #[serde(default)]
 pub(crate) struct TrashEntry {
     pub(crate) id: String,
-    /// The persistence id.
+    /// The persistence id, or the path of a named volume.
     pub(crate) volume: String,
+    pub(crate) is_named: bool,
     pub(crate) role: String,
     pub(crate) principal: Option<String>,
     /// Size of the volume in MB.
@@ -120,16 +122,35 @@ impl Trash {
     /// the data is deleted.
     pub(super) fn add(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
         let _guard = lock(&LOCK);
-        match self.move_in(volume, directory) {
-            Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
-                tracing::warn!(
-                    volume = volume.volume_id(),
-                    "deleting a destroyed volume at once: the disk is full"
-                );
-                directory.delete_files()
-            }
-            moved => moved,
-        }
+        let name = volume.volume_id().unwrap_or_default();
+        or_delete(self.move_in(volume, directory), name, || directory.delete_files())
+    }
+
+    /// Like [`Trash::add`], for a named volume.
+    pub(super) fn add_named(&self, volume: &VolumePath, directory: &Path) -> Result<(), CheckpointError> {
+        let _guard = lock(&LOCK);
+        let id = hex::encode(random::<6>());
+        let entry = TrashEntry {
+            path: self.records.join(&id),
+            id,
+            volume: volume.to_string(),
+            is_named: true,
+            role: volume.role().to_owned(),
+            destroyed: now_secs(),
+            ..TrashEntry::default()
+        };
+        tracing::info!(%volume, id = entry.id, "moving a named volume to the trash");
+        let moved = self.store(&entry).and_then(|()| rename(directory, &entry.path));
+        or_delete(moved, &entry.volume, || remove_tree(directory))
+    }
+
+    /// Moves the data of an entry to a directory that doesn't exist. Returns false if there is no such entry.
+    pub(super) fn move_out(&self, id: &str, to: &Path) -> Result<bool, CheckpointError> {
+        let _guard = lock(&LOCK);
+        let Some(entry) = self.find(|entry| entry.id == id) else { return Ok(false) };
+        rename(&entry.path, to)?;
+        tracing::info!(volume = entry.volume, "restored a volume from the trash");
+        remove_tree(&self.record_file(&entry)).map(|()| true)
     }
 
     fn move_in(&self, volume: &Resource, directory: &VolumeDir) -> Result<(), CheckpointError> {
@@ -271,6 +292,21 @@ impl Trash {
                 return;
             }
         }
+    }
+}
+
+/// Deletes a volume if its move to the trash has failed because the disk is full.
+fn or_delete(
+    moved: Result<(), CheckpointError>,
+    volume: &str,
+    delete: impl FnOnce() -> Result<(), CheckpointError>,
+) -> Result<(), CheckpointError> {
+    match moved {
+        Err(CheckpointError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
+            tracing::warn!(volume, "deleting a destroyed volume at once: the disk is full");
+            delete()
+        }
+        moved => moved,
     }
 }
 

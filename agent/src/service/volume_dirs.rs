@@ -21,7 +21,7 @@ use super::checkpoint::{CheckpointError, Directories, failed, remove_tree};
 use super::paths::Paths;
 
 /// Mode of a new volume. Mesos: 0755.
-const VOLUME_MODE: u32 = 0o755;
+pub(super) const VOLUME_MODE: u32 = 0o755;
 pub(super) const DESTROYED: &str = "volumes/destroyed";
 
 /// The place of a persistent volume on the host.

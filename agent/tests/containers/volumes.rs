@@ -6,6 +6,7 @@ use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use integration::canary::{environment, leaks_in, secret};
+use model::named_volumes::NamedVolume;
 use serde_json::json;
 use wire::link::KillTask;
 use wire::v1;
@@ -13,7 +14,7 @@ use wire::v1::container_info::DockerInfo;
 use wire::v1::volume::{Mode, Source, source};
 
 use crate::canary::Canary;
-use crate::common::{eventually, framework, get, lines, task};
+use crate::common::{eventually, framework, get, lines, post, task};
 use crate::image;
 use crate::lifecycle::with_image;
 use crate::world::{Scenario, World};
@@ -24,6 +25,7 @@ pub const SCENARIOS: &[(&str, Scenario)] = &[
     ("missing_directories_are_made_where_the_operator_says", |world| Box::pin(missing(world))),
     ("secrets_of_volumes_are_nowhere_but_in_the_container", |world| Box::pin(secrets(world))),
     ("volumes_of_images_go_with_the_container", |world| Box::pin(of_images(world))),
+    ("named_volumes_are_seeded_shared_and_kept_while_in_use", |world| Box::pin(named(world))),
 ];
 
 fn of_host(container_path: &str, path: &Path, mode: Mode) -> v1::Volume {
@@ -216,4 +218,45 @@ async fn of_images(world: &mut World) {
     let last = end(world, mounting("own", command, &image, own)).await;
     assert_eq!(last, "TASK_FINISHED: Command exited with status 0");
     assert!(dir.join("made").exists());
+}
+
+async fn named(world: &mut World) {
+    let layout = world.path("with-data");
+    let fill = |root: &Path| {
+        let data = root.join("srv/data");
+        fs::create_dir_all(&data).unwrap();
+        fs::write(data.join("seed"), "seed\n").unwrap();
+        symlink("/srv/data", root.join("linked")).unwrap();
+    };
+    image::altered(&layout, fill, &BTreeMap::new());
+    let image = format!("oci:{}", layout.display());
+    let with = |id: &str, command: &str, name: &str| {
+        mounting(id, command, &image, vec![NamedVolume::new(name).unwrap().to_wire("/linked", Mode::Rw)])
+    };
+    world.start().await;
+    let holder = with("holder", "cd /linked && cat seed >copy && busybox rm seed && exec sleep 1000", "db");
+    world.master.run(&framework("F", true), holder).await;
+    while world.master.status().await.state() != v1::TaskState::TaskRunning {}
+    world.stop().await;
+    world.start().await;
+    let reader = with("reader", "cd /linked; while [ -e seed ]; do sleep 0.01; done; cat *", "db");
+    assert_eq!(end(world, reader).await, "TASK_FINISHED: Command exited with status 0");
+    assert_eq!(world.output("reader", "stdout"), "seed\n");
+    let last = end(world, with("foreign", "true", "shop/db")).await;
+    assert!(last.starts_with("TASK_ERROR") && last.contains("is for /shop and all below it"), "{last}");
+
+    let address = world.agent.as_ref().unwrap().address();
+    let delete =
+        async || post(address, "/api/volumes?action=delete&volume=db", "application/json", b"").await;
+    assert!(delete().await.text().contains("is in use"));
+    let kill = KillTask {
+        framework_id: "F".to_owned(),
+        task_id: "holder".to_owned(),
+        grace_period_seconds: Some(0.0),
+        ..Default::default()
+    };
+    world.master.send(kill).await;
+    while world.master.until_end().await.pop().unwrap().task_id.value != "holder" {}
+    eventually("the volume is deleted", async || delete().await.status == 200).await;
+    assert_eq!(get(address, "/volumes").await.json(), json!({"volumes": []}));
 }

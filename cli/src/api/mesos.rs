@@ -147,7 +147,12 @@ responses! {
         destroyed: Option<f64>,
         disk: Option<String>,
         is_restored: bool,
+        is_named: bool,
     }
+
+    /// An agent's `/volumes`.
+    struct NamedVolumes { volumes: Vec<NamedVolumeRow> }
+    struct NamedVolumeRow { volume: String, role: String, containers: u64 }
 }
 
 impl Agent {

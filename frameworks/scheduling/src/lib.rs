@@ -23,6 +23,7 @@ mod effect;
 mod error;
 mod event;
 mod event_loop;
+mod external_volume;
 pub mod flags;
 pub mod json;
 mod leader;
@@ -57,6 +58,7 @@ pub use effect::{Effect, FULL_RECONCILIATION_INTERVAL, MAX_ACCEPT_SIZE, MAX_LAUN
 pub use error::{ApiError, BadRecord, SchedulerError};
 pub use event::Event;
 pub use event_loop::{EventLoop, Input, LoopHandle, MAX_WAITING_BATCHES, NoLongerLeading, Reply};
+pub use external_volume::ExternalVolume;
 pub use leader::{Service, TermEnd};
 pub use leader_proxy::with_body;
 pub use leadership::{LeadershipHandle, LeadershipState, RequestTarget};

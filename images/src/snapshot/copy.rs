@@ -56,7 +56,7 @@ impl<'a> Copy<'a> {
         Self { root, linked: BTreeMap::new() }
     }
 
-    fn directory(&mut self, from: OwnedFd, to: BorrowedFd<'_>, path: &[u8]) -> Result<(), Errno> {
+    pub(super) fn directory(&mut self, from: OwnedFd, to: BorrowedFd<'_>, path: &[u8]) -> Result<(), Errno> {
         let mut entries = Dir::new(from)?;
         while let Some(entry) = entries.read() {
             let entry = entry?;

@@ -1,11 +1,13 @@
 //! Builds root file systems from layers, as an overlay or as a plain copy.
 
 mod copy;
+mod extract;
 mod inherit;
 mod overlay;
 mod union;
 
 pub use copy::CopySnapshotter;
+pub use extract::extract_directory;
 pub use overlay::OverlaySnapshotter;
 
 pub(crate) use inherit::Inheritance;

@@ -21,6 +21,7 @@ use super::{dirs, fence, launch, network, policy, process, sandbox, spec, volume
 use crate::config::Config;
 use crate::logic::{LaunchFailure, Program};
 use crate::service::executors::ExecutorTokens;
+use crate::service::named_volumes::NamedVolumes;
 use crate::service::paths::Paths;
 use crate::sync::lock;
 
@@ -139,6 +140,12 @@ impl Steps {
             };
             mounts = self.blocking(start, resolve).await?;
         }
+        let named = volumes::WantedNamedVolumes::of(start).map_err(invalid)?;
+        if !named.is_empty() {
+            let layers = image.as_ref().map(|(_, rootfs)| volumes::layers_of(rootfs)).unwrap_or_default();
+            let add = move |steps: &Steps, start: &Start| named.add_to(mounts, &steps.paths, start, &layers);
+            mounts = self.blocking(start, add).await?;
+        }
 
         begin(Step::Fetch)?;
         if !start.uris().is_empty() {
@@ -205,8 +212,10 @@ impl Steps {
     /// Removes all that a step created, even after an incomplete run. Succeeds if there is nothing to remove.
     fn undo_step(&self, step: Step, container: &ContainerId) -> Result<(), String> {
         match step {
-            // The sandbox stays readable until the logic deletes it. Mounts go with the container's processes.
-            Step::Sandbox | Step::Volumes => Ok(()),
+            // The sandbox stays readable until the logic deletes it.
+            Step::Sandbox => Ok(()),
+            // Mounts go with the container's processes.
+            Step::Volumes => NamedVolumes::new(&self.paths).release(container).map_err(|error| error.chain()),
             Step::Isolation => self.network.unregister(container).map_err(|error| error_chain(&error)),
             Step::Image => self.provisioner.remove_rootfs(container),
             Step::Fetch => {
@@ -230,6 +239,7 @@ impl Steps {
         let mut leftovers = BTreeSet::from_iter(self.network.containers());
         leftovers.extend(dirs::containers_in(&self.paths.provisioner()));
         leftovers.extend(dirs::containers_in(&self.paths.fetches()));
+        leftovers.extend(dirs::containers_in(&NamedVolumes::new(&self.paths).users()));
         leftovers.extend(self.runtime.containers().iter().map(|id| ContainerId::new(id.as_str())));
         for container in leftovers.iter().filter(|container| !is_known(container)) {
             self.undo_blocking(Step::Launch, container);

@@ -29,13 +29,13 @@ pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
     group::run(invocation, matches, COMMANDS)
 }
 
-fn agent_argument() -> Arg {
+pub(super) fn agent_argument() -> Arg {
     Arg::new("agent").required(true).value_name("AGENT").help(
         "Hostname, IP address or ip:port of the agent; or its id, of which the end such as S3 is enough",
     )
 }
 
-fn agent_of(matches: &ArgMatches) -> Result<&str, CommandError> {
+pub(super) fn agent_of(matches: &ArgMatches) -> Result<&str, CommandError> {
     let name = matches.get_one::<String>("agent").map(|name| name.trim());
     name.filter(|name| !name.is_empty()).ok_or_else(|| usage("the name of the agent is empty"))
 }
@@ -45,7 +45,7 @@ async fn fetch(master: &Master, query: &str) -> anyhow::Result<Vec<Agent>> {
     Ok(master.get::<Agents>(&format!("/overview/agents?{query}")).await?.agents)
 }
 
-async fn find(master: &Master, name: &str) -> anyhow::Result<Agent> {
+pub(super) async fn find(master: &Master, name: &str) -> anyhow::Result<Agent> {
     choose(search(master, name).await?, name)
 }
 

@@ -17,7 +17,7 @@ use super::{agent_argument, agent_of, call, check, choose, search};
 use crate::api::Volumes;
 use crate::api::{self, Connection, Marathon, Master, with_master};
 use crate::commands::cluster_api::ClusterApi;
-use crate::commands::reservation;
+use crate::commands::{reservation, volume};
 use crate::context::CommandResult;
 use crate::flags::{FlagSet, Flags};
 use crate::print::{self, visible};
@@ -51,7 +51,7 @@ struct Target {
 
 #[derive(Debug, Serialize)]
 struct Volume {
-    /// The persistence id.
+    /// The persistence id, or the path of a named volume.
     volume: String,
     app: Option<String>,
 }
@@ -128,7 +128,8 @@ fn select(agents: &[Agent], hosts: &[HostInfo], name: &str) -> anyhow::Result<Ta
     Ok(Target { agent: Some(agent), host: host.cloned() })
 }
 
-/// The master knows the volumes of registered agents, and Marathon those of its apps, even on a lost agent.
+/// The master knows the volumes of registered agents, and Marathon those of its apps, even on a lost agent. Only
+/// the agent itself knows its named volumes.
 async fn fetch_volumes(
     master: &Master,
     marathon: &Marathon,
@@ -151,6 +152,12 @@ async fn fetch_volumes(
     {
         if volumes.iter().all(|known| known.volume != volume) {
             volumes.push(Volume { volume, app: None });
+        }
+    }
+    if agent.registration.is_some() {
+        match async { volume::paths_on(&master.agent(&agent.id).await?).await }.await {
+            Ok(paths) => volumes.extend(paths.into_iter().map(|volume| Volume { volume, app: None })),
+            Err(error) => print::note(visible(&format!("the agent's named volumes are unknown: {error:#}"))),
         }
     }
     Ok(volumes)

@@ -12,6 +12,7 @@ mod positionals;
 mod publish;
 mod session;
 mod team;
+mod volumes;
 
 use std::process::ExitCode;
 
@@ -72,9 +73,9 @@ pub fn describe(command: Command) -> Command {
         .arg(
             repeatable(
                 "volume",
-                "HOST:CONTAINER[:ro]",
-                "Mount a file or directory of the agent's host in the task, if the agent allows it \
-                 (--host_path_volume_dirs); repeatable.",
+                "SOURCE:CONTAINER[:ro]",
+                "Mount a named volume such as data, which the agent creates on first use; or a path of the agent's host, \
+                 if the agent allows it (--host_path_volume_dirs); repeatable.",
             )
             .short('v'),
         )

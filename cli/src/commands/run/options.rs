@@ -9,7 +9,7 @@ use model::resources::{Amount, Milli, Resource, Resources};
 use model::secrets::SecretUse;
 use model::{Role, resources};
 use sdk::http::HttpClient;
-use sdk::launch::{Command, CommandTask, HostVolume, TaskDescription};
+use sdk::launch::{Command, CommandTask, TaskDescription};
 use security::access::PATH_LABEL;
 use wire::media::{self, ContentType};
 use wire::v1;
@@ -198,6 +198,7 @@ impl RunOptions {
             return Err(usage("--publish needs a network of its own for the task: leave --network out"));
         }
         let secrets = read_secrets(matches, &mut task, image.as_deref())?;
+        let volumes = super::volumes::read(&mut task, &volumes)?;
         if as_docker {
             container::use_docker_type(&mut task);
         }
@@ -217,7 +218,7 @@ impl RunOptions {
                     user: own.user.get()?,
                     resources,
                     limits: limits(own.limits.text().unwrap_or(usual_limits))?,
-                    volumes: volumes.iter().map(|text| volume(text)).collect::<Result<_, _>>()?,
+                    volumes,
                     kill_grace: own.kill_grace.get()?,
                     max_completion: own.max_completion_time.get()?,
                 },
@@ -396,30 +397,6 @@ fn uri(value: String) -> Uri {
     Uri { value, ..Uri::default() }
 }
 
-fn volume(text: &str) -> Result<HostVolume, CommandError> {
-    let parts: Vec<&str> = text.split(':').collect();
-    let (host, container, writable) = match parts[..] {
-        [host, container] | [host, container, "rw"] => (host, container, true),
-        [host, container, "ro"] => (host, container, false),
-        _ => return Err(invalid_flag("volume", text, "expected /host/path:/container/path or …:ro").into()),
-    };
-    // Docker: such paths are relative to the caller's directory, and other words are names of volumes.
-    let is_relative = [".", ".."].contains(&host) || host.starts_with("./") || host.starts_with("../");
-    let host = if is_relative { absolute(text, host)? } else { host.to_owned() };
-    if !host.starts_with('/') || container.is_empty() {
-        let why = "the path on the host must be absolute, or begin with ./ or ../";
-        return Err(invalid_flag("volume", text, why).into());
-    }
-    Ok(HostVolume { host, container: container.to_owned(), writable })
-}
-
-/// The absolute form of a path that is relative to the caller's directory.
-fn absolute(text: &str, path: &str) -> Result<String, CommandError> {
-    let wrong = |why: &str| CommandError::from(invalid_flag("volume", text, why));
-    let whole = std::fs::canonicalize(path).map_err(|error| wrong(&format!("{path}: {error}")))?;
-    whole.into_os_string().into_string().map_err(|_| wrong("the path is not valid UTF-8"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -441,18 +418,6 @@ mod tests {
         assert_eq!((read("cpus:2; mem:1G"), read("")), (Some(all), Some(Vec::new())));
         assert_eq!(read("mem:infinite").unwrap()[0].1, f64::INFINITY);
         assert_eq!([read("mem:0"), read("cpus:1G"), read("mem")], [None, None, None]);
-    }
-
-    #[test]
-    fn volumes_may_be_below_the_callers_directory() {
-        let host = |text: &str| volume(text).ok().map(|volume| volume.host);
-        let here = std::env::current_dir().unwrap().canonicalize().unwrap();
-        assert_eq!(host("/srv/../a:/b"), Some("/srv/../a".to_owned()));
-        assert_eq!(host(".:/b"), here.to_str().map(str::to_owned));
-        assert_eq!(host("./src/../src:/b:ro"), here.join("src").to_str().map(str::to_owned));
-        for wrong in ["data:/b", "./nothing-is-here:/b", "/a:", "/a"] {
-            assert_eq!(host(wrong), None, "{wrong}");
-        }
     }
 
     #[test]

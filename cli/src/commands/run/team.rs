@@ -70,7 +70,7 @@ fn flag_of(team: &Team) -> String {
     }
 }
 
-fn labeled_path(task: &TaskDescription) -> Option<Path> {
+pub(super) fn labeled_path(task: &TaskDescription) -> Option<Path> {
     task.labels.iter().find(|(key, _)| key == PATH_LABEL).map(|(_, path)| Path::of(path))
 }
 

@@ -17,7 +17,7 @@ use super::{name_argument, name_of, unknown_team};
 use crate::api::{self, ChronosFlag, MarathonFlag, Master, with_master};
 use crate::commands::policy::workloads::{Workloads, named};
 use crate::commands::policy::{change, fetch_grants};
-use crate::commands::{quota, role};
+use crate::commands::{quota, role, volume};
 use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
 use crate::print;
@@ -63,6 +63,8 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
         let require_idle = async || {
             let workloads = Workloads::fetch(&master).await?;
             let mut remaining = remaining(&workloads, &path);
+            // A later team with the same name would get their data.
+            remaining.extend(volume::describe_named_at(&master, &path).await?);
             if !force {
                 // Without the policy, those that don't run now would start unrestricted.
                 let found = schedulers.definitions(&workloads, &path).await;

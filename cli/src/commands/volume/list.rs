@@ -1,11 +1,11 @@
-//! `tepui volume list`: lists persistent volumes in use, orphaned and trashed.
+//! `tepui volume list`: lists named and persistent volumes in use, orphaned and trashed.
 
 use std::time::Duration;
 
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::{Volume, fetch_all};
+use super::{Kind, Volume, fetch_all};
 use crate::api::{self, Connection, MarathonFlag, with_master};
 use crate::context::{CommandResult, finish};
 use crate::flags::{FlagSet, Flags};
@@ -23,7 +23,7 @@ model::flags! {
 pub(super) const FLAGS: FlagSet = FlagSet::of::<ListFlags>();
 
 pub(super) fn describe(command: Command) -> Command {
-    command.about("List the persistent volumes of registered agents: in use, orphaned and trashed")
+    command.about("List the named and persistent volumes of registered agents: in use, orphaned and trashed")
 }
 
 pub(super) fn run(flags: &Flags, _: &ArgMatches) -> CommandResult {
@@ -45,7 +45,7 @@ fn table(volumes: Vec<Volume>) -> TextTable {
             one.state,
             or_dash(one.app),
             one.host,
-            format!("{} MB", one.size),
+            or_dash((one.kind == Kind::Persistent).then(|| format!("{} MB", one.size))),
             or_dash(destroyed),
             one.volume,
         ]);

@@ -1,8 +1,12 @@
-//! `tepui volume …`: lists, restores and purges persistent volumes, one file for each command.
+//! `tepui volume …`: manages persistent and named volumes, one file for each command.
 //!
-//! The master knows which volumes exist, Marathon which of them belong to apps, and each agent what is in its trash.
+//! The master knows which persistent volumes exist, and Marathon which of them belong to apps. Each agent knows its
+//! named volumes and its trash.
 
+mod create;
+mod delete;
 mod list;
+mod named;
 mod purge;
 mod restore;
 
@@ -13,6 +17,7 @@ use hyper::body::Bytes;
 use marathon::logic::{FRAMEWORK_LABEL, RESERVATION_LABEL};
 use model::overview::Reservation;
 use sdk::http::HttpRequest;
+use security::access::Path;
 use tokio::task::JoinSet;
 use wire::media;
 
@@ -21,19 +26,16 @@ use super::reservation;
 use crate::api::{AgentClient, Framework, Marathon, Master, Trash, TrashEntry, Volumes, parse};
 use crate::context::{CommandResult, Invocation};
 use crate::print::{self, visible};
+pub(super) use named::paths_on;
 
-const COMMANDS: &[Member] = members![list, restore, purge];
+const COMMANDS: &[Member] = members![list, create, delete, restore, purge];
 const ORPHANED: &str = "orphaned";
 const TRASHED: &str = "trashed";
-/// Maximum number of agents whose trash is listed in parallel.
+/// Maximum number of agents whose volumes are listed in parallel.
 const MAX_PARALLEL: usize = 64;
 
 pub fn describe(command: Command) -> Command {
-    group::describe(
-        command,
-        "List persistent volumes, and restore or purge orphaned and destroyed ones",
-        COMMANDS,
-    )
+    group::describe(command, "List, delete, restore and purge named and persistent volumes", COMMANDS)
 }
 
 pub fn run(invocation: &Invocation, matches: &ArgMatches) -> CommandResult {
@@ -48,19 +50,28 @@ fn volume_of(matches: &ArgMatches) -> &str {
     matches.get_one::<String>("volume").map_or("", |text| text.trim())
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Kind {
+    #[default]
+    Persistent,
+    Named,
+}
+
 /// A volume that exists, or is in the trash.
 #[derive(Clone, Debug, Default, serde::Serialize)]
 struct Volume {
     id: String,
-    /// The persistence id.
+    /// The persistence id, or the path of a named volume.
     volume: String,
+    kind: Kind,
     state: String,
     /// The app that it belongs to.
     app: Option<String>,
     agent_id: String,
     host: String,
     role: String,
-    /// In MB.
+    /// In MB; 0 for a named volume, which has no size.
     size: f64,
     /// When it was destroyed, in seconds since the epoch.
     destroyed: Option<f64>,
@@ -120,8 +131,11 @@ async fn fetch_trash(agent: &AgentClient) -> anyhow::Result<Vec<TrashEntry>> {
 }
 
 async fn change_trash(agent: &AgentClient, query: &str) -> anyhow::Result<()> {
-    let reply =
-        agent.send(&HttpRequest::post(format!("/api/trash?{query}"), media::JSON, Bytes::new())).await?;
+    post(agent, format!("/api/trash?{query}")).await
+}
+
+async fn post(agent: &AgentClient, path: String) -> anyhow::Result<()> {
+    let reply = agent.send(&HttpRequest::post(path, media::JSON, Bytes::new())).await?;
     anyhow::ensure!(
         reply.status.is_success(),
         "agent {agent}: {} {}",
@@ -151,37 +165,79 @@ async fn fetch_all(master: &Master, marathon: &Marathon) -> anyhow::Result<Vec<V
     }
     let mut volumes: Vec<Volume> =
         rows.iter().filter_map(|row| describe_existing(row, &known, &frameworks)).collect();
-    for agents in master.agents().await?.chunks(MAX_PARALLEL) {
-        let mut requests = JoinSet::new();
-        for agent in agents {
-            let client = master.client_for(agent)?;
-            let (agent_id, host) = (agent.id.clone(), agent.hostname.clone());
-            let place = Volume { agent_id, host, state: TRASHED.to_owned(), ..Volume::default() };
-            requests.spawn(async move { (place, fetch_trash(&client).await) });
-        }
-        for (place, entries) in requests.join_all().await {
-            let note = |error: &anyhow::Error| {
-                print::note(visible(&format!("failed to list the trash on {}: {error:#}", place.host)));
-            };
-            let entries = entries.inspect_err(note).unwrap_or_default();
-            volumes.extend(entries.iter().filter(|entry| !entry.is_restored).map(|entry| Volume {
-                id: entry.id.clone(),
-                volume: entry.volume.clone(),
-                role: entry.role.clone(),
-                size: entry.size,
-                destroyed: entry.destroyed,
-                disk: entry.disk.clone(),
-                ..place.clone()
-            }));
-        }
-    }
+    volumes.extend(fetch_from_agents(master).await?);
     volumes.sort_by(|a, b| (&a.host, &a.volume, &a.id).cmp(&(&b.host, &b.volume, &b.id)));
     Ok(volumes)
 }
 
-/// The only volume with this id or persistence id.
-fn find<'a>(volumes: &'a [Volume], wanted: &str) -> anyhow::Result<&'a Volume> {
-    let found: Vec<&Volume> = volumes.iter().filter(|one| one.id == wanted || one.volume == wanted).collect();
+/// Fetches the named and trashed volumes of all registered agents, with a note for each that doesn't answer.
+async fn fetch_from_agents(master: &Master) -> anyhow::Result<Vec<Volume>> {
+    let mut volumes = Vec::new();
+    for agents in master.agents().await?.chunks(MAX_PARALLEL) {
+        let mut requests = JoinSet::new();
+        for agent in agents {
+            let client = master.client_for(agent)?;
+            let place =
+                Volume { agent_id: agent.id.clone(), host: agent.hostname.clone(), ..Volume::default() };
+            requests.spawn(async move {
+                let fetched = fetch_from_agent(&client, &place).await;
+                fetched.with_context(|| {
+                    format!("failed to list the named volumes and the trash on {}", place.host)
+                })
+            });
+        }
+        for fetched in requests.join_all().await {
+            match fetched {
+                Ok(own) => volumes.extend(own),
+                Err(error) => print::note(visible(&format!("{error:#}"))),
+            }
+        }
+    }
+    Ok(volumes)
+}
+
+async fn fetch_from_agent(agent: &AgentClient, place: &Volume) -> anyhow::Result<Vec<Volume>> {
+    let mut volumes = named::fetch(agent, place).await?;
+    let entries = fetch_trash(agent).await?.into_iter().filter(|entry| !entry.is_restored);
+    volumes.extend(entries.map(|entry| Volume {
+        id: entry.id,
+        volume: entry.volume,
+        kind: if entry.is_named { Kind::Named } else { Kind::Persistent },
+        state: TRASHED.to_owned(),
+        role: entry.role,
+        size: entry.size,
+        destroyed: entry.destroyed,
+        disk: entry.disk,
+        ..place.clone()
+    }));
+    Ok(volumes)
+}
+
+/// Describes each named volume at a path or below it.
+pub(super) async fn describe_named_at(master: &Master, path: &Path) -> anyhow::Result<Vec<String>> {
+    let all = fetch_from_agents(master).await?.into_iter();
+    let own = all.filter(|one| one.state != TRASHED && path.covers(&Path::of(&one.role)));
+    Ok(own.map(|one| format!("volume {} on {}", one.volume, one.host)).collect())
+}
+
+/// Whether a volume is a named one outside of the trash, which can't be restored or purged.
+fn is_live_named(volume: &Volume) -> bool {
+    volume.kind == Kind::Named && volume.state != TRASHED
+}
+
+/// The only volume with this id, persistence id or path. Of several, those that the command can use count.
+fn find<'a>(
+    volumes: &'a [Volume],
+    wanted: &str,
+    is_usable: fn(&Volume) -> bool,
+) -> anyhow::Result<&'a Volume> {
+    let matches = |one: &&Volume| {
+        one.id == wanted || one.volume == wanted || one.volume.strip_prefix('/') == Some(wanted)
+    };
+    let mut found: Vec<&Volume> = volumes.iter().filter(matches).collect();
+    if found.iter().copied().any(is_usable) {
+        found.retain(|one| is_usable(one));
+    }
     match found[..] {
         [only] => Ok(only),
         [] => bail!("there is no volume '{}'; see `tepui volume list`", visible(wanted)),

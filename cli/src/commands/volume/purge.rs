@@ -7,7 +7,8 @@ use serde_json::json;
 use wire::query::encode;
 
 use super::{
-    ORPHANED, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, label, volume_argument, volume_of,
+    ORPHANED, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, label,
+    volume_argument, volume_of,
 };
 use crate::api::{Connection, Master, with_master};
 use crate::commands::reservation;
@@ -26,7 +27,9 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let marathon = Connection::new(flags).marathon()?;
     let as_json = flags.json()?;
     let volume = with_master(flags, async |master| {
-        let volume = find(&fetch_all(&master, &marathon).await?, volume_of(matches))?.clone();
+        let volume =
+            find(&fetch_all(&master, &marathon).await?, volume_of(matches), |one| !is_live_named(one))?
+                .clone();
         purge(&master, &volume).await.map(|()| volume)
     })?;
     let text = format!("{} on {}: purged", volume.volume, volume.host);
@@ -47,6 +50,9 @@ async fn purge(master: &Master, volume: &Volume) -> anyhow::Result<()> {
                 format!("{name} is destroyed, but not in the trash; see `tepui volume list`")
             })?;
             entry.id.clone()
+        }
+        _ if is_live_named(volume) => {
+            bail!("{name} is not in the trash; `tepui volume delete` moves it there")
         }
         (_, Some(app)) => bail!("{name} belongs to {}; `tepui app wipe` moves it to the trash", visible(app)),
         (_, None) => {

@@ -1,4 +1,4 @@
-//! `tepui volume restore`: gives a trashed, orphaned or replaced volume to an app.
+//! `tepui volume restore`: gives a trashed, orphaned or replaced volume to an app, or brings a named one back.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,10 @@ use marathon::logic::{PathId, ReservationId, Uuid};
 use serde_json::{Value, json};
 use wire::query::encode;
 
-use super::{TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, volume_argument, volume_of};
+use super::{
+    Kind, TRASHED, Volume, change_trash, fetch_all, fetch_trash, find, is_live_named, volume_argument,
+    volume_of,
+};
 use crate::api::{
     self, AgentClient, AppVolumes, Connection, Marathon, MarathonFlag, Master, Volumes, with_master,
 };
@@ -39,7 +42,7 @@ pub(super) fn describe(command: Command) -> Command {
     let app = "App that gets the volume, with the other volumes of the same instance. Without it, the next volume that \
                a framework creates with the same role and id gets the data";
     command
-        .about("Give a trashed, orphaned or replaced volume to an app")
+        .about("Give a trashed, orphaned or replaced volume to an app, or bring a named volume back from the trash")
         .arg(volume_argument())
         .arg(Arg::new("app").value_name("APP").help(app))
         .after_help("The app's instance restarts on the volume's agent. The volumes that it had are kept as replaced.")
@@ -53,8 +56,18 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     let instance = own.instance.text().map(str::trim);
     let volume = with_master(flags, async |master| {
         let all = fetch_all(&master, &marathon).await?;
-        let volume = find(&all, volume_of(matches))?;
+        let volume = find(&all, volume_of(matches), |one| !is_live_named(one))?;
         match &app {
+            _ if volume.kind == Kind::Named => {
+                let name = visible(&volume.volume);
+                ensure!(volume.state == TRASHED, "{name} is not in the trash");
+                ensure!(
+                    app.is_none(),
+                    "{name} is a named volume, which belongs to no app; leave the app out"
+                );
+                let agent = master.agent(&volume.agent_id).await?;
+                change_trash(&agent, &format!("action=restore&id={}", encode(&volume.id))).await?;
+            }
             Some(app) => {
                 Restore { master: &master, marathon: &marathon, app, instance }.run(&all, volume).await?;
             }
@@ -71,6 +84,7 @@ pub(super) fn run(flags: &Flags, matches: &ArgMatches) -> CommandResult {
     })?;
     let text = match &app {
         Some(app) => format!("{app}: restored {} on {}", volume.volume, volume.host),
+        None if volume.kind == Kind::Named => format!("{} on {}: restored", volume.volume, volume.host),
         None => format!("{} on {} gets its data back when it is created again", volume.volume, volume.host),
     };
     finish(print::result(as_json, &json!({"restored": volume}), &visible(&text)))

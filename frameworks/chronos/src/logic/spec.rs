@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::Milli;
 use model::resources::Ranges;
-use scheduling::{Agent, Expression, milli, number_text};
+use scheduling::{Agent, Expression, ExternalVolume, milli, number_text};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
 use super::names::JobName;
@@ -237,6 +237,8 @@ pub struct Volume {
     /// The host directory; `None` creates one in the sandbox.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_path: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalVolume>,
     pub container_path: String,
     pub writable: bool,
 }

@@ -22,7 +22,10 @@ pub(super) fn container(
         protocol: port.protocol.clone(),
     });
     let volumes = container.volumes.iter();
-    let volumes = volumes.map(|one| volume(&one.container_path, one.host_path.clone(), one.writable));
+    let volumes = volumes.map(|one| match &one.external {
+        Some(external) => external.to_wire(&one.container_path, one.writable),
+        None => volume(&one.container_path, one.host_path.clone(), one.writable),
+    });
     let networks = container.networks.iter();
     let mut info = v1::ContainerInfo { volumes: volumes.collect(), ..v1::ContainerInfo::default() };
     if container.docker {

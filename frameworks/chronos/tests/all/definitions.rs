@@ -216,3 +216,18 @@ fn programs_and_lines_for_the_shell_get_their_arguments() {
     let file = json!({"schedule": schedule, "command": "https://files.example.org/run.sh?v=2"});
     assert_eq!(run(file, &[]), ("./run.sh".to_owned(), Vec::new(), 1));
 }
+
+#[test]
+fn external_volumes_are_named_volumes_of_the_jobs_path() {
+    let fields = |name: &str| {
+        let external =
+            json!({"name": name, "provider": "local", "options": [{"key": "create", "value": "false"}]});
+        let container = json!({"image": "a", "volumes": [{"containerPath": "/data", "external": external}]});
+        json!({"schedule": "R/2030-01-01T00:00:00Z/P1D", "container": container})
+    };
+    let container = task_info(&launch(fields("data"), None)).container.unwrap();
+    let source = model::named_volumes::named_source(&container.volumes[0]).unwrap();
+    assert!(source.name == "data" && source.driver_options.is_some(), "{source:?}");
+    let refusal = read(&fields("shop/data")).unwrap_err();
+    assert!(refusal.message.contains("is for /shop and all below it, not for /a"), "{}", refusal.message);
+}

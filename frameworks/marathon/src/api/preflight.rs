@@ -71,6 +71,7 @@ fn kills_first(target: &Target) -> bool {
     target.spec.is_resident()
         || target.count == Count::All
         || target.spec.has_chosen_addresses()
+        || target.spec.has_exclusive_volume()
         || target.spec.upgrade_strategy.minimum_health_capacity.as_f64() < 1.0
 }
 

@@ -41,7 +41,10 @@ impl Moves {
 /// Whether an instance must stop before its replacement starts.
 pub(super) fn stops_first(spec: &Spec, count: u32) -> bool {
     let (_, ceiling) = capacity_bounds(count, &spec.upgrade_strategy);
-    ceiling <= count || spec.has_chosen_addresses() || spec.is_single_instance()
+    ceiling <= count
+        || spec.has_chosen_addresses()
+        || spec.is_single_instance()
+        || spec.has_exclusive_volume()
 }
 
 impl State {

@@ -37,7 +37,8 @@ impl State {
         });
         let (ids, mut views, wakeup) = self.views_of(now, id, &app, spec);
         self.plan_moves(now, id, &app.record, &mut views);
-        let old_stops_first = in_place || spec.has_chosen_addresses() || spec.is_resident();
+        let old_stops_first =
+            in_place || spec.has_chosen_addresses() || spec.is_resident() || spec.has_exclusive_volume();
         let survivors = self.count_survivors(id);
         let own = own_count(count, survivors, &views);
         let mut plan = plan(PlanGoal { count: own, spec, in_place: old_stops_first }, &views);

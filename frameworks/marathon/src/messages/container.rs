@@ -23,8 +23,10 @@ pub(super) fn container(
     let volumes = container.volumes.iter();
     // Persistent volumes are among the task's resources, and secrets are added later.
     let volumes = volumes.filter(|one| one.persistent.is_none() && one.secret.is_none());
-    let volumes =
-        volumes.map(|one| volume(&one.container_path, one.host_path.clone(), one.mode == VolumeMode::Rw));
+    let volumes = volumes.map(|one| match &one.external {
+        Some(external) => external.to_wire(&one.container_path, one.mode == VolumeMode::Rw),
+        None => volume(&one.container_path, one.host_path.clone(), one.mode == VolumeMode::Rw),
+    });
     Some(v1::ContainerInfo {
         r#type: kind.into(),
         volumes: volumes.collect(),

@@ -14,6 +14,7 @@ mod json;
 mod messy;
 mod moves;
 mod mutated;
+mod named_volumes;
 mod networks;
 mod overdue;
 mod overview;

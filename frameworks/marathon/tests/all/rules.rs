@@ -440,10 +440,7 @@ fn containers_that_break_a_rule_are_refused() {
 fn what_agents_cant_do_is_refused_at_its_path() {
     let volume = |volume: Value| json!({"container": {"type": "MESOS", "volumes": [volume]}});
     for (fields, path) in [
-        (
-            volume(json!({"containerPath": "a", "mode": "RW", "external": {"name": "b"}})),
-            "/container/volumes(0)",
-        ),
+        (volume(json!({"containerPath": "a", "mode": "RW", "csi": {"name": "b"}})), "/container/volumes(0)"),
         (
             json!({"container": docker(json!({"parameters": [{"key": "link", "value": "db"}]}))}),
             "/container/docker/parameters(0)",

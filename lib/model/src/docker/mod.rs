@@ -281,7 +281,7 @@ mod tests {
             ("shm-size", "big"),
             ("cap-add", "ALL"),
             ("cap-add", "UNKNOWN"),
-            ("volume", "data:/data"),
+            ("volume", "./data:/data"),
             ("tmpfs", "run"),
         ] {
             assert!(why(key, value).contains("expected"), "{key} {value}");

@@ -7,6 +7,7 @@ use wire::v1::volume::Mode;
 
 use super::bytes;
 use super::values::flag;
+use crate::named_volumes::NamedVolume;
 
 /// Default permissions: all users may create files, but only remove their own (sticky bit).
 const TMPFS_MODE: u32 = 0o1777;
@@ -34,21 +35,30 @@ impl fmt::Display for Tmpfs {
     }
 }
 
-/// Parses `/on/the/host:/in/the/container`, with `:ro` at its end for a read-only mount.
+/// Parses `/on/the/host:/in/the/container` or `name:/in/the/container`, with `:ro` at its end for a read-only mount.
 pub(super) fn volume(text: &str) -> Option<Volume> {
     let (host, rest) = text.split_once(':')?;
     let (container, words) = rest.split_once(':').unwrap_or((rest, "rw"));
     let mut mode = Mode::Rw;
+    let mut copies = true;
     for word in words.split(',') {
         match word.trim() {
             "ro" => mode = Mode::Ro,
+            "nocopy" => copies = false,
             // Relabelling for SELinux (`z`, `Z`) has no effect, since containers have no SELinux labels.
             "rw" | "z" | "Z" => {}
             _ => return None,
         }
     }
-    // In Docker, a source that is not a path is the name of a Docker volume.
-    (host.starts_with('/') && !container.is_empty()).then(|| Volume {
+    if container.is_empty() {
+        return None;
+    }
+    if !host.starts_with('/') {
+        let mut named = NamedVolume::new(host).ok()?;
+        named.copies = copies;
+        return Some(named.to_wire(container, mode));
+    }
+    Some(Volume {
         mode: mode.into(),
         container_path: container.to_owned(),
         host_path: Some(host.to_owned()),
@@ -127,7 +137,7 @@ mod tests {
             ("/srv:data:rw", some("/srv", "data", Mode::Rw)),
             ("/srv", None),
             ("/srv:", None),
-            ("data:/data", None),
+            ("data:/data:ro,nocopy", some("", "/data", Mode::Ro)),
             ("./srv:/data", None),
             ("/srv:/data:rx", None),
             ("/srv:/data:ro:x", None),

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 
 use model::Resources;
 use model::docker::{Parameters, RunOptions};
+use model::named_volumes::check_driver;
 use model::networks::{BUILT_IN_NETWORK, wanted};
 use wire::v1;
 use wire::v1::capability_info::Capability;
@@ -303,7 +304,22 @@ impl Restrictions<'_> {
             SourceType::Secret => Ok(()),
             SourceType::SandboxPath => source.sandbox_path.iter().try_for_each(|it| below_sandbox(&it.path)),
             SourceType::HostPath => mounts(source.host_path.as_ref().map_or("", |host| &host.path)),
-            kind @ (SourceType::DockerVolume | SourceType::CsiVolume | SourceType::Unknown) => self.require(
+            SourceType::DockerVolume => source.docker_volume.iter().try_for_each(|docker| {
+                match check_driver(docker.driver()) {
+                    // Docker: an absolute path in place of a name is a bind mount.
+                    Ok(()) if docker.name.starts_with('/') => mounts(&docker.name),
+                    // The agent keeps named volumes to their paths, and has no option that names a file.
+                    Ok(()) => Ok(()),
+                    Err(_) => {
+                        let what = format!(
+                            "the container mounts a volume of the driver {}",
+                            quoted(docker.driver())
+                        );
+                        self.require(Rule::HostPaths, what)
+                    }
+                }
+            }),
+            kind @ (SourceType::CsiVolume | SourceType::Unknown) => self.require(
                 Rule::HostPaths,
                 format_args!("the container mounts a volume of the type {}", kind.as_str_name()),
             ),

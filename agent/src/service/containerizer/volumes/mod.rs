@@ -1,6 +1,7 @@
 //! The volumes step: resolves a task's volumes. Files of the host are allowed only where the operator permits them. The
 //! runtime mounts the volumes.
 
+mod named;
 mod parse;
 mod persistent;
 
@@ -25,6 +26,7 @@ use super::start::Start;
 use crate::config::{Config, HostVolumes};
 use crate::logic::{Launch, LaunchFailure, Program};
 use crate::service::paths::{CONTAINERS, Paths, TASKS};
+pub(super) use named::{WantedNamedVolumes, layers_of};
 use parse::WantedVolume;
 pub(super) use persistent::Mounts;
 use persistent::PersistentVolumes;
@@ -34,9 +36,10 @@ const SHARED_MODE: u32 = 0o777;
 
 pub(super) fn check(start: &Start) -> Result<(), String> {
     let volumes = parse::volumes(&start.task)?;
+    let named = WantedNamedVolumes::of(start)?;
     match start.launch.program {
         _ if start.launch.program.is_nested() => Ok(()),
-        Program::Shared(_) if !volumes.is_empty() => {
+        Program::Shared(_) if !volumes.is_empty() || !named.is_empty() => {
             Err(unsupported("volumes in the container of a default executor"))
         }
         // Same message as in Mesos.

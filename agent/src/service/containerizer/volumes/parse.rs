@@ -1,5 +1,6 @@
 //! Parses the volumes of a task, from Mesos' messages and from parameters of `docker run`. Does no I/O.
 
+use model::named_volumes::{check_driver, named_source};
 use runtime::{MemoryDir, Secret, Volume, VolumeSource};
 use wire::v1;
 use wire::v1::mount_propagation::Mode as Propagation;
@@ -20,19 +21,26 @@ pub(super) struct WantedVolume {
     pub(super) is_in_parent: bool,
 }
 
+/// The volumes of a task's container and of its parameters, as Mesos' messages.
+pub(super) fn messages(task: &v1::TaskInfo) -> Result<Vec<v1::Volume>, String> {
+    let own = task.container.iter().flat_map(|container| &container.volumes).cloned();
+    Ok(own.chain(parameters::options(task)?.run.volumes).collect())
+}
+
+/// All volumes but the [named](super::named) ones.
 pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> {
     let options = parameters::options(task)?.run;
-    let named: Vec<&v1::Volume> =
-        task.container.iter().flat_map(|container| &container.volumes).chain(&options.volumes).collect();
+    let messages = messages(task)?;
+    let unnamed: Vec<&v1::Volume> = messages.iter().filter(|volume| named_source(volume).is_none()).collect();
     let secret = |volume: &&v1::Volume| {
         let secret = volume.source.as_ref()?.secret.as_ref()?;
         Some(secret.value.as_ref()?.data.len())
     };
-    if named.iter().filter_map(secret).sum::<usize>() > MAX_SECRET_BYTES {
+    if unnamed.iter().filter_map(secret).sum::<usize>() > MAX_SECRET_BYTES {
         let limit = MAX_SECRET_BYTES >> 10;
         return Err(format!("The secrets of the task's volumes have more than {limit} kB"));
     }
-    let mut volumes = named.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
+    let mut volumes = unnamed.into_iter().map(read).collect::<Result<Vec<_>, _>>()?;
     volumes.extend(options.tmpfs.iter().map(|tmpfs| {
         let source = VolumeSource::Memory(MemoryDir {
             max_bytes: tmpfs.max_bytes,
@@ -102,11 +110,10 @@ fn of_source(source: &v1::volume::Source) -> Result<VolumeSource, String> {
             Ok(VolumeSource::Secret(Secret::new(value.data.to_vec())))
         }
         Type::DockerVolume => {
-            let name = source.docker_volume.as_ref().map(|volume| volume.name.as_str()).unwrap_or_default();
-            Err(format!(
-                "The task asks for the Docker volume '{name}', but agents have no Docker and no volume drivers; mount a \
-                 directory of the host instead (host_path)"
-            ))
+            // Docker: an absolute path in place of a name is a bind mount.
+            let docker = source.docker_volume.as_ref().ok_or_else(lacking)?;
+            check_driver(docker.driver()).map_err(|why| format!("Can't mount {}: {why}", docker.name))?;
+            Ok(VolumeSource::Host(docker.name.as_str().into()))
         }
         Type::CsiVolume => Err(unsupported("a CSI volume")),
         Type::Unknown => Err("A volume has a source without a type".to_owned()),
@@ -146,6 +153,8 @@ mod tests {
                 volume("/c", sandbox(), true),
             ),
             (of("HOST_PATH", r#""host_path":{"path":"/h"}"#), volume("/c", host(), true)),
+            (of("DOCKER_VOLUME", r#""docker_volume":{"name":"/h"}"#), volume("/c", host(), true)),
+            (of("DOCKER_VOLUME", r#""docker_volume":{"name":"h"}"#), Ok(Vec::new())),
             (
                 of("SANDBOX_PATH", r#""sandbox_path":{"type":"SELF","path":"a/b"}"#),
                 volume("/c", sandbox(), true),
@@ -189,7 +198,7 @@ mod tests {
             (of("SANDBOX_PATH", r#""sandbox_path":{"path":"a"}"#), "Unknown"),
             (of("SECRET", r#""secret":{"type":"REFERENCE","reference":{"name":"a"}}"#), "by value"),
             (of("SECRET", &format!(r#""secret":{{"type":"VALUE","value":{{"data":"{large}"}}}}"#)), "512 kB"),
-            (of("DOCKER_VOLUME", r#""docker_volume":{"driver":"rexray","name":"db"}"#), "Docker volume 'db'"),
+            (of("DOCKER_VOLUME", r#""docker_volume":{"driver":"rexray","name":"/db"}"#), "driver 'rexray'"),
             (of("CSI_VOLUME", r#""csi_volume":{"plugin_name":"p"}"#), "CSI"),
             (of("HOST_PATH", r#""secret":{"type":"VALUE"}"#), "HOST_PATH lacks"),
         ] {

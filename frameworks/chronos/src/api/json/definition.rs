@@ -143,7 +143,15 @@ fn container_json(container: &Container) -> Value {
     });
     let volumes = container.volumes.iter().map(|volume| {
         let mode = if volume.writable { "RW" } else { "RO" };
-        json!({"hostPath": volume.host_path, "containerPath": volume.container_path, "mode": mode})
+        let mut shown =
+            json!({"hostPath": volume.host_path, "containerPath": volume.container_path, "mode": mode});
+        if let Some(external) = &volume.external {
+            let options: Vec<_> =
+                external.options.iter().map(|(key, value)| json!({"key": key, "value": value})).collect();
+            shown["external"] =
+                json!({"name": external.name, "provider": external.provider, "options": options});
+        }
+        shown
     });
     let parameters = container.parameters.iter().map(|(key, value)| json!({"key": key, "value": value}));
     let network = match container.network {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use scheduling::ExternalVolume;
 use scheduling::json::Field;
 
 use crate::logic::spec::{Container, Network, OverlayNetwork, PortMapping, Volume};
@@ -85,16 +86,13 @@ fn network(item: &Field<'_>) -> OverlayNetwork {
 }
 
 fn volume(item: &Field<'_>) -> Option<Volume> {
-    if item.get("external").is_given() {
-        item.refuse("external volumes are not supported");
-        return None;
-    }
     let container_path = item.get("containerPath").filled_text();
     if container_path.is_none() {
         item.refuse("a volume needs a 'containerPath'");
     }
     Some(Volume {
         host_path: item.get("hostPath").loose_text().filter(|path| !path.is_empty()),
+        external: ExternalVolume::read(item),
         container_path: container_path?,
         writable: item.get("mode").word(&[("RW", true), ("RO", false)]).unwrap_or(true),
     })

@@ -54,6 +54,7 @@ pub(super) fn read(job: &Field<'_>, defaults: &Defaults, now: Time) -> Option<(J
     if let Some(name) = &name {
         spec.task.secrets =
             super::secrets::read(&job.get("secrets"), &spec.path(name), spec.task.container.as_ref());
+        scheduling::ExternalVolume::check_paths(&job.get("container"), &spec.path(name));
     }
     let counters = GivenCounters {
         successes: job.get("successCount").whole(),

@@ -119,6 +119,7 @@ pub(super) fn definition(app: &Field<'_>, group: &PathId, cluster: &Cluster) -> 
         instances: count.clone(),
     };
     volumes::check_resident(app, &fields, id.as_str().len(), &spec, instances);
+    volumes::check_external(app, id.as_str(), &spec);
     volumes::check_residency(&app.get("residency"), &spec);
     let definition = Definition { id, spec, instances };
     network::check_known(app, &count, &definition, cluster);
@@ -215,7 +216,7 @@ pub(super) fn upgrade_strategy(field: &Field<'_>, spec: &Spec) -> UpgradeStrateg
     let old_stops_first = spec.is_single_instance() || spec.has_chosen_addresses();
     let default = match old_stops_first && !field.is_given() {
         true => UpgradeStrategy { minimum_health_capacity: Share::NONE, maximum_over_capacity: Share::NONE },
-        false if spec.is_resident() => UpgradeStrategy {
+        false if spec.is_resident() || spec.has_exclusive_volume() => UpgradeStrategy {
             minimum_health_capacity: Share::percent(50),
             maximum_over_capacity: Share::NONE,
         },

@@ -1,5 +1,6 @@
 //! Reads an app's container: image, options and volumes.
 
+use scheduling::ExternalVolume;
 use scheduling::json::Field;
 
 use super::volumes;
@@ -95,12 +96,11 @@ fn read_parameters(field: &Field<'_>, kind: ContainerType) -> Vec<Parameter> {
 }
 
 fn read_volume(field: &Field<'_>) -> Option<Volume> {
-    for (kind, name) in [("external", "external"), ("csi", "CSI")] {
-        if field.get(kind).is_given() {
-            field.refuse(&format!("{name} volumes are not supported yet"));
-            return None;
-        }
+    if field.get("csi").is_given() {
+        field.refuse("CSI volumes are not supported yet");
+        return None;
     }
+    let external = ExternalVolume::read(field);
     let needed = |name, why| field.get(name).required(why);
     let container_path = needed("containerPath", "the path in the container is needed").filled_text();
     if field.get("secret").is_given() {
@@ -111,16 +111,23 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
             host_path: None,
             mode: VolumeMode::Ro,
             persistent: None,
+            external: None,
             secret,
         });
     }
     let persistent = volumes::read(&field.get("persistent"));
-    let host_path = persistent
-        .is_none()
+    let host_path = (persistent.is_none() && !field.get("external").is_given())
         .then(|| needed("hostPath", "the path on the host is needed").filled_text())
         .flatten();
     let mode = needed("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
-    let volume = Volume { container_path: container_path?, host_path, mode: mode?, persistent, secret: None };
+    let volume = Volume {
+        container_path: container_path?,
+        host_path,
+        mode: mode?,
+        persistent,
+        external,
+        secret: None,
+    };
     if volume.persistent.is_some() {
         volumes::check_mount(field, &volume.container_path, volume.mode);
     }

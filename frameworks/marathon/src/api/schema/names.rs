@@ -85,8 +85,11 @@ static CONTAINER: ObjectNames = ObjectNames {
 };
 
 static VOLUME: ObjectNames = ObjectNames {
-    fields: &["containerPath", "hostPath", "mode", "external", "csi", "secret"],
-    objects: &[("persistent", &PERSISTENT)],
+    fields: &["containerPath", "hostPath", "mode", "csi", "secret"],
+    objects: &[
+        ("persistent", &PERSISTENT),
+        ("external", &plain(&["name", "options", "provider", "shared", "size"])),
+    ],
 };
 
 static PERSISTENT: ObjectNames = plain(&["type", "size", "maxSize", "profileName", "constraints"]);

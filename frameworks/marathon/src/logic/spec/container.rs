@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use scheduling::ExternalVolume;
 use serde::{Deserialize, Serialize};
 
 use super::{PersistentVolume, SecretName};
@@ -73,7 +74,7 @@ pub enum VolumeMode {
     Ro,
 }
 
-/// A host directory or a persistent volume that is mounted in the container.
+/// A host directory, a secret, or a persistent or named volume that is mounted in the container.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume {
@@ -84,6 +85,8 @@ pub struct Volume {
     pub mode: VolumeMode,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistent: Option<PersistentVolume>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalVolume>,
     /// The name of a secret, if this is a file with its value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::Milli;
+use scheduling::ExternalVolume;
 use serde::{Deserialize, Serialize};
 
 use super::{Constraint, Spec};
@@ -58,6 +59,15 @@ impl Spec {
 
     pub fn is_resident(&self) -> bool {
         self.persistent_volumes().next().is_some()
+    }
+
+    pub fn external_volumes(&self) -> impl Iterator<Item = &ExternalVolume> {
+        self.container.iter().flat_map(|container| &container.volumes).filter_map(|one| one.external.as_ref())
+    }
+
+    /// Whether it has a named volume that an instance must not share with its replacement.
+    pub fn has_exclusive_volume(&self) -> bool {
+        self.external_volumes().any(|volume| !volume.shared)
     }
 
     /// Whether its persistent volumes are these. Their sizes may differ.

@@ -53,7 +53,8 @@ impl View {
                 "Only {places} of its {count} instances can run on the known agents, one on each"
             ));
         }
-        let is_stuck = count == places && floor == count && !spec.has_chosen_addresses();
+        let is_stuck =
+            count == places && floor == count && !spec.has_chosen_addresses() && !spec.has_exclusive_volume();
         (is_stuck && has_fixed_ports).then(|| {
             "Its instances can't be replaced: there is one on each agent that has its ports, and minimumHealthCapacity lets \
              none stop before another one runs"

@@ -87,7 +87,12 @@ fn only_volumes_and_files_of_the_sandbox_are_allowed() {
         (json!({"host_path": "a/../../b"}), &[HostPaths]),
         (sandbox("/etc"), &[HostPaths]),
         (json!({"source": {"type": "HOST_PATH", "host_path": {"path": "etc"}}}), &[HostPaths]),
-        (json!({"source": {"type": "DOCKER_VOLUME", "docker_volume": {"name": "v"}}}), &[HostPaths]),
+        (json!({"source": {"type": "DOCKER_VOLUME", "docker_volume": {"name": "v"}}}), &[]),
+        (json!({"source": {"type": "DOCKER_VOLUME", "docker_volume": {"name": "/etc"}}}), &[HostPaths]),
+        (
+            json!({"source": {"type": "DOCKER_VOLUME", "docker_volume": {"driver": "nfs", "name": "v"}}}),
+            &[HostPaths],
+        ),
         (json!({"source": {"type": "CSI_VOLUME"}}), &[HostPaths]),
         (json!({"source": {}}), &[HostPaths]),
     ] {

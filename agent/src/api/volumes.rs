@@ -1,0 +1,76 @@
+//! `/volumes` lists the agent's named volumes. `POST /api/volumes` creates or deletes one.
+
+use std::time::Duration;
+
+use http::{Response, StatusCode};
+use model::named_volumes::VolumePath;
+use security::Caller;
+use security::access::{Action, Object};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+use wire::media;
+use wire::query::Query;
+
+use super::{Api, Body, ErrorResponse, bad_request, blocking, empty, required, with_type};
+use crate::service::named_volumes::{NamedVolumeError, NamedVolumes};
+
+/// How long a deletion waits for a volume's last container, which is removed just after its task has exited.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) fn refusal(error: &NamedVolumeError) -> ErrorResponse {
+    let status = match error {
+        NamedVolumeError::Missing(_) => StatusCode::NOT_FOUND,
+        NamedVolumeError::Exists(_) | NamedVolumeError::InUse(_) | NamedVolumeError::TooMany(_) => {
+            StatusCode::CONFLICT
+        }
+        NamedVolumeError::Seed(..) | NamedVolumeError::Disk(_) => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    ErrorResponse::new(status, &model::error_chain(error))
+}
+
+pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, ErrorResponse> {
+    let store = NamedVolumes::new(&api.context.paths);
+    let all = blocking(move || store.list()).await?.map_err(|error| refusal(&error))?;
+    let rights = api.context.policy.now().rights(caller.subject());
+    let visible = all.iter().filter(|(path, _)| rights.may(Action::ViewRole, &Object::role(path.role())));
+    let rows = visible
+        .map(|(path, users)| json!({"volume": path.to_string(), "role": path.role(), "containers": users}));
+    let answer = json!({"volumes": rows.collect::<Vec<_>>()});
+    Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
+}
+
+/// `action=create&volume=PATH`, or `action=delete&volume=PATH`, which moves the volume to the trash.
+pub(super) async fn change(
+    api: &Api,
+    query: &Query,
+    caller: &Caller,
+) -> Result<Response<Body>, ErrorResponse> {
+    let path = required(query.get("volume"), "volume")?.parse::<VolumePath>().map_err(bad_request)?;
+    serving::audit::set_target([&path.to_string()]);
+    let object = Object::role(path.role());
+    let store = NamedVolumes::new(&api.context.paths);
+    let done = match required(query.get("action"), "action")? {
+        "create" => {
+            api.permit(caller, vec![(Action::CreateVolume, object)])?;
+            blocking(move || store.create(&path)).await?
+        }
+        "delete" => {
+            // The ACL file names the creator here, which a named volume doesn't record.
+            api.permit(caller, vec![(Action::DestroyVolume, Object { name: None, ..object })])?;
+            let deadline = Instant::now() + RELEASE_TIMEOUT;
+            loop {
+                let store = store.clone();
+                let path = path.clone();
+                match blocking(move || store.delete(&path)).await? {
+                    Err(NamedVolumeError::InUse(_)) if Instant::now() < deadline => {
+                        sleep(POLL_INTERVAL).await
+                    }
+                    done => break done,
+                }
+            }
+        }
+        _ => return Err(bad_request("'action' must be create or delete")),
+    };
+    done.map(|()| empty(StatusCode::OK)).map_err(|error| refusal(&error))
+}

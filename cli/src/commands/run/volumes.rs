@@ -1,0 +1,84 @@
+//! `--volume` of `tepui run`: paths of the agent's host, and named volumes.
+
+use model::flags::invalid_flag;
+use model::named_volumes::NamedVolume;
+use sdk::launch::{HostVolume, TaskDescription};
+use wire::v1::volume::Mode;
+
+use super::team::labeled_path;
+use crate::context::CommandError;
+
+/// Adds the named volumes among `texts` to the task's container, and returns the others.
+pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolume>, CommandError> {
+    let mut of_host = Vec::new();
+    for text in texts {
+        let refuse = |why: &str| CommandError::from(invalid_flag("volume", text, why));
+        let parts: Vec<&str> = text.split(':').collect();
+        let (source, container, mode) = match parts[..] {
+            [source, container] | [source, container, "rw"] if !container.is_empty() => {
+                (source, container, Mode::Rw)
+            }
+            [source, container, "ro"] if !container.is_empty() => (source, container, Mode::Ro),
+            _ => return Err(refuse("expected /host/path:/container/path, name:/container/path or …:ro")),
+        };
+        // Docker: such paths are relative to the caller's directory, and other words are names of volumes.
+        let host = if matches!(source.split('/').next(), Some("." | "..")) {
+            let whole =
+                std::fs::canonicalize(source).map_err(|error| refuse(&format!("{source}: {error}")))?;
+            whole.into_os_string().into_string().map_err(|_| refuse("the path is not valid UTF-8"))?
+        } else if source.starts_with('/') {
+            source.to_owned()
+        } else {
+            let named = NamedVolume::new(&qualified(task, source.trim()))
+                .map_err(|why| refuse(&format!("{why}; a path on the host begins with /, ./ or ../")))?;
+            task.container_mut().volumes.push(named.to_wire(container, mode));
+            continue;
+        };
+        of_host.push(HostVolume { host, container: container.to_owned(), writable: mode == Mode::Rw });
+    }
+    Ok(of_host)
+}
+
+/// Puts a plain name into the top-level path of the task's label. An agent would take a label such as `/shop` for the
+/// id of an app outside of groups.
+fn qualified(task: &TaskDescription, name: &str) -> String {
+    match labeled_path(task).filter(|path| !path.is_root() && !name.contains('/')) {
+        Some(path) => format!("{}/{name}", &path.top_level().as_str()[1..]),
+        None => name.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use model::named_volumes::named_source;
+    use security::access::PATH_LABEL;
+
+    use super::*;
+
+    #[test]
+    fn volumes_may_be_below_the_callers_directory() {
+        let host =
+            |text: &str| Some(read(&mut TaskDescription::default(), &[text.to_owned()]).ok()?.remove(0).host);
+        let here = std::env::current_dir().unwrap().canonicalize().unwrap();
+        assert_eq!(host("/srv/../a:/b"), Some("/srv/../a".to_owned()));
+        assert_eq!(host(".:/b"), here.to_str().map(str::to_owned));
+        assert_eq!(host("./src/../src:/b:ro"), here.join("src").to_str().map(str::to_owned));
+        for wrong in ["~/data:/b", ":/b", "./nothing-is-here:/b", "/a:", "/a"] {
+            assert_eq!(host(wrong), None, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn other_sources_are_names_in_the_path_of_the_task() {
+        for (path, text, expected) in [
+            ("/", "data:/d", "data"),
+            ("/shop/web", "data:/d:ro", "shop/data"),
+            ("/shop", "blog/a:/d", "blog/a"),
+        ] {
+            let labels = vec![(PATH_LABEL.to_owned(), path.to_owned())];
+            let mut task = TaskDescription { labels, ..TaskDescription::default() };
+            assert_eq!(read(&mut task, &[text.to_owned()]).ok(), Some(Vec::new()));
+            assert_eq!(named_source(&task.container_mut().volumes[0]).unwrap().name, expected);
+        }
+    }
+}

@@ -1,0 +1,245 @@
+//! Named volumes: directories on an agent that tasks find by name, like those of Docker's driver `local`.
+//!
+//! Mesos' `DOCKER_VOLUME` carries them. Like a secret, a volume has a path, and is for its directory and all below it.
+
+use std::fmt;
+use std::str::FromStr;
+
+use wire::v1;
+use wire::v1::volume::source::{DockerVolume, Type};
+use wire::v1::volume::{Mode, Source};
+
+use crate::file_names;
+
+/// The only volume driver.
+pub const DRIVER: &str = "local";
+/// Maximum length of a name without its directory, in bytes.
+const MAX_NAME_LENGTH: usize = 128;
+/// Maximum number of characters of a user's text that a message repeats.
+const MAX_QUOTED: usize = 200;
+const CREATE_OPTION: &str = "create";
+const COPY_OPTION: &str = "copy";
+
+/// Why a task can't have a named volume.
+#[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
+pub enum VolumeError {
+    /// The name is invalid.
+    #[error(
+        "'{0}' is not a valid volume name: use at most {MAX_NAME_LENGTH} letters, digits, '_', '.' and '-', beginning \
+         with a letter or digit, as in data or shop/data"
+    )]
+    Name(String),
+    /// The name is too long together with its directory.
+    #[error("the volume path '{0}' is too long for a file name; use a shorter name")]
+    TooLong(String),
+    /// The driver is a plugin.
+    #[error(
+        "the volume driver '{0}' is not supported: agents run no volume plugins; use the driver {DRIVER}"
+    )]
+    Driver(String),
+    /// A driver option is unknown or has an invalid value.
+    #[error(
+        "the volume option '{0}' is not supported: the driver {DRIVER} has only {CREATE_OPTION} and {COPY_OPTION}, \
+         each true or false"
+    )]
+    Option(String),
+    /// The volume belongs to another path.
+    #[error("the volume {volume} is for {} and all below it, not for {workload}", .volume.directory())]
+    Foreign {
+        /// The volume's path.
+        volume: VolumePath,
+        /// The path of the app, job or task.
+        workload: String,
+    },
+}
+
+fn quoted(text: &str) -> String {
+    text.escape_debug().take(MAX_QUOTED).collect()
+}
+
+/// Requires the built-in driver. Docker: it is the default.
+pub fn check_driver(driver: &str) -> Result<(), VolumeError> {
+    if matches!(driver.trim(), "" | DRIVER) { Ok(()) } else { Err(VolumeError::Driver(quoted(driver))) }
+}
+
+/// The source of a volume if it is a named one. Docker: an absolute path in place of a name is a bind mount.
+pub fn named_source(volume: &v1::Volume) -> Option<&DockerVolume> {
+    let source = volume.source.as_ref().filter(|source| source.r#type() == Type::DockerVolume)?;
+    source.docker_volume.as_ref().filter(|docker| !docker.name.starts_with('/'))
+}
+
+/// A directory and a name, such as `/shop/data`.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub struct VolumePath(String);
+
+impl FromStr for VolumePath {
+    type Err = VolumeError;
+
+    /// Parses a path with or without its first slash.
+    fn from_str(text: &str) -> Result<VolumePath, VolumeError> {
+        let relative = text.strip_prefix('/').unwrap_or(text);
+        let name = relative.rsplit('/').next().unwrap_or_default();
+        let is_valid = name.len() <= MAX_NAME_LENGTH
+            && name.starts_with(|c: char| c.is_ascii_alphanumeric())
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte))
+            && relative.split('/').all(|segment| !matches!(segment, "" | "." | ".." | "*" | "%"))
+            && !relative.contains(char::is_control);
+        if !is_valid {
+            return Err(VolumeError::Name(quoted(text)));
+        }
+        if !file_names::fits(relative) {
+            return Err(VolumeError::TooLong(quoted(text)));
+        }
+        Ok(VolumePath(format!("/{relative}")))
+    }
+}
+
+impl VolumePath {
+    /// The path without its first slash, as tasks write it.
+    pub fn relative(&self) -> &str {
+        &self.0[1..]
+    }
+
+    /// The path without the name: `/shop` for `/shop/data`, `/` for `/data`.
+    pub fn directory(&self) -> &str {
+        &self.0[..self.0.rfind('/').unwrap_or_default().max(1)]
+    }
+
+    /// The directory as one of Mesos' roles, by which ACL files and grants decide about volumes.
+    pub fn role(&self) -> &str {
+        self.relative().rsplit_once('/').map_or("*", |(role, _)| role)
+    }
+
+    /// Requires that an app, job or task with this path may use the volume.
+    pub fn check_use(&self, workload: &str) -> Result<(), VolumeError> {
+        let rest = workload.strip_prefix(self.directory().trim_end_matches('/'));
+        if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
+            return Ok(());
+        }
+        Err(VolumeError::Foreign { volume: self.clone(), workload: quoted(workload) })
+    }
+}
+
+impl fmt::Display for VolumePath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+/// A named volume as a task asks for it.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct NamedVolume {
+    /// `data`, or with a directory `shop/data`.
+    name: String,
+    /// Whether the agent creates the volume if it is missing. Otherwise the task fails.
+    pub creates: bool,
+    /// Whether its first use copies the image's files at the mount point into it.
+    pub copies: bool,
+}
+
+impl NamedVolume {
+    /// A volume with the default options.
+    pub fn new(name: &str) -> Result<NamedVolume, VolumeError> {
+        let name = name.trim();
+        if name.starts_with('/') {
+            return Err(VolumeError::Name(quoted(name)));
+        }
+        name.parse::<VolumePath>()?;
+        Ok(NamedVolume { name: name.to_owned(), creates: true, copies: true })
+    }
+
+    /// Reads Mesos' message.
+    pub fn from_wire(volume: &DockerVolume) -> Result<NamedVolume, VolumeError> {
+        check_driver(volume.driver())?;
+        let mut named = NamedVolume::new(&volume.name)?;
+        for option in volume.driver_options.iter().flat_map(|options| &options.parameter) {
+            named.set_option(&option.key, &option.value)?;
+        }
+        Ok(named)
+    }
+
+    /// Applies a driver option.
+    pub fn set_option(&mut self, key: &str, value: &str) -> Result<(), VolumeError> {
+        match (key.trim(), value.trim().to_ascii_lowercase().parse()) {
+            (CREATE_OPTION, Ok(value)) => self.creates = value,
+            (COPY_OPTION, Ok(value)) => self.copies = value,
+            // Other values may be credentials of a file server.
+            _ => return Err(VolumeError::Option(quoted(key))),
+        }
+        Ok(())
+    }
+
+    /// The volume's path for a workload. A name without a directory is in `home`.
+    pub fn path(&self, workload: &str, home: &str) -> Result<VolumePath, VolumeError> {
+        let directory = if self.name.contains('/') { "" } else { home.trim_end_matches('/') };
+        let path: VolumePath = format!("{directory}/{}", self.name).parse()?;
+        path.check_use(workload).map(|()| path)
+    }
+
+    /// Mesos' message for a mount of the volume.
+    pub fn to_wire(&self, container_path: &str, mode: Mode) -> v1::Volume {
+        let disabled = [(CREATE_OPTION, self.creates), (COPY_OPTION, self.copies)];
+        let disabled = disabled.into_iter().filter(|(_, is_on)| !is_on);
+        let parameter: Vec<_> = disabled
+            .map(|(key, _)| v1::Parameter { key: key.to_owned(), value: "false".to_owned() })
+            .collect();
+        let docker = DockerVolume {
+            driver: Some(DRIVER.to_owned()),
+            name: self.name.clone(),
+            driver_options: (!parameter.is_empty()).then_some(v1::Parameters { parameter }),
+        };
+        let source = Source {
+            r#type: Some(Type::DockerVolume.into()),
+            docker_volume: Some(docker),
+            ..Source::default()
+        };
+        v1::Volume {
+            mode: mode.into(),
+            container_path: container_path.to_owned(),
+            source: Some(source),
+            ..v1::Volume::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_resolve_to_paths_that_cover_the_workload() {
+        let path = |name, workload, home| NamedVolume::new(name)?.path(workload, home);
+        for (name, workload, home, expected, role) in [
+            (" data ", "/", "/", "/data", "*"),
+            ("data", "/web", "/", "/data", "*"),
+            ("data", "/shop/eu/web", "/shop", "/shop/data", "shop"),
+            ("shop/eu/DB_1.x", "/shop/eu/web", "/shop", "/shop/eu/DB_1.x", "shop/eu"),
+        ] {
+            let path = path(name, workload, home).unwrap();
+            assert_eq!((path.to_string().as_str(), path.role()), (expected, role));
+        }
+        for workload in ["/", "/blog/web", "/shopping"] {
+            let expected = format!("the volume /shop/data is for /shop and all below it, not for {workload}");
+            assert_eq!(path("shop/data", workload, "/").unwrap_err().to_string(), expected);
+        }
+        let long = "a".repeat(MAX_NAME_LENGTH + 1);
+        for name in
+            ["", "/data", "..", "./a", "shop/../a", "shop//a", "a/", "-a", "a b", "a\n/b", "*/a", &long]
+        {
+            assert!(matches!(NamedVolume::new(name), Err(VolumeError::Name(_))), "{name}");
+        }
+        assert!(matches!(NamedVolume::new(&format!("{long}/{long}/a")), Err(VolumeError::TooLong(_))));
+    }
+
+    #[test]
+    fn only_the_local_driver_and_its_own_options_are_accepted() {
+        let mut volume = NamedVolume::new("data").unwrap();
+        volume.set_option("create", " False").unwrap();
+        let mut message = named_source(&volume.to_wire("/data", Mode::Rw)).unwrap().clone();
+        assert_eq!(NamedVolume::from_wire(&message), Ok(NamedVolume { creates: false, ..volume.clone() }));
+        assert_eq!(volume.set_option("device", "/etc"), Err(VolumeError::Option("device".to_owned())));
+        assert!(volume.set_option("copy", "no").is_err());
+        message.driver = Some("rexray".to_owned());
+        assert_eq!(NamedVolume::from_wire(&message), Err(VolumeError::Driver("rexray".to_owned())));
+    }
+}
