@@ -155,6 +155,9 @@ pub trait Containerizer: Send + Sync {
     /// Resource usage of a container, if available.
     fn statistics<'a>(&'a self, container: &'a ContainerId) -> Pending<'a, Option<runtime::Statistics>>;
 
+    /// The CDI names of the GPUs that each container holds.
+    fn gpus(&self) -> Pending<'_, BTreeMap<ContainerId, Vec<String>>>;
+
     fn metrics(&self) -> ContainerMetrics;
 
     /// The containers' networks; none if all use the host's.

@@ -10,7 +10,6 @@ const UNSUPPORTED: &[&str] = &[
     "cgroups/net_prio",
     "cgroups/perf_event",
     "disk/xfs",
-    "gpu/nvidia",
     "linux/devices",
     "network/port_mapping",
     "network/ports",
@@ -18,8 +17,7 @@ const UNSUPPORTED: &[&str] = &[
 
 /// Isolators of Mesos that only offer a feature to tasks. They are accepted; tasks that need the feature are refused
 /// with the reason.
-const ON_DEMAND: &[&str] =
-    &["appc/runtime", "filesystem/posix", "filesystem/shared", "volume/csi", "volume/image"];
+const ON_DEMAND: &[&str] = &["appc/runtime", "filesystem/posix", "filesystem/shared", "volume/csi"];
 
 /// The parsed value of `--isolation`.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -31,6 +29,8 @@ pub(crate) struct Isolators {
     pub(crate) users: bool,
     /// Tasks may join CNI networks. Mesos: also without this name, as soon as there are such networks.
     pub(crate) cni: bool,
+    /// The agent offers the GPUs of its CDI specs. Mesos: `gpu/nvidia`.
+    pub(crate) gpus: bool,
     /// Names that work only on hosts with cgroup v1 controllers.
     pub(crate) only_v1: Vec<&'static str>,
     /// Accepted names without effect.
@@ -47,6 +47,7 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
         disk: false,
         users: false,
         cni: false,
+        gpus: false,
         only_v1: Vec::new(),
         without_effect: Vec::new(),
     };
@@ -60,6 +61,7 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
             "disk/du" | "posix/disk" => all.disk = true,
             "namespaces/user" => all.users = true,
             "network/cni" => all.cni = true,
+            "gpu/cdi" | "gpu/nvidia" => all.gpus = true,
             name => match ON_DEMAND.iter().find(|known| **known == name) {
                 Some(known) => all.without_effect.push(known),
                 None => wrong.extend(add(&mut all.runtime, name).err()),
@@ -76,6 +78,9 @@ pub(crate) fn parse(text: &str) -> Result<Isolators, String> {
         return Err("expected a list such as cgroups,namespaces".to_owned());
     }
     let own = &all.runtime;
+    if all.gpus && !own.controllers.contains(&Controller::Devices) {
+        return Err("GPUs need cgroups or cgroups/devices as well".to_owned());
+    }
     if all.users && !(own.pid && own.ipc && own.uts && own.cgroup) {
         return Err(
             "'namespaces/user' needs the other namespaces as well: namespaces,namespaces/user".to_owned()
@@ -138,6 +143,7 @@ fn add(isolation: &mut Isolation, name: &str) -> Result<(), String> {
         | "environment_secret"
         | "docker/volume"
         | "volume/host_path"
+        | "volume/image"
         | "volume/sandbox_path"
         | "volume/secret" => {}
         _ if UNSUPPORTED.contains(&name) => return Err(format!("'{name}' is not supported yet")),
@@ -156,7 +162,15 @@ mod tests {
     use super::*;
 
     fn isolators(runtime: Isolation, disk: bool) -> Isolators {
-        Isolators { runtime, disk, users: false, cni: false, only_v1: Vec::new(), without_effect: Vec::new() }
+        Isolators {
+            runtime,
+            disk,
+            users: false,
+            cni: false,
+            gpus: false,
+            only_v1: Vec::new(),
+            without_effect: Vec::new(),
+        }
     }
 
     #[test]
@@ -213,6 +227,7 @@ mod tests {
             ("", "expected a list such as cgroups,namespaces"),
             ("cgroups,cgroups", "'cgroups' comes twice"),
             ("cgroup", "'cgroup' is not a valid isolator; see --help for the names"),
+            ("gpu/nvidia,cgroups/cpu", "GPUs need cgroups or cgroups/devices as well"),
             ("disk/xfs", "'disk/xfs' is not supported yet"),
             (
                 "disk/xfs,com_example_Module",

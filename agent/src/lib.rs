@@ -21,6 +21,7 @@
 #![forbid(unsafe_code)]
 
 mod api;
+mod cdi;
 mod config;
 mod containerizer;
 mod flags;
@@ -43,8 +44,8 @@ use tokio::task::JoinHandle;
 use wire::v1;
 
 pub use config::{
-    Config, ConfiguredResources, DiskQuota, Fetcher, HostVolumes, ImageCollection, Images, Logger, Overhead,
-    Privileges, Recover,
+    Config, ConfiguredResources, Devices, DiskQuota, Fetcher, HostVolumes, ImageCollection, Images, Logger,
+    Overhead, Privileges, Recover,
 };
 pub use containerizer::{
     ContainerMetrics, Containerizer, EventSink, ImageCache, ImagePull, KillRequest, Pending,
@@ -114,6 +115,9 @@ pub enum AgentError {
     /// The configuration of CNI networks can't be read.
     #[error("{0}")]
     Cni(String),
+    /// The GPUs that the agent is to offer are not there.
+    #[error("can't offer GPUs: {0}")]
+    Gpus(String),
     /// The checkpoints can't be read.
     #[error("can't restore the agent's state from --work_dir")]
     Recovery(#[source] service::CheckpointError),

@@ -29,7 +29,7 @@ while [ $# -ge 2 ]; do
     add_program "$1" "$2"
     shift 2
 done
-cp "$here"/{guest,cluster,units,network}.sh "$root/"
+cp "$here"/{guest,cluster,gpus,units,network}.sh "$root/"
 printf '%s\n' "${RUNTIME_TESTS:-}" | sed '/^$/d' >"$root/runtime-tests.list"
 cp -r "$layout" "$root/image"
 [ -z "${SOAK:-}" ] || touch "$root/soak"

@@ -8,6 +8,7 @@ mark 'the start'
 if [ "$(cat /scenario)" = cgroups ]; then
     /usr/bin/dpkg --force-depends --force-unsafe-io --install /packages/tepui_1_*.deb
     /cluster.sh
+    /gpus.sh
 elif [ -e /devices ]; then
     /network.sh after
 else

@@ -95,7 +95,8 @@ pub use outcome::{ContainerOutcome, Exit, ExitRecord, Failure, FailureKind, Kill
 pub use recover::{CleanupError, ContainerState, RecoveredContainer};
 pub use requests::ResizeError;
 pub use spec::{
-    AttachedNetwork, Capability, ContainerId, ContainerKind, ContainerSpec, Controller, HostEntry,
-    HugetlbLimit, IdRange, InvalidId, IoMax, Isolation, Limits, MemoryDir, NameResolution, Network, Rlimit,
-    Rootfs, RotateBy, Rotation, SandboxMount, Secret, Stdin, Volume, VolumeSource, WindowSize,
+    AttachedNetwork, Capability, ContainerId, ContainerKind, ContainerSpec, Controller, Device, DeviceAccess,
+    DeviceEdits, DriverLink, DriverMount, HostEntry, HugetlbLimit, IdRange, InvalidId, IoMax, Isolation,
+    Limits, MemoryDir, NameResolution, Network, Rlimit, Rootfs, RotateBy, Rotation, SandboxMount, Secret,
+    Stdin, Volume, VolumeSource, WindowSize,
 };

@@ -18,6 +18,6 @@ impl Runtime {
         only.controllers.retain(|one| limits.needed_controllers().contains(one));
         // An interrupted test may have left it behind.
         Cgroups::open(layout, root, &id)?.remove(Duration::ZERO)?;
-        Cgroups::create(layout, root, &id, limits, &only)?.remove(Duration::ZERO)
+        Cgroups::create(layout, root, &id, limits, &only, &[])?.remove(Duration::ZERO)
     }
 }

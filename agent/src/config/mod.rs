@@ -24,6 +24,7 @@ use crate::isolation;
 use crate::logic::Reconfiguration;
 
 mod container_limits;
+mod devices;
 mod dirs;
 mod disk_space;
 mod executors;
@@ -35,6 +36,7 @@ mod resources;
 
 use container_limits::FlagLimits;
 pub use container_limits::Overhead;
+pub use devices::Devices;
 pub use dirs::HostVolumes;
 pub use disk_space::{DiskQuota, Logger, MinFreeDisk};
 pub use executors::Executors;
@@ -126,6 +128,7 @@ pub struct Config {
     pub fetcher: Fetcher,
     /// Files and directories of the host that tasks may mount.
     pub host_volumes: HostVolumes,
+    pub devices: Devices,
     pub networks: network::NetworkSettings,
     /// Path of the sandbox in containers with an image.
     pub sandbox_directory: PathBuf,
@@ -262,6 +265,7 @@ impl Config {
             images: images::images(flags)?,
             fetcher: fetcher::fetcher(flags)?,
             host_volumes: dirs::host_volumes(flags)?,
+            devices: devices::devices(flags, isolators.gpus)?,
             networks,
             sandbox_directory: seen_by_tasks(&flags.sandbox_directory)?,
             switch_user: flags.switch_user.get()?,

@@ -52,7 +52,7 @@ model::flags! {
         domain: Option<Json>,
         /// Comma-separated isolators: cgroups (cpu, memory, pids, devices, io, cpuset), namespaces (pid, ipc, uts,
         /// mount, cgroup), namespaces/user, namespaces/net, or Mesos' single names such as cgroups/cpu, cgroups/mem,
-        /// namespaces/pid, linux/seccomp, disk/du.
+        /// namespaces/pid, linux/seccomp, disk/du. With gpu/cdi the agent offers its GPUs.
         isolation: String = "cgroups,namespaces",
         /// Exit if the host lacks anything in --isolation, instead of running without it.
         isolation_strict: bool,
@@ -141,6 +141,13 @@ model::flags! {
         /// Colon-separated directories in which missing directories are created when a task mounts them as volumes.
         /// Tasks may mount everything in them.
         host_path_volume_force_creation: Option<String>,
+        /// Comma-separated directories with the CDI specs of GPUs and other devices. A later one takes precedence.
+        cdi_spec_dirs: String = "/etc/cdi,/var/run/cdi",
+        /// Comma-separated names of the GPUs to offer, as their CDI spec has them, such as 0,2. Default: all.
+        nvidia_gpu_devices: Option<String>,
+        /// Comma-separated devices that tasks may request: nodes such as /dev/fuse, directories with nodes, or CDI names
+        /// such as vendor.com/fpga=0. Default: none.
+        task_devices: Option<String>,
         /// Path of the sandbox in containers that have an image.
         sandbox_directory: PathBuf = "/mnt/mesos/sandbox",
         /// Run tasks as the user of their command or framework. If false, run them as the agent's user.
@@ -269,7 +276,5 @@ model::flags! {
         resource_provider_config_dir: Option<String>,
         /// Refused: not supported yet.
         csi_plugin_config_dir: Option<String>,
-        /// Refused: not supported yet.
-        nvidia_gpu_devices: Option<String>,
     }
 }

@@ -80,6 +80,7 @@ impl State {
         executor.size = Some((resources.clone(), BTreeMap::new()));
         if executor.kind.is_custom() {
             executor.mounted = resources.volumes().cloned().collect();
+            executor.gpus = resources.scalar("gpus");
         }
         let program = match &executor.kind {
             ExecutorKind::Command(_) => return None,

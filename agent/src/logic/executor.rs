@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use model::Resources;
 use model::secrets::{redact_command, redact_container};
+use model::{Milli, Resources};
 use wire::v1;
 
 use super::effect::RunId;
@@ -78,6 +78,7 @@ impl Executor {
             queue: VecDeque::new(),
             size: None,
             mounted: Resources::none(),
+            gpus: Milli::ZERO,
             received: ReceivedUpdates::default(),
             end_reason: None,
             exit_status: None,

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use model::{Resource, Resources, TaskState};
+use model::{Milli, Resource, Resources, TaskState};
 use wire::v1;
 use wire::v1::task_status::Reason;
 
@@ -67,6 +67,21 @@ impl State {
         }
     }
 
+    /// Why a running custom executor can't get tasks: GPUs are assigned only when a container starts.
+    pub(super) fn missing_gpus(&self, executor: &Executor, added: Milli) -> Option<String> {
+        if !executor.kind.is_custom() || executor.stage == ExecutorStage::Saving || added == Milli::ZERO {
+            return None;
+        }
+        let needed = self.needed_size(&executor.run)?.0.scalar("gpus") + added;
+        (needed > executor.gpus).then(|| {
+            format!(
+                "Executor '{}' runs with gpus:{} and would need {needed}, but GPUs are assigned only when an executor \
+                 starts: launch the task with a new executor",
+                executor.run.executor, executor.gpus
+            )
+        })
+    }
+
     fn awaits_operations(&self, key: &TaskKey) -> bool {
         self.held.after_operations.get(key).is_some_and(|count| *count > self.operations.dequeued)
     }
@@ -105,6 +120,11 @@ impl State {
             self.executors().filter(is_started).any(|executor| uses(volume, executor))
         })
     }
+}
+
+pub(super) fn gpus_of<'a>(tasks: impl Iterator<Item = &'a v1::TaskInfo>) -> Milli {
+    let resources = tasks.filter_map(|task| Resources::from_wire(&task.resources).ok());
+    resources.fold(Milli::ZERO, |sum, resources| sum + resources.scalar("gpus"))
 }
 
 /// The dynamic reservations and volumes of a task, and of its executor if that starts with it.

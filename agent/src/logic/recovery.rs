@@ -15,6 +15,7 @@ use super::effect::{Effect, RunId, Write};
 use super::event::{
     ContainerState, Recovered, RecoveredFramework, RecoveredRun, RecoveredTask, RecoveredUpdate,
 };
+use super::held_tasks::gpus_of;
 use super::identity::Identity;
 use super::report::{record_status, state_of};
 use super::state::{
@@ -316,6 +317,12 @@ fn restore_executor(found: &RecoveredRun) -> Executor {
         for resources in of_tasks.chain([executor.own_resources()]) {
             executor.mounted.add(&resources.volumes().cloned().collect());
         }
+        // It may have more, but tasks that have terminated may have used the same ones in turn.
+        let live = found
+            .tasks
+            .iter()
+            .filter(|task| !task.updates.iter().any(|it| state_of(&it.status).is_terminal()));
+        executor.gpus = executor.own_resources().scalar("gpus") + gpus_of(live.map(|task| &*task.info));
         let earlier = found.tasks.iter().flat_map(|task| &task.earlier);
         earlier.for_each(|uuid| executor.received.insert(uuid));
         let own = updates().filter(|update| update.status.source() == Source::Executor);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use model::random::SeededRng;
-use model::{AgentId, ContainerId, ExecutorId, FrameworkId, Resources, TaskId, TaskState, Timestamp};
+use model::{AgentId, ContainerId, ExecutorId, FrameworkId, Milli, Resources, TaskId, TaskState, Timestamp};
 use security::access::Acls;
 use wire::{link, v1};
 
@@ -185,6 +185,8 @@ pub struct Executor {
     pub(super) size: Option<ContainerSize>,
     /// The persistent volumes in the container of a custom executor.
     pub(super) mounted: Resources,
+    /// The number of GPUs in that container.
+    pub(super) gpus: Milli,
     /// Updates that a custom executor has sent.
     pub(super) received: ReceivedUpdates,
     /// The last update of the tasks that are left when its container exits, if the agent has stopped it.

@@ -10,7 +10,7 @@ use super::checks;
 use super::containers::Container;
 use super::effect::{RunId, Write};
 use super::event::{ContainerExit, ContainerState, ExitStatus, KillCause, LaunchFailureKind};
-use super::held_tasks::unmounted_volume;
+use super::held_tasks::{gpus_of, unmounted_volume};
 use super::limits;
 use super::state::{
     AfterCheckpoint, Delivery, Executor, ExecutorKind, ExecutorStage, LaunchId, LaunchKey, Stage, State,
@@ -78,7 +78,9 @@ impl State {
                 }
                 _ => {
                     let running = self.current_run(&framework, &id)?;
-                    return tasks.iter().find_map(|task| unmounted_volume(running, &task.info));
+                    let unmounted = tasks.iter().find_map(|task| unmounted_volume(running, &task.info));
+                    let gpus = gpus_of(tasks.iter().map(|task| &*task.info));
+                    return unmounted.or_else(|| self.missing_gpus(running, gpus));
                 }
             };
             Some(why.to_owned())

@@ -44,6 +44,11 @@ fn refuse_impossible(config: &Config, host: &Host) -> Result<(), AgentError> {
             format!("{name} is a name of cgroup v1, and this host has v2 alone; name cgroups/io instead");
         return Err(AgentError::Isolation(why));
     }
+    if let Some(missing) = host.missing.iter().find(|missing| missing.name == "cgroups/devices")
+        && config.devices.offers_gpus
+    {
+        return Err(AgentError::Isolation(format!("{missing} (needed for GPUs)")));
+    }
     match host.missing_user_namespace().filter(|_| config.user_namespace.is_some()) {
         Some(missing) => Err(AgentError::Isolation(missing.to_string())),
         None => Ok(()),

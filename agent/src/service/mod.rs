@@ -7,6 +7,7 @@ mod containerizer;
 mod disk;
 mod driver;
 mod executors;
+mod gpus;
 mod grants;
 mod host;
 mod isolate;

@@ -16,6 +16,8 @@
 //! meta/slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/{executor.info,executor.sentinel}
 //! meta/slaves/<agent>/frameworks/<fw>/executors/<ex>/runs/<container>/tasks/<task>/{task.info,task.updates}
 //! provisioner/containers/<container>                               root filesystems
+//! provisioner/containers/<container>/volumes/<n>                   images that it has as volumes
+//! gpus/containers/<container>                                      the GPUs that it holds
 //! fetcher/containers/<container>                                   files on their way into a sandbox
 //! ```
 //!
@@ -79,11 +81,27 @@ impl Paths {
         self.provisioner().join(encode(container.as_str()))
     }
 
-    /// The writable layer of a container's root filesystem, if that is an overlay.
-    pub(crate) fn writable_layer(&self, container: &ContainerId) -> Option<PathBuf> {
-        let directory = self.rootfs(container);
+    /// The images that a container has as volumes, each in a directory.
+    pub(crate) fn image_volumes(&self, container: &ContainerId) -> PathBuf {
+        self.rootfs(container).join("volumes")
+    }
+
+    /// The directories of a container's image volumes, and last that of its root filesystem. Blocks.
+    pub(crate) fn snapshots(&self, container: &ContainerId) -> impl Iterator<Item = PathBuf> + use<> {
+        let volumes = std::fs::read_dir(self.image_volumes(container)).into_iter().flatten().flatten();
+        volumes.map(|entry| entry.path()).chain([self.rootfs(container)])
+    }
+
+    /// The writable layers of a container's overlays.
+    pub(crate) fn writable_layers(&self, container: &ContainerId) -> impl Iterator<Item = PathBuf> + use<> {
         // Overlayfs creates this directory when it is mounted; without an overlay, `upper` contains the image itself.
-        directory.join("work/work").is_dir().then(|| directory.join("upper"))
+        let overlays = self.snapshots(container).filter(|directory| directory.join("work/work").is_dir());
+        overlays.map(|directory| directory.join("upper"))
+    }
+
+    /// Records of the GPUs that containers hold.
+    pub(crate) fn gpu_records(&self) -> PathBuf {
+        self.work_dir.join("gpus").join("containers")
     }
 
     pub fn fetcher(&self) -> PathBuf {

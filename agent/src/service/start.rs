@@ -21,6 +21,7 @@ use super::containerizer::{RuntimeContainerizer, close_earlier_sandboxes};
 use super::disk::{DiskUsage, DiskWatch, watch_free_space};
 use super::driver::{EventLoop, EventSources, Handle, Input};
 use super::executors::{ExecutorAccess, ExecutorStreams, ExecutorTokens};
+use super::gpus;
 use super::grants::AgentPolicy;
 use super::host;
 use super::isolate;
@@ -87,6 +88,9 @@ pub(crate) async fn start(
 ) -> Result<Running, AgentError> {
     let work_dir = host::lock_work_dir(&config.work_dir)?;
     let runtime_dir = host::lock_runtime_dir(&config.runtime_dir)?;
+    if config.recover == Recover::Reconnect {
+        gpus::discover(&mut config).await?;
+    }
     let frontend = Frontend::open(&mut config)?;
     let paths = Paths::new(&config.work_dir);
     let runtime = isolate::runtime(&config)?;

@@ -198,6 +198,10 @@ impl Containerizer for FakeContainerizer {
         Box::pin(async { Ok(Joined { pid: 43, ends: vec![input, output, errors], process }) })
     }
 
+    fn gpus(&self) -> Pending<'_, BTreeMap<ContainerId, Vec<String>>> {
+        Box::pin(async { BTreeMap::new() })
+    }
+
     fn metrics(&self) -> ContainerMetrics {
         self.metrics.lock().unwrap().clone()
     }

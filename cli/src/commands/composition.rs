@@ -39,6 +39,12 @@ model::flags! {
         bounding_capabilities: Option<Json>,
         /// Run tasks with docker.privileged.
         allow_privileged: Option<bool>,
+        /// Directories with CDI specs, see `tepui agent --help`.
+        cdi_spec_dirs: Option<String>,
+        /// Names of the GPUs to offer, see `tepui agent --help`.
+        nvidia_gpu_devices: Option<String>,
+        /// Devices that tasks may request, see `tepui agent --help`.
+        task_devices: Option<String>,
     }
 }
 

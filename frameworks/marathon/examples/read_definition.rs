@@ -34,7 +34,7 @@ fn main() -> ExitCode {
 
 /// Creates the app or group in an empty cluster whose agents have all features.
 fn answer(body: &[u8], is_group: bool) -> Result<Value, Refusal> {
-    let cluster = Cluster { role: "*".to_owned(), gpus: true, ..Cluster::default() };
+    let cluster = Cluster { role: "*".to_owned(), ..Cluster::default() };
     let mut state = State::new(Settings::default(), 1);
     let (view, body) = (state.view(), read_body(body)?);
     let change = match is_group {

@@ -167,13 +167,7 @@ impl TaskDescription {
             let docker = container.docker.get_or_insert_default();
             (docker.image, docker.force_pull_image) = (name, Some(*pull));
         } else {
-            let image = v1::Image {
-                r#type: v1::image::Type::Docker.into(),
-                docker: Some(v1::image::Docker { name, ..Default::default() }),
-                cached: Some(!*pull),
-                ..Default::default()
-            };
-            container.mesos = Some(MesosInfo { image: Some(image) });
+            container.mesos = Some(MesosInfo { image: Some(docker_image(name, *pull)) });
         }
     }
 }
@@ -194,6 +188,20 @@ pub fn volume(container_path: &str, host_path: Option<String>, writable: bool) -
         mode: mode.into(),
         container_path: container_path.to_owned(),
         host_path,
+        ..Default::default()
+    }
+}
+
+/// A volume with the files of an image. With `pull` the agent pulls it even if it has it already.
+pub fn image_volume(container_path: &str, image: &str, pull: bool, writable: bool) -> v1::Volume {
+    v1::Volume { image: Some(docker_image(image.to_owned(), pull)), ..volume(container_path, None, writable) }
+}
+
+fn docker_image(name: String, pull: bool) -> v1::Image {
+    v1::Image {
+        r#type: v1::image::Type::Docker.into(),
+        docker: Some(v1::image::Docker { name, ..Default::default() }),
+        cached: Some(!pull),
         ..Default::default()
     }
 }

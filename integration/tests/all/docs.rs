@@ -46,6 +46,7 @@ pages! {
     apps: "docs/apps.md",
     jobs: "docs/jobs.md",
     images: "docs/images.md",
+    devices: "docs/devices.md",
     networks: "docs/networks.md",
     reservations: "docs/reservations.md",
     volumes: "docs/volumes.md",

@@ -290,17 +290,14 @@ fn unsupported_features_are_named() {
     let before = cluster.inventory();
     scheduler.start(|offer| {
         let mut task = task_in("volumes", offer, shell("true"), "x");
-        let image = json!({"type": "DOCKER", "docker": {"name": "busybox"}});
+        let source = json!({"type": "CSI_VOLUME", "csi_volume": {"plugin_name": "p"}});
         task["container"] =
-            json!({"type": "MESOS", "volumes": [{"mode": "RO", "container_path": "/x", "image": image}]});
+            json!({"type": "MESOS", "volumes": [{"mode": "RO", "container_path": "/x", "source": source}]});
         task
     });
     let end = scheduler.wait_for_end("volumes");
     assert_eq!(end["state"], "TASK_ERROR", "{end}");
-    assert!(
-        end["message"].as_str().is_some_and(|m| m.contains("a volume with the files of an image")),
-        "{end}"
-    );
+    assert!(end["message"].as_str().is_some_and(|m| m.contains("a CSI volume")), "{end}");
     cluster.assert_nothing_left(&before);
 }
 

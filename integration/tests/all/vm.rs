@@ -1,6 +1,6 @@
 //! Tests in a virtual machine with systemd and cgroup v2 alone, under software emulation: the package, with the agent
-//! as a unit whose restarts, upgrade, crash and stop don't affect running tasks; a cluster's limits, devices and a fork
-//! bomb; the tests of the runtime that depend on the version of cgroups; and an app in a named network and one with a
+//! as a unit whose restarts, upgrade, crash and stop don't affect running tasks; a cluster's limits, devices, GPUs and a
+//! fork bomb; the tests of the runtime that depend on the version of cgroups; and an app in a named network and one with a
 //! persistent volume, before and after the power fails.
 
 use std::fs;
@@ -62,6 +62,7 @@ fn pure_cgroup_v2() {
     let results =
         run(&Scenario { name: "cgroups", boots: 1, programs: &programs, runtime_tests: &RUNTIME_TESTS });
     check_cluster_limits(&results);
+    check_gpus(&results);
     for test in RUNTIME_TESTS {
         assert_eq!(results.value(&format!("cluster::runtime::{test}")), "ok");
     }
@@ -75,6 +76,15 @@ fn systemd_units_and_a_power_failure() {
     check_units(&results);
     check_network(&results);
     check_volume(&results);
+}
+
+fn check_gpus(results: &Results) {
+    let value = |name: &str| results.value(&format!("gpus::{name}"));
+    assert_eq!(
+        ["first", "second", "reloaded", "third"].map(value),
+        ["GPUs: 0", "GPUs: 1", "GPUs: 0", "GPUs: 0"]
+    );
+    assert_eq!(["third_waits", "released"].map(value), ["yes", "yes"]);
 }
 
 fn check_network(results: &Results) {

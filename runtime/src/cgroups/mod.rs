@@ -31,7 +31,7 @@ use std::path::{Path, PathBuf};
 
 use crate::isolators::devices;
 use crate::kernel::bpf;
-use crate::spec::{ContainerId, Controller, Isolation, Limits};
+use crate::spec::{ContainerId, Controller, Device, Isolation, Limits};
 
 mod error;
 mod files;
@@ -97,6 +97,7 @@ impl Cgroups {
         id: &ContainerId,
         limits: &Limits,
         isolation: &Isolation,
+        added_devices: &[Device],
     ) -> Result<Self, Error> {
         let cgroups = Self::open(layout, root, id)?;
         let needed = needed(limits, &isolation.controllers);
@@ -108,7 +109,7 @@ impl Cgroups {
         } else {
             cgroups.make_v2(&isolation.controllers)
         };
-        let done = prepared.and_then(|()| cgroups.restrict(limits, &isolation.controllers));
+        let done = prepared.and_then(|()| cgroups.restrict(limits, &isolation.controllers, added_devices));
         if let Err(error) = done {
             // The cgroup of an earlier container must not be removed here.
             if !matches!(error, Error::Exists { .. }) {
@@ -208,22 +209,28 @@ impl Cgroups {
         Ok(())
     }
 
-    fn restrict(&self, limits: &Limits, controllers: &BTreeSet<Controller>) -> Result<(), Error> {
+    fn restrict(
+        &self,
+        limits: &Limits,
+        controllers: &BTreeSet<Controller>,
+        added_devices: &[Device],
+    ) -> Result<(), Error> {
         self.write_limits(limits, controllers, limits::Mode::Create)?;
-        if controllers.contains(&Controller::Devices) { self.restrict_devices() } else { Ok(()) }
+        if controllers.contains(&Controller::Devices) { self.restrict_devices(added_devices) } else { Ok(()) }
     }
 
     /// The rules apply as long as the cgroup exists, even after this process has exited (threats K18).
-    fn restrict_devices(&self) -> Result<(), Error> {
+    fn restrict_devices(&self, added: &[Device]) -> Result<(), Error> {
+        let rules = devices::allowlist(added);
         if let Some(dir) = self.v1("devices") {
             files::write(&dir.join("devices.deny"), "a")?;
-            let lines: Vec<String> = devices::ALLOWED.iter().map(ToString::to_string).collect();
+            let lines: Vec<String> = rules.iter().map(ToString::to_string).collect();
             return files::write_each(&dir.join("devices.allow"), &lines);
         }
         let path = self.v2_path();
         let attach = || {
             let directory = std::fs::File::open(&path)?;
-            let program = bpf::load_device_program(&devices::compile(devices::ALLOWED))?;
+            let program = bpf::load_device_program(&devices::compile(&rules))?;
             bpf::attach_device_program(directory.as_fd(), program.as_fd())
         };
         attach().map_err(|source| Error::Devices { path: path.clone(), source })

@@ -29,7 +29,7 @@ impl Root {
 
     fn create(&self, id: &str, limits: &Limits) -> Result<Cgroups, Error> {
         let id = ContainerId::new(id).unwrap();
-        Cgroups::create(&self.layout, &self.name, &id, limits, &Isolation::default())
+        Cgroups::create(&self.layout, &self.name, &id, limits, &Isolation::default(), &[])
     }
 
     /// All cgroups below the root, in any hierarchy.
@@ -363,7 +363,7 @@ fn the_kernel_applies_the_program_for_v2() {
     let layout = Layout { v1: Vec::new(), ..root.layout.clone() };
     let bare = Isolation { controllers: [Controller::Devices].into(), ..Isolation::default() };
     let id = ContainerId::new("c1").unwrap();
-    let cgroups = Cgroups::create(&layout, &root.name, &id, &Limits::default(), &bare).unwrap();
+    let cgroups = Cgroups::create(&layout, &root.name, &id, &Limits::default(), &bare, &[]).unwrap();
     let own = cgroups.v2_path();
     assert_eq!(cgroups.shown_dirs(false), [("", own.clone())]);
     assert_eq!(cgroups.shown_dirs(true), [("", own.join("leaf"))]);
@@ -424,8 +424,8 @@ fn a_controller_that_the_host_lacks_is_named() {
     // The v1 hierarchies of a hybrid host hold the controllers, so its v2 tree alone has none.
     let layout = Layout { v1: Vec::new(), ..root.layout.clone() };
     let id = ContainerId::new("c1").unwrap();
-    let error =
-        Cgroups::create(&layout, &root.name, &id, &Limits::default(), &Isolation::default()).unwrap_err();
+    let error = Cgroups::create(&layout, &root.name, &id, &Limits::default(), &Isolation::default(), &[])
+        .unwrap_err();
     assert!(matches!(error, Error::Missing { controller: Controller::Cpu, .. }), "{error}");
     assert!(error.to_string().contains("cgroup_no_v1=all"), "{error}");
     assert_eq!(root.left(), Vec::<PathBuf>::new());

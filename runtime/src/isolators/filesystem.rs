@@ -44,6 +44,9 @@ pub(crate) const LINKS: [(&str, &str); 6] = [
     ("stdout", "/proc/self/fd/1"),
 ];
 
+/// Entries of `/dev` that belong to the container and aren't copied from the host.
+pub(crate) const CONTAINER_ENTRIES: [&str; 6] = ["console", "fd", "mqueue", "ptmx", "pts", "shm"];
+
 /// Whether a path is one of these names in `/dev`.
 pub(crate) fn is_in_dev<const N: usize>(path: &Path, names: [&str; N]) -> bool {
     path.strip_prefix("/dev").is_ok_and(|name| names.iter().any(|one| name == Path::new(one)))

@@ -148,7 +148,7 @@ fn run_container(
 /// Creates the container's cgroups, with limits and device filter in force before any process is in them.
 fn make_cgroups(request: &LaunchRequest) -> Result<Cgroups, Failure> {
     let (layout, root, spec) = (&request.layout, &request.outer_cgroup, &request.spec);
-    Cgroups::create(layout, root, &spec.id, &spec.limits, &spec.isolation)
+    Cgroups::create(layout, root, &spec.id, &spec.limits, &spec.isolation, &spec.device_edits.nodes)
         .or_failure(Stage::Cgroup, "failed to create the container's cgroups")
 }
 

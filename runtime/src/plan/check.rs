@@ -1,7 +1,7 @@
 //! Refuses specs that no host can run. Pure functions.
 use std::path::Path;
 
-use super::volumes;
+use super::{devices, volumes};
 use crate::isolators::{filesystem, lies_in, rlimits};
 use crate::outcome::{Failure, FailureKind, Stage};
 use crate::spec::{ContainerKind, ContainerSpec, Network, Stdin};
@@ -31,7 +31,8 @@ pub(crate) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
         ));
     }
     filesystem::check_sandbox(spec)?;
-    volumes::check(spec)
+    volumes::check(spec)?;
+    devices::check(spec)
 }
 
 fn command(spec: &ContainerSpec) -> Result<(), Failure> {

@@ -13,6 +13,7 @@ use crate::outcome::Failure;
 use crate::spec::ContainerSpec;
 
 mod check;
+mod devices;
 mod volumes;
 
 pub(crate) use check::{check, check_cwd};

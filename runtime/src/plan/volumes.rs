@@ -64,7 +64,7 @@ fn unusable(spec: &ContainerSpec, source: &VolumeSource) -> Option<&'static str>
     }
 }
 
-fn climbs(path: &Path) -> bool {
+pub(super) fn climbs(path: &Path) -> bool {
     path.components().any(|part| part == Component::ParentDir)
 }
 

@@ -21,6 +21,7 @@ use nix::sched::CloneFlags;
 
 use super::devices::DeviceNode;
 use super::directories::{self, Top};
+use super::drivers::DriverInstaller;
 use super::parents::{self, Parent, SharedMounts};
 use super::privileges::NotifySocket;
 use super::process::{self, Action, ContainerProcess, Role, Stdio};
@@ -136,8 +137,11 @@ impl Builder<'_> {
             mount_points::check(root)?;
             make_missing_dirs(spec, root, spec.user_namespace.and_then(|ids| ids.on_host(0)));
         }
+        let drivers = DriverInstaller { mounts, spec, users, root };
+        drivers.install_in_image()?;
         let output = ends.directory.take();
         filesystems::mount(mounts, spec, root, &limits, output.as_ref(), shared.memory.as_ref())?;
+        drivers.install_in_dev()?;
         match &spec.isolation.network {
             Network::Attached(_) => network_files::bind(mounts, spec, root, &scratch.files)?,
             Network::Container(_) => network_files::bind_shared(mounts, spec, &shared.files, root)?,
@@ -250,14 +254,14 @@ fn show_sandbox(
     }
 }
 
-/// The host's devices, if the container may see them, without those that a volume covers.
+/// The container's devices, and the host's if it may see them, without those that a volume covers.
 fn hosts_devices(spec: &ContainerSpec) -> Result<Vec<DeviceNode>, Failure> {
-    if !spec.exposes_host {
-        return Ok(Vec::new());
-    }
-    let mut devices = devices::list(Path::new("/dev"))?;
-    let covered: Vec<PathBuf> = spec.volumes.iter().map(|volume| spec.volume_path(volume)).collect();
+    let own = &spec.device_edits.nodes;
+    let mut devices = if spec.exposes_host { devices::list(Path::new("/dev"))? } else { Vec::new() };
+    let covered = spec.volumes.iter().map(|volume| spec.volume_path(volume));
+    let covered: Vec<PathBuf> = covered.chain(own.iter().map(|device| device.path.clone())).collect();
     devices.retain(|device| !covered.iter().any(|path| lies_in(&device.path, path)));
+    devices.extend(own.iter().map(DeviceNode::from));
     Ok(devices)
 }
 

@@ -11,12 +11,10 @@ use rustix::fs::{
 use rustix::io::Errno;
 
 use super::directories::{self, Top};
-use crate::isolators::filesystem::{DEVICES, LINKS};
+use crate::isolators::filesystem::{CONTAINER_ENTRIES, DEVICES, LINKS};
 use crate::kernel::{O_DIRECTORY, O_PATH, chown, openat2};
 use crate::outcome::{Failure, OrFailure, Stage};
-
-/// Entries of `/dev` that belong to the container and aren't copied from the host.
-const CONTAINER_ENTRIES: [&str; 6] = ["console", "fd", "mqueue", "ptmx", "pts", "shm"];
+use crate::spec::Device;
 
 /// Major and minor number of `/dev/null`.
 const NULL: (u32, u32) = (1, 3);
@@ -31,6 +29,12 @@ pub(super) struct DeviceNode {
     mode: u32,
     number: u64,
     owner: (u32, u32),
+}
+
+impl From<&Device> for DeviceNode {
+    fn from(device: &Device) -> Self {
+        Self { path: device.path.clone(), mode: device.mode, number: device.number, owner: (0, 0) }
+    }
 }
 
 impl DeviceNode {

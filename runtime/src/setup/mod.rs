@@ -8,9 +8,11 @@
 mod builder;
 mod devices;
 mod directories;
+mod drivers;
 mod filesystems;
 mod host_files;
 mod joiner;
+mod ldconfig;
 mod mount_points;
 mod network_files;
 mod ownership;

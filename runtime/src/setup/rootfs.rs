@@ -88,6 +88,21 @@ impl RootfsMounter<'_> {
         open_dir(&scratch.rootfs).map_err(|error| failed("open the root filesystem", error))
     }
 
+    /// Mounts an image for a volume. The caller is in the private namespace already.
+    pub(super) fn mount_detached(&self, image: &Rootfs) -> Result<OwnedFd, Failure> {
+        check_dirs(image)?;
+        match image {
+            Rootfs::Overlay { lower, upper, work } => {
+                let scratch = ScratchDirs::new(self.mount);
+                fs::create_dir_all(&scratch.rootfs)
+                    .map_err(|error| self.failed("make directories", &error))?;
+                self.overlay(&scratch, lower, upper, work)
+            }
+            Rootfs::Directory(path) => self.directory(path),
+            Rootfs::Host | Rootfs::Empty => Err(Failure::refused(Stage::Rootfs, "the volume has no image")),
+        }
+    }
+
     fn directory(&self, path: &Path) -> Result<OwnedFd, Failure> {
         let tree = copy(self.mounts, path)?;
         let what = format_args!("can't forbid devices in {}", path.display());

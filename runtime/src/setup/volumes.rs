@@ -15,7 +15,7 @@ use rustix::io::Errno;
 
 use super::devices::DeviceNode;
 use super::directories::{self, Top};
-use super::rootfs::CGROUPS;
+use super::rootfs::{CGROUPS, RootfsMounter};
 use super::userns::UserNamespace;
 use super::{ownership, stdio};
 use crate::isolators::filesystem::{DEVICES, LINKS, is_in_dev};
@@ -125,6 +125,17 @@ impl VolumeMounter<'_> {
             (VolumeSource::Memory(directory), None) => self.memory(*directory).map_err(failed)?,
             (VolumeSource::Secret(secret), None) => {
                 self.secret(number, secret.content(), volume.read_only).map_err(failed)?
+            }
+            (VolumeSource::Image(files), None) => {
+                let mounter = RootfsMounter {
+                    mounts: self.mounts,
+                    mount: &self.directory.join(format!("image{number}")),
+                    users: self.users,
+                    create_mount_points: &|_| Ok(()),
+                };
+                let mount = mounter.mount_detached(files)?;
+                self.mounts.restrict(mount.as_fd(), NODEV | NOSUID).map_err(failed)?;
+                mount
             }
         };
         if let VolumeSource::Host(path) | VolumeSource::Sandbox(path) = &volume.source {
@@ -238,7 +249,7 @@ fn missing(target: &Path) -> Failure {
 }
 
 /// The file or directory to mount on, created when missing.
-fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<OwnedFd, Failure> {
+pub(super) fn mount_point(top: Top<'_>, target: &Path, is_dir: bool) -> Result<OwnedFd, Failure> {
     if is_dir {
         return directories::mount_point(top, VOLUME, target, None);
     }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::checks::{Check, HealthCheck};
 
 mod capability;
+mod devices;
 mod isolation;
 mod limits;
 mod names;
@@ -17,6 +18,7 @@ mod rotation;
 mod volume;
 
 pub use capability::Capability;
+pub use devices::{Device, DeviceAccess, DeviceEdits, DriverLink, DriverMount};
 pub use isolation::{Controller, IdRange, Isolation};
 pub use limits::{HugetlbLimit, IoMax, Limits};
 pub use names::{HostEntry, NameResolution};
@@ -129,6 +131,9 @@ pub struct ContainerSpec {
     /// Additional mounts. Outer ones are mounted before those that are in them.
     #[serde(default)]
     pub volumes: Vec<Volume>,
+    /// Devices of the host, in addition to the default ones.
+    #[serde(default, skip_serializing_if = "DeviceEdits::is_empty")]
+    pub device_edits: DeviceEdits,
     /// Directories of an image that are created when missing.
     #[serde(default, rename = "folders")]
     pub directories: Vec<PathBuf>,
@@ -246,6 +251,7 @@ impl ContainerSpec {
             owned_volumes: Vec::new(),
             hidden: None,
             volumes: Vec::new(),
+            device_edits: DeviceEdits::default(),
             directories: Vec::new(),
             stdin: Stdin::Null,
             stdout: None,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use super::ContainerSpec;
+use super::{ContainerSpec, Rootfs};
 
 /// A file or directory that is mounted in a container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,8 @@ pub enum VolumeSource {
     Memory(MemoryDir),
     /// A new file in memory with this content.
     Secret(Secret),
+    /// The files of an image, mounted like a root filesystem.
+    Image(Rootfs),
 }
 
 /// A directory in memory, which counts towards the container's memory limit.

@@ -55,6 +55,8 @@ pub(super) fn with_volume(mut spec: Spec, size: u32) -> Spec {
             host_path: None,
             mode: VolumeMode::Rw,
             persistent,
+            external: None,
+            image: None,
             secret: None,
         }];
         spec.container = Some(Container { r#type: ContainerType::Mesos, volumes, ..Container::default() });

@@ -38,11 +38,17 @@ pub(super) async fn containers(api: &Api, query: &Query, caller: &Caller) -> Res
             && ids.2.is_none_or(|id| run.executor.as_str() == id)
     };
     let all = measure(api, &view, is_wanted).await;
+    let gpus = api.context.containers.gpus().await;
     Ok(objects(all, |o, measured| {
         let container = &measured.executor.run.container;
         describe(o, &measured.executor);
         o.text("container_id", container.as_str());
         o.message_if("status", view.container_status(container).as_ref());
+        let held = measured.containers.iter().filter_map(|(container, _)| gpus.get(&container.id));
+        let held: Vec<&String> = held.flatten().collect();
+        if !held.is_empty() {
+            o.texts("tepui_gpus", held);
+        }
         if let Some(usage) = usage_of(api, &view, &measured) {
             usage.write(o);
         }

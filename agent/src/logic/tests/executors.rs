@@ -57,6 +57,24 @@ fn an_executor_that_goes_well() {
 }
 
 #[test]
+fn a_running_executor_gains_no_gpus() {
+    let mut world = subscribed();
+    let mut wanted = task("u");
+    wanted.resources.extend(model::resources::parse("gpus:1", &model::Role::star()).unwrap().to_wire());
+    world.receive(link::from_master::Body::RunTasks(Box::new(link::RunTasks {
+        framework: Some(framework("F", true)),
+        executor: Some(custom("x")),
+        new_executor: false,
+        tasks: vec![wanted],
+        launch_ids: vec!["l-u".to_owned()],
+        group: false,
+    })));
+    let status = world.sent.last().unwrap().status.clone().unwrap();
+    assert!(status.message().contains("runs with gpus:0 and would need 1"), "{status:?}");
+    assert!(!world.take_log().contains("LAUNCH u"));
+}
+
+#[test]
 fn the_agent_adds_its_id_and_the_container_to_updates() {
     let mut world = subscribed();
     let mut status = world.update("x", "t", v1::TaskState::TaskRunning);

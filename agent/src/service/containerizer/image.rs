@@ -1,8 +1,14 @@
-//! Reads the image that a task requests, from either container type. Does no I/O.
+//! Reads the images that a task requests, from either container type and from its volumes. Does no I/O.
+
+use std::path::PathBuf;
 
 use wire::v1;
 use wire::v1::container_info::Type as ContainerType;
 use wire::v1::image::Type as ImageType;
+use wire::v1::volume::Mode;
+
+/// Maximum number of images that a container has as volumes.
+const MAX_IMAGE_VOLUMES: usize = 16;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct WantedImage {
@@ -13,7 +19,46 @@ pub(crate) struct WantedImage {
     pub(crate) secret: Option<String>,
 }
 
-/// The image of a task, if it has one.
+pub(super) struct ImageVolume {
+    pub(super) image: WantedImage,
+    pub(super) target: PathBuf,
+    pub(super) read_only: bool,
+}
+
+/// All images of a container.
+pub(super) struct WantedImages {
+    pub(super) root: Option<WantedImage>,
+    pub(super) volumes: Vec<ImageVolume>,
+}
+
+impl WantedImages {
+    pub(super) fn of(task: &v1::TaskInfo) -> Result<WantedImages, String> {
+        let root = wanted_image(task)?;
+        let mut volumes = Vec::new();
+        for volume in task.container.iter().flat_map(|container| &container.volumes) {
+            let Some(image) = volume_image(volume) else { continue };
+            let mut image = of_message(image)?;
+            image.secret = image.secret.or_else(|| root.as_ref()?.secret.clone());
+            let read_only = volume.mode != i32::from(Mode::Rw);
+            volumes.push(ImageVolume { image, target: volume.container_path.as_str().into(), read_only });
+        }
+        if volumes.len() > MAX_IMAGE_VOLUMES {
+            return Err(format!("The task has more than {MAX_IMAGE_VOLUMES} images as volumes"));
+        }
+        Ok(WantedImages { root, volumes })
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.root.is_none() && self.volumes.is_empty()
+    }
+}
+
+/// The image of a volume that has no other source.
+pub(super) fn volume_image(volume: &v1::Volume) -> Option<&v1::Image> {
+    volume.image.as_ref().filter(|_| volume.host_path.is_none() && volume.source.is_none())
+}
+
+/// The image of a task's root filesystem, if it has one.
 pub(crate) fn wanted_image(task: &v1::TaskInfo) -> Result<Option<WantedImage>, String> {
     let Some(container) = &task.container else { return Ok(None) };
     match container.r#type() {
@@ -26,22 +71,21 @@ pub(crate) fn wanted_image(task: &v1::TaskInfo) -> Result<Option<WantedImage>, S
             Ok(Some(WantedImage { name: docker.image.clone(), force, secret }))
         }
         ContainerType::Mesos => {
-            let Some(image) = container.mesos.as_ref().and_then(|m| m.image.as_ref()) else {
-                return Ok(None);
-            };
-            if image.r#type() != ImageType::Docker {
-                return Err("Images of type APPC are not supported; use DOCKER".to_owned());
-            }
-            let docker = image.docker.as_ref().ok_or("An image of type DOCKER needs 'docker'")?;
-            if docker.credential.is_some() {
-                return Err(
-                    "docker.credential is not supported; give a config.json in docker.config".to_owned()
-                );
-            }
-            let secret = docker.config.as_ref().map(config_of).transpose()?;
-            Ok(Some(WantedImage { name: docker.name.clone(), force: !image.cached(), secret }))
+            container.mesos.as_ref().and_then(|mesos| mesos.image.as_ref()).map(of_message).transpose()
         }
     }
+}
+
+fn of_message(image: &v1::Image) -> Result<WantedImage, String> {
+    if image.r#type() != ImageType::Docker {
+        return Err("Images of type APPC are not supported; use DOCKER".to_owned());
+    }
+    let docker = image.docker.as_ref().ok_or("An image of type DOCKER needs 'docker'")?;
+    if docker.credential.is_some() {
+        return Err("docker.credential is not supported; give a config.json in docker.config".to_owned());
+    }
+    let secret = docker.config.as_ref().map(config_of).transpose()?;
+    Ok(WantedImage { name: docker.name.clone(), force: !image.cached(), secret })
 }
 
 /// The `config.json` of an image's secret. The master has resolved references.

@@ -9,6 +9,7 @@ use super::outcome::{blocking, failed, failure_of, invalid};
 use super::start::{Prepared, Start};
 use super::volumes::Mounts;
 use super::{policy, spec};
+use crate::cdi::Edits;
 use crate::config::Config;
 use crate::logic::{Event, LaunchFailure};
 
@@ -18,14 +19,20 @@ pub(super) async fn launch(
     start: &Start,
     prepared: &Prepared<'_>,
     mounts: Mounts,
+    edits: Edits,
 ) -> Result<KeeperConnection, LaunchFailure> {
-    let config = policy::config_for(config, &start.confinement);
+    let mut config = policy::config_for(config, &start.confinement);
+    // Like the operator's variables, those of devices override the image's, but not the task's.
+    for (name, value) in edits.env {
+        config.to_mut().environment.entry(name).or_insert(value);
+    }
     let mut spec = spec::spec(&config, &start.launch, prepared).map_err(invalid)?;
     policy::confine(&mut spec, &start.confinement).map_err(invalid)?;
     if let Network::Attached(_) = prepared.network {
         // Mesos: a container with its own network has its id as the default host name.
         spec.hostname.get_or_insert_with(|| start.container().to_string());
     }
+    spec.device_edits = edits.devices;
     spec.volumes = mounts.volumes;
     spec.owned_volumes = mounts.owned;
     spec.data_volumes = mounts.managed;

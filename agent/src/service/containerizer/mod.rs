@@ -6,11 +6,13 @@
 mod checks;
 mod command;
 mod container;
+mod devices;
 mod dirs;
 mod environment;
 mod fence;
 mod fetch;
 mod follow;
+mod gpu_records;
 mod host_paths;
 mod image;
 mod join;
@@ -56,8 +58,10 @@ use crate::logic::{ContainerState, Event, Launch, RunId};
 use crate::sync::lock;
 
 use container::{Container, call_runtime};
+use devices::DeviceManager;
 use fetch::FileFetcher;
 use follow::follow;
+use gpu_records::GpuRecords;
 use outcome::{SharedMetrics, blocking, failed, state_of};
 pub(crate) use process::join_request;
 use provisioner::Provisioner;
@@ -96,6 +100,10 @@ impl RuntimeContainerizer {
             network: network::manager(runtime.clone(), &config, &paths, &policy)?,
             provisioner: Arc::new(Provisioner::new(images, &config, paths.clone(), metrics.clone())),
             fetcher: FileFetcher::new(&config, paths.clone(), metrics.clone()),
+            devices: Arc::new(DeviceManager {
+                config: config.devices.clone(),
+                records: GpuRecords::new(paths.gpu_records()),
+            }),
             config,
             paths,
             runtime,
@@ -336,6 +344,15 @@ impl Containerizer for RuntimeContainerizer {
             }
             // A container without cgroups has no statistics.
             (read != Statistics::default()).then_some(read)
+        })
+    }
+
+    fn gpus(&self) -> Pending<'_, BTreeMap<ContainerId, Vec<String>>> {
+        let devices = self.steps.devices.clone();
+        Box::pin(async move {
+            let read = blocking(move || devices.records.lock().read()).await;
+            let holders = read.ok().and_then(Result::ok).unwrap_or_default().into_iter();
+            holders.map(|(id, held)| (id, held.into_iter().map(|gpu| gpu.name).collect())).collect()
         })
     }
 

@@ -1,17 +1,19 @@
-//! The image step and the image cache: pulls a container's image, creates its root filesystem, and prunes unused
-//! images.
+//! The image step and the image cache: pulls a container's images, creates its root filesystem and image volumes, and
+//! prunes unused images.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use images::{DockerConfig, Fence, ImageConfig, ImageName, ImageStore, PrunePolicy, PullOptions};
+use images::{DockerConfig, Fence, Image, ImageConfig, ImageName, ImageStore, PrunePolicy, PullOptions};
 use model::{ContainerId, error_chain};
-use runtime::Rootfs;
+use runtime::{Rootfs, Volume, VolumeSource};
 use security::access::Rule;
+use tokio::task::JoinSet;
 
 use super::dirs::create_private;
-use super::image::WantedImage;
+use super::image::{ImageVolume, WantedImage, WantedImages};
 use super::outcome::{SharedMetrics, blocking, failed, invalid};
 use super::pulls::Pulls;
 use super::start::Start;
@@ -33,6 +35,13 @@ pub(crate) struct Provisioner {
     created: Instant,
 }
 
+/// The filesystems of a container's images.
+#[derive(Default)]
+pub(super) struct Provisioned {
+    pub(super) root: Option<(ImageConfig, Rootfs)>,
+    pub(super) volumes: Vec<Volume>,
+}
+
 impl Provisioner {
     pub(super) fn new(
         store: ImageStore,
@@ -51,13 +60,54 @@ impl Provisioner {
         }
     }
 
-    /// Pulls the image and creates a root filesystem from it.
+    /// Pulls the images in parallel, and creates a filesystem from each.
     pub(super) async fn provision(
+        self: &Arc<Self>,
+        start: &Arc<Start>,
+        wanted: WantedImages,
+        fence: Option<Fence>,
+    ) -> Result<Provisioned, LaunchFailure> {
+        // Dropping the set cancels the other pulls.
+        let mut pulls = JoinSet::new();
+        let all = wanted.volumes.iter().map(|volume| &volume.image).chain(&wanted.root);
+        for (number, image) in all.cloned().enumerate() {
+            let own = self.clone();
+            let start = start.clone();
+            let fence = fence.clone();
+            pulls.spawn(async move { own.pull(&start, image, fence).await.map(|image| (number, image)) });
+        }
+        let mut pulled = BTreeMap::new();
+        while let Some(joined) = pulls.join_next().await {
+            let (number, image) =
+                joined.map_err(|error| failed(format!("The pull of an image stopped: {error}")))??;
+            pulled.insert(number, image);
+        }
+        let own = self.clone();
+        let container = start.container().clone();
+        blocking(move || {
+            let mut images = pulled.into_values();
+            let mut provisioned = Provisioned::default();
+            for (number, (volume, image)) in wanted.volumes.into_iter().zip(&mut images).enumerate() {
+                let ImageVolume { image: WantedImage { name, .. }, target, read_only } = volume;
+                let directory = own.paths.image_volumes(&container).join(number.to_string());
+                let source = VolumeSource::Image(own.snapshot(&name, &image, &directory)?);
+                provisioned.volumes.push(Volume { target, source, read_only });
+            }
+            if let Some((wanted, image)) = wanted.root.zip(images.next()) {
+                let rootfs = own.snapshot(&wanted.name, &image, &own.paths.rootfs(&container))?;
+                provisioned.root = Some((image.config, rootfs));
+            }
+            Ok(provisioned)
+        })
+        .await?
+    }
+
+    async fn pull(
         &self,
         start: &Start,
         wanted: WantedImage,
         fence: Option<Fence>,
-    ) -> Result<(ImageConfig, Rootfs), LaunchFailure> {
+    ) -> Result<Image, LaunchFailure> {
         let name = self.store.name(&wanted.name).map_err(|error| invalid(error_chain(&error)))?;
         let excluded_dirs =
             start.confinement.restrictions().map(|_| self.agent_dirs.clone()).unwrap_or_default();
@@ -77,27 +127,23 @@ impl Provisioner {
         };
         drop(listed);
         lock(&self.metrics).record_pull(self.created.elapsed(), began.elapsed());
-        let image = image.map_err(|error| {
+        image.map_err(|error| {
             failed(format!("Can't pull the image '{}': {}", wanted.name, error_chain(&error)))
-        })?;
-
-        let store = self.store.clone();
-        let directory = self.paths.rootfs(start.container());
-        blocking(move || {
-            create_private(&directory)
-                .map_err(|error| failed(format!("Failed to create {}: {error}", directory.display())))?;
-            let snapshot = store.snapshot(&image, &directory).map_err(|error| {
-                let why = error_chain(&error);
-                failed(format!("Failed to create a root filesystem from '{}': {why}", wanted.name))
-            })?;
-            let rootfs = if snapshot.lower.is_empty() {
-                Rootfs::Directory(snapshot.upper)
-            } else {
-                Rootfs::Overlay { lower: snapshot.lower, upper: snapshot.upper, work: snapshot.work }
-            };
-            Ok((image.config, rootfs))
         })
-        .await?
+    }
+
+    /// Creates a filesystem from an image in a new directory. Blocks.
+    fn snapshot(&self, name: &str, image: &Image, directory: &Path) -> Result<Rootfs, LaunchFailure> {
+        create_private(directory)
+            .map_err(|error| failed(format!("Failed to create {}: {error}", directory.display())))?;
+        let snapshot = self.store.snapshot(image, directory).map_err(|error| {
+            failed(format!("Failed to create a root filesystem from '{name}': {}", error_chain(&error)))
+        })?;
+        Ok(if snapshot.lower.is_empty() {
+            Rootfs::Directory(snapshot.upper)
+        } else {
+            Rootfs::Overlay { lower: snapshot.lower, upper: snapshot.upper, work: snapshot.work }
+        })
     }
 
     /// Requires that a local image is in a directory that the operator allows.
@@ -136,12 +182,13 @@ impl Provisioner {
         Ok(())
     }
 
-    /// Removes a container's root filesystem. The image stays in the store for other containers. Blocks.
+    /// Removes a container's root filesystem and image volumes. The images stay in the store. Blocks.
     pub(super) fn remove_rootfs(&self, container: &ContainerId) -> Result<(), String> {
-        let directory = self.paths.rootfs(container);
-        remove_snapshot(&self.store, &directory).map_err(|error| {
-            lock(&self.metrics).rootfs_errors += 1;
-            format!("can't remove {}: {error}", directory.display())
+        self.paths.snapshots(container).try_for_each(|directory| {
+            remove_snapshot(&self.store, &directory).map_err(|error| {
+                lock(&self.metrics).rootfs_errors += 1;
+                format!("can't remove {}: {error}", directory.display())
+            })
         })
     }
 

@@ -9,11 +9,13 @@ use crate::containerizer::ImagePull;
 use crate::logic::RunId;
 use crate::sync::lock;
 
-/// All pulls in progress, by the runs that wait for them.
+/// All pulls in progress.
 #[derive(Default)]
-pub(super) struct Pulls(Mutex<BTreeMap<Arc<RunId>, Weak<Pull>>>);
+pub(super) struct Pulls(Mutex<Vec<Weak<Pull>>>);
 
 pub(super) struct Pull {
+    /// The run that waits for it.
+    run: Arc<RunId>,
     image: String,
     pub(super) progress: Arc<PullProgress>,
 }
@@ -21,18 +23,18 @@ pub(super) struct Pull {
 impl Pulls {
     /// Adds a pull, which is listed until it is dropped.
     pub(super) fn begin(&self, run: &Arc<RunId>, image: &str) -> Arc<Pull> {
-        let pull = Arc::new(Pull { image: image.to_owned(), progress: Arc::default() });
+        let pull = Arc::new(Pull { run: run.clone(), image: image.to_owned(), progress: Arc::default() });
         let mut all = lock(&self.0);
-        all.retain(|_, other| other.strong_count() > 0);
-        all.insert(run.clone(), Arc::downgrade(&pull));
+        all.retain(|other| other.strong_count() > 0);
+        all.push(Arc::downgrade(&pull));
         pull
     }
 
     pub(super) fn list(&self) -> Vec<ImagePull> {
-        let describe = |(run, pull): (&Arc<RunId>, &Weak<Pull>)| {
+        let describe = |pull: &Weak<Pull>| {
             let pull = pull.upgrade()?;
             let (done, total) = pull.progress.bytes();
-            Some(ImagePull { run: run.clone(), image: pull.image.clone(), done, total })
+            Some(ImagePull { run: pull.run.clone(), image: pull.image.clone(), done, total })
         };
         lock(&self.0).iter().filter_map(describe).collect()
     }

@@ -11,11 +11,12 @@ use ::network::{NamespaceGuard, NetworkManager, is_overlay_container};
 use model::{ContainerId, error_chain};
 use runtime::Runtime;
 
+use super::devices::{self, DeviceManager};
 use super::fetch::FileFetcher;
-use super::image::wanted_image;
+use super::image::WantedImages;
 use super::keeper::KeeperConnection;
 use super::outcome::{SharedMetrics, blocking, failed, invalid, killed};
-use super::provisioner::Provisioner;
+use super::provisioner::{Provisioned, Provisioner};
 use super::start::{Prepared, Start};
 use super::{dirs, fence, launch, network, policy, process, sandbox, spec, volumes};
 use crate::config::Config;
@@ -56,6 +57,7 @@ pub(super) struct Steps {
     pub(super) runtime: Arc<Runtime>,
     pub(super) provisioner: Arc<Provisioner>,
     pub(super) fetcher: FileFetcher,
+    pub(super) devices: Arc<DeviceManager>,
     pub(super) network: NetworkManager,
     /// Issues the tokens of custom executors, if there is a key for them.
     pub(super) tokens: Option<ExecutorTokens>,
@@ -97,7 +99,8 @@ impl Steps {
             policy::check_isolators(restrictions, &self.config.isolation, &self.runtime.host().missing)
                 .map_err(failed)?;
         }
-        wanted_image(&start.task).map_err(invalid)?;
+        WantedImages::of(&start.task).map_err(invalid)?;
+        devices::check(&self.config.devices, start).map_err(invalid)?;
         volumes::check(start).map_err(invalid)?;
         self.network
             .check(&network::request(&self.config, start))
@@ -124,11 +127,11 @@ impl Steps {
         self.network.register(&request, start.killed()).await.map_err(network::failure)?;
 
         begin(Step::Image)?;
-        let image = match wanted_image(&start.task).map_err(invalid)? {
-            Some(wanted) => {
-                Some(self.provisioner.provision(start, wanted, fence::of(&self.network, start).await?).await?)
-            }
-            None => None,
+        let wanted = WantedImages::of(&start.task).map_err(invalid)?;
+        let Provisioned { root: image, volumes: image_volumes } = if wanted.is_empty() {
+            Provisioned::default()
+        } else {
+            self.provisioner.provision(start, wanted, fence::of(&self.network, start).await?).await?
         };
 
         begin(Step::Volumes)?;
@@ -146,6 +149,7 @@ impl Steps {
             let add = move |steps: &Steps, start: &Start| named.add_to(mounts, &steps.paths, start, &layers);
             mounts = self.blocking(start, add).await?;
         }
+        mounts.volumes.extend(image_volumes);
 
         begin(Step::Fetch)?;
         if !start.uris().is_empty() {
@@ -159,6 +163,8 @@ impl Steps {
         network::report_addresses(start.container(), attachment.infos, &start.reports);
 
         begin(Step::Launch)?;
+        // As late as possible, since GPUs are scarce.
+        let edits = self.devices.assign(start).await?;
         let tokens = self.tokens.as_ref().filter(|_| matches!(start.launch.program, Program::Executor(_)));
         let prepared = Prepared {
             sandbox: &sandbox,
@@ -170,7 +176,8 @@ impl Steps {
             token: tokens.map(|tokens| tokens.issue(&start.launch.run)),
             sandboxes: self.paths.sandboxes(),
         };
-        let keeper = launch::launch(self.runtime.clone(), &self.config, start, &prepared, mounts).await?;
+        let keeper =
+            launch::launch(self.runtime.clone(), &self.config, start, &prepared, mounts, edits).await?;
         Ok(Started { keeper, namespace: attachment.guard })
     }
 
@@ -227,9 +234,14 @@ impl Steps {
             Step::Network => self.network.detach(container).map_err(|error| error_chain(&error)),
             Step::Launch => {
                 // A container with an invalid id was never launched.
-                let Ok(id) = runtime::ContainerId::new(container.as_str()) else { return Ok(()) };
-                let destroyed = self.runtime.destroy(&id).map_err(|error| error_chain(&error));
-                destroyed.inspect_err(|_| lock(&self.metrics).destroy_errors += 1)
+                if let Ok(id) = runtime::ContainerId::new(container.as_str()) {
+                    let destroyed = self.runtime.destroy(&id).map_err(|error| error_chain(&error));
+                    destroyed.inspect_err(|_| lock(&self.metrics).destroy_errors += 1)?;
+                }
+                self.devices
+                    .records
+                    .release(container)
+                    .map_err(|error| format!("can't release its GPUs: {error}"))
             }
         }
     }
@@ -240,6 +252,7 @@ impl Steps {
         leftovers.extend(dirs::containers_in(&self.paths.provisioner()));
         leftovers.extend(dirs::containers_in(&self.paths.fetches()));
         leftovers.extend(dirs::containers_in(&NamedVolumes::new(&self.paths).users()));
+        leftovers.extend(dirs::containers_in(&self.paths.gpu_records()));
         leftovers.extend(self.runtime.containers().iter().map(|id| ContainerId::new(id.as_str())));
         for container in leftovers.iter().filter(|container| !is_known(container)) {
             self.undo_blocking(Step::Launch, container);

@@ -62,7 +62,7 @@ impl DiskWatch {
     async fn measure_sandbox(&self, UsedSandbox { run, resources, directories, containers }: &UsedSandbox) {
         let mut directories = directories.clone();
         directories
-            .extend(containers.iter().filter_map(|container| self.context.paths.writable_layer(container)));
+            .extend(containers.iter().flat_map(|container| self.context.paths.writable_layers(container)));
         let Ok(measured) = spawn_blocking(move || measure_all(&directories)).await else { return };
         if let Ok(bytes) = measured {
             lock(&self.context.disk.0).insert(run.container.clone(), bytes);

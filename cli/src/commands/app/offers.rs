@@ -1,6 +1,7 @@
 //! Why agents' offers don't fit an app, from Marathon's `/v2/queue`.
 
 use marathon::logic::PathId;
+use marathon::logic::Unfit;
 use marathon::logic::view::NO_RESERVATION;
 use sdk::explanation::Mismatch;
 
@@ -27,7 +28,11 @@ pub fn summary(queued: &Queued) -> Option<String> {
     }
     let words = reasons.map(|one| {
         let name = one.reason.as_str();
-        Mismatch::from_name(name).map_or(name, |mismatch| mismatch.text())
+        match Mismatch::from_name(name) {
+            Some(mismatch) => mismatch.text(),
+            None if name == Unfit::KeptForGpus.name() => Unfit::KeptForGpus.text(),
+            None => name,
+        }
     });
     Some(format!("no agent fits ({})", words.collect::<Vec<_>>().join("; ")))
 }

@@ -43,6 +43,11 @@ impl AgentPlan {
         (0..).zip(kind(false, normal).chain(kind(true, public))).map(plan).collect()
     }
 
+    /// Whether there are other agents.
+    pub fn shares_host(&self) -> bool {
+        self.place.1 > 1
+    }
+
     /// Name of the agent's directory.
     pub fn name(&self) -> String {
         let kind = if self.is_public { "public-agent" } else { "agent" };

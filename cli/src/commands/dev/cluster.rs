@@ -378,6 +378,13 @@ async fn start_agent(
             own.vxlan_port.set(plan.vxlan_port(leader.port));
             agent::Config::from_flags(&own.values())?
         };
+        if config.devices.offers_gpus && plan.shares_host() {
+            return Err(flags
+                .tasks
+                .isolation
+                .invalid("several agents would offer the same GPUs; start only one")
+                .into());
+        }
         config.master = Some(coordination::MasterLocator::At(leader.clone()));
         config.last_acknowledgements = ACKNOWLEDGEMENT_TIMEOUT;
         config.host_ip = host_ip;
@@ -404,6 +411,8 @@ async fn start_agent(
 fn master_values(flags: &DevFlags, work: &Path, port: u16) -> FlagValues {
     let mut own = master::Flags::default();
     own.cluster.set_from(&flags.cluster);
+    // The only agent may have GPUs, and must still run everything.
+    own.filter_gpu_resources.set(false);
     // Clusters on one host must not have the same VIPs.
     let number = port.wrapping_sub(MASTER_PORT) / 2 % 256;
     own.virtual_addresses.set(format!("11.{number}.0.0/16"));
@@ -419,6 +428,7 @@ fn marathon_flags(work: &Path, leader: &HostPort, port: u16, has_public_agents: 
     own.work_dir.set(work.join("marathon").display());
     // Changes are made one after another here, mostly without a load balancer.
     own.drain_delay.set("1secs");
+    own.gpu_scheduling_behavior.set("unrestricted");
     if has_public_agents {
         // DC/OS: apps run on normal agents unless they request the public role.
         own.mesos_role.set(PUBLIC_ROLE);

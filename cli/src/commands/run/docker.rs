@@ -4,8 +4,10 @@
 use std::path::Path;
 
 use clap::{Arg, ArgMatches};
+use model::docker::DeviceOption;
 use model::flags::invalid_flag;
 use sdk::launch::TaskDescription;
+use wire::v1::Parameter;
 
 use super::options::environment;
 use crate::context::{CommandError, usage};
@@ -50,6 +52,12 @@ const REPEATED: &[(&str, Option<char>, &str, &str)] = &[
         "CAPABILITY",
         "Capability to add, such as NET_ADMIN, if the agent allows it; repeatable.",
     ),
+    (
+        "device",
+        None,
+        "DEVICE",
+        "Device such as /dev/fuse or vendor.com/fpga=0, if the agent allows it (--task_devices); repeatable.",
+    ),
     ("tmpfs", None, "PATH[:OPTIONS]", "Directory in memory, such as /run:size=64m; repeatable."),
 ];
 
@@ -62,8 +70,6 @@ pub const REFUSED: &[(&str, &str)] = &[
         "name the capabilities that the task keeps: --bounding_capabilities='{\"capabilities\":[\"CHOWN\"]}'",
     ),
     ("cpu_shares", "give --cpus, such as --cpus=0.5"),
-    ("device", "only --privileged tasks have the devices of their host"),
-    ("gpus", "agents don't give GPUs to tasks yet"),
     ("health_cmd", "only apps have health checks: `healthChecks` in the file for `tepui app create`"),
     ("ip6", "overlay networks have IPv4 addresses; give --ip"),
     ("log_driver", "the agent keeps the output; `tepui logs` prints it"),
@@ -105,6 +111,12 @@ pub fn read(flags: &DockerFlags, matches: &ArgMatches) -> Result<TaskDescription
         added.map_err(|why| {
             invalid_flag(name, text, why.split_once("; ").map_or(why.as_str(), |(_, expected)| expected))
         })?;
+    }
+    for (name, text) in texts("device") {
+        DeviceOption::parse(text)
+            .ok_or_else(|| invalid_flag(name, text, &format!("expected {}", DeviceOption::EXPECTED)))?;
+        let parameter = Parameter { key: name.to_owned(), value: text.to_owned() };
+        task.container_mut().docker.get_or_insert_default().parameters.push(parameter);
     }
     let label = |text: &str| {
         let (key, value) = text.split_once('=').unwrap_or((text, ""));

@@ -79,6 +79,11 @@ pub fn describe(command: Command) -> Command {
             )
             .short('v'),
         )
+        .arg(repeatable(
+            "image_volume",
+            "IMAGE:CONTAINER[:rw]",
+            "Mount the files of an image, read-only unless :rw is given; changes are lost with the container; repeatable.",
+        ))
         .args(super::secret::uses::arguments())
         .args(docker::arguments())
         .args(container::refused_arguments())

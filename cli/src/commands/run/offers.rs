@@ -11,14 +11,16 @@ use wire::v1::network_info::PortMapping;
 use super::publish::{self, PublishedPort};
 use crate::api::{Agent, Framework, ResourceSummary, RoleQuota, RoleQuotas};
 
-/// The first offer that is large enough, the resources to use from it, and the host ports.
+/// The first offer that is large enough, the resources to use from it, and the host ports. Offers with GPUs come last.
 pub fn choose<'a>(
     offers: &'a [Offer],
     wanted: &Resources,
     ports: &[PublishedPort],
     random: &mut SeededRng,
 ) -> Option<(&'a Offer, Resources, Vec<PortMapping>)> {
-    offers.iter().find_map(|offer| {
+    let has_gpus = |offer: &&Offer| offer.resources.iter().any(|resource| resource.name == "gpus");
+    let (with_gpus, others): (Vec<_>, Vec<_>) = offers.iter().partition(has_gpus);
+    others.into_iter().chain(with_gpus).find_map(|offer| {
         let mut left = Resources::from_wire(&offer.resources).ok()?;
         let mut given = sdk::fit::pick(&left, wanted)?;
         left.subtract_up_to(&given);

@@ -54,6 +54,8 @@ model::flags! {
         cpus: Option<String>,
         /// Memory to request in MB, or as 512M or 2G; replaces mem in --resources.
         mem | memory: Option<String>,
+        /// Number of GPUs to request; replaces gpus in --resources.
+        gpus: Option<String>,
         /// Hard limits for cpus and mem, not below the request, such as cpus:2;mem:64. 'infinite' means no limit.
         /// Default: the requested memory; for `tepui run IMAGE` without other sizes 1024 MB.
         limits: Option<String>,
@@ -199,6 +201,7 @@ impl RunOptions {
         }
         let secrets = read_secrets(matches, &mut task, image.as_deref())?;
         let volumes = super::volumes::read(&mut task, &volumes)?;
+        super::volumes::read_images(&mut task, &all_values(matches, "image_volume"), own.pull.get()?)?;
         if as_docker {
             container::use_docker_type(&mut task);
         }
@@ -333,6 +336,12 @@ fn requested_resources(own: &RunFlags) -> Result<Resources, CommandError> {
         let amount = amount.ok_or_else(|| flag.invalid("expected a number above zero"))?;
         wanted = wanted.filter(|r| &*r.name != name);
         wanted.add_one(&Resource::scalar(name, amount));
+    }
+    if let Some(text) = own.gpus.text() {
+        let why = "expected a number such as 1; the agent chooses the devices";
+        let count: u16 = text.trim().parse().map_err(|_| own.gpus.invalid(why))?;
+        wanted = wanted.filter(|r| &*r.name != "gpus");
+        wanted.add_one(&Resource::scalar("gpus", Milli::from_millis(i64::from(count) * 1000)));
     }
     if wanted.iter().any(|r| !r.kind.reservations.is_empty() || matches!(r.amount, Amount::Set(_))) {
         let why =

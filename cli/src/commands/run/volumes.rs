@@ -1,8 +1,8 @@
-//! `--volume` of `tepui run`: paths of the agent's host, and named volumes.
+//! `--volume` and `--image_volume` of `tepui run`: paths of the agent's host, named volumes and images.
 
 use model::flags::invalid_flag;
 use model::named_volumes::NamedVolume;
-use sdk::launch::{HostVolume, TaskDescription};
+use sdk::launch::{HostVolume, TaskDescription, image_volume};
 use wire::v1::volume::Mode;
 
 use super::team::labeled_path;
@@ -39,6 +39,21 @@ pub fn read(task: &mut TaskDescription, texts: &[String]) -> Result<Vec<HostVolu
     Ok(of_host)
 }
 
+/// Adds images as volumes to the task's container.
+pub fn read_images(task: &mut TaskDescription, texts: &[String], pull: bool) -> Result<(), CommandError> {
+    for text in texts {
+        let (rest, writable) = match text.trim().rsplit_once(':') {
+            Some((rest, mode @ ("ro" | "rw"))) => (rest, mode == "rw"),
+            _ => (text.trim(), false),
+        };
+        let parts = rest.rsplit_once(':').filter(|(image, path)| !image.is_empty() && path.starts_with('/'));
+        let why = "expected an image and an absolute path, such as shop/model:7:/models";
+        let (image, path) = parts.ok_or_else(|| invalid_flag("image_volume", text, why))?;
+        task.container_mut().volumes.push(image_volume(path, image, pull, writable));
+    }
+    Ok(())
+}
+
 /// Puts a plain name into the top-level path of the task's label. An agent would take a label such as `/shop` for the
 /// id of an app outside of groups.
 fn qualified(task: &TaskDescription, name: &str) -> String {
@@ -66,6 +81,19 @@ mod tests {
         for wrong in ["~/data:/b", ":/b", "./nothing-is-here:/b", "/a:", "/a"] {
             assert_eq!(host(wrong), None, "{wrong}");
         }
+    }
+
+    #[test]
+    fn names_of_images_may_have_colons() {
+        let read = |text: &str| {
+            let mut task = TaskDescription::default();
+            read_images(&mut task, &[text.to_owned()], false).ok()?;
+            let volume = task.container?.volumes.pop()?;
+            Some(format!("{:?} {} {}", volume.mode(), volume.container_path, volume.image?.docker?.name))
+        };
+        assert_eq!(read("host:5000/model:7:/m").unwrap(), "Ro /m host:5000/model:7");
+        assert_eq!(read("oci:/dir:/m:rw").unwrap(), "Rw /m oci:/dir");
+        assert_eq!([read("model:7"), read(":/m"), read("model:/m:x")], [None, None, None]);
     }
 
     #[test]

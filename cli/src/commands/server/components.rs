@@ -65,6 +65,7 @@ impl Components<'_> {
         own.master.set(&masters);
         own.zk.set(records.url(Component::Marathon).unwrap_or_default());
         own.work_dir.set(layout.store(Component::Marathon.name()).display());
+        own.gpu_scheduling_behavior.set(self.flags.gpu_scheduling_behavior.non_empty());
         let mut config = marathon::Config::from_flags(&own, client.clone(), principal.clone())?;
         config.service.open_store = records.file(Component::Marathon);
         let marathon = Box::pin(marathon::start(config)).await.map_err(failed)?;
@@ -82,6 +83,8 @@ impl Components<'_> {
     async fn start_master(&self, records: Records<'_>) -> Result<RunningMaster, CommandError> {
         let layout = self.handle.layout();
         let mut own = master::Flags::default();
+        own.filter_gpu_resources
+            .set(self.flags.gpu_scheduling_behavior.non_empty().trim().eq_ignore_ascii_case("restricted"));
         own.ip.set(self.handle.address());
         own.hostname.set(self.handle.address());
         own.cluster.set_from(&self.flags.gateway.cluster);

@@ -54,6 +54,9 @@ model::flags! {
         /// Additional host names and addresses for this server's certificate, separated by commas, such as the name
         /// of a load balancer.
         tls_names: Option<String>,
+        /// With restricted, agents that have GPUs are kept free of apps without gpus, and of jobs; with unrestricted
+        /// they run everything. Set it on all servers.
+        gpu_scheduling_behavior: String = "restricted",
         ensemble: EnsembleFlags,
         backup: ScheduleFlags,
         gateway: GatewayFlags,

@@ -9,9 +9,10 @@ use super::amounts::{AgentSize, Amounts};
 use super::constraints::Spread;
 use super::event::{Agent, Offer};
 use super::ids::PathId;
-use super::place::{Mismatch, accepted_roles, has_role};
+use super::place::{Mismatch, accepted_roles, avoids_gpus, has_role};
 use super::spec::Spec;
 use super::state::{Goal, LastOffer, Settings, State, instances_of};
+use super::unfit::Unfit;
 
 impl State {
     /// Remembers the size of agents. Apps that run on all agents are reconciled when there are new ones.
@@ -78,11 +79,16 @@ pub(super) fn places<'a>(goal: &Goal, agents: impl Iterator<Item = &'a Arc<Agent
 
 impl LastOffer {
     /// Why an agent could never run an instance of an app, even if it were empty. Constraints are not checked here.
-    pub(super) fn unfit(&self, now: Timestamp, settings: &Settings, spec: &Spec) -> Option<Mismatch> {
+    pub(super) fn unfit(&self, now: Timestamp, settings: &Settings, spec: &Spec) -> Option<Unfit> {
         if self.offer.maintenance.is_some_and(|start| start <= now) {
-            return Some(Mismatch::Maintenance);
+            return Some(Unfit::Mismatch(Mismatch::Maintenance));
         }
         let roles = accepted_roles(settings, spec);
-        self.size.mismatch(spec, roles.as_deref(), has_role(&self.offer, settings, spec))
+        let mismatch = self.size.mismatch(spec, roles.as_deref(), has_role(&self.offer, settings, spec));
+        self.kept_for_gpus(settings, spec).or(mismatch.map(Unfit::Mismatch))
+    }
+
+    pub(super) fn kept_for_gpus(&self, settings: &Settings, spec: &Spec) -> Option<Unfit> {
+        (self.size.has_gpus() && avoids_gpus(settings, spec)).then_some(Unfit::KeptForGpus)
     }
 }

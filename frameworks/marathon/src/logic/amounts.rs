@@ -114,6 +114,10 @@ impl AgentSize {
         }
     }
 
+    pub(super) fn has_gpus(&self) -> bool {
+        self.unreserved.gpus + self.reserved.gpus > Milli::ZERO
+    }
+
     pub(super) fn covers(&self, other: &AgentSize) -> bool {
         self.unreserved.covers(&other.unreserved) && self.reserved.covers(&other.reserved)
     }

@@ -48,6 +48,7 @@ mod survivors;
 mod task_ends;
 mod tasks;
 mod trial;
+mod unfit;
 pub mod view;
 
 use std::sync::Arc;
@@ -79,6 +80,7 @@ pub use state::{
     App, AppState, ConfigId, Deployment, Failure, Goal, Group, Instance, InstanceState, LastOffer, PastGoal,
     Phase, Rollout, RolloutLimit, Settings, State, View,
 };
+pub use unfit::Unfit;
 
 use rollback::Rollback;
 use state::Timer;

@@ -152,6 +152,9 @@ impl State {
     fn has_room(&self, now: Timestamp, id: &PathId, app: &App, goal: &Goal) -> bool {
         let spread = Spread::new(&self.instances, &self.reservations, id, app, goal);
         let mut recent = self.last_offers.values().filter(|last| now.since(last.at) <= MAX_OFFER_AGE);
-        recent.any(|last| mismatch(now, &self.settings, &goal.spec, &spread, &last.offer).is_none())
+        recent.any(|last| {
+            last.kept_for_gpus(&self.settings, &goal.spec).is_none()
+                && mismatch(now, &self.settings, &goal.spec, &spread, &last.offer).is_none()
+        })
     }
 }

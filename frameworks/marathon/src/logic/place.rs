@@ -36,6 +36,11 @@ pub(super) fn has_role(offer: &Offer, settings: &Settings, spec: &Spec) -> bool 
     offer.role == *settings.role_of(spec)
 }
 
+/// Whether an app leaves the CPUs and memory of agents with GPUs to others.
+pub(super) fn avoids_gpus(settings: &Settings, spec: &Spec) -> bool {
+    settings.restricts_gpu_agents && spec.gpus == 0
+}
+
 /// The roles whose resources an app may use; `None` means all that are offered.
 pub(super) fn accepted_roles<'a>(settings: &'a Settings, spec: &'a Spec) -> Option<Vec<&'a str>> {
     // Marathon: reservations are made of unreserved resources.
@@ -142,6 +147,8 @@ pub(super) struct Candidate {
     pub offer: Offer,
     pub reserved: Reserved,
     free: Amounts,
+    /// Whether its agent has GPUs, free or not.
+    has_gpus: bool,
     pub operations: Vec<Operation>,
     pub launches: Vec<Launch>,
 }
@@ -149,7 +156,7 @@ pub(super) struct Candidate {
 impl Candidate {
     fn new(offer: Offer, reserved: Reserved) -> Candidate {
         let free = Amounts::of(&offer.resources);
-        Candidate { offer, reserved, free, operations: Vec::new(), launches: Vec::new() }
+        Candidate { offer, reserved, free, has_gpus: false, operations: Vec::new(), launches: Vec::new() }
     }
 
     /// Whether its ACCEPT has no room for another instance of an app.
@@ -216,6 +223,10 @@ impl State {
         let mut candidates: Vec<Candidate> = offers.into_iter().map(candidate).collect();
         self.offer_demand.on_offers();
         self.learn_agents(now, candidates.iter().map(|candidate| &candidate.offer));
+        for candidate in &mut candidates {
+            let known = self.last_offers.get(&candidate.offer.agent.id);
+            candidate.has_gpus = known.is_some_and(|known| known.size.has_gpus());
+        }
         self.observe_reservations(now, &candidates, out);
         // Earlier events may have changed the pending launches.
         self.reconcile_dirty(now, out);
@@ -301,6 +312,7 @@ impl State {
         let matches = |spread: &Spread, candidate: &Candidate| {
             candidate.launches.len() < most
                 && candidate.operations.len() < MAX_LAUNCHES
+                && !(candidate.has_gpus && avoids_gpus(&settings, spec))
                 && candidate.free.mismatch(spec).is_none()
                 && mismatch(now, &settings, spec, spread, &candidate.offer).is_none()
                 && !avoided.has(&candidate.offer.agent.id, id)

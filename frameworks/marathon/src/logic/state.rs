@@ -63,6 +63,8 @@ pub struct Settings {
     pub maintenance_lead: Duration,
     /// Prefix of the environment variables with a task's host and ports.
     pub env_vars_prefix: Option<String>,
+    /// Agents with GPUs run only apps that request some.
+    pub restricts_gpu_agents: bool,
 }
 
 impl Default for Settings {
@@ -80,6 +82,7 @@ impl Default for Settings {
             reservation_timeout: Duration::from_secs(20),
             maintenance_lead: Duration::ZERO,
             env_vars_prefix: None,
+            restricts_gpu_agents: true,
         }
     }
 }

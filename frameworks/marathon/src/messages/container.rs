@@ -1,6 +1,6 @@
 //! Converts a task's container to Mesos' messages: volumes, networks and ports.
 
-use sdk::launch::{docker_port, labels, volume};
+use sdk::launch::{docker_port, image_volume, labels, volume};
 use wire::v1;
 use wire::v1::container_info::docker_info::Network as DockerNetwork;
 use wire::v1::container_info::{DockerInfo, Type};
@@ -23,9 +23,14 @@ pub(super) fn container(
     let volumes = container.volumes.iter();
     // Persistent volumes are among the task's resources, and secrets are added later.
     let volumes = volumes.filter(|one| one.persistent.is_none() && one.secret.is_none());
-    let volumes = volumes.map(|one| match &one.external {
-        Some(external) => external.to_wire(&one.container_path, one.mode == VolumeMode::Rw),
-        None => volume(&one.container_path, one.host_path.clone(), one.mode == VolumeMode::Rw),
+    let pull = container.docker.as_ref().is_some_and(|docker| docker.force_pull_image);
+    let volumes = volumes.map(|one| {
+        let writable = one.mode == VolumeMode::Rw;
+        match (&one.external, &one.image) {
+            (Some(external), _) => external.to_wire(&one.container_path, writable),
+            (None, Some(image)) => image_volume(&one.container_path, image, pull, writable),
+            (None, None) => volume(&one.container_path, one.host_path.clone(), writable),
+        }
     });
     Some(v1::ContainerInfo {
         r#type: kind.into(),

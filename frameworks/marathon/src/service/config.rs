@@ -66,6 +66,7 @@ impl Config {
             env_vars_prefix: flags.env_vars_prefix.non_empty().map(str::to_owned),
             service_ports: service_ports(flags)?,
             random_ports: None,
+            restricts_gpu_agents: restricts_gpu_agents(flags)?,
         };
         Ok(Config {
             service,
@@ -76,6 +77,16 @@ impl Config {
             console: None,
             gateway: Arc::default(),
         })
+    }
+}
+
+fn restricts_gpu_agents(flags: &Flags) -> Result<bool, BadFlag> {
+    let flag = &flags.gpu_scheduling_behavior;
+    match flag.non_empty().trim().to_ascii_lowercase().as_str() {
+        "restricted" => Ok(true),
+        // Marathon 1.6 has the second name.
+        "unrestricted" | "undefined" => Ok(false),
+        _ => Err(flag.invalid("expected restricted or unrestricted")),
     }
 }
 

@@ -37,6 +37,8 @@ model::flags! {
         default_accepted_resource_roles: Option<String>,
         /// Default for acceptedResourceRoles as a keyword: any (both roles), unreserved (*) or reserved.
         accepted_resource_roles_default_behavior: Option<String>,
+        /// With restricted, agents that have GPUs run only apps with gpus; with unrestricted, all apps.
+        gpu_scheduling_behavior: String = "restricted",
         /// Default user that runs tasks.
         mesos_user: String = "root",
         /// Prefix for the environment variables HOST, PORT, PORTS and PORT0 of tasks.
@@ -142,7 +144,6 @@ pub const IGNORED: &[&str] = &[
     "executor_health_checks",
     "feature_akka_http_service_backend",
     "gc_actor_scan_batch_size",
-    "gpu_scheduling_behavior",
     "graceful_shutdown_timeout",
     "group_manager_execution_context_size",
     "group_manager_request_timeout",

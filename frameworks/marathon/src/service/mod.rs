@@ -22,6 +22,7 @@ use scheduling::{
 use serving::EventHub;
 use serving::clock::Clock;
 use tokio::task::JoinSet;
+use wire::v1::framework_info::{Capability, capability};
 
 use crate::api::{Api, publish};
 use crate::logic::{State, StoredState};
@@ -80,6 +81,7 @@ impl Service for MarathonService {
         let mut info = config.service.framework_info(&term.own, stored.framework.as_ref(), stored.roles());
         let moves_tasks = wire::v1::Label { key: MOVES_TASKS.to_owned(), value: Some("true".to_owned()) };
         info.labels.get_or_insert_default().labels.push(moves_tasks);
+        info.capabilities.push(Capability { r#type: Some(capability::Type::GpuResources.into()) });
         let master = term.master();
         let grants = term.grants();
         let logic = State::new(config.settings.clone(), term.seed()?);

@@ -9,7 +9,6 @@ use proptest::prelude::*;
 use proptest::sample::{Index, select};
 use serde_json::{Value, json};
 
-use crate::rules::able;
 use crate::samples;
 use crate::scheduler::{Scheduler, cluster};
 
@@ -132,9 +131,7 @@ proptest! {
         for (place, odd) in changes {
             put(&mut body, &place, odd);
         }
-        for cluster in [cluster(), able()] {
-            send(&mut scheduler(), &cluster, &body);
-        }
+        send(&mut scheduler(), &cluster(), &body);
     }
 
     #[test]
@@ -146,7 +143,7 @@ proptest! {
         let (start, end) = (start.index(body.len() + 1), end.index(body.len() + 1));
         let text = [&body[..start.min(end)], inserted, &body[start.max(end)..]].concat();
         match read_body(&text) {
-            Ok(body) => send(&mut scheduler(), &able(), &body),
+            Ok(body) => send(&mut scheduler(), &cluster(), &body),
             Err(refusal) => {
                 let details = refusal.body["details"].as_str().unwrap_or_default();
                 prop_assert!(refusal.status == 400 && (details.starts_with("line ") || details.contains("empty")));

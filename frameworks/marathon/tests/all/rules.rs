@@ -8,11 +8,6 @@ use serde_json::{Value, json};
 
 use crate::scheduler::{Scheduler, cluster};
 
-/// A cluster whose agents have all features.
-pub fn able() -> Cluster {
-    Cluster { role: "*".to_owned(), gpus: true, ..Cluster::default() }
-}
-
 /// Each path in the response with its first error, which is Marathon's. Further errors add explanations.
 pub fn named(refusal: &Refusal) -> Vec<(&str, &str)> {
     let details = refusal.body["details"].as_array().unwrap();
@@ -92,10 +87,10 @@ fn values_have_their_types() {
         (json!({"unreachableStrategy": "never"}), "/unreachableStrategy", word),
         (json!({"resourceLimits": 5}), "/resourceLimits", object),
     ] {
-        check(&able(), "Invalid JSON", fields, &[(path, error)]);
+        check(&cluster(), "Invalid JSON", fields, &[(path, error)]);
     }
     let group = json!([{"id": "/app"}]);
-    let refusal = read_app(&group, &PathId::root(), &able()).unwrap_err();
+    let refusal = read_app(&group, &PathId::root(), &cluster()).unwrap_err();
     assert_eq!(named(&refusal), [("/", object), ("/id", missing)], "only one app can be sent");
 }
 
@@ -158,7 +153,7 @@ fn values_have_their_range() {
         (json!({"fetch": [{"uri": long}]}), "/fetch(0)/uri", short),
         (json!({"role": ""}), "/role", filled),
     ] {
-        check(&able(), "Invalid JSON", fields, &[(path, error)]);
+        check(&cluster(), "Invalid JSON", fields, &[(path, error)]);
     }
 }
 
@@ -178,7 +173,7 @@ fn apps_that_break_a_rule_are_refused() {
         all
     };
     let root = [("/id", "Path must contain at least one path element"), ("/", "must not be root")];
-    check(&able(), "Object is not valid", json!({"id": "/"}), &root);
+    check(&cluster(), "Object is not valid", json!({"id": "/"}), &root);
     for (fields, path, rule) in [
         (json!({"id": "/jobs/tasks"}), "/id", reserved),
         (json!({"dependencies": ["/jobs/versions"]}), "/dependencies(0)", reserved),
@@ -187,11 +182,6 @@ fn apps_that_break_a_rule_are_refused() {
         (json!({"cmd": null, "container": {"type": "MESOS"}}), "/", command),
         (json!({"cmd": "w"}), "/", "must not be an empty string"),
         (json!({"env": {"": "a"}}), "/env/keys(0)", "must not be empty"),
-        (
-            json!({"gpus": 1, "container": docker(json!({}))}),
-            "/",
-            "GPU resources only work with the Mesos containerizer",
-        ),
         (json!({"labels": {"DCOS_MIGRATION_API_VERSION": "v1"}}), "/", migration),
         (single(json!({"instances": 2})), "/", "Single instance app may only have one instance"),
         (
@@ -262,7 +252,7 @@ fn apps_that_break_a_rule_are_refused() {
             "got 2, expected 1 or less",
         ),
     ] {
-        check(&able(), "Object is not valid", fields, &[(path, rule)]);
+        check(&cluster(), "Object is not valid", fields, &[(path, rule)]);
     }
 }
 
@@ -289,7 +279,7 @@ fn constraints_that_break_a_rule_are_refused() {
         (json!(["hostname", "IS", "{a,b}"]), text),
     ] {
         check(
-            &able(),
+            &cluster(),
             "Object is not valid",
             json!({"constraints": [constraint]}),
             &[("/constraints(0)", rule)],
@@ -387,13 +377,13 @@ fn networks_and_ports_that_break_a_rule_are_refused() {
             "is not one of (blue,green)",
         ),
     ] {
-        check(&able(), "Object is not valid", fields, &[(path, rule)]);
+        check(&cluster(), "Object is not valid", fields, &[(path, rule)]);
     }
     let mut both = docker(json!({"network": "BRIDGE", "portMappings": [{}]}));
     both["portMappings"] = json!([{}]);
     let rule = "cannot specify both portMappings and docker.portMappings";
     check(
-        &able(),
+        &cluster(),
         "Object is not valid",
         json!({"container": both}),
         &[("/container/docker/portMappings", rule)],
@@ -424,7 +414,7 @@ fn containers_that_break_a_rule_are_refused() {
             "must be empty",
         ),
     ] {
-        check(&able(), "Object is not valid", fields, &[(path, rule)]);
+        check(&cluster(), "Object is not valid", fields, &[(path, rule)]);
     }
     for (given, lacks) in [
         (json!({"hostPath": "/a", "mode": "RO"}), "containerPath"),
@@ -432,7 +422,7 @@ fn containers_that_break_a_rule_are_refused() {
         (json!({"containerPath": "/a", "hostPath": "/a"}), "mode"),
     ] {
         let path = format!("/container/volumes(0)/{lacks}");
-        check(&able(), "Invalid JSON", volume(given), &[(&path, "error.path.missing")]);
+        check(&cluster(), "Invalid JSON", volume(given), &[(&path, "error.path.missing")]);
     }
 }
 
@@ -450,7 +440,6 @@ fn what_agents_cant_do_is_refused_at_its_path() {
             "/container/linuxInfo",
         ),
         (json!({"check": {"tcp": {"port": 80}}}), "/check"),
-        (json!({"gpus": 1}), "/gpus"),
         (json!({"executor": "/opt/executor"}), "/executor"),
         (json!({"executorResources": {"cpus": 1}}), "/executorResources"),
         (json!({"tty": true}), "/tty"),

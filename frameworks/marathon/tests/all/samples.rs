@@ -14,7 +14,6 @@ use marathon::api::schema::{APP, Cluster, GROUP, POD, read_body};
 use marathon::logic::{Change, PathId, Request, View};
 use serde_json::{Value, json};
 
-use crate::rules::able;
 use crate::scheduler::{Scheduler, cluster};
 
 /// Features that are not supported yet.
@@ -58,9 +57,9 @@ impl Sample {
     }
 
     /// Whether this is Marathon's response, or an error about a missing feature.
-    fn allows(&self, refusal: Option<&Refusal>, able: bool) -> bool {
+    fn allows(&self, refusal: Option<&Refusal>) -> bool {
         let status = refusal.map_or(200, |refusal| refusal.status);
-        if status == 422 && self.needs.iter().any(|need| !able || LACKING.contains(&need.as_str())) {
+        if status == 422 && self.needs.iter().any(|need| LACKING.contains(&need.as_str())) {
             return true;
         }
         // Marathon leaves the paths of secrets to its plugins. These samples name secrets of other directories.
@@ -84,15 +83,13 @@ impl Sample {
 
 #[test]
 fn samples_get_marathons_response() {
-    for (cluster, able) in [(able(), true), (cluster(), false)] {
-        for sample in all() {
-            let mut scheduler = Scheduler::new();
-            let change = sample.change(&scheduler.view(), &cluster);
-            let made =
-                change.and_then(|change| scheduler.request(Request::Change(change)).0.map_err(Refusal::from));
-            let refusal = made.err();
-            assert!(sample.allows(refusal.as_ref(), able), "{} {able}: {refusal:?}", sample.file);
-        }
+    for sample in all() {
+        let mut scheduler = Scheduler::new();
+        let change = sample.change(&scheduler.view(), &cluster());
+        let made =
+            change.and_then(|change| scheduler.request(Request::Change(change)).0.map_err(Refusal::from));
+        let refusal = made.err();
+        assert!(sample.allows(refusal.as_ref()), "{}: {refusal:?}", sample.file);
     }
 }
 
@@ -101,7 +98,7 @@ fn responses_sent_back_change_nothing() {
     let mut apps = 0;
     for sample in all() {
         let mut scheduler = Scheduler::new();
-        let Ok(change) = sample.change(&scheduler.view(), &able()) else { continue };
+        let Ok(change) = sample.change(&scheduler.view(), &cluster()) else { continue };
         if scheduler.request(Request::Change(change)).0.is_err() {
             continue;
         }
@@ -112,7 +109,7 @@ fn responses_sent_back_change_nothing() {
             assert_eq!(APP.unknown_fields(&answer), [], "{}", sample.file);
             for partial in [true, false] {
                 let update = Update { partial, create: true };
-                let change = update_app(&view, &able(), id, &answer, update)
+                let change = update_app(&view, &cluster(), id, &answer, update)
                     .unwrap_or_else(|refusal| panic!("{} {answer}: {refusal:?}", sample.file));
                 let target = change.apps[id].target.as_ref().unwrap();
                 assert_eq!((&target.spec, target.count), (&*goal.spec, goal.count), "{}", sample.file);
@@ -120,20 +117,20 @@ fn responses_sent_back_change_nothing() {
             // Creating another app from the response gives the same definition.
             let mut copy = answer;
             copy["id"] = json!("/copy/of/it");
-            let change = create_app(&view, &able(), &copy).unwrap();
+            let change = create_app(&view, &cluster(), &copy).unwrap();
             assert_eq!(change.apps.values().next().unwrap().target.as_ref().unwrap().spec, *goal.spec);
         }
         for (id, _, goal) in view.pods_below(&PathId::root()) {
             let answer = view.pod_json(id, goal);
             assert_eq!(POD.unknown_fields(&answer), [], "{}", sample.file);
-            let change = update_pod(&view, &able(), id, &answer).unwrap();
+            let change = update_pod(&view, &cluster(), id, &answer).unwrap();
             let target = change.apps[id].target.as_ref().unwrap();
             assert_eq!((&target.spec, target.count), (&*goal.spec, goal.count), "{}", sample.file);
         }
         let embed = GroupEmbed { groups: true, apps: Some(Embed::default()), pods: true };
         let group = view.group_json(scheduler.now, &PathId::root(), embed).unwrap();
         assert_eq!(GROUP.unknown_fields(&group), []);
-        let refusal = update_group(&view, &able(), None, &group).unwrap_err();
+        let refusal = update_group(&view, &cluster(), None, &group).unwrap_err();
         let is_version = |detail: &Value| detail["path"] == "/version";
         assert!(refusal.body["details"].as_array().unwrap().iter().any(is_version), "{refusal:?}");
     }

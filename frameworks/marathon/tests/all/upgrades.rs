@@ -5,6 +5,7 @@ use std::time::Duration;
 use marathon::api::change::{Update, restart_app, update_app};
 use marathon::logic::{
     ActionKind, Change, CheckEvent, CheckResponse, Event, Limits, Mismatch, PathId, Request, RequestError,
+    Unfit,
 };
 use model::TaskState;
 use serde_json::json;
@@ -177,7 +178,10 @@ fn each_agent_has_the_reason_why_instances_wait() {
     let view = scheduler.view();
     let reasons: Vec<_> =
         view.check_offers(scheduler.now, &PathId::new("/web")).into_iter().map(|(_, why)| why).collect();
-    assert_eq!(reasons, [Some(Mismatch::Cpus), Some(Mismatch::Constraint(0)), Some(Mismatch::Mem)]);
+    assert_eq!(
+        reasons,
+        [Mismatch::Cpus, Mismatch::Constraint(0), Mismatch::Mem].map(Unfit::Mismatch).map(Some)
+    );
     let queue: Vec<_> = view.queue(scheduler.now, "", true).items().collect();
     assert_eq!((queue.len(), &queue[0]["count"]), (1, &json!(3)));
     let funnel = queue[0]["processedOffersSummary"]["rejectSummaryLastOffers"].as_array().unwrap();

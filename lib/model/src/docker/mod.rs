@@ -1,5 +1,6 @@
 //! Parses `docker.parameters`: the options of `docker run` that an agent's containers support.
 
+mod device;
 mod mounts;
 mod network;
 mod parameters;
@@ -12,6 +13,7 @@ use wire::v1::linux_info::IpcMode;
 use wire::v1::r_limit_info::RLimit;
 use wire::v1::r_limit_info::r_limit::Type as LimitType;
 
+pub use device::DeviceOption;
 pub use mounts::Tmpfs;
 pub use network::{NetworkError, built_in as built_in_network, resolve_network};
 pub use parameters::{ContainerFields, LimitOptions, NameResolution, ParameterError, Parameters, split};

@@ -10,7 +10,7 @@ use wire::v1::capability_info::Capability;
 use wire::v1::linux_info::IpcMode;
 
 use super::values::{self, ExtraHost};
-use super::{RunOptions, bytes, mounts, option_name, unsupported};
+use super::{DeviceOption, RunOptions, bytes, mounts, option_name, unsupported};
 
 /// Maximum length of a value in bytes, except for the options of [`RunOptions`].
 const MAX_VALUE: usize = 4096;
@@ -59,8 +59,8 @@ pub struct Parameters {
     pub limits: LimitOptions,
     pub fields: ContainerFields,
     /// `device`.
-    pub devices: Vec<String>,
-    /// `gpus`.
+    pub devices: Vec<DeviceOption>,
+    /// `gpus`. It selects nothing: the agent assigns as many GPUs as the resource `gpus` says.
     pub gpus: Option<String>,
 }
 
@@ -269,7 +269,12 @@ impl Parameters {
                 self.sysctls
                     .insert("kernel.domainname".to_owned(), given.word("a domain such as example.com")?);
             }
-            "device" => given.push(&mut self.devices, value.to_owned())?,
+            "device" => {
+                given.push(
+                    &mut self.devices,
+                    given.expect(DeviceOption::parse(value), DeviceOption::EXPECTED)?,
+                )?;
+            }
             "gpus" => self.gpus = Some(value.to_owned()),
             _ => return Ok(false),
         }

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use model::Resources;
-use model::docker::{Parameters, RunOptions};
+use model::docker::{DeviceOption, Parameters, RunOptions};
 use model::named_volumes::check_driver;
 use model::networks::{BUILT_IN_NETWORK, wanted};
 use wire::v1;
@@ -266,7 +266,7 @@ impl Restrictions<'_> {
         for name in sysctls.keys().filter(|name| !SAFE_SYSCTLS.contains(&name.as_str())) {
             self.require(Rule::Privileged, format_args!("the container sets the sysctl {}", quoted(name)))?;
         }
-        for device in &devices {
+        for device in devices.iter().map(DeviceOption::source) {
             self.require(Rule::Privileged, format_args!("the container uses the device {}", quoted(device)))?;
         }
         self.check_run_options(run)

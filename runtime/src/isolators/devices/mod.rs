@@ -3,15 +3,19 @@
 
 use std::fmt;
 
+use rustix::fs::{FileType, major, minor};
+
+use crate::spec::{Device, DeviceAccess as Access};
+
 mod program;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use program::compile;
 
-/// The allowed devices; all others are denied. Mesos has the same list on v1 and v2. Creating a node of any device is
+/// The devices that every container may use. Mesos has the same list on v1 and v2. Creating a node of any device is
 /// harmless as long as it can't be opened.
-pub(crate) const ALLOWED: &[Rule] = &[
+const ALLOWED: &[Rule] = &[
     Rule::mknod(Kind::Char),
     Rule::mknod(Kind::Block),
     Rule::char(5, Some(1)),    // console
@@ -28,20 +32,28 @@ pub(crate) const ALLOWED: &[Rule] = &[
     Rule::char(1, Some(8)),    // random
 ];
 
+/// The rules of a container with these additional devices; all other devices are denied.
+pub(crate) fn allowlist(devices: &[Device]) -> Vec<Rule> {
+    let rule = |device: &Device| {
+        let is_block = FileType::from_raw_mode(device.mode) == FileType::BlockDevice;
+        Rule {
+            kind: if is_block { Kind::Block } else { Kind::Char },
+            major: Some(major(device.number)),
+            minor: Some(minor(device.number)),
+            access: device.access,
+        }
+    };
+    ALLOWED.iter().copied().chain(devices.iter().map(rule)).collect()
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Block,
     Char,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Access {
-    /// Only creating a device node.
-    Mknod,
-    All,
-}
-
 /// A rule that allows devices; `None` matches any number. It is displayed as a line of `devices.allow`.
+#[derive(Clone, Copy)]
 pub(crate) struct Rule {
     kind: Kind,
     major: Option<u32>,
@@ -63,7 +75,12 @@ impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let number = |value: Option<u32>| value.map_or_else(|| "*".to_owned(), |value| value.to_string());
         let kind = if self.kind == Kind::Block { 'b' } else { 'c' };
-        let access = if self.access == Access::All { "rwm" } else { "m" };
+        let access = match self.access {
+            Access::Mknod => "m",
+            Access::Read => "rm",
+            Access::Write => "wm",
+            Access::All => "rwm",
+        };
         write!(f, "{kind} {}:{} {access}", number(self.major), number(self.minor))
     }
 }

@@ -28,6 +28,8 @@ const EXIT: u8 = 0x95;
 const BLOCK: i32 = 1;
 const CHAR: i32 = 2;
 const ACCESS_MKNOD: i32 = 1;
+const ACCESS_READ: i32 = 2;
+const ACCESS_WRITE: i32 = 4;
 
 fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i32) -> Instruction {
     Instruction { code, registers: destination | source << 4, offset, immediate }
@@ -56,9 +58,15 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
     // Jump distances are filled in below.
     let unless = |register, value| instruction(JUMP_IF_NOT_EQUAL, register, 0, 0, value);
     body.push(unless(KIND, if rule.kind == Kind::Block { BLOCK } else { CHAR }));
-    if rule.access == Access::Mknod {
+    let allowed = match rule.access {
+        Access::Mknod => Some(ACCESS_MKNOD),
+        Access::Read => Some(ACCESS_MKNOD | ACCESS_READ),
+        Access::Write => Some(ACCESS_MKNOD | ACCESS_WRITE),
+        Access::All => None,
+    };
+    if let Some(allowed) = allowed {
         body.push(instruction(MOVE_REGISTER, SCRATCH, ACCESS, 0, 0));
-        body.push(instruction(AND_CONSTANT, SCRATCH, 0, 0, !ACCESS_MKNOD));
+        body.push(instruction(AND_CONSTANT, SCRATCH, 0, 0, !allowed));
         body.push(unless(SCRATCH, 0));
     }
     // Device numbers have 12 and 20 bits, so they fit an i32.
@@ -71,7 +79,7 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
     body.push(instruction(EXIT, 0, 0, 0, 0));
     let length = body.len();
     for (at, one) in body.iter_mut().enumerate().filter(|(_, one)| one.code == JUMP_IF_NOT_EQUAL) {
-        one.offset = i16::try_from(length - at - 1).expect("a rule is at most eight instructions long");
+        one.offset = i16::try_from(length - at - 1).expect("a rule is a few instructions long");
     }
     body
 }

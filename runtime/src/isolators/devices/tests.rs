@@ -109,6 +109,40 @@ fn the_program_decides_as_its_rules() {
 }
 
 #[test]
+fn added_devices_are_allowed_by_number_and_access() {
+    let device = |kind: FileType, minor, access| Device {
+        path: "/dev/a".into(),
+        mode: kind.as_raw_mode() | 0o666,
+        number: rustix::fs::makedev(120, minor),
+        access,
+    };
+    let devices = [
+        device(FileType::CharacterDevice, 0, Access::All),
+        device(FileType::CharacterDevice, 1, Access::Read),
+        device(FileType::BlockDevice, 300, Access::Write),
+    ];
+    let rules = allowlist(&devices);
+    let lines: Vec<String> = rules[ALLOWED.len()..].iter().map(ToString::to_string).collect();
+    assert_eq!(lines, ["c 120:0 rwm", "c 120:1 rm", "b 120:300 wm"]);
+    let program = compile(&rules);
+    for (kind, minor, access, allowed) in [
+        (2, 0, READ | WRITE, true),
+        (1, 0, READ, false),
+        (2, 1, READ, true),
+        (2, 1, READ | WRITE, false),
+        (2, 2, READ, false),
+        (1, 300, WRITE, true),
+        (1, 300, READ, false),
+    ] {
+        assert_eq!(
+            run(&program, kind, 120, minor, access),
+            allowed,
+            "kind {kind} 120:{minor} access {access}"
+        );
+    }
+}
+
+#[test]
 fn an_empty_policy_denies_everything() {
     let program = compile(&[]);
     assert!(!run(&program, 2, 1, 3, READ));

@@ -17,7 +17,6 @@ pub(crate) fn definition(data: &[u8]) {
         role: "*".to_owned(),
         default_network: Some("blue".to_owned()),
         networks: None,
-        gpus: true,
         ..Cluster::default()
     };
     let mut state = State::new(Settings::default(), 1);

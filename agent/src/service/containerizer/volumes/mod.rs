@@ -36,10 +36,10 @@ const SHARED_MODE: u32 = 0o777;
 
 pub(super) fn check(start: &Start) -> Result<(), String> {
     let volumes = parse::volumes(&start.task)?;
-    let named = WantedNamedVolumes::of(start)?;
+    WantedNamedVolumes::of(start)?;
     match start.launch.program {
         _ if start.launch.program.is_nested() => Ok(()),
-        Program::Shared(_) if !volumes.is_empty() || !named.is_empty() => {
+        Program::Shared(_) if !volumes.is_empty() || !parse::messages(&start.task)?.is_empty() => {
             Err(unsupported("volumes in the container of a default executor"))
         }
         // Same message as in Mesos.

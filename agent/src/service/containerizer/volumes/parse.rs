@@ -7,6 +7,7 @@ use wire::v1::mount_propagation::Mode as Propagation;
 use wire::v1::volume::Mode;
 use wire::v1::volume::source::{Type, sandbox_path};
 
+use super::super::image::volume_image;
 use super::super::parameters;
 use super::super::spec::unsupported;
 
@@ -27,11 +28,14 @@ pub(super) fn messages(task: &v1::TaskInfo) -> Result<Vec<v1::Volume>, String> {
     Ok(own.chain(parameters::options(task)?.run.volumes).collect())
 }
 
-/// All volumes but the [named](super::named) ones.
+/// All volumes but images and the [named](super::named) ones.
 pub(super) fn volumes(task: &v1::TaskInfo) -> Result<Vec<WantedVolume>, String> {
     let options = parameters::options(task)?.run;
     let messages = messages(task)?;
-    let unnamed: Vec<&v1::Volume> = messages.iter().filter(|volume| named_source(volume).is_none()).collect();
+    let unnamed: Vec<&v1::Volume> = messages
+        .iter()
+        .filter(|volume| named_source(volume).is_none() && volume_image(volume).is_none())
+        .collect();
     let secret = |volume: &&v1::Volume| {
         let secret = volume.source.as_ref()?.secret.as_ref()?;
         Some(secret.value.as_ref()?.data.len())
@@ -58,7 +62,6 @@ fn read(volume: &v1::Volume) -> Result<WantedVolume, String> {
         (Some(path), None, None) if path.starts_with('/') => VolumeSource::Host(path.into()),
         // Mesos: in this older form a relative path is below the sandbox.
         (Some(path), None, None) => VolumeSource::Sandbox(path.into()),
-        (None, Some(_), None) => return Err(unsupported("a volume with the files of an image")),
         (None, None, Some(source)) => of_source(source)?,
         _ => {
             return Err(
@@ -185,11 +188,11 @@ mod tests {
 
     #[test]
     fn what_can_not_be_mounted_is_named() {
-        let image = r#"{"mode":"RO","container_path":"/c","image":{"type":"DOCKER","docker":{"name":"a"}}}"#;
+        let image = r#"{"mode":"RO","container_path":"/c","host_path":"/h","image":{"type":"DOCKER"}}"#;
         let large = "QUFB".repeat(MAX_SECRET_BYTES / 3 + 1);
         for (volumes, why) in [
             (r#"{"mode":"RO","container_path":"/c"}"#.to_owned(), "Exactly one of"),
-            (image.to_owned(), "files of an image"),
+            (image.to_owned(), "Exactly one of"),
             (of("HOST_PATH", r#""host_path":{"path":"h"}"#), "'h' in HOST_PATH volume is not absolute"),
             (
                 of("HOST_PATH", r#""host_path":{"path":"/h","mount_propagation":{"mode":"BIDIRECTIONAL"}}"#),

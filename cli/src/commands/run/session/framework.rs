@@ -10,8 +10,10 @@ use super::super::options::RunOptions;
 /// The framework's registration. With checkpointing the task survives a restart of its agent; with PARTITION_AWARE it
 /// survives an unreachable agent.
 pub(super) fn framework(options: &RunOptions) -> FrameworkInfo {
-    use capability::Type::{MultiRole, PartitionAware, ReservationRefinement, TaskKillingState};
-    let capabilities = [MultiRole, PartitionAware, ReservationRefinement, TaskKillingState];
+    use capability::Type::{
+        GpuResources, MultiRole, PartitionAware, ReservationRefinement, TaskKillingState,
+    };
+    let capabilities = [GpuResources, MultiRole, PartitionAware, ReservationRefinement, TaskKillingState];
     FrameworkInfo {
         user: options.task.base.user.clone().unwrap_or_else(own_name),
         name: format!("tepui run: {}", options.task.base.name),

@@ -10,7 +10,7 @@ use model::Timestamp;
 use model::overview::{Action, AppCounts, AppDetails, AppRow, Apps, Deployment, ListQuery};
 use serde_json::{Value, json};
 
-use crate::logic::{AppState, Goal, InstanceState, LastOffer, Mismatch, PathId, View};
+use crate::logic::{AppState, Goal, InstanceState, LastOffer, PathId, Unfit, View};
 
 /// An app counts as waiting only after this time: offers arrive sooner, unless no agent has enough resources.
 const OFFER_DELAY: Duration = Duration::from_secs(10);
@@ -130,7 +130,7 @@ impl View {
     fn why(&self, now: Timestamp, id: &PathId) -> Value {
         let explained = self.check_offers(now, id);
         let unfit = explained.iter().filter_map(|(last, why)| Some((*last, (*why)?)));
-        let unfit: Vec<(&LastOffer, Mismatch)> = unfit.collect();
+        let unfit: Vec<(&LastOffer, Unfit)> = unfit.collect();
         let amounts = |last: &LastOffer| {
             let resources = &last.offer.resources;
             [resources.cpus().as_f64(), resources.mem().as_f64()]

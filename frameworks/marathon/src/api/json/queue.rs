@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 use serde_json::{Value, json};
 
 use crate::logic::view::{NO_RESERVATION, QueuedApp, UnusedOffers};
-use crate::logic::{LastOffer, Mismatch, View};
+use crate::logic::{LastOffer, Unfit, View};
 
 /// Marathon's names of the reasons, in the order in which they are checked.
 const REASONS: [&str; 10] = [
@@ -99,7 +99,7 @@ fn summary(unused: &UnusedOffers) -> Value {
     summary
 }
 
-fn unused_offer(last: &LastOffer, why: Mismatch) -> Value {
+fn unused_offer(last: &LastOffer, why: Unfit) -> Value {
     let offer = &last.offer;
     let resources = offer.resources.iter().map(|resource| {
         let (kind, amount) = amount(&resource.amount);

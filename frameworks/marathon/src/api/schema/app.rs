@@ -26,8 +26,6 @@ pub struct Cluster {
     pub default_network: Option<String>,
     /// The overlay networks, if they are known. Otherwise definitions may use any.
     pub networks: Option<Arc<KnownNetworks>>,
-    /// Whether agents offer GPUs.
-    pub gpus: bool,
     /// The grants, for their workload policies.
     pub grants: Arc<AccessRecord>,
 }

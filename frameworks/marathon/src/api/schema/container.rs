@@ -104,7 +104,10 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
     let needed = |name, why| field.get(name).required(why);
     let container_path = needed("containerPath", "the path in the container is needed").filled_text();
     if field.get("secret").is_given() {
-        field.refuse_given(&["hostPath", "persistent"], "a secret volume has only containerPath and secret");
+        field.refuse_given(
+            &["hostPath", "persistent", "image"],
+            "a secret volume has only containerPath and secret",
+        );
         let secret = Some(super::secrets::name(field)?.secret);
         return Some(Volume {
             container_path: container_path?,
@@ -112,13 +115,20 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
             mode: VolumeMode::Ro,
             persistent: None,
             external: None,
+            image: None,
             secret,
         });
     }
     let persistent = volumes::read(&field.get("persistent"));
-    let host_path = (persistent.is_none() && !field.get("external").is_given())
-        .then(|| needed("hostPath", "the path on the host is needed").filled_text())
-        .flatten();
+    let image = field.get("image").filled_text();
+    if image.is_some() {
+        let why = "an image volume has only containerPath, image and mode";
+        field.refuse_given(&["hostPath", "persistent", "external"], why);
+    }
+    let host_path =
+        (persistent.is_none() && !field.get("external").is_given() && !field.get("image").is_given())
+            .then(|| needed("hostPath", "the path on the host is needed").filled_text())
+            .flatten();
     let mode = needed("mode", "RW or RO").word(&[("RW", VolumeMode::Rw), ("RO", VolumeMode::Ro)]);
     let volume = Volume {
         container_path: container_path?,
@@ -126,6 +136,7 @@ fn read_volume(field: &Field<'_>) -> Option<Volume> {
         mode: mode?,
         persistent,
         external,
+        image,
         secret: None,
     };
     if volume.persistent.is_some() {

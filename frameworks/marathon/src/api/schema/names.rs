@@ -85,7 +85,7 @@ static CONTAINER: ObjectNames = ObjectNames {
 };
 
 static VOLUME: ObjectNames = ObjectNames {
-    fields: &["containerPath", "hostPath", "mode", "csi", "secret"],
+    fields: &["containerPath", "hostPath", "mode", "csi", "secret", "image"],
     objects: &[
         ("persistent", &PERSISTENT),
         ("external", &plain(&["name", "options", "provider", "shared", "size"])),

@@ -61,7 +61,7 @@ fn definition(pod: &Field<'_>, cluster: &Cluster) -> Definition {
     let implied = network::implied(&id, cluster).filter(|_| networks.is_empty());
     let is_network_implied = implied.is_some();
     networks.extend(implied);
-    let (parts, health_checks) = parts(pod, &PodContext { networks: &networks, is_network_implied, cluster });
+    let (parts, health_checks) = parts(pod, &PodContext { networks: &networks, is_network_implied });
     let (total, default) = (parts.total(), Spec::default());
     let mut spec = Spec {
         user: pod.get("user").loose_text().filter(|user| !user.is_empty()),

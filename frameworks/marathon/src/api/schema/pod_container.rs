@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use scheduling::json::Field;
 
-use super::app::{Cluster, amount, env, resource_limits};
+use super::app::{amount, env, resource_limits};
 use super::{checks, fetch, rules};
 use crate::logic::Uuid;
 use crate::logic::spec::{
@@ -19,7 +19,6 @@ pub(super) struct PodContext<'a> {
     pub networks: &'a [Network],
     /// The pod names no network and gets that of its team. Its endpoints work as in the host's network.
     pub is_network_implied: bool,
-    pub cluster: &'a Cluster,
 }
 
 impl PodContext<'_> {
@@ -43,7 +42,7 @@ pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer 
     let container = PodContainer {
         name: name(&given_name),
         exec: read_exec(&field.get("exec")),
-        resources: read_resources(field, context.cluster),
+        resources: read_resources(field),
         resource_limits: resource_limits(&field.get("resourceLimits")),
         endpoints: field.get("endpoints").objects().iter().map(|item| endpoint(item, context)).collect(),
         image: read_image(&field.get("image")),
@@ -71,19 +70,15 @@ pub(super) fn read(field: &Field<'_>, context: &PodContext<'_>) -> PodContainer 
     container
 }
 
-fn read_resources(container: &Field<'_>, cluster: &Cluster) -> PodResources {
+fn read_resources(container: &Field<'_>) -> PodResources {
     let field = container.get("resources").required("the resources of the container are needed");
     let default = Spec::default();
     field.expect_object();
-    let gpus: u32 = field.get("gpus").whole().unwrap_or_default();
-    if gpus > 0 && !cluster.gpus {
-        field.refuse_at("/gpus", "agents offer no GPUs yet");
-    }
     PodResources {
         cpus: amount(&field.get("cpus"), default.cpus),
         mem: amount(&field.get("mem"), default.mem),
         disk: amount(&field.get("disk"), default.disk),
-        gpus: Some(gpus),
+        gpus: Some(field.get("gpus").whole().unwrap_or_default()),
     }
 }
 

@@ -4,7 +4,7 @@ use model::Milli;
 use scheduling::json::{Field, shortened};
 
 use super::app::Cluster;
-use crate::logic::spec::{ContainerType, Count, Limit, Options, ResourceLimits, Share, Spec};
+use crate::logic::spec::{Count, Limit, Options, ResourceLimits, Share, Spec};
 use crate::logic::{PathId, RESIDENT_ROLE};
 
 /// The longest path. Task ids add 37 characters, and are limited to 255.
@@ -50,12 +50,6 @@ pub(super) fn check(app: &Field<'_>, id: &PathId, spec: &Spec, instances: Count,
     check_single_instance(app, spec, instances);
     check_roles(app, &app.get("acceptedResourceRoles"), id, spec, cluster);
     check_limits(app, spec.resource_limits, spec.cpus, spec.mem);
-    let is_docker = spec.container.as_ref().is_some_and(|c| c.r#type == ContainerType::Docker);
-    if spec.gpus > 0 && !cluster.gpus {
-        app.refuse_at("/gpus", "agents offer no GPUs yet");
-    } else if spec.gpus > 0 && is_docker {
-        app.refuse("GPU resources only work with the Mesos containerizer");
-    }
     if !matches!(spec.executor.as_str(), "" | "//cmd") {
         app.refuse_at("/executor", "only the command executor ('//cmd') is supported");
     }

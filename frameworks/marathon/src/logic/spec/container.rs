@@ -74,7 +74,7 @@ pub enum VolumeMode {
     Ro,
 }
 
-/// A host directory, a secret, or a persistent or named volume that is mounted in the container.
+/// A host directory, a secret, an image, or a persistent or named volume that is mounted in the container.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Volume {
@@ -87,6 +87,9 @@ pub struct Volume {
     pub persistent: Option<PersistentVolume>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external: Option<ExternalVolume>,
+    /// The name of an image, if this is a directory with its files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     /// The name of a secret, if this is a file with its value.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,

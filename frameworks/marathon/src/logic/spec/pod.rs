@@ -267,6 +267,8 @@ impl Spec {
     pub fn images(&self) -> impl Iterator<Item = &str> {
         let containers = self.pod.iter().flat_map(|pod| &pod.containers);
         let of_pod = containers.filter_map(|container| Some(container.image.as_ref()?.id.as_str()));
-        self.docker().map(|docker| docker.image.as_str()).into_iter().chain(of_pod)
+        let volumes = self.container.iter().flat_map(|container| &container.volumes);
+        let of_volumes = volumes.filter_map(|volume| volume.image.as_deref());
+        self.docker().map(|docker| docker.image.as_str()).into_iter().chain(of_pod).chain(of_volumes)
     }
 }

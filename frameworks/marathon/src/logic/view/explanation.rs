@@ -14,6 +14,7 @@ use crate::logic::ids::PathId;
 use crate::logic::place::accepted_amounts;
 use crate::logic::spec::{Constraint, Spec};
 use crate::logic::state::{AppState, Goal, InstanceState, LastOffer, View};
+use crate::logic::unfit::Unfit;
 
 /// Offers arrive within this time, unless the master withholds them.
 const OFFER_DELAY: Duration = Duration::from_secs(10);
@@ -169,7 +170,7 @@ impl View {
     fn add_agents(&self, now: Timestamp, id: &PathId, spec: &Spec, explained: Explanation) -> Explanation {
         let offers = self.check_offers(now, id);
         let unfit = offers.iter().filter_map(|(last, why)| Some((*last, (*why)?)));
-        let unfit: Vec<(&LastOffer, Mismatch)> = unfit.collect();
+        let unfit: Vec<(&LastOffer, Unfit)> = unfit.collect();
         if offers.is_empty() {
             return explained.with_remedy(
                 "No agent has offered anything yet: `tepui agents list` shows whether there are agents, and what is in use.",
@@ -188,7 +189,7 @@ impl View {
             };
             alike.into_iter().map(row).collect()
         } else {
-            let row = |(last, why): &(&LastOffer, Mismatch)| {
+            let row = |(last, why): &(&LastOffer, Unfit)| {
                 agent_row(&last.offer.agent, last.offer.agent.host.clone(), self.reason(spec, last, *why))
             };
             unfit.iter().map(row).collect()
@@ -198,7 +199,8 @@ impl View {
     }
 
     /// Why an agent doesn't fit, with its resources and those that the app requests.
-    fn reason(&self, spec: &Spec, last: &LastOffer, why: Mismatch) -> String {
+    fn reason(&self, spec: &Spec, last: &LastOffer, unfit: Unfit) -> String {
+        let Unfit::Mismatch(why) = unfit else { return unfit.text().to_owned() };
         let free = accepted_amounts(&self.settings, spec, &last.offer);
         let lack = |free: Milli, unit: &str, needed: Milli| format!("{free} {unit} free, {needed} asked for");
         match why {

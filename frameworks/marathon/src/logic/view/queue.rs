@@ -11,12 +11,13 @@ use crate::logic::ids::PathId;
 use crate::logic::place::{Mismatch, mismatch};
 use crate::logic::ports::PortRequest;
 use crate::logic::state::{Goal, LastOffer, View};
+use crate::logic::unfit::Unfit;
 
 /// Marathon's name of the reason that an offer lacks the reservation of an instance.
 pub const NO_RESERVATION: &str = "NoCorrespondingReservationFound";
 
 /// The last offer of an agent, and why the next instance of an app can't be launched there; `None` if it can.
-pub type CheckedOffer<'a> = (&'a LastOffer, Option<Mismatch>);
+pub type CheckedOffer<'a> = (&'a LastOffer, Option<Unfit>);
 
 /// An app with pending launches.
 pub struct QueuedApp<'a> {
@@ -97,7 +98,10 @@ impl View {
             mismatch(now, &self.settings, &goal.spec, &spread, next.as_ref().unwrap_or(offer))
                 .or_else(is_avoided)
         };
-        self.last_offers.values().map(|last| (&**last, why(&last.offer))).collect()
+        let unfit = |last: &LastOffer| {
+            last.kept_for_gpus(&self.settings, &goal.spec).or_else(|| why(&last.offer).map(Unfit::Mismatch))
+        };
+        self.last_offers.values().map(|last| (&**last, unfit(last))).collect()
     }
 
     /// The offers for an app that only waits for its reservations.

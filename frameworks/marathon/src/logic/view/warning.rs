@@ -11,6 +11,7 @@ use crate::logic::place::Mismatch;
 use crate::logic::plan::capacity_bounds;
 use crate::logic::spec::Operator;
 use crate::logic::state::{LastOffer, View};
+use crate::logic::unfit::Unfit;
 
 impl View {
     /// Why the known agents can't run all instances of an app, or can't replace them. Tasks that run there now don't
@@ -26,7 +27,8 @@ impl View {
             return None;
         }
         let why = |known: &LastOffer| {
-            let constraint = || empty.mismatch(spec, &known.offer.agent).map(Mismatch::Constraint);
+            let constraint =
+                || empty.mismatch(spec, &known.offer.agent).map(Mismatch::Constraint).map(Unfit::Mismatch);
             known.unfit(now, &self.settings, spec).or_else(constraint)
         };
         let (mut fitting, mut faults) = (Vec::new(), BTreeMap::new());

@@ -1,0 +1,140 @@
+//! Converts devices to the runtime's edits of a container, with the numbers that their nodes have on the host now.
+
+use std::collections::BTreeMap;
+use std::fs::{self, Metadata};
+use std::io;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use runtime::{Device, DeviceAccess, DeviceEdits, DriverLink, DriverMount};
+
+use super::spec::{ContainerEdits, HookAction, Spec};
+use super::{CdiDevice, DeviceError};
+
+const FILE_TYPE_BITS: u32 = 0o170_000;
+
+/// The edits of all devices of a container. The first edit of a path counts.
+#[derive(Debug, Default)]
+pub(crate) struct Edits {
+    pub(crate) devices: DeviceEdits,
+    pub(crate) env: BTreeMap<String, String>,
+    /// The specs whose common edits were added.
+    specs: Vec<PathBuf>,
+}
+
+impl Edits {
+    /// Adds a CDI device. Blocks.
+    pub(crate) fn add_device(
+        &mut self,
+        CdiDevice { spec, device }: CdiDevice<'_>,
+    ) -> Result<(), DeviceError> {
+        if !self.specs.contains(&spec.file) {
+            self.specs.push(spec.file.clone());
+            self.add(spec, &spec.container_edits)?;
+        }
+        self.add(spec, &device.container_edits)
+    }
+
+    /// Adds a node of the host. Docker: a directory stands for the nodes in it, at any depth. Blocks.
+    pub(crate) fn add_path(
+        &mut self,
+        host: &Path,
+        container: &Path,
+        permissions: &str,
+    ) -> Result<(), DeviceError> {
+        let access = DeviceAccess::from_letters(permissions);
+        let added = if host.is_dir() {
+            self.add_directory(host, container, access)
+        } else {
+            self.add_node(host, container, access)
+        };
+        added.map_err(|error| DeviceError::Node { path: host.to_owned(), state: state(&error) })
+    }
+
+    fn add_directory(&mut self, host: &Path, container: &Path, access: DeviceAccess) -> io::Result<()> {
+        for entry in fs::read_dir(host)? {
+            let entry = entry?;
+            let found = entry.metadata()?;
+            let path = container.join(entry.file_name());
+            if found.is_dir() {
+                self.add_directory(&entry.path(), &path, access)?;
+            } else if is_device(&found) {
+                self.add_node(&entry.path(), &path, access)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn add_node(&mut self, host: &Path, container: &Path, access: DeviceAccess) -> io::Result<()> {
+        let found = fs::metadata(host)?;
+        if !is_device(&found) {
+            return Err(io::Error::other("not a device node"));
+        }
+        // Every user gets the owner's permissions: /dev is the container's own, so no groups or id maps are needed.
+        let mode = (found.mode() & FILE_TYPE_BITS) | (((found.mode() >> 6) & 0o6) * 0o111);
+        let node = Device { path: container.to_owned(), mode, number: found.rdev(), access };
+        push_new(&mut self.devices.nodes, node, |node| &node.path);
+        Ok(())
+    }
+
+    fn add(&mut self, spec: &Spec, edits: &ContainerEdits) -> Result<(), DeviceError> {
+        let stale = |path: &Path, error: io::Error| DeviceError::Stale {
+            spec: spec.file.clone(),
+            path: path.to_owned(),
+            state: state(&error),
+            remedy: if spec.kind.contains("nvidia.com/") {
+                "run nvidia-ctk cdi generate"
+            } else {
+                "generate it again"
+            },
+        };
+        for node in &edits.device_nodes {
+            let letters = node.permissions.as_deref().filter(|letters| !letters.is_empty()).unwrap_or("rwm");
+            let added = self.add_node(node.host_path(), &node.path, DeviceAccess::from_letters(letters));
+            added.map_err(|error| stale(node.host_path(), error))?;
+        }
+        for mount in edits.mounts.iter().filter(|mount| mount.is_bind()) {
+            let mount = DriverMount {
+                source: fs::canonicalize(&mount.host_path).map_err(|error| stale(&mount.host_path, error))?,
+                target: mount.container_path.clone(),
+                read_only: mount.options.iter().any(|option| option == "ro" || option == "rro"),
+            };
+            push_new(&mut self.devices.mounts, mount, |mount| &mount.target);
+        }
+        let variables = edits.env.iter().filter_map(|variable| variable.split_once('='));
+        self.env.extend(variables.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        for hook in &edits.hooks {
+            match hook.action() {
+                HookAction::Links(links) => {
+                    for (target, path) in links.into_iter().filter_map(|link| link.split_once("::")) {
+                        let link = DriverLink { path: path.into(), target: target.into() };
+                        push_new(&mut self.devices.links, link, |link| &link.path);
+                    }
+                }
+                HookAction::LibraryDirs(dirs) => {
+                    let all = self.devices.library_dirs.get_or_insert_default();
+                    dirs.into_iter().for_each(|dir| push_new(all, PathBuf::from(dir), |dir| dir));
+                }
+                HookAction::Unnecessary | HookAction::Skipped(_) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn is_device(found: &Metadata) -> bool {
+    found.file_type().is_char_device() || found.file_type().is_block_device()
+}
+
+fn state(error: &io::Error) -> String {
+    match error.kind() {
+        io::ErrorKind::NotFound => "missing".to_owned(),
+        _ => format!("unusable ({error})"),
+    }
+}
+
+fn push_new<T>(list: &mut Vec<T>, item: T, path: fn(&T) -> &PathBuf) {
+    if list.iter().all(|other| path(other) != path(&item)) {
+        list.push(item);
+    }
+}

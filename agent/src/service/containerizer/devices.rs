@@ -1,0 +1,216 @@
+//! The devices of a container: assigns its GPUs, and resolves the devices that it requests by name.
+//!
+//! The CDI specs are read at each start, because a driver upgrade changes them.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use model::docker::DeviceOption;
+use model::{ContainerId, Resources};
+use tokio::time::{Instant, timeout_at};
+
+use super::gpu_records::{GpuRecords, HeldGpu, Holders};
+use super::outcome::{blocking, failed, invalid};
+use super::parameters;
+use super::start::Start;
+use crate::cdi::{DeviceError, Edits, Gpu, Registry};
+use crate::config::Devices;
+use crate::logic::{LaunchFailure, Program};
+
+/// How long a container waits for GPUs. The master offers them again before their last container is cleaned up, and those of
+/// a removed framework even while its tasks are stopping.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Why a container got no devices.
+#[derive(Debug, thiserror::Error)]
+enum AssignError {
+    #[error(
+        "The task needs gpus:{0}, but other containers did not release them within {seconds} s; the agent's /containers shows which",
+        seconds = RELEASE_TIMEOUT.as_secs()
+    )]
+    Busy(usize),
+    #[error("The task needs gpus:{wanted}, but the CDI specs have only {found} now ({searched})")]
+    Lost { wanted: usize, found: usize, searched: String },
+    #[error(transparent)]
+    Device(#[from] DeviceError),
+    #[error("Failed to access the GPU records in the agent's --work_dir: {0}")]
+    Records(#[from] std::io::Error),
+}
+
+fn gpu_count(resources: &Resources) -> usize {
+    usize::try_from(resources.scalar("gpus").millis() / 1000).unwrap_or_default()
+}
+
+/// Refuses devices that the agent doesn't allow. Does no I/O.
+pub(super) fn check(config: &Devices, start: &Start) -> Result<(), String> {
+    let options = parameters::options(&start.task)?;
+    if let Some(device) = options.devices.iter().find(|device| !config.allows(device)) {
+        let device = device.source();
+        return Err(format!(
+            "The task asks for the device {device}, which is not in this agent's --task_devices"
+        ));
+    }
+    let has_gpus = gpu_count(&start.launch.resources) > 0;
+    let why = match start.launch.program {
+        Program::Client { .. } if has_gpus => {
+            "A container of an API call can't request gpus: no offer would account for them"
+        }
+        _ if has_gpus && !config.offers_gpus => {
+            "The task asks for gpus, but this agent's --isolation lacks gpu/cdi"
+        }
+        _ if !has_gpus && options.gpus.is_some_and(|gpus| !matches!(gpus.as_str(), "" | "0")) => {
+            "The Docker parameter 'gpus' can't select GPUs; request the resource gpus, and the agent assigns them"
+        }
+        _ => return Ok(()),
+    };
+    Err(why.to_owned())
+}
+
+pub(super) struct DeviceManager {
+    pub(super) config: Devices,
+    pub(super) records: GpuRecords,
+}
+
+/// The devices that a container needs.
+#[derive(Clone)]
+struct Request {
+    container: ContainerId,
+    gpus: usize,
+    /// Mesos: a nested container of an API call uses the GPUs of the container that it is in.
+    shares_with: Option<ContainerId>,
+    named: Vec<DeviceOption>,
+}
+
+impl DeviceManager {
+    /// Returns the edits for all devices of a container. It holds its GPUs until [`GpuRecords::release`].
+    pub(super) async fn assign(self: &Arc<Self>, start: &Start) -> Result<Edits, LaunchFailure> {
+        let launch = &start.launch;
+        let parent = match &launch.program {
+            Program::Client { parent: Some(parent), .. } if self.config.offers_gpus => {
+                Some(parent.container())
+            }
+            _ => None,
+        };
+        let request = Request {
+            container: start.container().clone(),
+            // The resources of a default executor include those of its tasks, which have their own containers.
+            gpus: if let Program::Shared(_) = launch.program { 0 } else { gpu_count(&launch.resources) },
+            shares_with: parent.and_then(|parent| parent.as_str().split('.').next()).map(ContainerId::new),
+            named: parameters::options(&start.task).map_err(invalid)?.devices,
+        };
+        if request.gpus == 0 && request.shares_with.is_none() && request.named.is_empty() {
+            return Ok(Edits::default());
+        }
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let mut releases = self.records.releases();
+        loop {
+            let manager = self.clone();
+            let request = request.clone();
+            match blocking(move || manager.try_assign(&request)).await? {
+                Err(AssignError::Busy(_)) if Instant::now() < deadline => tokio::select! {
+                    _ = timeout_at(deadline, releases.changed()) => {}
+                    killed = start.killed() => return Err(killed),
+                },
+                assigned => return assigned.map_err(|error| failed(error.to_string())),
+            }
+        }
+    }
+
+    fn try_assign(&self, request: &Request) -> Result<Edits, AssignError> {
+        let registry = Registry::read(&self.config.spec_dirs);
+        let mut edits = Edits::default();
+        for device in &request.named {
+            match device {
+                DeviceOption::Cdi(name) => edits.add_device(registry.device(name)?)?,
+                DeviceOption::Node { host, container, permissions } => {
+                    edits.add_path(Path::new(host), Path::new(container), permissions)?;
+                }
+            }
+        }
+        let all = registry.gpus(self.config.chosen_gpus.as_deref());
+        let records = self.records.lock();
+        let holders = records.read()?;
+        let own = pick(&registry, &all, &holders, request.gpus)?;
+        let of_parent = request.shares_with.as_ref().and_then(|parent| holders.get(parent));
+        let shared =
+            all.iter().filter(|gpu| of_parent.is_some_and(|held| held.iter().any(|one| one.is(gpu))));
+        own.iter().copied().chain(shared).try_for_each(|gpu| edits.add_device(gpu.device))?;
+        if !own.is_empty() {
+            records.write(&request.container, &own.into_iter().map(HeldGpu::of).collect::<Vec<_>>())?;
+        }
+        Ok(edits)
+    }
+}
+
+/// Picks free GPUs whose files exist.
+fn pick<'a>(
+    registry: &Registry,
+    all: &'a [Gpu<'a>],
+    holders: &Holders,
+    wanted: usize,
+) -> Result<Vec<&'a Gpu<'a>>, AssignError> {
+    let is_held = |gpu: &Gpu<'_>| holders.values().flatten().any(|held| held.is(gpu));
+    let mut picked = Vec::new();
+    let mut stale = None;
+    for gpu in all.iter().filter(|gpu| !is_held(gpu)) {
+        if picked.len() == wanted {
+            break;
+        }
+        match Edits::default().add_device(gpu.device) {
+            Ok(()) => picked.push(gpu),
+            Err(error) => stale = Some(error),
+        }
+    }
+    match stale {
+        _ if picked.len() == wanted => Ok(picked),
+        Some(error) => Err(error.into()),
+        None if all.len() < wanted => {
+            Err(AssignError::Lost { wanted, found: all.len(), searched: registry.searched() })
+        }
+        None => Err(AssignError::Busy(wanted)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use crate::cdi::tests::NVIDIA;
+
+    #[test]
+    fn no_gpu_is_assigned_twice() {
+        let dir = tempfile::tempdir().unwrap();
+        let write_spec = |text: &str| fs::write(dir.path().join("a.yaml"), text).unwrap();
+        // A new manager each time, as after a restart.
+        let manager = || DeviceManager {
+            config: Devices {
+                offers_gpus: true,
+                spec_dirs: vec![dir.path().to_owned()],
+                chosen_gpus: None,
+                allowed: Vec::new(),
+            },
+            records: GpuRecords::new(dir.path().join("records")),
+        };
+        let assign = |container: &str, gpus, parent: Option<&str>| -> Result<String, AssignError> {
+            let shares_with = parent.map(ContainerId::new);
+            let request =
+                Request { container: ContainerId::new(container), gpus, shares_with, named: Vec::new() };
+            Ok(manager().try_assign(&request)?.devices.nodes.pop().unwrap().path.display().to_string())
+        };
+        write_spec(NVIDIA);
+        assert!(matches!(assign("a", 3, None), Err(AssignError::Lost { found: 2, .. })));
+        assert_eq!(assign("a", 1, None).unwrap(), "/dev/nvidia1");
+        assert_eq!(assign("a.nested", 0, Some("a")).unwrap(), "/dev/nvidia1");
+        write_spec(&NVIDIA.replace("GPU-a", "GPU-renamed"));
+        assert_eq!(assign("b", 1, None).unwrap(), "/dev/nvidia0");
+        assert!(matches!(assign("c", 1, None), Err(AssignError::Busy(1))));
+        for container in ["a", "b", "unknown"] {
+            manager().records.release(&ContainerId::new(container)).unwrap();
+        }
+        write_spec(&NVIDIA.replace("/dev/zero", "/dev/lost"));
+        assert_eq!(assign("c", 1, None).unwrap(), "/dev/nvidia0");
+        assert!(matches!(assign("d", 1, None), Err(AssignError::Device(DeviceError::Stale { .. }))));
+    }
+}
