@@ -4,12 +4,12 @@ SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .ONESHELL:
 .DEFAULT_GOAL := help
-.PHONY: help build release packages demo check test lint deny bench soak deps
+.PHONY: help build release packages demo check test test-frameworks lint deny bench soak deps
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 
 help: ## list the targets
-	@grep -hE '^[a-z]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-8s %s\n", $$1, $$2}'
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | awk -F ':.*## ' '{printf "make %-15s %s\n", $$1, $$2}'
 
 deps: ## install what building and testing need (Debian, Ubuntu)
 	@tools/scripts/deps.sh test
@@ -35,6 +35,9 @@ check: ## formatting, clippy, unit tests and the simulation; needs no root and i
 
 test: ## the tests, also with real clusters and registries; ONLY='test(NAME)' selects some
 	@tools/scripts/test.sh
+
+test-frameworks: ## run Spark, Airflow, Toil and other real frameworks; ONLY='toil spark' selects some
+	@tools/scripts/test_frameworks.sh $(ONLY)
 
 lint: ## check formatting and lints
 	@tools/scripts/deps.sh build

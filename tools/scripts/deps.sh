@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs what is missing on this Debian or Ubuntu machine, and says what and why.
-# Use: deps.sh build|demo|test|bench|deny
+# Use: deps.sh build|demo|test|frameworks|bench|deny
 set -euo pipefail
 # shellcheck source=tools/scripts/common.sh
 . "$(dirname "$0")/common.sh"
@@ -52,6 +52,17 @@ zstd|/usr/bin/zstd|makes test archives
 xz-utils|/usr/bin/xz|makes test archives
 bzip2|/usr/bin/bzip2|makes test archives
 lintian|/usr/bin/lintian|checks the package for Debian"
+frameworks="$build
+$mesos
+g++|/usr/bin/g++|compiles the Java binding of libmesos
+default-jdk-headless|/usr/lib/jvm/default-java/include/jni.h|runs Spark
+zookeeper|/usr/share/java/zookeeper.jar|a real ensemble for several masters
+busybox-static|/bin/busybox|the programs of test images
+umoci|/usr/bin/umoci|builds images
+iproute2|/sbin/ip|sets up the tests' network namespaces
+prometheus|/usr/bin/prometheus|discovers Marathon's tasks
+curl|/usr/bin/curl|calls the APIs
+jq|/usr/bin/jq|reads their responses"
 deny='python3|/usr/bin/python3|fetches cargo-deny
 python3-venv|/usr/share/doc/python3-venv|keeps what it needs apart'
 bench="$demo
@@ -73,9 +84,10 @@ case "${1:-}" in
 build) wanted=$build ;;
 demo) wanted=$demo ;;
 test) wanted=$tests ;;
+frameworks) wanted=$frameworks ;;
 bench) wanted=$bench ;;
 deny) wanted=$deny ;;
-*) die "use: $0 build|demo|test|bench|deny" ;;
+*) die "use: $0 build|demo|test|frameworks|bench|deny" ;;
 esac
 
 missing=()
