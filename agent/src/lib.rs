@@ -95,7 +95,7 @@ pub enum AgentError {
     #[error("this host lacks what --isolation asks for: {0}")]
     Isolation(String),
     /// The host can't apply a limit that is set for all containers.
-    #[error("--{flag}={value} can't be had on this host: {why}; {remedy}, or leave the flag out")]
+    #[error("--{flag}={value} is not available on this host: {why}; {remedy}, or leave the flag out")]
     Limit {
         flag: &'static str,
         value: String,

@@ -5,13 +5,13 @@
 //!
 //! `keeper-probe hold-start LOG` takes the lock of a starting keeper on a log file, and waits.
 //!
-//! `keeper-probe hold-containers ROOT` holds the parent cgroup of containers, and ends them on SIGTERM.
+//! `keeper-probe hold-containers ROOT` holds the parent cgroup of containers, and stops them on SIGTERM.
 //!
 //! `keeper-probe knock [SOCKET]...` connects to Unix sockets (default: all that listen) and prints for each whether it
 //! was refused, closed the connection, sent something, or was silent.
 //!
 //! `keeper-probe time SPEC RUNTIME_DIR COUNT` runs it COUNT times one after the other and prints for each
-//! the milliseconds from the launch to the report that the command runs, and to the report of its end.
+//! the milliseconds from the launch to the report that the command runs, and to the report of its exit.
 #![forbid(unsafe_code)]
 
 use std::io::Read;

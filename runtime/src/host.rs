@@ -1,5 +1,5 @@
-//! Probes the host's features once at the start.
-use std::fmt;
+//! Probes the host's features once at startup.
+
 use std::fs;
 use std::path::Path;
 
@@ -15,8 +15,6 @@ const OLDEST_KERNEL: (u32, u32) = (5, 14);
 /// The result of probing the host.
 #[derive(Clone, Debug)]
 pub struct Host {
-    /// Kernel version, major and minor.
-    pub kernel: (u32, u32),
     pub layout: Layout,
     /// Requested features that the host lacks, with remedies. Containers run without them, unless the caller treats
     /// these as errors.
@@ -40,24 +38,19 @@ impl Host {
 }
 
 /// A feature that the host lacks.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{name} is not available: {why}; {remedy}")]
 pub struct Missing {
     /// Its name as in `--isolation`.
     pub name: String,
     pub why: String,
-    /// What the operator can do about it.
+    /// Advice for the operator.
     pub remedy: String,
 }
 
 impl Missing {
     fn new(name: impl Into<String>, why: impl Into<String>, remedy: &str) -> Self {
         Self { name: name.into(), why: why.into(), remedy: remedy.to_owned() }
-    }
-}
-
-impl fmt::Display for Missing {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} is not to be had: {}; {}", self.name, self.why, self.remedy)
     }
 }
 
@@ -76,40 +69,33 @@ pub enum ProbeError {
     Cgroups(#[source] CgroupError),
 }
 
-/// Detects the kernel's version and the cgroups, which every container needs.
-fn usable() -> Result<((u32, u32), Layout), ProbeError> {
+/// Checks the kernel's version and the user, and detects the cgroups.
+fn usable() -> Result<Layout, ProbeError> {
     let uname = rustix::system::uname();
     let release = uname.release().to_string_lossy().into_owned();
-    let kernel = kernel_version(&release);
-    if kernel < OLDEST_KERNEL {
+    if kernel_version(&release) < OLDEST_KERNEL {
         return Err(ProbeError::Kernel { release });
     }
     if !rustix::process::geteuid().is_root() {
         return Err(ProbeError::NotRoot);
     }
-    Ok((kernel, Layout::host().map_err(ProbeError::Cgroups)?))
+    Layout::host().map_err(ProbeError::Cgroups)
 }
 
 impl Runtime {
     /// Checks whether this host can run containers at all.
-    ///
-    /// # Errors
-    /// [`ProbeError`] when none could.
     pub fn check_host() -> Result<(), ProbeError> {
         usable().map(drop)
     }
 
     /// Detects which of the wanted features the host has.
-    ///
-    /// # Errors
-    /// [`ProbeError`] when no container could run.
     pub fn probe(wanted: &Isolation) -> Result<Host, ProbeError> {
-        let (kernel, layout) = usable()?;
+        let layout = usable()?;
         let mut missing = missing_controllers(&layout, wanted)?;
         missing.extend(missing_namespaces(wanted, Path::new("/proc/self/ns")));
         missing.extend(missing_features(wanted));
         let warnings = layout.warning().into_iter().chain(absent_features(Path::new("/proc"))).collect();
-        Ok(Host { kernel, layout, missing, warnings })
+        Ok(Host { layout, missing, warnings })
     }
 }
 
@@ -163,7 +149,7 @@ fn absent_features(proc: &Path) -> Vec<String> {
     }
     if !proc.join("pressure/memory").exists() {
         absent.push(
-            "the kernel has no pressure stall information (CONFIG_PSI, psi=1 on its command line): its figures are left out"
+            "the kernel has no pressure stall information (CONFIG_PSI, psi=1 on its command line): its statistics are omitted"
                 .to_owned(),
         );
     }

@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::config::{ContainerDir, RuntimeConfig};
 use crate::host::Host;
 use crate::kernel::linux::Linux;
-use crate::launch_request::{FirstProcess, LaunchRequest, MAX_LAUNCH_REQUEST};
+use crate::launch_request::{LaunchRequest, MAX_LAUNCH_REQUEST};
 use crate::liveness::{self, KeeperState, wait_until};
 use crate::outcome::{ExitRecord, Failure};
 use crate::plan;
@@ -51,27 +51,18 @@ pub enum LaunchError {
     Exists(ContainerId),
     /// The runtime directory can't be used.
     #[error("can't prepare {path}")]
-    Directory {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Directory { path: PathBuf, source: io::Error },
     /// The keeper could not be spawned.
     #[error("can't spawn the keeper of {id}")]
-    Spawn {
-        id: ContainerId,
-        #[source]
-        source: io::Error,
-    },
+    Spawn { id: ContainerId, source: io::Error },
     /// The start failed. Only the container's directory with this record is left.
     #[error("the container {id} can't be started: {failure}")]
     Failed { id: ContainerId, failure: Failure },
-    /// The keeper ended without a report.
-    #[error("the keeper of {id} ended without a report; see keeper.log in its runtime directory")]
+    /// The keeper exited without a report.
+    #[error("the keeper of {id} exited without a report; see keeper.log in its runtime directory")]
     KeeperLost {
         id: ContainerId,
         /// Error of the connection.
-        #[source]
         source: io::Error,
     },
 }
@@ -120,29 +111,24 @@ impl Runtime {
         let outer_cgroup = self.outer_cgroup(spec).map_err(failed)?;
         let directory = self.config.directory(&spec.id);
         make_dir(&directory, &spec.id)?;
-        let spawned = self.spawn(spec, (parents, outer_cgroup), &directory);
-        spawned.map_err(|source| {
+        let config = self.config.clone();
+        let layout = self.host.layout.clone();
+        let request = LaunchRequest { config, layout, spec: spec.clone(), parents, outer_cgroup };
+        self.spawn(&request, &directory).map_err(|source| {
             let _ = fs::remove_dir_all(directory.path());
             LaunchError::Spawn { id: spec.id.clone(), source }
         })
     }
 
-    fn spawn(
-        &self,
-        spec: &ContainerSpec,
-        (parents, outer_cgroup): (Vec<FirstProcess>, String),
-        directory: &ContainerDir,
-    ) -> io::Result<KeeperHandle> {
-        if spec.shares_limits_with.is_some() {
+    fn spawn(&self, request: &LaunchRequest, directory: &ContainerDir) -> io::Result<KeeperHandle> {
+        if request.spec.shares_limits_with.is_some() {
             // Later callers know only the container's id.
-            symlink(&outer_cgroup, directory.join(ContainerDir::OUTER_CGROUP))?;
+            symlink(&request.outer_cgroup, directory.join(ContainerDir::OUTER_CGROUP))?;
         }
-        let (config, layout) = (self.config.clone(), self.host.layout.clone());
-        let request = LaunchRequest { config, layout, spec: spec.clone(), parents, outer_cgroup };
         let mut tries = 0;
         loop {
             tries += 1;
-            match self.try_spawn(&request, directory) {
+            match self.try_spawn(request, directory) {
                 Ok(handle) => return Ok(handle),
                 Err(ForkError::ZygoteGone(why)) if tries < MAX_ZYGOTES => {
                     tracing::warn!("{why}; it is started again");
@@ -172,7 +158,7 @@ impl Runtime {
             let started =
                 || Some(liveness::keeper_state(&path)).filter(|state| *state != KeeperState::Starting);
             match wait_until(KEEPER_START_TIMEOUT, started) {
-                // A short command may have ended meanwhile: then its keeper has sent a report.
+                // A short command may have exited meanwhile: then its keeper has sent a report.
                 Some(KeeperState::Gone) if !has_report(&ours) => return Err(ForkError::ZygoteGone(error)),
                 Some(_) => {}
                 None => return Err(ForkError::NoResponse(error)),
@@ -239,9 +225,6 @@ impl KeeperHandle {
     }
 
     /// Sends a command.
-    ///
-    /// # Errors
-    /// When the keeper is gone.
     pub fn send<M: Serialize>(&mut self, command: &M) -> io::Result<()> {
         let frame = protocol::encode(command).map_err(io::Error::other)?;
         self.stream.write_all(&frame)
@@ -281,7 +264,7 @@ impl KeeperHandle {
         }
     }
 
-    /// Waits until the command ended.
+    /// Waits until the command exits.
     ///
     /// # Errors
     /// [`LaunchError::Failed`] when it never ran.

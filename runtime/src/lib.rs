@@ -4,7 +4,7 @@
 //!
 //! * the **caller's half** ([`Runtime`]): check the host ([`Runtime::probe`]), start a container
 //!   ([`Runtime::launch`]), change its limits ([`Runtime::resize`]), find containers again after a restart
-//!   ([`Runtime::recover`], [`Runtime::connect`]) and remove their remains ([`Runtime::cleanup`]);
+//!   ([`Runtime::recover`], [`Runtime::connect`]) and remove their leftovers ([`Runtime::cleanup`]);
 //! * the **keeper's half** ([`supervise_main`]): one single-threaded process per container, which
 //!   prepares, starts, supervises and kills it, and writes the exit record. It outlives the caller.
 //!
@@ -31,7 +31,7 @@
 //! let mut keeper = runtime.launch(&spec)?;
 //! let started = keeper.wait_started()?;
 //! let record = keeper.wait_exit()?;
-//! println!("{} ended: {:?}", started.pid, record.status);
+//! println!("{} exited: {:?}", started.pid, record.status);
 //! runtime.cleanup(&spec.id)?;
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```

@@ -1,4 +1,4 @@
-//! How a container ended: the record on disk and in reports. Its format is append-only, with every field named.
+//! How a container exited: the record on disk and in reports. Its format is append-only, with every field named.
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ContainerOutcome {
-    /// The command ran and ended.
+    /// The command ran and exited.
     Exited(ExitRecord),
     /// The command never ran.
     Failed(Failure),
 }
 
-/// How the command ended.
+/// How the command exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Exit {
     /// It exited with this code.
     Code(i32),
-    /// This signal ended it.
+    /// This signal killed it.
     Signal(i32),
 }
 
@@ -47,7 +47,7 @@ pub enum Shortage {
     Threads(u64),
 }
 
-/// The record of a command that ran and ended.
+/// The record of a command that ran and exited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExitRecord {
     /// The status of the command itself, not of the init in front of it.
@@ -58,7 +58,7 @@ pub struct ExitRecord {
     /// The resource that it ran out of, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub shortage: Option<Shortage>,
-    /// Set when the keeper began a kill before the end, even if the command then exited by itself.
+    /// Set when the keeper began a kill before the exit, even if the command then exited by itself.
     #[serde(default)]
     pub killed_by_us: Option<KillReason>,
     /// Whether SIGKILL was needed, because the grace period ran out.
@@ -119,7 +119,8 @@ pub enum FailureKind {
 }
 
 /// A failed start. Nothing but this record is left of the container.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{message}")]
 pub struct Failure {
     pub stage: Stage,
     pub kind: FailureKind,
@@ -154,14 +155,6 @@ impl<T, E: std::error::Error> OrFailure<T> for Result<T, E> {
         self.map_err(|error| Failure::host(stage, what, &error))
     }
 }
-
-impl fmt::Display for Failure {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.message)
-    }
-}
-
-impl std::error::Error for Failure {}
 
 /// An error and its sources in one line, without repetitions.
 pub(crate) fn chain(error: &dyn std::error::Error) -> String {

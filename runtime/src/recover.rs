@@ -1,4 +1,4 @@
-//! Finds the containers of a previous run: those that still run, the outcome of the others, and remains to clean up.
+//! Finds the containers of a previous run: those that still run, the outcome of the others, and leftovers to clean up.
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::unix::net::UnixStream;
@@ -37,7 +37,7 @@ pub struct RecoveredContainer {
 pub enum ContainerState {
     /// Its keeper runs; this is a connection to it.
     Running(UnixStream),
-    /// It ended, or never ran, while no caller was connected.
+    /// It exited, or never ran, while no caller was connected.
     Ended(ContainerOutcome),
     /// Its keeper died without a record (it was killed, or the host was restarted). Unsupervised processes may still
     /// run; [`Runtime::cleanup`] kills them.
@@ -47,7 +47,7 @@ pub enum ContainerState {
     NeverStarted,
 }
 
-/// Why a container's remains could not be removed.
+/// Why a container's leftovers could not be removed.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanupError {
     /// The keeper still runs.
@@ -61,22 +61,14 @@ pub enum CleanupError {
     Unkillable,
     /// Processes could not be killed or cgroups not removed.
     #[error("can't remove the cgroups of {id}")]
-    Cgroups {
-        id: ContainerId,
-        #[source]
-        source: CgroupError,
-    },
+    Cgroups { id: ContainerId, source: CgroupError },
     /// The directory could not be removed.
     #[error("can't remove {path}")]
-    Directory {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Directory { path: PathBuf, source: io::Error },
 }
 
 impl Runtime {
-    /// The ids of all containers with remains on this host, sorted.
+    /// The ids of all containers with state on this host, sorted.
     #[must_use]
     pub fn containers(&self) -> Vec<ContainerId> {
         let Ok(entries) = fs::read_dir(self.config.containers()) else { return Vec::new() };
@@ -88,7 +80,7 @@ impl Runtime {
         ids
     }
 
-    /// The states of all containers with remains on this host, sorted by id.
+    /// The states of all containers with state on this host, sorted by id.
     #[must_use]
     pub fn recover(&self) -> Vec<RecoveredContainer> {
         self.containers().into_iter().map(|id| RecoveredContainer { state: self.find(&id), id }).collect()
@@ -119,7 +111,7 @@ impl Runtime {
     /// any more. The container is cleaned up afterwards.
     fn kill_unresponsive_keeper(&self, id: &ContainerId) {
         let KeeperState::Running(pid) = self.keeper_state(id) else { return };
-        tracing::error!(container = %id, pid, "tepui-keeper of this container does not respond; killing it. How the task ended is unknown");
+        tracing::error!(container = %id, pid, "tepui-keeper of this container does not respond; killing it. The task's exit status is unknown");
         let Some(pid) = Pid::from_raw(pid) else { return };
         let Ok(pidfd) = pidfd_open(pid, PidfdFlags::empty()) else { return };
         // Checks again that the pid still belongs to the keeper.
@@ -165,7 +157,7 @@ impl Runtime {
         if cgroups.exists() {
             return Ok(cgroups.inner_root());
         }
-        let message = format!("the container {outer}, whose limits it is to share, doesn't run");
+        let message = format!("the container {outer}, whose limits it should share, doesn't run");
         Err(Failure::refused(Stage::Cgroup, message))
     }
 
@@ -184,10 +176,7 @@ impl Runtime {
     }
 
     /// Updates the memory protection of the cgroups around all containers to the sum of their requests. Must be called
-    /// whenever containers have started or ended.
-    ///
-    /// # Errors
-    /// A file of the cgroups around them can't be read or written.
+    /// whenever containers have started or exited.
     pub fn protect_requests(&self) -> Result<(), CgroupError> {
         let mut roots = std::iter::once(&self.config.cgroups_root).chain(&self.config.earlier_cgroups_roots);
         roots.try_for_each(|root| self.host.layout.protect_requests(root))
@@ -223,7 +212,7 @@ impl Runtime {
         self.cleanup(id)
     }
 
-    /// Removes the remains of a container: processes, cgroups, its directory. Missing ones are no error.
+    /// Removes the leftovers of a container: processes, cgroups, its directory. Missing ones are not an error.
     ///
     /// # Errors
     /// [`CleanupError::Running`] while its keeper runs; otherwise the part that could not be removed.

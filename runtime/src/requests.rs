@@ -19,11 +19,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub enum ResizeError {
     /// The container doesn't run, or its keeper doesn't respond.
     #[error("can't reach the keeper of {id}")]
-    Unreachable {
-        id: ContainerId,
-        #[source]
-        source: io::Error,
-    },
+    Unreachable { id: ContainerId, source: io::Error },
     /// Its keeper belongs to an earlier version.
     #[error("{0} was started by an earlier version, which can't change the limits of a running container")]
     Unsupported(ContainerId),
@@ -75,14 +71,14 @@ impl Runtime {
         parents::open_network(&first, &self.config).map(NetworkNamespace)
     }
 
-    /// Finds the first processes of the containers whose network or IPC a new one is to use. Waits for those that are
+    /// Finds the first processes of the containers whose network or IPC a new one will use. Waits for those that are
     /// starting.
     pub(crate) fn find_parents(&self, spec: &ContainerSpec) -> Result<Vec<FirstProcess>, Failure> {
         let find = |id: &ContainerId| {
             self.first_process(id).map_err(|error| {
                 let why = chain(&error);
                 let message =
-                    format!("the container {id}, whose network or IPC it is to use, doesn't run: {why}");
+                    format!("the container {id}, whose network or IPC it should use, doesn't run: {why}");
                 Failure::refused(Stage::Prepare, message)
             })
         };
@@ -98,7 +94,7 @@ impl Runtime {
                 pid: first.cast_signed(),
                 keeper: pid.cast_signed(),
             }),
-            _ => Err(io::Error::other("it has ended")),
+            _ => Err(io::Error::other("it has exited")),
         }
     }
 

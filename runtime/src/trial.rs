@@ -2,7 +2,6 @@
 use std::time::Duration;
 
 use crate::cgroups::{Cgroups, Error};
-use crate::isolators::devices::Policy;
 use crate::launch::Runtime;
 use crate::spec::{ContainerId, Isolation, Limits};
 
@@ -12,9 +11,6 @@ const NAME: &str = "trial";
 impl Runtime {
     /// Creates an empty cgroup with these limits, and removes it again. Limits that the kernel refuses here would fail
     /// for every container. Controllers that `isolation` leaves out are not tested.
-    ///
-    /// # Errors
-    /// The host lacks a controller, or the kernel refused a value.
     pub fn try_limits(&self, limits: &Limits, isolation: &Isolation) -> Result<(), Error> {
         let (layout, root) = (&self.host.layout, &self.config.cgroups_root);
         let id = ContainerId::new(NAME).expect("the name is a plain word");
@@ -22,7 +18,6 @@ impl Runtime {
         only.controllers.retain(|one| limits.needed_controllers().contains(one));
         // An interrupted test may have left it behind.
         Cgroups::open(layout, root, &id)?.remove(Duration::ZERO)?;
-        let made = Cgroups::create(layout, root, &id, limits, &only, &Policy::standard())?;
-        made.remove(Duration::ZERO)
+        Cgroups::create(layout, root, &id, limits, &only)?.remove(Duration::ZERO)
     }
 }

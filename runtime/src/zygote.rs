@@ -31,14 +31,14 @@ pub(crate) const FORK_TIMEOUT: Duration = Duration::from_secs(30);
 /// The descriptors of a keeper: its launch request, its caller's socket, its log.
 pub(crate) type KeeperFds<T> = [T; 3];
 
-/// The runtime's handle of a zygote. Dropping it ends the zygote, but none of its keepers.
+/// The runtime's handle of a zygote. Dropping it stops the zygote, but none of its keepers.
 #[derive(Debug)]
 pub(crate) struct Zygote {
     process: Child,
     socket: OwnedFd,
 }
 
-/// Why no keeper was forked. After `ZygoteGone` and `NoResponse` the zygote has ended.
+/// Why no keeper was forked. After `ZygoteGone` and `NoResponse` the zygote has exited.
 #[derive(Debug)]
 pub(crate) enum ForkError {
     /// The zygote didn't receive the request: another one can be tried.
@@ -81,11 +81,11 @@ impl Zygote {
         Err(ForkError::NoResponse(self.end("doesn't answer", &why)))
     }
 
-    /// Ends the zygote after a failure, and returns an error that describes both.
+    /// Stops the zygote after a failure, and returns an error that describes both.
     fn end(&mut self, what: &str, why: &io::Error) -> io::Error {
         let how = self.kill().map_or_else(|error| error.to_string(), |status| status.to_string());
         io::Error::other(format!(
-            "tepui-zygote, which starts containers, {what} ({why}) and has ended ({how})"
+            "tepui-zygote, which starts containers, {what} ({why}) and has exited ({how})"
         ))
     }
 

@@ -130,7 +130,7 @@ impl Permit {
     pub(super) async fn revoked(mut self) -> Denied {
         while self.policy.changed().await.is_ok() {
             if let Err(denied) = self.require() {
-                tracing::info!("ending a stream: {denied}");
+                tracing::info!("closing a stream: {denied}");
                 return denied;
             }
         }

@@ -1,4 +1,4 @@
-//! The client of a request: it gets what is made from a view of the state.
+//! The client of a request, and the part of the state that it may see.
 
 use std::ops::Deref;
 use std::sync::Arc;

@@ -28,7 +28,7 @@ pub(super) async fn handle(
     connection: &ConnectionHandle,
 ) -> Result<Response<Body>, ErrorResponse> {
     // Mesos' order: recovered, method, Content-Type, Accept, and only then the body, which is read as a stream.
-    // Clients that follow a task's output repeat their calls during the recovery; those are no changes.
+    // Clients that follow a task's output repeat their calls during the recovery; those change nothing.
     api.need_recovered().inspect_err(|_| serving::audit::set_is_change(false))?;
     need_post(request.method())?;
     let headers = request.headers().clone();

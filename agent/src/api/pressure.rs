@@ -1,4 +1,4 @@
-//! Pressure stall information (PSI) of containers: how long their tasks stalled for want of CPU, memory or block
+//! Pressure stall information (PSI) of containers: how long their tasks stalled waiting for CPU, memory or block
 //! devices.
 //!
 //! Mesos has no fields for it, so it has its own key beside Mesos' statistics.

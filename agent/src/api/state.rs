@@ -1,4 +1,4 @@
-//! The agent's `/state`, in Mesos' own layout.
+//! The agent's `/state`, in Mesos' format.
 
 use std::sync::Arc;
 

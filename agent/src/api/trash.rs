@@ -23,7 +23,7 @@ pub(super) async fn list(api: &Api, caller: &Caller) -> Result<Response<Body>, E
     Ok(with_type(StatusCode::OK, media::JSON, answer.to_string().into()))
 }
 
-/// `action=purge&id=…`, or `action=restore&id=…&role=…&volume=…` for the volume whose CREATE is to take the data.
+/// `action=purge&id=…`, or `action=restore&id=…&role=…&volume=…` for the volume whose CREATE will receive the data.
 pub(super) async fn change(
     api: &Api,
     query: &Query,

@@ -1,4 +1,4 @@
-//! Flags about limits of every container, whatever its task requests: user ids, CPUs, I/O of disks.
+//! Flags for limits of every container, whatever its task requests: user ids, CPUs, I/O of disks.
 
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
 
@@ -182,7 +182,7 @@ pub(super) fn user_ids(flags: &Flags) -> Result<IdRange, BadFlag> {
     let numbers =
         text.split_once(':').and_then(|(base, length)| Some((base.parse().ok()?, length.parse().ok()?)));
     let ids = numbers.map(|(base, length)| IdRange { base, length }).filter(|ids| ids.is_usable());
-    let why = "expected FIRST:COUNT such as 1879048192:65536, with ids of 1000 and above that nobody on this host has";
+    let why = "expected FIRST:COUNT such as 1879048192:65536, with ids of 1000 and above that are unused on this host";
     ids.ok_or_else(|| flags.user_namespace_ids.invalid(why))
 }
 

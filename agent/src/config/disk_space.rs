@@ -1,4 +1,4 @@
-//! Flags about the disk space of tasks: rotation of their output, quotas, and free space of the disk.
+//! Flags for the disk space of tasks: rotation of their output, quotas, and free space of the disk.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Flags about executors: how long the agent waits for them, and how they authenticate.
+//! Flags for executors: how long the agent waits for them, and how they authenticate.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -34,7 +34,7 @@ pub(super) fn executors(flags: &Flags) -> Result<Executors, BadFlag> {
     let token_key = flags.jwt_secret_key.path();
     let needs_token = flags.authenticate_http_executors.get()?;
     if needs_token && token_key.is_none() {
-        let why = "there is no key for the tokens of executors; give --jwt_secret_key";
+        let why = "no key to sign executor tokens; give --jwt_secret_key";
         return Err(flags.authenticate_http_executors.invalid_value("true", why));
     }
     Ok(Executors {

@@ -1,4 +1,4 @@
-//! Flags about images: registries, the store on disk, and garbage collection.
+//! Flags for images: registries, the store on disk, and garbage collection.
 
 use std::path::PathBuf;
 use std::time::Duration;

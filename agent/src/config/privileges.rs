@@ -1,4 +1,4 @@
-//! Flags about the privileges of tasks: capabilities and privileged containers.
+//! Flags for the privileges of tasks: capabilities and privileged containers.
 
 use std::collections::BTreeSet;
 

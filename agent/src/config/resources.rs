@@ -1,4 +1,4 @@
-//! Flags about the agent's resources and attributes.
+//! Flags for the agent's resources and attributes.
 
 use std::collections::BTreeSet;
 

@@ -158,11 +158,11 @@ model::flags! {
         executor_shutdown_grace_period: Duration = "5secs",
         /// Interval between heartbeats to clients that read the output of containers.
         http_heartbeat_interval: Duration = "30secs",
-        /// What to do with running tasks after a restart. reconnect: keep them; cleanup: kill them and exit.
+        /// Handling of running tasks after a restart. reconnect: keep them; cleanup: kill them and exit.
         recover: String = "reconnect",
         /// Exit if a checkpoint is damaged. If false, skip it with a warning; its tasks are lost.
         strict: bool = "true",
-        /// What may change when an agent restarts and keeps its tasks. equal: nothing; additive: resources and
+        /// Changes allowed when an agent restarts and keeps its tasks. equal: nothing; additive: resources and
         /// attributes may be added. Default in Mesos: equal.
         reconfiguration_policy: String = "additive",
         /// sandbox: stdout and stderr of tasks grow without limit; logrotate: they are rotated by size (the program

@@ -168,7 +168,7 @@ pub enum Event {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct LaunchFailure {
     pub kind: LaunchFailureKind,
-    /// What failed, on what, and what to do; for users.
+    /// Error message for users, with the cause and a remedy.
     pub message: String,
 }
 

@@ -86,7 +86,7 @@ impl State {
                 task.container.as_ref().is_some_and(|own| !self.has_container_ended(own));
             let runs = task.stage.is_delivered() && own_container_runs && task.kill.is_none();
             if is_queued || runs && !self.has_container_ended(&task.run.container) {
-                self.kill(&key, None, format!("the end of task '{}' of its group", ended.1.0));
+                self.kill(&key, None, format!("the exit of task '{}' of its group", ended.1.0));
             }
         }
     }

@@ -1,4 +1,4 @@
-//! Named networks: passes the agent's needs to the master, and the master's assignments to the service.
+//! Overlay networks: passes the agent's needs to the master, and the master's assignments to the service.
 
 use wire::link;
 use wire::link::from_agent::Body;

@@ -1,4 +1,4 @@
-//! Tasks, executors and containers as objects of permissions, and the part of a view that a client may see.
+//! Authorization objects for tasks, executors and containers, and the part of a view that a client may see.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Shuts the agent down for good: stops its executors and tasks, waits for the acknowledgements, and exits.
+//! Shuts the agent down permanently: stops its executors and tasks, waits for the acknowledgements, and exits.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ const SHUTDOWN_MARGIN: Duration = Duration::from_secs(30);
 /// The origin of the kills, for the log.
 const BY: &str = "the shutdown of the agent";
 
-/// Who asked for a shutdown.
+/// The origin of a shutdown request.
 #[derive(Clone, Copy)]
 pub(super) enum Initiator {
     /// The agent unregisters from the master.

@@ -96,7 +96,7 @@ impl UpdateStream {
 }
 
 impl State {
-    /// Queues an update. `run` is set if it is to be checkpointed.
+    /// Queues an update. `run` is set if it must be checkpointed.
     pub(super) fn queue_update(
         &mut self,
         key: &TaskKey,

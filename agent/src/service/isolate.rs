@@ -1,4 +1,4 @@
-//! Sets up the container runtime: checks and tries at the start whether the host supports the configured isolation.
+//! Sets up the container runtime: tests at startup whether the host supports the configured isolation.
 
 use std::fs;
 use std::path::PathBuf;
@@ -91,7 +91,7 @@ pub(super) fn try_user_namespace(
     }
     tried.map_err(|why| {
         AgentError::Isolation(format!(
-            "containers with images can't have user namespaces (namespaces/user) here: {why}. It takes Linux 5.19 or newer; \
+            "containers with images can't have user namespaces (namespaces/user) here: {why}. They need Linux 5.19 or newer; \
              leave it out of --isolation otherwise"
         ))
     })

@@ -1,4 +1,4 @@
-//! The trash: the data of destroyed persistent volumes, kept for `--volume_trash_retention`. Calls block.
+//! The trash: the data of destroyed persistent volumes, kept for `--volume_trash_retention`. All calls are blocking.
 //!
 //! ```text
 //! <work_dir>/volumes/trash/<id>.json   the record of an entry, written before its data moves
@@ -62,7 +62,7 @@ pub(crate) struct TrashEntry {
     is_restored: bool,
 }
 
-/// A volume that is to get the data of an entry.
+/// The volume into which an entry is restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Assignment {
     pub(crate) role: String,

@@ -1,4 +1,4 @@
-//! Directories of persistent volumes, in Mesos' layout. Calls block.
+//! Directories of persistent volumes, in Mesos' layout. All calls are blocking.
 //!
 //! ```text
 //! <root>/volumes/roles/<role>/<id>   a volume; a `/` in the role becomes a space

@@ -178,7 +178,7 @@ async fn impossible(world: &mut World) {
         ("container_hugetlb", "4KB=1MB", "hugetlb", "/sys/kernel/mm/hugepages"),
     ] {
         let why = world.refusal(&[("isolation", "cgroups/all,namespaces"), (flag, value)]).await;
-        assert!(why.starts_with(&format!("--{flag}={value} can't be had on this host: ")), "{why}");
+        assert!(why.starts_with(&format!("--{flag}={value} is not available on this host: ")), "{why}");
         assert!(why.contains(word) && why.contains(remedy), "{why}");
     }
     // Whether I/O weights work depends on the disks' scheduler: they do, or the agent logs advice.

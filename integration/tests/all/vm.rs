@@ -102,7 +102,7 @@ fn check_cluster_limits(results: &Results) {
     assert!(["cpu", "memory", "pids", "io"].iter().all(|c| controllers.contains(c)), "{controllers}");
     let blkio = value("blkio");
     assert!(blkio.starts_with("1 ") && blkio.contains("cgroups/io"), "{blkio}");
-    assert!(value("cpuset").contains("--container_cpuset_cpus=1,77 can't be had"), "{}", value("cpuset"));
+    assert!(value("cpuset").contains("--container_cpuset_cpus=1,77 is not available"), "{}", value("cpuset"));
     let limits = value("limits");
     // 0.1 CPUs and 32 MB, both as request and as limit. Below the limit the container isn't throttled.
     for limit in [

@@ -44,7 +44,6 @@ pub enum Error {
         controller: String,
         /// The parent cgroup.
         path: PathBuf,
-        #[source]
         source: io::Error,
     },
     /// An invalid container id or cgroups root.
@@ -54,47 +53,25 @@ pub enum Error {
     #[error("the cgroup {} exists already; a container of that name runs or was not cleaned up", path.display())]
     Exists { path: PathBuf },
     #[error("cannot create the cgroup {}", path.display())]
-    Create {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Create { path: PathBuf, source: io::Error },
     #[error("cannot read {}", path.display())]
-    Read {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Read { path: PathBuf, source: io::Error },
     #[error("cannot write {value:?} to {}", path.display())]
-    Write {
-        path: PathBuf,
-        value: String,
-        #[source]
-        source: io::Error,
-    },
+    Write { path: PathBuf, value: String, source: io::Error },
     /// The kernel lacks the file of a limit.
     #[error("this kernel does not support the limit: there is no {}", path.display())]
     Unsupported { path: PathBuf },
     /// The device filter could not be loaded or attached.
     #[error("cannot restrict devices of the cgroup {} by a BPF program", path.display())]
-    Devices {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Devices { path: PathBuf, source: io::Error },
     /// A notification about a cgroup could not be set up.
     #[error("cannot watch {}", path.display())]
-    Watch {
-        path: PathBuf,
-        #[source]
-        source: io::Error,
-    },
+    Watch { path: PathBuf, source: io::Error },
     #[error("cannot remove the cgroup {}: it still has processes {processes:?}", path.display())]
     Busy {
         path: PathBuf,
         /// The processes in it, at most ten.
         processes: Vec<i32>,
-        #[source]
         source: io::Error,
     },
 }

@@ -13,7 +13,7 @@ const MAX_FILE_BYTES: u64 = 4 << 20;
 /// A buffer of this size takes most files in one read.
 const USUAL_FILE_BYTES: usize = 4096;
 
-/// Most cgroups below one container that are visited.
+/// Maximum number of cgroups below one container that are visited.
 const MAX_CGROUPS: usize = 65_536;
 
 pub(super) fn read(path: &Path) -> Result<String, Error> {
@@ -52,6 +52,14 @@ pub(super) fn read_table(path: &Path) -> Result<BTreeMap<String, u64>, Error> {
 /// Writes the value in one call, as the kernel requires. Never creates the file.
 pub(super) fn write(path: &Path, value: &str) -> Result<(), Error> {
     write_each(path, &[value])
+}
+
+/// Like [`write()`]; does nothing when the cgroup doesn't exist.
+pub(super) fn write_if_there(path: &Path, value: &str) -> Result<(), Error> {
+    match write(path, value) {
+        Err(Error::Write { source, .. }) if is_gone(&source) => Ok(()),
+        done => done,
+    }
 }
 
 /// Writes several values to a file, each in a call of its own.

@@ -15,7 +15,7 @@ pub(super) const V1_THREADS: &str = "tasks";
 
 impl Layout {
     /// Moves the calling process, which has one thread, to `<root>/keepers`, in the v2 tree and, on a hybrid host, in
-    /// the v1 hierarchies that have limits. Outside of the agent's cgroup, neither the agent's limits nor its end
+    /// the v1 hierarchies that have limits. Outside of the agent's cgroup, neither the agent's limits nor its exit
     /// affect a keeper.
     ///
     /// # Errors
@@ -31,9 +31,6 @@ impl Layout {
 
     /// Removes `<root>/keepers` and `<root>` from every hierarchy, as far as they have no processes: for an agent that
     /// stops using this root for good. Cgroups with containers or keepers in them stay.
-    ///
-    /// # Errors
-    /// [`Error::Name`] for a bad `root`.
     pub fn remove_root(&self, root: &str) -> Result<(), Error> {
         let root = relative(root)?;
         for mount in self.mounts() {

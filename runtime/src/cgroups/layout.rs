@@ -47,9 +47,6 @@ pub(super) struct V1Mount {
 
 impl Layout {
     /// Detects the layout of this host.
-    ///
-    /// # Errors
-    /// As [`Layout::detect`], or when `/proc/self/mountinfo` can't be read.
     pub fn host() -> Result<Self, Error> {
         let path = Path::new("/proc/self/mountinfo");
         let mountinfo = files::read(path)?;
@@ -86,7 +83,7 @@ impl Layout {
         self.is_hybrid().then(|| {
             format!(
                 "this host has hybrid cgroups: limits go through the v1 controllers, {} only tracks and kills. \
-                 Requested memory becomes a soft limit, and out of memory ends one process of a container instead \
+                 Requested memory becomes a soft limit, and an OOM kill takes one process of a container instead \
                  of all. Boot with cgroup_no_v1=all (systemd.unified_cgroup_hierarchy=1) for pure cgroup v2",
                 self.unified.display()
             )

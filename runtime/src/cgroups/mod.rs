@@ -56,7 +56,6 @@ pub(crate) use nested::NestedCgroup;
 pub(crate) use statistics::Counters;
 pub use statistics::{DeviceIo, IoCounts, Pressure, PressureLine, Statistics};
 pub use unit::own_cgroup;
-pub use watch::Watch;
 
 /// Name of the v2 cgroup that holds a container's processes, below the one with its limits.
 const LEAF: &str = "leaf";
@@ -85,7 +84,7 @@ pub struct Cgroups {
 }
 
 impl Cgroups {
-    /// Creates the cgroups of a container, without processes, and applies its limits and device policy. They are
+    /// Creates the cgroups of a container, without processes, and applies its limits and device allowlist. They are
     /// removed again when a later step fails.
     ///
     /// # Errors
@@ -98,7 +97,6 @@ impl Cgroups {
         id: &ContainerId,
         limits: &Limits,
         isolation: &Isolation,
-        policy: &devices::Policy,
     ) -> Result<Self, Error> {
         let cgroups = Self::open(layout, root, id)?;
         let needed = needed(limits, &isolation.controllers);
@@ -110,7 +108,7 @@ impl Cgroups {
         } else {
             cgroups.make_v2(&isolation.controllers)
         };
-        let done = prepared.and_then(|()| cgroups.restrict(limits, &isolation.controllers, policy));
+        let done = prepared.and_then(|()| cgroups.restrict(limits, &isolation.controllers));
         if let Err(error) = done {
             // The cgroup of an earlier container must not be removed here.
             if !matches!(error, Error::Exists { .. }) {
@@ -210,26 +208,22 @@ impl Cgroups {
         Ok(())
     }
 
-    fn restrict(
-        &self,
-        limits: &Limits,
-        controllers: &BTreeSet<Controller>,
-        policy: &devices::Policy,
-    ) -> Result<(), Error> {
+    fn restrict(&self, limits: &Limits, controllers: &BTreeSet<Controller>) -> Result<(), Error> {
         self.write_limits(limits, controllers, limits::Mode::Create)?;
-        if controllers.contains(&Controller::Devices) { self.restrict_devices(policy) } else { Ok(()) }
+        if controllers.contains(&Controller::Devices) { self.restrict_devices() } else { Ok(()) }
     }
 
-    /// The rules apply as long as the cgroup exists, even after this process has ended (threats K18).
-    fn restrict_devices(&self, policy: &devices::Policy) -> Result<(), Error> {
+    /// The rules apply as long as the cgroup exists, even after this process has exited (threats K18).
+    fn restrict_devices(&self) -> Result<(), Error> {
         if let Some(dir) = self.v1("devices") {
             files::write(&dir.join("devices.deny"), "a")?;
-            return files::write_each(&dir.join("devices.allow"), &policy.v1_lines());
+            let lines: Vec<String> = devices::ALLOWED.iter().map(ToString::to_string).collect();
+            return files::write_each(&dir.join("devices.allow"), &lines);
         }
         let path = self.v2_path();
         let attach = || {
             let directory = std::fs::File::open(&path)?;
-            let program = bpf::load_device_program(&policy.program())?;
+            let program = bpf::load_device_program(&devices::compile(devices::ALLOWED))?;
             bpf::attach_device_program(directory.as_fd(), program.as_fd())
         };
         attach().map_err(|source| Error::Devices { path: path.clone(), source })

@@ -10,9 +10,6 @@ const FILE: &str = "memory.low";
 impl Layout {
     /// Sets the memory protection of all cgroups around the containers below `root` to the sum of the containers'
     /// requests. On a hybrid host nothing is needed, as each request counts by itself.
-    ///
-    /// # Errors
-    /// A file can't be read or written; [`Error::Name`] for a bad `root`.
     pub(crate) fn protect_requests(&self, root: &str) -> Result<(), Error> {
         if self.is_hybrid() {
             return Ok(());

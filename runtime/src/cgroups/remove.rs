@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::event::{Timespec, poll};
 
 use super::{Cgroups, Error, LEAF, files};
 
@@ -21,7 +21,7 @@ impl Cgroups {
     }
 
     /// Removes the container's cgroups in every hierarchy, deepest first, waiting at most `timeout` for processes that
-    /// are exiting ([`Cgroups::kill`] them before). Missing cgroups are no error.
+    /// are exiting ([`Cgroups::kill`] them before). Missing cgroups are not an error.
     ///
     /// # Errors
     /// [`Error::Busy`] with the processes that remain; the other hierarchies are still cleaned up.
@@ -40,15 +40,14 @@ impl Cgroups {
         if !self.v2_path().exists() {
             return Ok(());
         }
-        let mut watch = self.watch_populated()?;
+        let mut watch = self.watch_events()?;
         while self.is_populated()? {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 break;
             }
             // A process left in a v1 cgroup causes no event of the tracking cgroup, so the wait is short.
-            wait(Some((&watch.fd, watch.interest)), left.min(MAX_RETRY_PAUSE));
-            watch.rearm();
+            watch.wait(left.min(MAX_RETRY_PAUSE));
         }
         Ok(())
     }
@@ -70,7 +69,7 @@ pub(super) fn remove_tree(top: &Path, deadline: Instant) -> Result<(), Error> {
             let processes = files::processes(path).unwrap_or_default().into_iter().take(10).collect();
             return Err(Error::Busy { path: path.clone(), processes, source });
         }
-        wait(None, pause.min(left));
+        sleep(pause.min(left));
         pause = (pause * 2).min(MAX_RETRY_PAUSE);
     }
 }
@@ -82,10 +81,7 @@ fn remove_one(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Waits for an event of a descriptor, or for the timeout alone.
-pub(super) fn wait(event: Option<(&std::os::fd::OwnedFd, PollFlags)>, longest: Duration) {
-    let mut descriptors: Vec<PollFd<'_>> =
-        event.map(|(fd, flags)| PollFd::new(fd, flags)).into_iter().collect();
-    // A signal only shortens the wait; the caller checks again anyway.
-    let _ = poll(&mut descriptors, Timespec::try_from(longest).ok().as_ref());
+/// Pauses between two checks. A signal only shortens the pause.
+pub(super) fn sleep(duration: Duration) {
+    let _ = poll(&mut [], Timespec::try_from(duration).ok().as_ref());
 }

@@ -7,8 +7,6 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use rustix::event::{PollFd, Timespec, poll};
-
 use super::*;
 
 fn wait_timeout() -> Duration {
@@ -29,8 +27,7 @@ impl Root {
 
     fn create(&self, id: &str, limits: &Limits) -> Result<Cgroups, Error> {
         let id = ContainerId::new(id).unwrap();
-        let policy = devices::Policy::standard();
-        Cgroups::create(&self.layout, &self.name, &id, limits, &Isolation::default(), &policy)
+        Cgroups::create(&self.layout, &self.name, &id, limits, &Isolation::default())
     }
 
     /// All cgroups below the root, in any hierarchy.
@@ -201,13 +198,13 @@ fn a_fork_bomb_is_bounded_and_killed() {
 
 #[test]
 #[ignore = "needs root"]
-fn all_processes_are_killed_without_cgroup_kill() {
+fn all_processes_are_killed_while_they_fork() {
     let root = Root::new("frozen");
     let cgroups = root.create("c1", &limits(256 << 20, 40)).unwrap();
     let mut child =
         shell(&cgroups, "while :; do sh -c 'while :; do sleep 100 & sleep 0.01; done' & sleep 0.01; done");
     eventually("there are some", || cgroups.statistics().unwrap().pids_current > Some(10));
-    kill::kill_frozen(&cgroups.v2_path()).unwrap();
+    cgroups.kill().unwrap();
     assert_eq!(child.wait().unwrap().signal(), Some(9));
     eventually("nobody is left", || !cgroups.is_populated().unwrap());
     cgroups.remove(wait_timeout()).unwrap();
@@ -234,33 +231,24 @@ fn only_the_last_process_wakes_the_watch() {
     let cgroups = root.create("c1", &limits(64 << 20, 10)).unwrap();
     let mut child = shell(&cgroups, "read again; exit 0");
     assert!(cgroups.is_populated().unwrap());
-    let mut watch = cgroups.watch_populated().unwrap();
-    watch.rearm();
-    let wakes = |watch: &Watch, seconds: i64| {
-        let timeout = Timespec { tv_sec: seconds, tv_nsec: 0 };
-        poll(&mut [PollFd::new(&watch.fd, watch.interest)], Some(&timeout)).unwrap() == 1
-    };
-    assert!(!wakes(&watch, 0));
+    let mut watch = cgroups.watch_events().unwrap();
+    assert!(!watch.wait(Duration::ZERO));
     child.stdin.as_mut().unwrap().write_all(b"now\n").unwrap();
-    assert!(wakes(&watch, 20));
+    assert!(watch.wait(wait_timeout()));
     assert!(child.wait().unwrap().success());
     eventually("nobody is left", || !cgroups.is_populated().unwrap());
-    watch.rearm();
-    assert!(!wakes(&watch, 0));
+    watch.wait(Duration::ZERO);
+    assert!(!watch.wait(Duration::ZERO));
     cgroups.remove(wait_timeout()).unwrap();
 }
 
 #[test]
 #[ignore = "needs root"]
-fn running_out_of_memory_is_counted_and_wakes() {
+fn running_out_of_memory_is_counted() {
     let root = Root::new("oom");
     let cgroups = root.create("c1", &limits(32 << 20, 10)).unwrap();
-    let mut watch = cgroups.watch_oom().unwrap().expect("memory is limited");
     // tail buffers a line that doesn't end. exec: the process itself is killed, so that v1 and v2 end the same way.
     let mut child = shell(&cgroups, "exec tail -n 1 /dev/zero");
-    let timeout = Timespec { tv_sec: 20, tv_nsec: 0 };
-    assert_eq!(poll(&mut [PollFd::new(&watch.fd, watch.interest)], Some(&timeout)).unwrap(), 1);
-    watch.rearm();
     assert_eq!(child.wait().unwrap().signal(), Some(9));
     assert!(cgroups.oom_kills().unwrap() >= 1);
     assert!(cgroups.statistics().unwrap().oom_kills >= Some(1));
@@ -373,10 +361,7 @@ fn the_kernel_applies_the_program_for_v2() {
     let layout = Layout { v1: Vec::new(), ..root.layout.clone() };
     let bare = Isolation { controllers: [Controller::Devices].into(), ..Isolation::default() };
     let id = ContainerId::new("c1").unwrap();
-    let create = |policy: &devices::Policy| {
-        Cgroups::create(&layout, &root.name, &id, &Limits::default(), &bare, policy).unwrap()
-    };
-    let cgroups = create(&devices::Policy::standard());
+    let cgroups = Cgroups::create(&layout, &root.name, &id, &Limits::default(), &bare).unwrap();
     let own = cgroups.v2_path();
     assert_eq!(cgroups.shown_dirs(false), [("", own.clone())]);
     assert_eq!(cgroups.shown_dirs(true), [("", own.join("leaf"))]);
@@ -388,23 +373,6 @@ fn the_kernel_applies_the_program_for_v2() {
     child.stdin.as_mut().unwrap().write_all(b"now\n").unwrap();
     assert!(!child.wait().unwrap().success());
     cgroups.remove(wait_timeout()).unwrap();
-
-    let mut policy = devices::Policy::standard();
-    assert!(policy.allow("c 1:11 r".parse().unwrap()));
-    let cgroups = create(&policy);
-    assert!(devices_seen(&cgroups, directory.path()).contains(&"kmsg yes".to_owned()));
-    cgroups.remove(wait_timeout()).unwrap();
-}
-
-#[test]
-#[ignore = "needs root"]
-fn the_longest_policy_passes_the_verifier() {
-    let _root = Root::new("verifier");
-    let mut policy = devices::Policy::standard();
-    let added =
-        (0..1000).take_while(|minor| policy.allow(format!("b 259:{minor} r").parse().unwrap())).count();
-    assert!(added > 400);
-    bpf::load_device_program(&policy.program()).unwrap();
 }
 
 #[test]
@@ -454,9 +422,8 @@ fn a_controller_that_the_host_lacks_is_named() {
     // The v1 hierarchies of a hybrid host hold the controllers, so its v2 tree alone has none.
     let layout = Layout { v1: Vec::new(), ..root.layout.clone() };
     let id = ContainerId::new("c1").unwrap();
-    let policy = devices::Policy::standard();
-    let error = Cgroups::create(&layout, &root.name, &id, &Limits::default(), &Isolation::default(), &policy)
-        .unwrap_err();
+    let error =
+        Cgroups::create(&layout, &root.name, &id, &Limits::default(), &Isolation::default()).unwrap_err();
     assert!(matches!(error, Error::Missing { controller: Controller::Cpu, .. }), "{error}");
     assert!(error.to_string().contains("cgroup_no_v1=all"), "{error}");
     assert_eq!(root.left(), Vec::<PathBuf>::new());

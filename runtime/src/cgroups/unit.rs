@@ -1,5 +1,5 @@
 //! The systemd unit `tepui-tasks.service`, to which the cgroup of an agent's containers is delegated. This module is
-//! its main process. While it runs, systemd leaves the cgroup alone. When the host shuts down, it ends the containers
+//! its main process. While it runs, systemd leaves the cgroup alone. When the host shuts down, it stops the containers
 //! before network and disks are gone. Restarts of the agent's own unit don't affect them.
 //!
 //! systemd delegates the cgroups of services and scopes, not of slices, and removes an empty one.
@@ -16,7 +16,7 @@ use crate::kernel::linux;
 
 /// The unit's cgroup, relative to each hierarchy's root.
 const CGROUP: &str = "tepui.slice/tepui-tasks.service";
-/// Polling interval while containers end.
+/// Polling interval while containers stop.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a new keeper may take to enter the keepers' cgroup.
 const KEEPER_START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,11 +28,8 @@ impl Layout {
         self.unified.join(CGROUP).join(KEEPERS).is_dir().then_some(CGROUP)
     }
 
-    /// Holds a cgroup until SIGTERM arrives, then ends all containers in it, each with the grace period of its task.
+    /// Holds a cgroup until SIGTERM arrives, then stops all containers in it, each with the grace period of its task.
     /// `ready` is called once containers can be started there. The process must have one thread.
-    ///
-    /// # Errors
-    /// [`Error::Name`] for a bad `root`, or a cgroup can't be changed.
     pub fn hold_containers(&self, root: &str, ready: impl FnOnce()) -> Result<(), Error> {
         let failed = |source| Error::Read { path: root.into(), source };
         let signals = linux::watch_signals().map_err(failed)?;
@@ -41,7 +38,7 @@ impl Layout {
         ready();
         // This process has no children, so the only signal is SIGTERM.
         while !matches!(poll(&mut [PollFd::new(&signals, PollFlags::IN)], None), Ok(1..)) {}
-        end_containers(&self.unified.join(relative(root)?))
+        stop_containers(&self.unified.join(relative(root)?))
     }
 }
 
@@ -51,8 +48,8 @@ pub fn own_cgroup() -> Result<String, Error> {
     Ok(own.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default().to_owned())
 }
 
-/// Sends SIGTERM to each keeper, which ends its container, and waits for them to exit.
-fn end_containers(root: &Path) -> Result<(), Error> {
+/// Sends SIGTERM to each keeper, which stops its container, and waits for them to exit.
+fn stop_containers(root: &Path) -> Result<(), Error> {
     let own = std::process::id().cast_signed();
     let mut signalled = BTreeSet::from([own]);
     let start = Instant::now();
@@ -74,7 +71,7 @@ fn end_containers(root: &Path) -> Result<(), Error> {
                 left.iter().try_for_each(|container| kill::kill_tree(container))?;
             }
         }
-        remove::wait(None, POLL_INTERVAL);
+        remove::sleep(POLL_INTERVAL);
     }
 }
 

@@ -1,43 +1,30 @@
-//! Descriptors that notify an event loop when a container's last process exits, or when memory runs out.
+//! Cgroup events: notifications of changes, and counters of OOM kills and of forks that failed at the limit.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::Path;
+use std::time::Duration;
 
-use rustix::event::{EventfdFlags, PollFlags, eventfd};
+use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 
 use super::{Cgroups, Error, files};
 
-/// A descriptor for poll or epoll. After each wake-up, call [`Watch::rearm`] and then read the state again: the event
-/// only means that something changed.
-#[derive(Debug)]
-pub struct Watch {
-    /// The descriptor to poll.
-    pub fd: OwnedFd,
-    /// The event to poll for: PRI for a cgroup file (which also reports ERR), IN for an event descriptor.
-    pub interest: PollFlags,
-}
+/// An open `cgroup.events`, which changes when the cgroup is frozen, gets its first process or loses its last.
+pub(super) struct Watch(File);
 
 impl Watch {
-    fn of_file(path: &Path) -> Result<Self, Error> {
-        let file = File::open(path).map_err(|source| Error::Watch { path: path.to_owned(), source })?;
-        let mut watch = Self { fd: file.into(), interest: PollFlags::PRI };
-        // Reading the file clears the pending event.
-        watch.rearm();
-        Ok(watch)
+    /// Waits for a change since the last call, and returns whether there was one. A signal shortens the wait.
+    pub(super) fn wait(&mut self, timeout: Duration) -> bool {
+        let timeout = Timespec::try_from(timeout).ok();
+        let ready = poll(&mut [PollFd::new(&self.0, PollFlags::PRI)], timeout.as_ref());
+        self.clear();
+        ready == Ok(1)
     }
 
-    /// Clears the event, so that the next change wakes again.
-    pub fn rearm(&mut self) {
-        // Errors (the cgroup is gone, nothing to read) don't matter: the caller reads the state next and sees them.
-        if self.interest.contains(PollFlags::IN) {
-            let _ = rustix::io::read(&self.fd, &mut [0u8; 8]);
-        } else if let Ok(copy) = self.fd.try_clone() {
-            let mut file = File::from(copy);
-            let _ = file.rewind();
-            let _ = file.read_to_end(&mut Vec::new());
-        }
+    /// Reading the file clears the pending event. The caller sees any error when it reads the state.
+    fn clear(&mut self) {
+        let _ = self.0.rewind().and_then(|()| self.0.read_to_end(&mut Vec::new()));
     }
 }
 
@@ -50,25 +37,11 @@ const LIMITS: [[&str; 3]; 2] = [
 const BATCHES: u64 = 256 << 10;
 
 impl Cgroups {
-    /// Wakes when the container gets its first process or loses its last ([`Cgroups::is_populated`]).
-    pub fn watch_populated(&self) -> Result<Watch, Error> {
-        Watch::of_file(&self.v2_path().join("cgroup.events"))
-    }
-
-    /// Wakes when memory runs out ([`Cgroups::oom_kills`]) or nearly does. `None` when memory is not limited here.
-    pub fn watch_oom(&self) -> Result<Option<Watch>, Error> {
-        let Some(dir) = self.controller_path("memory") else { return Ok(None) };
-        let name = if self.layout.is_hybrid() { "memory.oom_control" } else { "memory.events" };
-        let path = dir.join(name);
-        if !path.exists() {
-            return Ok(None);
-        }
-        if self.layout.is_hybrid() {
-            let fd = register_event(&dir, name, "")?;
-            Ok(Some(Watch { fd, interest: PollFlags::IN }))
-        } else {
-            Watch::of_file(&path).map(Some)
-        }
+    pub(super) fn watch_events(&self) -> Result<Watch, Error> {
+        let path = self.v2_path().join("cgroup.events");
+        let mut watch = Watch(File::open(&path).map_err(|source| Error::Watch { path, source })?);
+        watch.clear();
+        Ok(watch)
     }
 
     /// Number of the container's processes that the OOM killer has killed.

@@ -10,7 +10,7 @@ use crate::protocol::JoinRequest;
 pub(crate) mod health;
 pub(crate) mod schedule;
 
-/// What a check tests, from inside the container.
+/// The probe of a check, run from inside the container.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Probe {

@@ -22,7 +22,7 @@ pub(crate) enum Event {
     Tick,
     /// The attempt has a result.
     Finished,
-    /// The container is ending.
+    /// The container is stopping.
     Stop,
 }
 

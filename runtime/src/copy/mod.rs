@@ -46,7 +46,7 @@ const MAX_DEPTH: usize = 200;
 /// Longest chunk of a file in bytes.
 const MAX_PART: usize = 64 << 10;
 
-/// Which part of a copy is created at its destination.
+/// The part of a copy that is created at its destination.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum CopyScope<'a> {
     /// The file or directory, under its own name if the destination is a directory. Contains the requested name, if known:

@@ -24,7 +24,7 @@ const MAX_TARGET: usize = 4096;
 /// applied.
 ///
 /// # Errors
-/// A file can't be created, or the stream is damaged or ends early.
+/// A file can't be created, or the stream is damaged or truncated.
 pub fn receive(
     from: &mut dyn Read,
     at: &Path,
@@ -34,7 +34,7 @@ pub fn receive(
     let mut receiver = Receiver { from, note };
     let head = receiver.head()?;
     if matches!(what, CopyScope::Whole(Some(name)) if name.as_bytes() != head.name) {
-        return Err(damaged("it has another name than what was asked for"));
+        return Err(damaged("its name is not the requested one"));
     }
     // The open directories, outermost first. One that existed before keeps its mode.
     let mut directories: Vec<(OwnedFd, Option<Head>)> = Vec::new();
@@ -88,7 +88,7 @@ fn destination<'a>(at: &'a Path, head: &'a Head) -> io::Result<(&'a Path, &'a [u
 /// Writes the content of the one file that a stream describes.
 ///
 /// # Errors
-/// The stream holds a directory, is damaged or ends early; or `to` can't be written to.
+/// The stream holds a directory, is damaged or truncated; or `to` can't be written to.
 pub fn receive_content(from: &mut dyn Read, to: &mut dyn Write) -> io::Result<()> {
     let mut receiver = Receiver { from, note: &mut |_: &str| {} };
     match receiver.head()?.kind {
@@ -129,7 +129,7 @@ impl Receiver<'_> {
     fn bytes<const N: usize>(&mut self) -> io::Result<[u8; N]> {
         let mut bytes = [0; N];
         self.from.read_exact(&mut bytes).map_err(|error| match error.kind() {
-            io::ErrorKind::UnexpectedEof => damaged("it ends early"),
+            io::ErrorKind::UnexpectedEof => damaged("it is truncated"),
             _ => error,
         })?;
         Ok(bytes)
@@ -145,7 +145,7 @@ impl Receiver<'_> {
             return Err(damaged("a name is too long"));
         }
         let mut text = vec![0; length];
-        self.from.read_exact(&mut text).map_err(|_| damaged("it ends early"))?;
+        self.from.read_exact(&mut text).map_err(|_| damaged("it is truncated"))?;
         if text.is_empty() || text.contains(&0) {
             return Err(damaged("a name is empty or has a zero byte"));
         }
@@ -198,7 +198,7 @@ impl Receiver<'_> {
                 return Ok(());
             }
             let part = part.get_mut(..length).ok_or_else(|| damaged("a part is too long"))?;
-            self.from.read_exact(part).map_err(|_| damaged("it ends early"))?;
+            self.from.read_exact(part).map_err(|_| damaged("it is truncated"))?;
             to.write_all(part)?;
         }
     }
@@ -206,7 +206,7 @@ impl Receiver<'_> {
     fn end(&mut self) -> io::Result<()> {
         match self.byte()? {
             END => Ok(()),
-            _ => Err(damaged("it goes on behind its end")),
+            _ => Err(damaged("it has trailing data")),
         }
     }
 

@@ -18,9 +18,6 @@ const READ: OFlags = OFlags::RDONLY.union(OFlags::NONBLOCK).union(OFlags::NOCTTY
 
 /// Sends a file, or a directory with its content. Other kinds, such as sockets and devices, are left out, and `note` is
 /// called with a message.
-///
-/// # Errors
-/// Something can't be read, or the stream can't be written to.
 pub fn send(path: &Path, to: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::Result<()> {
     let opened = openat(CWD, path, READ, Mode::empty()).map_err(|errno| on("open", path, &errno))?;
     // `..` and `/` have no name of their own.
@@ -41,9 +38,6 @@ pub fn send(path: &Path, to: &mut dyn Write, note: &mut dyn FnMut(&str)) -> io::
 }
 
 /// Sends all data of `from`, of unknown length, as a file of that name.
-///
-/// # Errors
-/// It can't be read, or the stream can't be written to.
 pub fn send_content(from: &mut dyn Read, name: &str, to: &mut dyn Write) -> io::Result<()> {
     let mut sender = Sender { to, note: &mut |_: &str| {} };
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

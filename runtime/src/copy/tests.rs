@@ -144,10 +144,10 @@ fn only_files_can_be_printed() {
         fs::write(&file, &content).unwrap();
         let (stream, _) = sent(&file);
         assert!(printed(&stream).unwrap() == content, "{length}");
-        assert!(printed(&stream[..stream.len() - 1]).unwrap_err().contains("ends early"));
+        assert!(printed(&stream[..stream.len() - 1]).unwrap_err().contains("is truncated"));
     }
     assert!(printed(&sent(dir.path()).0).unwrap_err().contains("directory"));
-    assert!(printed(b"").unwrap_err().contains("ends early"));
+    assert!(printed(b"").unwrap_err().contains("is truncated"));
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn a_copy_under_another_name_is_refused() {
         let what = CopyScope::Whole(Some(OsStr::new(name)));
         receive(&mut stream.as_slice(), dir.path(), what, &mut |text| panic!("{text}"))
     };
-    assert!(asking("log").unwrap_err().to_string().contains("another name"));
+    assert!(asking("log").unwrap_err().to_string().contains("not the requested one"));
     assert_eq!(tree(dir.path()), Vec::<String>::new());
     asking(".profile").unwrap();
     assert_eq!(tree(dir.path()), [".profile 644 0"]);

@@ -9,10 +9,10 @@
 //! every descriptor but 0-2 and the report, forks; the child gets an empty signal mask, descriptors
 //! 0-2 and its controlling terminal (unless another session has that), and executes the command. From then on the init
 //! forwards the signals it receives to the command's own process (not its group), reaps every orphan, and, when the
-//! command's process ends, reports its raw wait status and exits with its code or 128 + signal, whereupon the kernel
+//! command's process exits, reports its raw wait status and exits with its code or 128 + signal, whereupon the kernel
 //! kills the rest of the pid namespace.
 //!
-//! A keeper that ends the container signals every process itself. It announces that with [`END_ALL`]; then the
+//! A keeper that stops the container signals every process itself. It announces that with [`END_ALL`]; then the
 //! init stays until the last process has exited.
 //!
 //! In a container without a command ([`wait`]) the init only reaps orphans. It exits with 0 on SIGTERM, or after
@@ -36,7 +36,7 @@ pub use report::{InitReport, REPORT_SIZE, decode};
 /// The program that `build.rs` compiled.
 static PROGRAM: &[u8] = include_bytes!(env!("TEPUI_PID1"));
 
-/// The signal by which a keeper announces that it ends all processes. PID 1 accepts it only from its parent.
+/// The signal by which a keeper announces that it stops all processes. PID 1 accepts it only from its parent.
 pub(crate) const END_ALL: libc::c_int = 64;
 
 /// Process name in `ps` inside the container.

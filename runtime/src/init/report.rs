@@ -19,7 +19,7 @@ pub enum InitReport {
         /// With ENOENT: the file itself exists, so its interpreter or loader is missing.
         program_found: bool,
     },
-    /// The command's own process ended. Nothing follows.
+    /// The command's own process exited. Nothing follows.
     Ended {
         /// The status from wait(2).
         wait_status: i32,

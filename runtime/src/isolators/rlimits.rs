@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use crate::outcome::{Failure, Stage};
 use crate::spec::{self, ContainerSpec};
 
-/// Default soft and hard limit of open files: the usual soft limit of a login, with room to raise it.
+/// Default soft and hard limit of open files: the usual soft limit of a login shell, with room to raise it.
 const OPEN_FILES: (u64, u64) = (1024, 524_288);
 
 /// All limits of Linux (Mesos: `RLMT_*`).
@@ -99,9 +99,10 @@ pub(crate) fn set(all: &[ParsedRlimit]) -> io::Result<()> {
 /// The failure for a limit that the kernel refused.
 fn not_taken(one: &ParsedRlimit, own: Option<u64>, errno: rustix::io::Errno) -> Failure {
     let number = |value: Option<u64>| value.map_or_else(|| "unlimited".to_owned(), |value| value.to_string());
-    let hint = if one.resource == Resource::Nofile { ", and the sysctl fs.nr_open is the most" } else { "" };
+    let hint =
+        if one.resource == Resource::Nofile { ", and the sysctl fs.nr_open is the maximum" } else { "" };
     refused(format!(
-        "the kernel refused the resource limit {} (soft {}, hard {}): {errno}; more than the agent's own {} takes \
+        "the kernel refused the resource limit {} (soft {}, hard {}): {errno}; more than the agent's own {} needs \
          CAP_SYS_RESOURCE{hint}",
         one.name,
         number(one.limit.current),

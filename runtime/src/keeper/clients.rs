@@ -13,7 +13,7 @@ use crate::checks::CheckResults;
 use crate::descriptors;
 use crate::protocol::{Command, Decoder, Report, VERSION, encode};
 
-/// Most callers at once; a new one replaces the oldest (an agent may restart often without closing its connections).
+/// Maximum number of callers; a new one replaces the oldest (an agent may restart often without closing its connections).
 const MAX_CLIENTS: usize = 8;
 
 /// Most unread bytes that are buffered for a caller; beyond that it is disconnected.

@@ -1,4 +1,4 @@
-//! The end of a container: writes the exit record, for which space is reserved at the start, and removes everything
+//! Container teardown: writes the exit record, for which space is reserved at the start, and removes everything
 //! else.
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -79,7 +79,7 @@ pub(crate) fn finish(
     outcome
 }
 
-/// Waits for all remaining children, which have ended or are about to.
+/// Waits for all remaining children, which have exited or are about to.
 fn reap_all() {
     while let Ok(_) | Err(Errno::INTR) = wait(WaitOptions::empty()) {}
 }

@@ -1,4 +1,4 @@
-//! Runs further commands in a running container, such as a shell or a health check.
+//! Runs additional commands in a running container, such as a shell or a health check.
 //!
 //! [`command_in`] starts one; it gets the namespaces, limits, user, capabilities and seccomp filter of the container's
 //! own command ([`crate::setup`]). The caller polls [`JoinedCommand::source`] and reads events from
@@ -43,7 +43,7 @@ pub(crate) enum JoinEvent {
     },
     /// It never ran.
     Failed(Failure),
-    /// It has ended. Its remaining child processes are killed by [`JoinedCommand::clean_up`].
+    /// It has exited. Its remaining child processes are killed by [`JoinedCommand::clean_up`].
     Ended(Exit),
 }
 
@@ -98,7 +98,7 @@ pub(crate) fn command_in(
 }
 
 impl JoinedCommand {
-    /// The descriptor to poll, until the command has ended.
+    /// The descriptor to poll, until the command has exited.
     pub(crate) fn source(&self) -> Option<BorrowedFd<'_>> {
         self.reports.as_ref().map(AsFd::as_fd)
     }
@@ -139,14 +139,14 @@ impl JoinedCommand {
         }
         JoinEvent::Failed(serde_json::from_slice(message).unwrap_or_else(|_| {
             let message =
-                "the process was killed before its command ran; is the container out of memory, or ending?";
+                "the process was killed before its command ran; is the container out of memory, or stopping?";
             Failure::new(Stage::Build, FailureKind::Killed, message)
         }))
     }
 
     /// Sends a signal to the command's own process. For SIGKILL use [`JoinedCommand::kill`].
     pub(crate) fn signal(&self, signal: i32) {
-        // The process may just have ended.
+        // The process may just have exited.
         let _ = linux::send_signal(self.init.as_fd(), signal);
     }
 

@@ -21,7 +21,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::cgroups::{Cgroups, Layout};
 use crate::config::ContainerDir;
-use crate::isolators::devices::Policy;
 use crate::isolators::seccomp::Filter;
 use crate::kernel::{linux, open_dir};
 use crate::launch_request::{self, LaunchRequest};
@@ -149,11 +148,11 @@ fn run_container(
 /// Creates the container's cgroups, with limits and device filter in force before any process is in them.
 fn make_cgroups(request: &LaunchRequest) -> Result<Cgroups, Failure> {
     let (layout, root, spec) = (&request.layout, &request.outer_cgroup, &request.spec);
-    Cgroups::create(layout, root, &spec.id, &spec.limits, &spec.isolation, &Policy::standard())
+    Cgroups::create(layout, root, &spec.id, &spec.limits, &spec.isolation)
         .or_failure(Stage::Cgroup, "failed to create the container's cgroups")
 }
 
-/// Starts the container and waits for its end.
+/// Starts the container and waits for its exit.
 fn supervise(
     mut request: LaunchRequest,
     plugin: Option<NetworkPlugin>,

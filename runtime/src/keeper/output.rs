@@ -27,7 +27,7 @@ const MIN_FILE_BYTES: u64 = 4096;
 const CHUNK: usize = 4096;
 /// Chunks that are read in one turn, so that a command with much output doesn't block the keeper's other tasks.
 const CHUNKS_PER_TURN: usize = 16;
-/// Chunks that are read after the command has ended: the most that pipes can hold.
+/// Chunks that are read after the command has exited: the most that pipes can hold.
 const MAX_FINAL_CHUNKS: usize = 1024;
 
 /// Without rotation the file only grows.
@@ -115,7 +115,7 @@ impl OutputFiles {
         }
     }
 
-    /// Writes the remaining output after the command has ended.
+    /// Writes the remaining output after the command has exited.
     pub(crate) fn finish(&mut self) {
         self.files.iter_mut().for_each(|output| output.pump(MAX_FINAL_CHUNKS, &mut self.times));
     }

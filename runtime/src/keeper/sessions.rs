@@ -17,7 +17,7 @@ use crate::outcome::{Failure, OrFailure, Stage};
 use crate::protocol::{Command, Decoder, JoinRequest, Report};
 use crate::setup::{Function, RunningContainer, Stdio};
 
-/// Most sessions of a container at once.
+/// Maximum number of sessions of a container at once.
 const MAX_SESSIONS: usize = 256;
 
 /// The sessions of one container.
@@ -30,7 +30,7 @@ struct Session {
     command: JoinedCommand,
     /// The caller's ends of the command's input and output, sent when the command runs.
     ends: Vec<OwnedFd>,
-    /// The command has ended, or its caller has disconnected: remaining processes are being killed.
+    /// The command has exited, or its caller has disconnected: remaining processes are being killed.
     has_ended: bool,
 }
 
@@ -120,7 +120,7 @@ impl Session {
     fn handle_caller_commands(&mut self) {
         for command in read_commands(&self.caller, &mut self.decoder, &mut self.has_ended) {
             match command {
-                // Kills the command with its descendants; its end is reported like any other.
+                // Kills the command with its descendants; its exit is reported like any other.
                 Command::Signal { signal: libc::SIGKILL } => self.command.kill(),
                 Command::Signal { signal } => self.command.signal(signal),
                 _ => {}

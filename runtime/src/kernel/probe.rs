@@ -17,7 +17,7 @@ pub(crate) enum SyscallAbi {
 pub(crate) enum Outcome {
     /// The return value, or a negative error number.
     Returned(i64),
-    /// The process was ended by this signal.
+    /// The process was killed by this signal.
     Killed(i32),
 }
 

@@ -64,7 +64,7 @@ pub(crate) struct Lifecycle {
     state: State,
     /// Longest run time of the command.
     max_completion: Option<Duration>,
-    /// Grace period when the keeper itself ends the container.
+    /// Grace period when the keeper itself stops the container.
     grace: Duration,
 }
 

@@ -18,7 +18,7 @@ pub(crate) fn check(spec: &ContainerSpec) -> Result<(), Failure> {
     command(spec)?;
     check_cwd(&spec.cwd)?;
     if matches!(spec.stdin, Stdin::Terminal(_)) && spec.stdout.is_none() {
-        return Err(refused("a terminal needs a file for what is shown on it".to_owned()));
+        return Err(refused("a terminal needs a file for its output".to_owned()));
     }
     spec.limits.check().map_err(refused)?;
     rlimits::wanted(spec, None)?;
@@ -41,7 +41,7 @@ fn command(spec: &ContainerSpec) -> Result<(), Failure> {
     }
     let strings = spec.argv.iter().chain(spec.env.iter().flat_map(|(name, value)| [name, value]));
     if program.contains('\0') || strings.clone().any(|text| text.contains('\0')) {
-        return Err(refused("an argument or environment variable holds a zero byte".to_owned()));
+        return Err(refused("an argument or environment variable contains a zero byte".to_owned()));
     }
     if strings.map(|text| text.len() + 1).sum::<usize>() > MAX_STRINGS {
         return Err(refused(format!(
@@ -68,7 +68,7 @@ fn capabilities(spec: &ContainerSpec) -> Result<(), Failure> {
     let mut effective = spec.effective.iter().flatten();
     match effective.find(|capability| !spec.capabilities.contains(*capability)) {
         Some(capability) => Err(refused(format!(
-            "the command can't start with {capability}, which is not among those that it may ever have"
+            "the command can't start with {capability}, which is not in its bounding set"
         ))),
         None => Ok(()),
     }

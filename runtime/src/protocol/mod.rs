@@ -11,7 +11,7 @@
 //! [`Report::Resized`] or [`Report::Refused`], that to [`Command::Signal`] one [`Report::Signalled`] or
 //! [`Report::Refused`].
 //!
-//! A connection that sends [`Command::Join`] belongs to that one command from then on, and closes when it ends. The
+//! A connection that sends [`Command::Join`] belongs to that one command from then on, and closes when it exits. The
 //! command's descriptors, and those of [`Command::Attach`], are sent with the report of success
 //! ([`crate::receive_with_descriptors`]).
 use std::path::PathBuf;
@@ -125,7 +125,7 @@ pub enum Report {
         /// Milliseconds until SIGKILL.
         grace_ms: u64,
     },
-    /// The command ended. Everything of the container is removed but its directory, and the keeper exits.
+    /// The command exited. Everything of the container is removed but its directory, and the keeper exits.
     Exited(ExitRecord),
     /// Resource usage.
     Statistics {
@@ -141,7 +141,7 @@ pub enum Report {
         /// Its process id on the host.
         pid: u32,
     },
-    /// The joined command has ended; this connection closes.
+    /// The joined command has exited; this connection closes.
     Left { status: Exit },
     /// Sent with a descriptor that writes to the standard input of the container's own command.
     Attached {

@@ -79,7 +79,7 @@ impl Builder<'_> {
     ) -> Result<Infallible, Failure> {
         let spec = &self.request.spec;
         process::leave_keeper(self.keeper_pid, self.cgroups)?;
-        let no_network = "can't set up the container's network (it takes CAP_NET_ADMIN)";
+        let no_network = "can't set up the container's network (it needs CAP_NET_ADMIN)";
         let has_own_network = matches!(spec.isolation.network, Network::None | Network::Attached(_));
         let host = has_own_network
             .then(NetworkNamespace::current)

@@ -13,7 +13,7 @@ use crate::isolators::filesystem::MOUNT_POINTS;
 use crate::kernel::{O_DIRECTORY, O_PATH, chown, file_type, openat2};
 use crate::outcome::{Failure, Stage};
 
-/// Most links in a path, as in Linux.
+/// Maximum number of links in a path, as in Linux.
 pub(super) const MAX_LINKS: usize = 40;
 
 /// The directory in which paths are resolved; no link leads out of it.
@@ -122,7 +122,7 @@ pub(crate) fn make(top: Top<'_>, path: &Path, owner: Option<u32>) -> Result<Foun
     Ok(found)
 }
 
-/// The directory on which `what` is to be mounted, found or created as by [`make`].
+/// The directory on which `what` will be mounted, found or created as by [`make`].
 pub(crate) fn mount_point(
     top: Top<'_>,
     what: &str,

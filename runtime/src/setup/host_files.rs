@@ -26,7 +26,7 @@ pub(crate) fn bind(mounts: &dyn Mounts, root: BorrowedFd<'_>) -> Result<(), Fail
     let etc = Path::new("/etc");
     for name in FILES.into_iter().filter(|name| etc.join(name).is_file()) {
         let source = etc.join(name);
-        let what = format_args!("can't show {} in the container", source.display());
+        let what = format_args!("failed to bind-mount {} in the container", source.display());
         bind_one(mounts, &source, root, name).or_failure(Stage::Rootfs, what)?;
     }
     Ok(())

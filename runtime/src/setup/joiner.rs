@@ -22,7 +22,7 @@ use crate::plan::{self, ExecUser};
 use crate::protocol::JoinRequest;
 use crate::spec::{ContainerSpec, Rootfs};
 
-/// Most characters of an error message, which must fit a single socket message.
+/// Maximum number of characters of an error message, which must fit a single socket message.
 const MAX_REASON: usize = 1500;
 
 /// The data of a running container that joining commands need.

@@ -25,7 +25,7 @@ fn check_one(root: BorrowedFd<'_>, name: &str) -> Result<(), Failure> {
     let why = match opened {
         Ok(_) => return Ok(()),
         Err(Errno::LOOP) => "it is a symbolic link",
-        Err(Errno::NOTDIR) => "it is no directory",
+        Err(Errno::NOTDIR) => "it is not a directory",
         Err(errno) => {
             let what = format!("can't check /{name} of the root filesystem");
             return Err(Failure::host(Stage::Rootfs, what, &io::Error::from(errno)));

@@ -52,7 +52,7 @@ pub(crate) enum Stdio {
     Terminal(WindowSize),
 }
 
-/// What a process in a container does.
+/// The work of a process in a container.
 pub(super) enum Action {
     /// It executes a program.
     Execute {
@@ -69,7 +69,7 @@ pub(super) enum Action {
     Call(Function, Vec<String>),
 }
 
-/// What a process is to its container.
+/// The role of a process in its container.
 pub(super) enum Role {
     /// Its first process, which sends a [`StartResult`] to the keeper and controls its terminal itself.
     First { keeper: &'static UnixStream },
@@ -271,7 +271,7 @@ fn broken(error: &io::Error) -> InitReport {
 }
 
 fn text(bytes: impl Into<Vec<u8>>) -> Result<CString, Failure> {
-    let message = "an argument or environment variable holds a zero byte";
+    let message = "an argument or environment variable contains a NUL byte";
     CString::new(bytes).map_err(|_| Failure::refused(Stage::Prepare, message))
 }
 

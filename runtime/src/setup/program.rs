@@ -64,7 +64,7 @@ fn check_file(path: &Path) -> Result<(), Failure> {
     if rustix::fs::FileType::from_raw_mode(mode) != rustix::fs::FileType::RegularFile {
         return failure(
             FailureKind::ProgramNotExecutable,
-            format!("the container's {shown} is no regular file"),
+            format!("the container's {shown} is not a regular file"),
         );
     }
     match accessat(CWD, path, Access::EXEC_OK, AtFlags::EACCESS) {

@@ -92,7 +92,7 @@ fn map_ids(mounts: &dyn Mounts, mount: BorrowedFd<'_>, map: &OwnedFd, at: &Path)
     mounts.map_ids(mount, map.as_fd()).map_err(|error| {
         let message = format!(
             "the owners of the files in {} can't be mapped into the container's user namespace: {error}; \
-             it takes a file system that knows idmapped mounts (ext4, xfs, btrfs; tmpfs since Linux 6.3; an \
+             it needs a file system that supports idmapped mounts (ext4, xfs, btrfs; tmpfs since Linux 6.3; an \
              overlay itself never)",
             at.display()
         );

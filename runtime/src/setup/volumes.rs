@@ -40,7 +40,7 @@ struct ReadyVolume {
 
 fn failed(target: &Path, error: &io::Error) -> Failure {
     let hint = match error.raw_os_error() {
-        Some(libc::ENOTDIR) => " (one of both is a file and the other a directory)",
+        Some(libc::ENOTDIR) => " (but not both is a file and the other a directory)",
         _ => "",
     };
     Failure::host(Stage::Rootfs, format_args!("can't mount {VOLUME} at {}{hint}", target.display()), error)

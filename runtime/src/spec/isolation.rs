@@ -21,7 +21,7 @@ pub enum Controller {
     Io,
     /// Huge pages.
     Hugetlb,
-    /// Which device nodes may be opened (v2: a BPF program).
+    /// Access to device nodes (v2: a BPF program).
     Devices,
 }
 

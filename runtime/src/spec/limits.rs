@@ -7,7 +7,7 @@ use super::Controller;
 /// Longest list of CPUs or memory nodes.
 const MAX_LIST: usize = 4096;
 
-/// Most devices, or sizes of huge pages, with limits.
+/// Maximum number of devices, or sizes of huge pages, with limits.
 const MAX_LIMITS: usize = 256;
 
 /// Fewest processes and threads: PID 1, the command, and one that it starts.
@@ -27,7 +27,7 @@ pub struct Limits {
     pub memory_request_bytes: Option<u64>,
     /// Hard limit of memory in bytes; above it the kernel kills the container.
     pub memory_limit_bytes: Option<u64>,
-    /// Most processes and threads.
+    /// Maximum number of processes and threads.
     pub pids_max: Option<u64>,
     /// The CPUs it may run on, as the kernel lists them: `0-3,5`.
     #[serde(default)]
@@ -79,9 +79,6 @@ impl Limits {
     }
 
     /// Refuses limits that no kernel accepts.
-    ///
-    /// # Errors
-    /// The invalid value, and the valid format.
     pub fn check(&self) -> Result<(), String> {
         for (name, list) in [("CPUs", &self.cpuset_cpus), ("memory nodes", &self.cpuset_mems)] {
             let plain = |list: &&String| {
@@ -129,6 +126,6 @@ pub struct IoMax {
 pub struct HugetlbLimit {
     /// Size of a page in bytes: 2 MiB, 1 GiB, …
     pub page_bytes: u64,
-    /// Most bytes of such pages.
+    /// Maximum number of bytes of such pages.
     pub limit_bytes: u64,
 }

@@ -25,7 +25,7 @@ pub use volume::{MemoryDir, Secret, Volume, VolumeSource};
 /// The name of a container: 1 to 242 characters of `[A-Za-z0-9._-]`, neither `.` nor `..`, so it is
 /// safe as the name of a directory, a cgroup and a file.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "String")]
 pub struct ContainerId(String);
 
 /// Why a text is not a [`ContainerId`].
@@ -44,9 +44,6 @@ impl ContainerId {
     pub const MAX: usize = 242;
 
     /// Parses and checks an id.
-    ///
-    /// # Errors
-    /// [`InvalidId`] when it is empty, too long, `.`, `..`, or holds another character.
     pub fn new(id: impl Into<String>) -> Result<Self, InvalidId> {
         let id = id.into();
         let allowed = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
@@ -70,12 +67,6 @@ impl TryFrom<String> for ContainerId {
     }
 }
 
-impl From<ContainerId> for String {
-    fn from(id: ContainerId) -> Self {
-        id.0
-    }
-}
-
 impl fmt::Display for ContainerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
@@ -86,7 +77,7 @@ impl fmt::Display for ContainerId {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ContainerKind {
-    /// It runs a command, and ends with it.
+    /// It runs a command, and exits with it.
     #[default]
     Command,
     /// It has no command, and lasts until it is killed: other containers use its network and IPC. After SIGTERM its
@@ -156,7 +147,7 @@ pub struct ContainerSpec {
     #[serde(default)]
     pub shares_ipc_with: Option<ContainerId>,
     /// The limits of this running container of the same runtime hold for this one as well, in addition to its own. It is
-    /// killed when that one ends.
+    /// killed when that one exits.
     #[serde(default)]
     pub shares_limits_with: Option<ContainerId>,
     /// Its own user namespace: root in the container has no privileges on the host. Needs an image, and its own pid,

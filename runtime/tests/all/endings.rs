@@ -116,7 +116,7 @@ fn unusable_programs_are_refused_with_a_reason() {
         ("missing", "nothing", FailureKind::ProgramNotFound, "in its PATH"),
         ("absent", "/no/such", FailureKind::ProgramNotFound, "/no/such"),
         ("mode", "no-x", FailureKind::ProgramNotExecutable, "mode 0644"),
-        ("directory", "/bin", FailureKind::ProgramNotExecutable, "no regular file"),
+        ("directory", "/bin", FailureKind::ProgramNotExecutable, "not a regular file"),
         ("text", "plain", FailureKind::ProgramNotExecutable, "#!"),
         ("interpreter", "lost", FailureKind::ProgramNotExecutable, "interpreter"),
     ];

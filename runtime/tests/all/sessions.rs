@@ -236,7 +236,7 @@ fn exit_codes_signals_input_and_refused_commands() {
         (
             refuse(|request| request.env = vec![("A".into(), "a\0b".into())]),
             FailureKind::Refused,
-            "zero byte",
+            "NUL byte",
         ),
     ] {
         assert!(failure.kind == kind && failure.message.contains(word), "{failure:?}");

@@ -1,4 +1,4 @@
-//! Encoding of checkpoints: protobuf messages behind their length, as in Mesos.
+//! Encoding of checkpoints: protobuf messages with a length prefix, as in Mesos.
 //!
 //! A file that is replaced as a whole holds one record. `task.updates` is appended to: after a crash its last record
 //! may be incomplete, and is cut off then.

@@ -82,7 +82,7 @@ impl RetryQueue {
     fn keep(&mut self, run: &Arc<RunId>, write: &Write) {
         if self.count == MAX_WRITES {
             tracing::error!(
-                "{MAX_WRITES} checkpoints wait for the disk of --work_dir, and further ones are lost: after a restart \
+                "{MAX_WRITES} checkpoints wait for the disk of --work_dir, and later ones are lost: after a restart \
                  the agent may report wrong task states. Free space or repair the disk"
             );
             return;

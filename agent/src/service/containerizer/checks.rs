@@ -91,7 +91,7 @@ fn timed(probe: Probe, delay: f64, interval: f64, timeout: f64) -> Result<Check,
         probe,
         delay: seconds("delay_seconds", delay)?,
         interval: seconds("interval_seconds", interval)?,
-        // Mesos: 0 is no limit.
+        // Mesos: 0 means unlimited.
         timeout: (!timeout.is_zero()).then_some(timeout),
         other_address: None,
     })

@@ -100,7 +100,7 @@ fn role(task: &v1::TaskInfo) -> Option<(&'static str, String)> {
     role.map(|role| ("MESOS_ALLOCATION_ROLE", role))
 }
 
-/// Where an executor reaches the agent: in an overlay network at a socket in its own, see `executors/sockets.rs`. If
+/// The agent's address for an executor: in an overlay network, a socket in its namespace, see `executors/sockets.rs`. If
 /// the agent listens only on a loopback address, containers in the bridge network reach it at their gateway, see
 /// `executors/gateway.rs`.
 fn agent_endpoint(config: &Config, prepared: &Prepared<'_>) -> String {

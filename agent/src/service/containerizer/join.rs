@@ -106,7 +106,7 @@ fn check_version(hello: &Report, command: &Command) -> Result<(), JoinError> {
 
 fn too_long() -> JoinError {
     let most = protocol::MAX_FRAME >> 10;
-    JoinError::Refused(format!("The command takes more than {most} kB with its arguments and environment"))
+    JoinError::Refused(format!("The command is longer than {most} kB with its arguments and environment"))
 }
 
 fn timed_out() -> JoinError {

@@ -1,4 +1,4 @@
-//! The processes of a container: its first one, commands that join it, and checks. Decides what they have of their own:
+//! The processes of a container: its first one, commands that join it, and checks. Decides their individual settings:
 //! program, variables, working directory, user and terminal. Does no I/O.
 //!
 //! All else is the same for each process of a container, and comes from its [`spec`](super::spec): a command that joins

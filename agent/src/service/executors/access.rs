@@ -8,7 +8,7 @@
 //! own host. So a client without a token must be
 //!
 //! - a process in the host's network. The kernel drops packets from outside that have an address of the host as source;
-//! - or a container with an address of its own, which only speaks for the executor in it. Containers in named networks
+//! - or a container with an address of its own, which only speaks for the executor in it. Containers in overlay networks
 //!   have none that the agent sees. They connect to a socket in their own network, see `sockets`.
 //!
 //! Requests through the master are refused in any case. Processes on the host can still pose as an executor whose

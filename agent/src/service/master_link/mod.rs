@@ -79,7 +79,7 @@ pub(crate) struct MasterLink {
     random: SeededRng,
 }
 
-/// What the receiving half of a link has seen so far.
+/// State of the receiving half of a link.
 #[derive(Default)]
 struct LinkProgress {
     has_received: AtomicBool,

@@ -29,7 +29,7 @@ const MIN_QUOTA_US: u64 = 1_000;
 /// The value that removes a limit in cgroups-rs.
 const NO_LIMIT: i64 = -1;
 /// v1 shows "no limit" as the largest multiple of the page size that fits 63 bits.
-const V1_UNLIMITED: u64 = 1 << 62;
+pub(super) const V1_UNLIMITED: u64 = 1 << 62;
 
 /// Whether the limits are a new cgroup's, or replace earlier ones.
 #[derive(Clone, Copy)]

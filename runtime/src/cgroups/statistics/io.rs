@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Most devices that are reported.
+/// Maximum number of devices that are reported.
 const MAX_DEVICES: usize = 64;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

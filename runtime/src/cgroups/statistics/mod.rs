@@ -1,7 +1,7 @@
 //! Reads a container's resource usage from v2 or v1 files.
 //!
 //! Covers everything in Mesos' `ResourceStatistics` that cgroups provide. Each hierarchy's directory is opened once and
-//! each file read once, into one buffer, so a container costs some twelve reads. A figure that the kernel doesn't
+//! each file read once, so a container costs about twelve reads. A value that the kernel doesn't
 //! provide (CFQ's statistics left Linux with 5.0; PSI may be off) is `None`, never 0.
 
 use serde::{Deserialize, Serialize};
@@ -58,9 +58,9 @@ pub struct Statistics {
     /// Times that memory had to be reclaimed (v1: pressure of level low and above, counted by the keeper since 100 ms
     /// after the start; v2: events low, high and max).
     pub pressure_low: Option<u64>,
-    /// Serious ones among them (v1: level medium and above; v2: events max).
+    /// Serious events (v1: level medium and above; v2: events max).
     pub pressure_medium: Option<u64>,
-    /// Those among them in which memory nearly or really ran out (v1: level critical; v2: events oom).
+    /// Events in which memory nearly or really ran out (v1: level critical; v2: events oom).
     pub pressure_critical: Option<u64>,
     /// Processes and threads.
     pub pids_current: Option<u64>,
@@ -85,24 +85,23 @@ impl Cgroups {
     /// Reads the container's current usage.
     pub fn statistics(&self) -> Result<Statistics, Error> {
         let mut all = Statistics::default();
-        let buffer = &mut String::new();
-        let Some(v2_path) = Directory::open(&self.v2_path())? else { return Ok(all) };
+        let Some(mut v2_path) = Directory::open(&self.v2_path())? else { return Ok(all) };
         if self.layout.is_hybrid() {
-            self.read_v1(&mut all, buffer)?;
-            all.processes = v2_path.lines("cgroup.procs", buffer)?;
+            self.read_v1(&mut all)?;
+            all.processes = v2_path.lines("cgroup.procs")?;
             all.threads =
-                all.pids_current.map_or_else(|| v2_path.lines("cgroup.threads", buffer), |n| Ok(Some(n)))?;
+                all.pids_current.map_or_else(|| v2_path.lines("cgroup.threads"), |n| Ok(Some(n)))?;
         } else {
-            v2::read(&v2_path, &mut all, buffer)?;
+            v2::read(&mut v2_path, &mut all)?;
         }
-        pressure::read(&v2_path, &mut all, buffer)?;
+        pressure::read(&mut v2_path, &mut all)?;
         Ok(all)
     }
 
-    fn read_v1(&self, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
+    fn read_v1(&self, all: &mut Statistics) -> Result<(), Error> {
         for mount in self.layout.v1_mounts(v1::CONTROLLERS) {
-            if let Some(directory) = Directory::open(&mount.join(&self.root).join(&self.id))? {
-                v1::read(&directory, all, buffer)?;
+            if let Some(mut directory) = Directory::open(&mount.join(&self.root).join(&self.id))? {
+                v1::read(&mut directory, all)?;
             }
         }
         Ok(())

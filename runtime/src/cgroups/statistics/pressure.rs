@@ -32,10 +32,10 @@ pub struct PressureLine {
     pub total_us: u64,
 }
 
-pub(super) fn read(directory: &Directory, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
-    all.psi_cpu = directory.text("cpu.pressure", buffer)?.and_then(parse);
-    all.psi_memory = directory.text("memory.pressure", buffer)?.and_then(parse);
-    all.psi_io = directory.text("io.pressure", buffer)?.and_then(parse);
+pub(super) fn read(directory: &mut Directory, all: &mut Statistics) -> Result<(), Error> {
+    all.psi_cpu = directory.text("cpu.pressure")?.and_then(parse);
+    all.psi_memory = directory.text("memory.pressure")?.and_then(parse);
+    all.psi_io = directory.text("io.pressure")?.and_then(parse);
     Ok(())
 }
 

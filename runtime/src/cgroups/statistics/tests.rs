@@ -28,7 +28,7 @@ fn counts(read: u64, write: u64, discard: u64) -> IoCounts {
 
 #[test]
 fn every_figure_of_v2() {
-    let (_dir, directory) = directory(&[
+    let (_dir, mut directory) = directory(&[
         (
             "cpu.stat",
             "usage_usec 9\nuser_usec 5\nsystem_usec 4\nnr_periods 3\nnr_throttled 2\nthrottled_usec 1\n",
@@ -48,9 +48,9 @@ fn every_figure_of_v2() {
             "some avg10=1.23 avg60=0.00 avg300=100.00 total=42\nfull avg10=0.01 avg60=0.00 avg300=0.00 total=1\n",
         ),
     ]);
-    let (mut all, buffer) = (Statistics::default(), &mut String::new());
-    v2::read(&directory, &mut all, buffer).unwrap();
-    pressure::read(&directory, &mut all, buffer).unwrap();
+    let mut all = Statistics::default();
+    v2::read(&mut directory, &mut all).unwrap();
+    pressure::read(&mut directory, &mut all).unwrap();
     let some = PressureLine { avg10_centi: 123, avg60_centi: 0, avg300_centi: 10_000, total_us: 42 };
     let full = PressureLine { avg10_centi: 1, total_us: 1, ..PressureLine::default() };
     let want = Statistics {
@@ -90,7 +90,7 @@ fn every_figure_of_v2() {
 
 #[test]
 fn every_figure_of_v1() {
-    let (_dir, directory) = directory(&[
+    let (_dir, mut directory) = directory(&[
         ("cpuacct.usage_user", "5000\n"),
         ("cpuacct.usage_sys", "4999\n"),
         ("cpu.stat", "nr_periods 3\nnr_throttled 2\nthrottled_time 1000\n"),
@@ -114,7 +114,7 @@ fn every_figure_of_v1() {
         ("blkio.throttle.io_serviced", "254:0 Read 3\n7:1 Write 1\nTotal 4\n"),
     ]);
     let mut all = Statistics::default();
-    v1::read(&directory, &mut all, &mut String::new()).unwrap();
+    v1::read(&mut directory, &mut all).unwrap();
     let bytes = IoCounts { sync: Some(3), r#async: Some(0), ..counts(1, 2, 5) };
     let operations = IoCounts { read: Some(3), ..IoCounts::default() };
     let written = IoCounts { write: Some(1), ..IoCounts::default() };
@@ -148,11 +148,11 @@ fn every_figure_of_v1() {
 
 #[test]
 fn missing_files_give_no_zeros() {
-    let (_dir, directory) = directory(&[]);
-    let (mut all, buffer) = (Statistics::default(), &mut String::new());
-    v1::read(&directory, &mut all, buffer).unwrap();
-    v2::read(&directory, &mut all, buffer).unwrap();
-    pressure::read(&directory, &mut all, buffer).unwrap();
+    let (_dir, mut directory) = directory(&[]);
+    let mut all = Statistics::default();
+    v1::read(&mut directory, &mut all).unwrap();
+    v2::read(&mut directory, &mut all).unwrap();
+    pressure::read(&mut directory, &mut all).unwrap();
     assert_eq!(all, Statistics::default());
 }
 

@@ -2,54 +2,48 @@
 //! another's.
 
 use super::super::Error;
+use super::super::limits::V1_UNLIMITED;
 use super::{Directory, Statistics, io};
 
 /// Controllers whose directories are read.
 pub(super) const CONTROLLERS: [&str; 5] = ["cpuacct", "cpu", "memory", "pids", "blkio"];
 
-/// v1 shows "no limit" as the largest multiple of the page size that fits 63 bits.
-const UNLIMITED: u64 = 1 << 62;
-
-pub(super) fn read(directory: &Directory, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
+pub(super) fn read(directory: &mut Directory, all: &mut Statistics) -> Result<(), Error> {
     let microseconds = |nanoseconds: u64| nanoseconds / 1000;
-    if let Some(user) = directory.number("cpuacct.usage_user", buffer)? {
+    if let Some(user) = directory.number("cpuacct.usage_user")? {
         all.cpu_user_us = Some(microseconds(user));
-        all.cpu_system_us = directory.number("cpuacct.usage_sys", buffer)?.map(microseconds);
+        all.cpu_system_us = directory.number("cpuacct.usage_sys")?.map(microseconds);
     }
-    directory.each("cpu.stat", buffer, |key, value| match key {
+    directory.each("cpu.stat", |key, value| match key {
         "nr_periods" => all.cpu_periods = Some(value),
         "nr_throttled" => all.cpu_throttled_periods = Some(value),
         "throttled_time" => all.cpu_throttled_us = Some(microseconds(value)),
         _ => {}
     })?;
-    if let Some(current) = directory.number("memory.usage_in_bytes", buffer)? {
+    if let Some(current) = directory.number("memory.usage_in_bytes")? {
         all.memory_current_bytes = Some(current);
-        memory(directory, all, buffer)?;
+        memory(directory, all)?;
     }
-    if let Some(current) = directory.number("pids.current", buffer)? {
+    if let Some(current) = directory.number("pids.current")? {
         all.pids_current = Some(current);
-        all.pids_limit = directory.number("pids.max", buffer)?;
+        all.pids_limit = directory.number("pids.max")?;
     }
-    if let Some(bytes) = directory.text("blkio.throttle.io_service_bytes", buffer)? {
+    if let Some(bytes) = directory.text("blkio.throttle.io_service_bytes")? {
         let mut devices = io::parse_v1(bytes);
-        io::add_operations(
-            &mut devices,
-            directory.text("blkio.throttle.io_serviced", buffer)?.unwrap_or_default(),
-        );
+        io::add_operations(&mut devices, directory.text("blkio.throttle.io_serviced")?.unwrap_or_default());
         all.io = Some(devices);
     }
     Ok(())
 }
 
-fn memory(directory: &Directory, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
-    all.memory_limit_bytes =
-        directory.number("memory.limit_in_bytes", buffer)?.filter(|bytes| *bytes < UNLIMITED);
-    let soft = directory.number("memory.soft_limit_in_bytes", buffer)?;
-    all.memory_low_bytes = soft.filter(|bytes| *bytes < UNLIMITED);
-    all.memory_and_swap_bytes = directory.number("memory.memsw.usage_in_bytes", buffer)?;
-    all.memory_kernel_bytes = directory.number("memory.kmem.usage_in_bytes", buffer)?;
-    all.memory_sock_bytes = directory.number("memory.kmem.tcp.usage_in_bytes", buffer)?;
-    directory.each("memory.stat", buffer, |key, value| match key {
+fn memory(directory: &mut Directory, all: &mut Statistics) -> Result<(), Error> {
+    all.memory_limit_bytes = directory.number("memory.limit_in_bytes")?.filter(|bytes| *bytes < V1_UNLIMITED);
+    let soft = directory.number("memory.soft_limit_in_bytes")?;
+    all.memory_low_bytes = soft.filter(|bytes| *bytes < V1_UNLIMITED);
+    all.memory_and_swap_bytes = directory.number("memory.memsw.usage_in_bytes")?;
+    all.memory_kernel_bytes = directory.number("memory.kmem.usage_in_bytes")?;
+    all.memory_sock_bytes = directory.number("memory.kmem.tcp.usage_in_bytes")?;
+    directory.each("memory.stat", |key, value| match key {
         "total_rss" => all.memory_anon_bytes = Some(value),
         "total_cache" => all.memory_file_bytes = Some(value),
         "total_mapped_file" => all.memory_mapped_bytes = Some(value),
@@ -57,7 +51,7 @@ fn memory(directory: &Directory, all: &mut Statistics, buffer: &mut String) -> R
         "total_swap" => all.swap_bytes = Some(value),
         _ => {}
     })?;
-    directory.each("memory.oom_control", buffer, |key, value| {
+    directory.each("memory.oom_control", |key, value| {
         if key == "oom_kill" {
             all.oom_kills = Some(value);
         }

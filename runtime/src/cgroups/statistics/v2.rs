@@ -3,8 +3,8 @@
 use super::super::{Error, LEAF};
 use super::{Directory, Statistics, io};
 
-pub(super) fn read(directory: &Directory, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
-    directory.each("cpu.stat", buffer, |key, value| match key {
+pub(super) fn read(directory: &mut Directory, all: &mut Statistics) -> Result<(), Error> {
+    directory.each("cpu.stat", |key, value| match key {
         "user_usec" => all.cpu_user_us = Some(value),
         "system_usec" => all.cpu_system_us = Some(value),
         "nr_periods" => all.cpu_periods = Some(value),
@@ -12,30 +12,30 @@ pub(super) fn read(directory: &Directory, all: &mut Statistics, buffer: &mut Str
         "throttled_usec" => all.cpu_throttled_us = Some(value),
         _ => {}
     })?;
-    memory(directory, all, buffer)?;
-    all.pids_current = directory.number("pids.current", buffer)?;
-    all.pids_limit = directory.number("pids.max", buffer)?;
-    all.io = directory.text("io.stat", buffer)?.map(io::parse_v2);
+    memory(directory, all)?;
+    all.pids_current = directory.number("pids.current")?;
+    all.pids_limit = directory.number("pids.max")?;
+    all.io = directory.text("io.stat")?.map(io::parse_v2);
     // The processes are one level below the limits.
-    all.processes = directory.lines(&format!("{LEAF}/cgroup.procs"), buffer)?;
+    all.processes = directory.lines(&format!("{LEAF}/cgroup.procs"))?;
     all.threads = match all.pids_current {
         Some(threads) => Some(threads),
-        None => directory.lines(&format!("{LEAF}/cgroup.threads"), buffer)?,
+        None => directory.lines(&format!("{LEAF}/cgroup.threads"))?,
     };
     Ok(())
 }
 
-fn memory(directory: &Directory, all: &mut Statistics, buffer: &mut String) -> Result<(), Error> {
-    all.memory_current_bytes = directory.number("memory.current", buffer)?;
+fn memory(directory: &mut Directory, all: &mut Statistics) -> Result<(), Error> {
+    all.memory_current_bytes = directory.number("memory.current")?;
     if all.memory_current_bytes.is_none() {
         return Ok(());
     }
-    all.memory_limit_bytes = directory.number("memory.max", buffer)?;
-    all.memory_low_bytes = directory.number("memory.low", buffer)?;
-    all.swap_bytes = directory.number("memory.swap.current", buffer)?;
+    all.memory_limit_bytes = directory.number("memory.max")?;
+    all.memory_low_bytes = directory.number("memory.low")?;
+    all.swap_bytes = directory.number("memory.swap.current")?;
     all.memory_and_swap_bytes =
         all.memory_current_bytes.zip(all.swap_bytes).map(|(memory, swap)| memory + swap);
-    directory.each("memory.stat", buffer, |key, value| match key {
+    directory.each("memory.stat", |key, value| match key {
         "anon" => all.memory_anon_bytes = Some(value),
         "file" => all.memory_file_bytes = Some(value),
         "file_mapped" => all.memory_mapped_bytes = Some(value),
@@ -44,7 +44,7 @@ fn memory(directory: &Directory, all: &mut Statistics, buffer: &mut String) -> R
         "unevictable" => all.memory_unevictable_bytes = Some(value),
         _ => {}
     })?;
-    directory.each("memory.events", buffer, |key, value| match key {
+    directory.each("memory.events", |key, value| match key {
         "low" | "high" => *all.pressure_low.get_or_insert(0) += value,
         "max" => {
             *all.pressure_low.get_or_insert(0) += value;

@@ -77,7 +77,7 @@ fn become_init(report: i32) -> bool {
     in_own_namespace
 }
 
-/// Reaps orphans until SIGTERM arrives, or until the keeper ends the container and no other process is left.
+/// Reaps orphans until SIGTERM arrives, or until the keeper stops the container and no other process is left.
 fn run_without_task(report: i32) -> ! {
     become_init(report);
     close_stdio();
@@ -136,20 +136,20 @@ fn await_exec(report: i32, errors: i32, task: i32) {
     sys::exit(if message[0] == Errno::NOENT.0.cast_unsigned() { EXIT_NOT_FOUND } else { EXIT_NOT_EXECUTABLE })
 }
 
-/// Waits for signals until the task's own process has ended, and reaps orphans that end meanwhile. When the keeper ends
+/// Waits for signals until the task's own process has exited, and reaps orphans that exit meanwhile. When the keeper stops
 /// the container, it waits for all other processes as well, which have received SIGTERM and may shut down.
 fn supervise(report: i32, task: i32) -> ! {
     let (own, keeper) = (sys::getpid(), sys::getppid());
     let (mut ended, mut ends_all) = (None, false);
     loop {
-        // Also before the first wait: the task may have ended before SIGCHLD was blocked.
+        // Also before the first wait: the task may have exited before SIGCHLD was blocked.
         let (status, alone) = reap(task, ended);
         if let (None, Some(status)) = (ended, status) {
             send(report, ENDED, status.cast_unsigned(), 0);
         }
         ended = status;
         if let Some(status) = ended {
-            // The keeper sends this signal before it ends the task.
+            // The keeper sends this signal before it stops the task.
             while let Some(signal) = sys::pending_signal(sys::END_ALL) {
                 ends_all |= signal.sender == keeper;
             }
@@ -167,7 +167,7 @@ fn supervise(report: i32, task: i32) -> ! {
     }
 }
 
-/// Reaps all ended children. Returns the task's raw wait status once the task has ended, and whether no process is
+/// Reaps all exited children. Returns the task's raw wait status once the task has exited, and whether no process is
 /// left.
 fn reap(task: i32, mut ended: Option<i32>) -> (Option<i32>, bool) {
     loop {
@@ -211,7 +211,7 @@ fn become_task(
     if !in_own_namespace {
         // In a pid namespace the kernel kills the task with the init; elsewhere the task requests that itself.
         sys::die_with_parent();
-        // An interactive shell returns the terminal at its end to the process group that had it before. That can't be
+        // An interactive shell returns the terminal on exit to the process group that had it before. That can't be
         // the init's group, which is outside of the shell's pid namespace.
         sys::take_terminal();
     }
@@ -279,7 +279,7 @@ fn search_path(env: *const *const u8) -> &'static [u8] {
     }
 }
 
-/// The bytes of a string on the initial stack, where they stay until the process ends.
+/// The bytes of a string on the initial stack, where they stay until the process exits.
 fn bytes_of(text: *const u8) -> &'static [u8] {
     let mut length = 0;
     // SAFETY: the string is NUL-terminated, and nothing behind the NUL is read.

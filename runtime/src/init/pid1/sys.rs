@@ -151,7 +151,7 @@ pub const SIGTERM: i32 = 15;
 pub const SIGCHLD: i32 = 17;
 const SIGKILL: i32 = 9;
 
-/// The last real-time signal. The keeper sends it before it ends all processes of the container.
+/// The last real-time signal. The keeper sends it before it stops all processes of the container.
 pub const END_ALL: i32 = 64;
 
 /// `si_code` of signals that the kernel itself sends, such as for a terminal's keys.
@@ -260,7 +260,7 @@ fn take_signal(set: u64, time_limit: usize) -> Option<SignalInfo> {
 }
 
 pub fn kill(pid: i32, signal: i32) {
-    // SAFETY: no pointers. It fails only when the task has just ended, which the next turn of the loop sees.
+    // SAFETY: no pointers. It fails only when the task has just exited, which the next turn of the loop sees.
     unsafe { call(number::KILL, [word(pid), word(signal), 0, 0, 0]) };
 }
 
@@ -328,7 +328,7 @@ pub fn exists(path: *const u8) -> bool {
     (unsafe { call(number::FACCESSAT, [word(AT_FDCWD), path.addr(), F_OK, 0, 0]) }) == 0
 }
 
-/// Reaps one ended child: its pid and raw wait status. The pid is 0 when none has ended; an error means that there is
+/// Reaps one exited child: its pid and raw wait status. The pid is 0 when none has exited; an error means that there is
 /// no child.
 pub fn wait_any() -> Result<(i32, i32), Errno> {
     const WNOHANG: usize = 1;

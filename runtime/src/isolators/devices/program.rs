@@ -1,4 +1,4 @@
-//! Compiles a device policy to eBPF instructions.
+//! Compiles the device allowlist to eBPF instructions.
 //!
 //! The kernel runs the program for each mknod(2) and each opening of a device node, with three words of context:
 //! `access << 16 | kind`, major and minor. The program returns 1 to allow, 0 for EPERM.
@@ -28,14 +28,12 @@ const EXIT: u8 = 0x95;
 const BLOCK: i32 = 1;
 const CHAR: i32 = 2;
 const ACCESS_MKNOD: i32 = 1;
-const ACCESS_READ: i32 = 2;
-const ACCESS_WRITE: i32 = 4;
 
 fn instruction(code: u8, destination: u8, source: u8, offset: i16, immediate: i32) -> Instruction {
     Instruction { code, registers: destination | source << 4, offset, immediate }
 }
 
-pub(super) fn compile(rules: &[Rule]) -> Vec<Instruction> {
+pub(crate) fn compile(rules: &[Rule]) -> Vec<Instruction> {
     let mut program = vec![
         instruction(LOAD_WORD, KIND, CONTEXT, 0, 0),
         instruction(MOVE_REGISTER, ACCESS, KIND, 0, 0),
@@ -58,9 +56,9 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
     // Jump distances are filled in below.
     let unless = |register, value| instruction(JUMP_IF_NOT_EQUAL, register, 0, 0, value);
     body.push(unless(KIND, if rule.kind == Kind::Block { BLOCK } else { CHAR }));
-    if rule.access != Access::ALL {
+    if rule.access == Access::Mknod {
         body.push(instruction(MOVE_REGISTER, SCRATCH, ACCESS, 0, 0));
-        body.push(instruction(AND_CONSTANT, SCRATCH, 0, 0, !bits(rule.access)));
+        body.push(instruction(AND_CONSTANT, SCRATCH, 0, 0, !ACCESS_MKNOD));
         body.push(unless(SCRATCH, 0));
     }
     // Device numbers have 12 and 20 bits, so they fit an i32.
@@ -76,9 +74,4 @@ fn allow(rule: &Rule) -> Vec<Instruction> {
         one.offset = i16::try_from(length - at - 1).expect("a rule is at most eight instructions long");
     }
     body
-}
-
-fn bits(access: Access) -> i32 {
-    let bit = |is_set, bit| if is_set { bit } else { 0 };
-    bit(access.read, ACCESS_READ) | bit(access.write, ACCESS_WRITE) | bit(access.mknod, ACCESS_MKNOD)
 }

@@ -1,6 +1,7 @@
-//! Tests the policy as text, as v1 lines, and as a program in a small interpreter.
+//! Tests the allowlist as v1 lines, and as a program in a small interpreter.
 
 use super::*;
+use crate::kernel::bpf::Instruction;
 
 const MKNOD: u32 = 1;
 const READ: u32 = 2;
@@ -39,7 +40,7 @@ fn run(program: &[Instruction], kind: u32, major: u32, minor: u32, access: u32) 
 
 #[test]
 fn the_standard_policy() {
-    let program = Policy::standard().program();
+    let program = compile(ALLOWED);
     let (block, char) = (1, 2);
     for (kind, major, minor, access, allowed) in [
         (char, 1, 3, READ | WRITE, true),
@@ -77,25 +78,25 @@ fn the_standard_policy() {
 
 #[test]
 fn the_program_decides_as_its_rules() {
-    let mut policy = Policy { rules: Vec::new() };
-    for text in ["b 8:* r", "c *:7 w", "b 259:3 rwm", "c 10:200 rw"] {
-        assert!(policy.allow(text.parse().unwrap()));
-    }
-    let program = policy.program();
+    let rules = [
+        Rule { kind: Kind::Block, major: Some(8), minor: None, access: Access::Mknod },
+        Rule { kind: Kind::Char, major: None, minor: Some(7), access: Access::Mknod },
+        Rule { kind: Kind::Block, major: Some(259), minor: Some(3), access: Access::All },
+        Rule::char(10, Some(200)),
+    ];
+    let program = compile(&rules);
     for kind in [1, 2] {
         for major in [1, 8, 10, 259] {
             for minor in [0, 3, 7, 200] {
                 for access in 0..8 {
                     let covers = |rule: &Rule| {
-                        let bits = u32::from(rule.access.read) * READ
-                            + u32::from(rule.access.write) * WRITE
-                            + u32::from(rule.access.mknod) * MKNOD;
+                        let bits = if rule.access == Access::All { READ | WRITE | MKNOD } else { MKNOD };
                         kind == if rule.kind == Kind::Block { 1 } else { 2 }
                             && rule.major.is_none_or(|wanted| wanted == major)
                             && rule.minor.is_none_or(|wanted| wanted == minor)
                             && access & !bits == 0
                     };
-                    let expected = policy.rules.iter().any(covers);
+                    let expected = rules.iter().any(covers);
                     assert_eq!(
                         run(&program, kind, major, minor, access),
                         expected,
@@ -109,48 +110,12 @@ fn the_program_decides_as_its_rules() {
 
 #[test]
 fn an_empty_policy_denies_everything() {
-    let program = Policy { rules: Vec::new() }.program();
+    let program = compile(&[]);
     assert!(!run(&program, 2, 1, 3, READ));
 }
 
 #[test]
-fn rules_are_read_and_written_alike() {
-    for text in ["c 10:200 rwm", "b *:* m", "c 136:* rw", "b 259:1048575 r"] {
-        assert_eq!(text.parse::<Rule>().unwrap().to_string(), text);
-    }
-    assert_eq!(Policy::standard().v1_lines()[..3], ["c *:* m", "b *:* m", "c 5:1 rwm"]);
-}
-
-#[test]
-fn bad_rules_are_refused() {
-    for text in [
-        "",
-        "c",
-        "c 1",
-        "c 1:3",
-        "c 1:3 ",
-        "a *:* rwm",
-        "c 1:3 rr",
-        "c 1:3 x",
-        "c +1:3 r",
-        "c 1:-3 r",
-        "c 4096:0 r",
-        "c 1:1048576 r",
-        "c 1:3 r extra",
-        "c : r",
-        "c 1:3:4 r",
-        "c 99999999999:1 r",
-    ] {
-        assert!(text.parse::<Rule>().is_err(), "{text:?}");
-    }
-}
-
-#[test]
-fn the_number_of_rules_is_limited() {
-    let mut policy = Policy::standard();
-    let rule = |minor| Rule { kind: Kind::Block, major: Some(1), minor: Some(minor), access: Access::ALL };
-    assert!((0..400).all(|minor| policy.allow(rule(minor))));
-    assert!(policy.allow(rule(0)), "the same again costs nothing");
-    assert!(!(400..1000).all(|minor| policy.allow(rule(minor))));
-    assert_eq!(policy.rules.len(), MAX_RULES);
+fn rules_are_written_as_v1_lines() {
+    let lines: Vec<String> = ALLOWED.iter().map(ToString::to_string).collect();
+    assert_eq!(lines[..6], ["c *:* m", "b *:* m", "c 5:1 rwm", "c 4:0 rwm", "c 4:1 rwm", "c 136:* rwm"]);
 }

@@ -42,7 +42,7 @@ impl Attempt {
         Ok(Self { command, result })
     }
 
-    /// The outcome, once the attempt has ended.
+    /// The outcome, once the attempt has finished.
     pub(super) fn poll_outcome(&mut self) -> Option<Outcome> {
         loop {
             match self.command.next()? {
@@ -55,13 +55,13 @@ impl Attempt {
 
     fn outcome(&self, exit: Exit) -> Outcome {
         match (exit, &self.result) {
-            (Exit::Signal(signal), _) => Outcome::failed(format!("signal {signal} ended it")),
+            (Exit::Signal(signal), _) => Outcome::failed(format!("signal {signal} killed it")),
             (Exit::Code(code), None) => Outcome::found(Finding::ExitCode(code)),
             (Exit::Code(_), Some(result)) => {
                 let mut bytes = [0; MAX_RESULT];
                 let length = rustix::io::read(result, &mut bytes).unwrap_or(0);
                 let outcome = serde_json::from_slice(&bytes[..length]);
-                outcome.unwrap_or_else(|_| Outcome::failed("it ended without a result"))
+                outcome.unwrap_or_else(|_| Outcome::failed("it exited without a result"))
             }
         }
     }

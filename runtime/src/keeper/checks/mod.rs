@@ -80,7 +80,7 @@ impl Checks {
     }
 
     /// Starts due checks and collects their outcomes; returns the results when they have changed. Without a `container`
-    /// (it doesn't run, or is being ended) running checks are stopped.
+    /// (it doesn't run, or is being stopped) running checks are stopped.
     pub(crate) fn step(
         &mut self,
         now: Uptime,

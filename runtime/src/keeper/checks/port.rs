@@ -30,7 +30,7 @@ pub(super) fn run(argv: &[String]) -> i32 {
                 Err(why) => Outcome::failed(why),
             })
         }
-        Some((Probe::Command(_), _)) | None => Outcome::failed("this is no port"),
+        Some((Probe::Command(_), _)) | None => Outcome::failed("this is not a valid port"),
     };
     // Fails only when the keeper is gone.
     let _ = rustix::io::write(io::stdout(), &serde_json::to_vec(&outcome).unwrap_or_default());

@@ -59,7 +59,7 @@ pub(crate) struct EventLoop<'a> {
     report: Option<OwnedFd>,
     outputs: OutputFiles,
     input: Input,
-    /// What `container` is made of, until the command is ready to run.
+    /// The parts of `container`, until the command is ready to run.
     pending: Option<(ContainerSpec, NotifySocket)>,
     /// The data of the running container, from then on.
     container: Option<RunningContainer>,
@@ -141,7 +141,7 @@ impl<'a> EventLoop<'a> {
     /// Runs until the start failed, or the container's first process is gone. Also returns its mount namespace.
     ///
     /// The last process that leaves a mount namespace waits for a grace period of RCU. While the keeper has the
-    /// namespace open, PID 1 ends without that wait, and the keeper can report the end first.
+    /// namespace open, PID 1 exits without that wait, and the keeper can report the exit first.
     pub(crate) fn run(mut self) -> (ContainerOutcome, Option<File>) {
         (self.handle_events(), self.mounts)
     }
@@ -248,14 +248,14 @@ impl<'a> EventLoop<'a> {
             self.builder = None;
             if self.container.is_none() {
                 return Err(
-                    self.not_started(self.unreported_exit("the process that builds the container ended"))
+                    self.not_started(self.unreported_exit("the process that builds the container exited"))
                 );
             }
         }
         Ok(())
     }
 
-    /// The failure for a process that ended during the start without a report.
+    /// The failure for a process that exited during the start without a report.
     fn unreported_exit(&self, what: &str) -> Failure {
         let why = match self.shortage(self.cgroups.oom_kills().unwrap_or(0)) {
             Some(Shortage::Memory(_)) => "the container's memory limit is too low for its start",
@@ -282,7 +282,7 @@ impl<'a> EventLoop<'a> {
         self.limits.pids_max.filter(|_| refused).map(Shortage::Threads)
     }
 
-    /// Replaces the failure if the start was killed on request, which is no fault of the container.
+    /// Replaces the failure if the start was killed on request, which is not the container's fault.
     fn not_started(&self, failure: Failure) -> Failure {
         match self.lifecycle.state() {
             State::Starting { sigkill_at: None } | State::Running { .. } | State::Ended { why: None, .. } => {
@@ -329,7 +329,7 @@ impl<'a> EventLoop<'a> {
     fn terminate(&self) -> io::Result<()> {
         let spared = (!self.own_init).then_some(self.first.pid);
         if spared.is_some() {
-            // Announced before any process ends: otherwise PID 1 would exit with the command's own process, and the
+            // Announced before any process exits: otherwise PID 1 would exit with the command's own process, and the
             // kernel would kill all others.
             linux::send_signal(self.first.pidfd.as_fd(), init::END_ALL)?;
         }
@@ -366,7 +366,7 @@ impl<'a> EventLoop<'a> {
                 Ok((length, _)) => match init::decode(&bytes[..length]) {
                     Some(InitReport::Running { .. }) => self.on_running(),
                     Some(other) => self.last_report = Some(other),
-                    None => tracing::warn!("PID 1 reported what is no report"),
+                    None => tracing::warn!("PID 1 sent an invalid report"),
                 },
                 Err(error) if error.kind() == ErrorKind::WouldBlock => return,
                 Err(error) => {
@@ -425,7 +425,7 @@ impl<'a> EventLoop<'a> {
         }
     }
 
-    /// Reaps every child that has ended: PID 1, commands that joined and, without a pid namespace, the command's
+    /// Reaps every child that has exited: PID 1, commands that joined and, without a pid namespace, the command's
     /// orphans.
     fn reap(&mut self) {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG) {
@@ -456,7 +456,7 @@ impl<'a> EventLoop<'a> {
         };
         if !self.has_run {
             return ContainerOutcome::Failed(
-                self.not_started(self.unreported_exit("PID 1 of the container ended")),
+                self.not_started(self.unreported_exit("PID 1 of the container exited")),
             );
         }
         let oom_kills = self.cgroups.oom_kills().unwrap_or_else(|error| {

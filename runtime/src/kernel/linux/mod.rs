@@ -14,7 +14,7 @@ pub(crate) use mounts::{Linux, change_root};
 pub(crate) use namespaces::{create_namespaces, set_loopback_up};
 pub(crate) use users::{enter_user_namespace, id_map_without_root, set_groups, user_namespace};
 
-/// Which side of a fork this is.
+/// The side of a fork.
 pub(crate) enum Fork {
     Parent,
     Child,
@@ -158,7 +158,7 @@ pub(crate) fn exit_immediately(code: i32) -> ! {
 }
 
 /// Closes every descriptor from `first` on except `kept`, which must be sorted. Must be called before anything else is
-/// opened, or in a clone that ends by `execve` or exit without running the destructors of the descriptors' owners.
+/// opened, or in a clone that finishes by `execve` or exit without running the destructors of the descriptors' owners.
 pub(crate) fn close_all_but(first: RawFd, kept: &[RawFd]) -> io::Result<()> {
     let mut from = first;
     for &fd in kept {
@@ -177,7 +177,7 @@ fn close_range(first: RawFd, last: RawFd) -> io::Result<()> {
         .map(drop)
 }
 
-/// Closes descriptors that a clone of the keeper has inherited but must not hold. Only in a process that ends by
+/// Closes descriptors that a clone of the keeper has inherited but must not hold. Only in a process that finishes by
 /// `execve` or exit without running the destructors of the descriptors' owners.
 pub(crate) fn close_in_clone(fds: &[RawFd]) {
     for &fd in fds {

@@ -22,6 +22,7 @@ use crate::kernel::{Mounts, NODEV_NOSUID_NOEXEC, Overlay, RDONLY, open_dir};
 const MIN_KERNEL_FOR_LAYERS: (u32, u32) = (6, 5);
 /// The mount option that adds one layer.
 const LAYER: &str = "lowerdir+";
+const CLONE: OpenTreeFlags = OpenTreeFlags::OPEN_TREE_CLONE.union(OpenTreeFlags::OPEN_TREE_CLOEXEC);
 
 /// The implementation for the running kernel.
 #[derive(Clone, Copy, Debug)]
@@ -88,22 +89,15 @@ impl Mounts for Linux {
     }
 
     fn clone_mount(&self, at: &Path) -> io::Result<OwnedFd> {
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-        Ok(open_tree(CWD, at, flags)?)
+        Ok(open_tree(CWD, at, CLONE)?)
     }
 
     fn clone_tree(&self, at: &Path) -> io::Result<OwnedFd> {
-        let flags =
-            OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_RECURSIVE;
-        Ok(open_tree(CWD, at, flags)?)
+        Ok(open_tree(CWD, at, CLONE | OpenTreeFlags::AT_RECURSIVE)?)
     }
 
     fn clone_found(&self, found: BorrowedFd<'_>) -> io::Result<OwnedFd> {
-        let flags = OpenTreeFlags::OPEN_TREE_CLONE
-            | OpenTreeFlags::OPEN_TREE_CLOEXEC
-            | OpenTreeFlags::AT_RECURSIVE
-            | OpenTreeFlags::AT_EMPTY_PATH;
-        Ok(open_tree(found, "", flags)?)
+        Ok(open_tree(found, "", CLONE | OpenTreeFlags::AT_RECURSIVE | OpenTreeFlags::AT_EMPTY_PATH)?)
     }
 
     fn filesystem(
@@ -176,8 +170,8 @@ impl Part {
     }
 }
 
-/// `volatile`: the container's changes are discarded at its end, so they need no flush to the disk.
-const OVERLAY_FLAGS: [&str; 1] = ["volatile"];
+/// The container's changes are discarded when it exits, so they need no flush to the disk.
+const VOLATILE: &str = "volatile";
 /// Features that an image must not control through its extended attributes.
 const OVERLAY_SETTINGS: [(&str, &str); 3] =
     [("redirect_dir", "nofollow"), ("metacopy", "off"), ("index", "off")];
@@ -208,9 +202,7 @@ fn overlay_by_parts(layers: &Overlay<'_>, layer: &str) -> io::Result<Option<Owne
     for (key, value) in OVERLAY_SETTINGS {
         fsconfig_set_string(fs.as_fd(), key, value)?;
     }
-    for flag in OVERLAY_FLAGS {
-        fsconfig_set_flag(fs.as_fd(), flag)?;
-    }
+    fsconfig_set_flag(fs.as_fd(), VOLATILE)?;
     fsconfig_create(fs.as_fd())?;
     Ok(Some(fsmount(fs.as_fd(), FsMountFlags::FSMOUNT_CLOEXEC, MountAttrFlags::MOUNT_ATTR_NODEV)?))
 }
@@ -227,14 +219,13 @@ fn overlay_by_options(layers: &Overlay<'_>) -> io::Result<OwnedFd> {
     for (key, value) in OVERLAY_SETTINGS {
         options.push_str(&format!(",{key}={value}"));
     }
-    options.push_str(",volatile");
+    options.push_str(&format!(",{VOLATILE}"));
     if options.len() >= 4096 {
-        return Err(io::Error::other("too many layers for this kernel; Linux 6.7 or newer takes more"));
+        return Err(io::Error::other("too many layers for this kernel; Linux 6.7 or newer supports more"));
     }
     let options = CString::new(options)?;
     mount("overlay", layers.scratch, "overlay", MountFlags::NODEV, options.as_c_str())?;
-    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC;
-    let tree = open_tree(CWD, layers.scratch, flags);
+    let tree = open_tree(CWD, layers.scratch, CLONE);
     unmount(layers.scratch, UnmountFlags::DETACH)?;
     Ok(tree?)
 }

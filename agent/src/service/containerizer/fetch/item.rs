@@ -62,7 +62,7 @@ impl Item {
         let Some(last) = output.file_name().filter(|_| inside) else {
             return match given {
                 Some(given) => refuse(&format!("its output_file '{given}' is not a path inside the sandbox")),
-                None => refuse("it ends without the name of a file; set output_file"),
+                None => refuse("it has no file name; set output_file"),
             };
         };
         if last.len() > MAX_NAME {
